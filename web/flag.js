@@ -15,7 +15,8 @@ import {
   isIgnored,
   isOn,
   planOf,
-  switched,
+  withSavedDefault,
+  withServedDefault,
   withTheirSwitch,
 } from "./flag_model.js";
 import { missingSegments } from "./flag_segments.js";
@@ -36,7 +37,7 @@ import {
   toggle,
   update,
 } from "./parts.js";
-import { objections, review } from "./publish.js";
+import { objections, review, switched } from "./publish.js";
 import { canFlag } from "./rights.js";
 import { followRollouts } from "./rollout_marks.js";
 import { Store } from "./store.js";
@@ -109,12 +110,22 @@ export async function flag(view) {
     keepUnsaved(id, !(base && same(definition(), base.value)) && { text, base, followed });
     drawHead();
   }
-  // An edit must not undo a switch that somebody else has turned meanwhile.
-  function followSwitch() {
-    const mine = definition();
-    if (!unsaved(id) || !mine || !now() || same(followed, now().value)) return;
-    const next = withTheirSwitch(mine, followed, now().value);
-    followed = now().value;
+  /** @type {(edit: any, before: any, theirs: any) => Promise<any>} */
+  const rebased = (edit, before, theirs) =>
+    withTheirSwitch(edit, before, theirs, (d, on) => switched(item(d), d, on));
+  /**
+   * An edit must not undo a switch that somebody else has turned meanwhile.
+   * @returns {Promise<void>}
+   */
+  async function followSwitch() {
+    const mine = definition(),
+      theirs = now()?.value,
+      asked = text;
+    if (!unsaved(id) || !mine || !theirs || same(followed, theirs)) return;
+    const next = await rebased(mine, followed, theirs);
+    if (view.closed) return;
+    if (asked !== text) return followSwitch();
+    followed = theirs;
     edited(next === mine ? text : pretty(next));
     if (next !== mine) draw();
   }
@@ -124,10 +135,10 @@ export async function flag(view) {
   }
   async function submit() {
     if (!validate(body)) return;
-    followSwitch();
+    if (!(await followSwitch().then(() => true, complain))) return;
     if (!unsaved(id) || !definition()) return;
     const words = now() ? describeChange(now().value, definition()).join(", ") : "";
-    const items = [{ ...item(definition()), rebased: withTheirSwitch }];
+    const items = [{ ...item(definition()), rebased }];
     // The server compares only the environment's own version.
     const check = () => {
       if (!items[0].from && !same(items[0].inherited?.value, item(null).inherited?.value))
@@ -136,9 +147,13 @@ export async function flag(view) {
     if (await review({ items, check, summary: words && sentence(words) })) discard();
   }
   // With an unsaved edit, toggling the switch changes the edit instead of publishing.
-  function turn() {
+  async function turn() {
     if (!unsaved(id)) return switchFlag(store, name, environment);
-    edited(pretty(switched(definition())));
+    const d = definition(),
+      asked = text,
+      next = await switched(item(d), d, !isOn(d)).catch(complain);
+    if (!next || asked !== text) return;
+    edited(pretty(next));
     draw();
   }
   /** @param {string} from @param {string} to */
@@ -203,7 +218,7 @@ export async function flag(view) {
           "span",
           { class: "with" },
           toggle(`${name} in ${environment}`, isOn(d), writes ? turn : null, inherited),
-          isOn(d) ? "On" : "Off",
+          isOn(d) ? "On" : d.state === "DISABLED" ? "Disabled" : "Off",
         ),
       h("div", { class: unsaved(id) ? "actions pending" : "actions" }, actions()),
     );
@@ -243,9 +258,9 @@ export async function flag(view) {
         !rollout &&
         banner(
           "hold",
-          `Switched off: everyone gets ` +
-            `${(d.state !== "DISABLED" && defaultOf(d)) || "the default in their code"}. ` +
-            `The steps apply once it is on.`,
+          (d.state === "DISABLED" || defaultOf(d) === null
+            ? "Disabled: applications use the fallback in their code, which may be on. "
+            : `Switched off: everyone gets ${defaultOf(d)}. `) + "The steps apply once it is on.",
           writes && button("Switch on", turn, { class: "small" }),
         ),
     );
@@ -275,10 +290,12 @@ export async function flag(view) {
     const flags = new Map(
       all.filter((x) => x !== name).map((x) => [x, store.at(x, environment).value]),
     );
+    const stored = definition(),
+      published = base && isFlag(base.value) && withSavedDefault(base.value);
     const form = new FlagForm(
-      definition(),
-      { segments: Object.keys(shared), flags, published: base && isFlag(base.value) && base.value },
-      (d) => edited(pretty(d)),
+      withSavedDefault(stored),
+      { segments: Object.keys(shared), flags, published },
+      (d) => edited(pretty(withServedDefault(d, stored))),
     );
     form.node.disabled = !writes;
     return form.node;
@@ -360,7 +377,7 @@ export async function flag(view) {
     if (store.follow(names).some((x) => x.loading)) return;
     if (!drawn || (stale() && !unsaved(id))) draw();
     else drawHead();
-    followSwitch();
+    followSwitch().catch(complain);
   }
   document.title = `${name} · confman`;
   view.root.append(

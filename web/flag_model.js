@@ -48,6 +48,8 @@ const switchOf = (d) => (isOn(d) ? "on" : d.state === "DISABLED" ? "disabled" : 
 /** @type {(d: any) => any} */
 const defaultValueOf = (d) => variantsOf(d)[defaultOf(d) ?? ""];
 /** @type {(d: any) => boolean} */
+const hasSavedDefault = (d) => d.metadata?.defaultVariantWhenOn !== undefined;
+/** @type {(d: any) => boolean} */
 export const isFlag = (d) => Boolean(d) && d.constructor === Object;
 /** @type {(d: any, variant: string) => string} */
 export const toneOf = (d, variant) => {
@@ -59,36 +61,40 @@ export const toneOf = (d, variant) => {
 };
 
 /**
- * Returns the definition toggled on or off. Off serves the default variant, unless that would leave
- * the feature on; then the flag is disabled instead.
+ * Returns the definition with the default variant that it gets when it is switched on. While it is
+ * off, the server may keep that default in the metadata.
  * @type {(d: any) => any}
  */
-export const switched = (d) => {
-  const next = { ...d },
-    value = defaultValueOf(d);
-  if (isOn(d))
-    return value === false || (value !== true && hasRule(d))
-      ? { ...d, kill: true }
-      : { ...d, state: "DISABLED" };
-  delete next.kill;
-  if (next.state) next.state = "ENABLED";
-  if ("enabled" in next) next.enabled = true;
+export const withSavedDefault = (d) => {
+  if (!hasSavedDefault(d)) return d;
+  const { defaultVariantWhenOn, ...metadata } = d.metadata;
+  const next = { ...d, defaultVariant: defaultVariantWhenOn || null, metadata };
+  if (!Object.keys(metadata).length) delete next.metadata;
   return next;
 };
+/**
+ * Reverses withSavedDefault(d) after an edit.
+ * @type {(edit: any, d: any) => any}
+ */
+export const withServedDefault = (edit, d) =>
+  hasSavedDefault(d)
+    ? {
+        ...edit,
+        defaultVariant: d.defaultVariant,
+        metadata: { ...edit.metadata, defaultVariantWhenOn: edit.defaultVariant ?? false },
+      }
+    : edit;
 
 /**
  * Returns the edit of a flag that somebody else has changed from `before` to `now`. If they
  * switched it on or off, the edit is switched too. Otherwise the same object is returned.
- * @type {(edit: any, before: any, now: any) => any}
+ * @param {any} edit @param {any} before @param {any} now
+ * @param {(d: any, on: boolean) => Promise<any>} switched asks the server
  */
-export const withTheirSwitch = (edit, before, now) => {
+export const withTheirSwitch = async (edit, before, now, switched) => {
   if (![edit, before, now].every(isFlag)) return edit;
   if ([edit, before].map(switchOf).includes(switchOf(now))) return edit;
-  if (isOn(now)) return switched(edit);
-  // A killed flag serves its default variant, and the edit's default could turn the feature on.
-  return switchOf(now) === "killed" && same(defaultValueOf(edit), defaultValueOf(now))
-    ? { ...edit, kill: true }
-    : { ...edit, state: "DISABLED" };
+  return now.state === "DISABLED" ? { ...edit, state: "DISABLED" } : switched(edit, isOn(now));
 };
 
 /** @type {(rule: any) => Split | null} */
@@ -373,13 +379,14 @@ const describeRest = (d) => {
  */
 export const audienceOf = (d) => {
   if (!isFlag(d)) return "Invalid";
-  if (d.state === "DISABLED") return "Off";
+  if (d.state === "DISABLED") return "Fallback in code";
   const { from, until } = d.schedule || {};
   const inactive =
     (!isOn(d) && "Off") ||
     (Date.parse(from) > Date.now() && `From ${clock(from)}`) ||
     (Date.parse(until) < Date.now() && "Ended");
   // An inactive flag serves its default variant, which can leave the feature on.
+  if (inactive === "Off" && defaultOf(d) === null) return "Fallback in code";
   if (inactive) return defaultValueOf(d) === true ? `Everyone gets ${defaultOf(d)}` : inactive;
   const rest = describeRest(d);
   /** @type {(step: Step) => boolean} */
@@ -453,15 +460,16 @@ export const blockerIn = (d, store, environment) => {
 
 /**
  * Lists the differences between two definitions.
- * @type {(a: any, b: any) => string[]}
+ * @type {(before: any, after: any) => string[]}
  */
-export const describeChange = (a, b) => {
-  if (!isFlag(a) || !isFlag(b)) return ["replaced"];
+export const describeChange = (before, after) => {
+  if (!isFlag(before) || !isFlag(after)) return ["replaced"];
+  const [a, b] = [before, after].map(withSavedDefault);
   const [x, y] = [a, b].map(planOf),
     added = y.steps.length - x.steps.length;
   const said = [
     switchOf(a) !== switchOf(b) &&
-      (isOn(b) ? "switched on" : isOn(a) ? "switched off" : `${switchOf(a)} → ${switchOf(b)}`),
+      { on: "switched on", killed: "switched off", disabled: "disabled" }[switchOf(b)],
     describeRest(a) !== describeRest(b)
       ? `${describeRest(a)} → ${describeRest(b)}`
       : !same(x.rest, y.rest) && "split changed",
@@ -507,7 +515,9 @@ export const flagInWords = (d) => {
       : `If ${groupsOf(when) ? describeCondition(when) : json(when)}`;
   };
   return [
-    isOn(d) ? "Switched on" : "Switched off",
+    { on: "Switched on", killed: "Switched off", disabled: "Disabled: fallback in code" }[
+      switchOf(d)
+    ],
     `Variants: ${Object.entries(variantsOf(d))
       .map(([name, value]) => `${name} ${json(value)}`)
       .join(", ")}`,

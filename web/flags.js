@@ -25,7 +25,6 @@ import {
   isOn,
   planOf,
   splitOf,
-  switched,
   toneOf,
   variantsOf,
 } from "./flag_model.js";
@@ -46,7 +45,7 @@ import {
   toggle,
   update,
 } from "./parts.js";
-import { publishNow, publishOrReview } from "./publish.js";
+import { publishNow, switchOrReview, switched } from "./publish.js";
 import { canFlag, canFlags, may } from "./rights.js";
 import { rollback } from "./rollback.js";
 import { activeRollouts } from "./rollout_marks.js";
@@ -77,17 +76,18 @@ async function describeEndedRollout(name, environment) {
 export async function switchFlag(store, name, environment) {
   const what = `${name} in ${environment}`;
   if (switching.has(what)) return;
-  const value = switched(store.at(name, environment).value),
-    state = isOn(value) ? "on" : "off";
+  const { value } = store.at(name, environment),
+    on = !isOn(value),
+    state = on ? "on" : "off";
   switching.add(what);
   const item = store.item(name, environment, { type: "json", value });
-  item.rebased = (mine, _, now) => (isOn(mine) === isOn(now) ? now : switched(now));
+  item.rebased = (mine, _, now) => switched(item, now, isOn(mine));
   const said = `${name} is ${state} in ${environment}.`;
-  await publishOrReview(item, {
+  await switchOrReview(item, on, {
     verb: `Switch ${state}`,
     what,
     // Only the toast waits for the list of rollouts, so a slow read cannot delay a kill switch.
-    said: isOn(value) ? said : describeEndedRollout(name, environment).then((x) => said + x),
+    said: on ? said : describeEndedRollout(name, environment).then((x) => said + x),
   })
     .finally(() => switching.delete(what))
     .catch(complain);

@@ -25,6 +25,7 @@ const SHOWN_MAX = 200;
  * @property {any} [to] {value, type}; none deletes it
  * @property {string} [change] added, changed or removed; a large plan may have it without values
  * @property {any} [inherited] what counts while the environment has none of its own
+ * @property {string} [op] switch_off or switch_on: a transaction sends it in place of `to`
  * @property {(value: any, before: any, now: any) => any} [rebased] returns the value to write if
  *   somebody has changed the stored value from `before` to `now`
  */
@@ -52,9 +53,34 @@ export const canRollOut = (items) =>
   );
 const transact = (items, query, reason) =>
   call("POST", `/v1/txn?${queryOf(query)}`, {
-    changes: items.map(changeOf),
+    changes: items.map((x) => ({ ...changeOf(x), ...(x.op && { op: x.op, value: undefined }) })),
     change_log: reason || undefined,
   });
+
+// A home region that runs release 0.3 or older cannot switch a flag.
+const lacksSwitch = (e) => e.status === 400 && e.message.includes("must be set or delete");
+
+/**
+ * Asks the server what a definition of the item's flag becomes when it is switched on or off.
+ * @param {Item} item @param {any} value @param {boolean} on
+ */
+export async function switched(item, value, on) {
+  const { kind, environment, key } = item,
+    changes = [{ op: on ? "switch_on" : "switch_off", kind, environment, key, value }];
+  try {
+    const plan = await call("POST", "/v1/txn?dry_run=draft", { changes });
+    // Without a change, the result is what the environment has stored.
+    return plan.changed
+      ? plan.items[0].to.value
+      : (await find(urlOf(kind, key, environment, { own: true, stable: true }))).definition;
+  } catch (e) {
+    if (!lacksSwitch(e)) throw e;
+    delete item.op;
+    if (!on) return { ...value, state: "DISABLED" };
+    const enabled = "enabled" in value || undefined;
+    return { ...value, state: "ENABLED", kill: undefined, enabled };
+  }
+}
 
 export const withFaults = (e) =>
   Promise.reject(Object.assign(e, { faults: [...faultsOf(e), ...reachSentences(e.body)] }));
@@ -160,7 +186,10 @@ async function rebase(items) {
     item.from =
       now && (item.kind === "flag" ? { ...now, type: "json", value: now.definition } : now);
     if (item.rebased && item.to && item.from?.value)
-      item.to = { ...item.to, value: item.rebased(item.to.value, before?.value, item.from.value) };
+      item.to = {
+        ...item.to,
+        value: await item.rebased(item.to.value, before?.value, item.from.value),
+      };
     said = now
       ? `${now.updated_by} published version ${now.version} at ${clock(now.updated_at)}.`
       : `${item.key} was deleted meanwhile.`;
@@ -178,7 +207,8 @@ const reversed = (items, done) =>
           ? y.environment === x.key
           : y.environment === x.environment && y.key === x.key),
     );
-    return { ...item, from: item.to && { ...item.to, version: x.version }, to: item.from };
+    const from = item.to && { ...item.to, version: x.version };
+    return { ...item, op: undefined, from, to: item.from };
   });
 const undoing = (items, done) =>
   done.changed && !done.local_override && items.every((x) => x.kind !== "environment")
@@ -208,17 +238,20 @@ export async function publishNow(items, said, undoable = true) {
 }
 
 /**
- * Publishes one item at once if it affects nothing else. Otherwise the review opens.
- * @param {Item} item
+ * Switches a flag at once if that affects nothing else. Otherwise the review opens.
+ * @param {Item} item has the current definition as `to` @param {boolean} on
  * @param {{said: string | Promise<string>, verb: string, what: string}} words as for the review
  */
-export async function publishOrReview(item, words) {
+export async function switchOrReview(item, on, words) {
+  item.op = on ? "switch_on" : "switch_off";
   const plan = await transact([item], { dry_run: "true" }).catch((e) =>
     e.status ? null : Promise.reject(e),
   );
+  const value = plan?.items[0]?.to.value ?? (await switched(item, item.to.value, on));
+  item.to = { ...item.to, value };
   return plan && !affectsOthers(plan, item.environment)
     ? publishNow([item], words.said)
-    : review({ items: [item], ...words });
+    : review({ items: [item], summary: plan && warningOf(plan), ...words });
 }
 
 // By error code: the query parameter that gets past the refusal, and the label of its checkbox.
@@ -235,7 +268,7 @@ export const consentFor = (e) => WAIVERS[e.code]?.[0];
 const lacksBase = (x) => x.kind === "flag" && x.to && !x.from;
 async function createBase(item) {
   const value = item.inherited?.value ?? { ...item.to.value, state: "DISABLED" };
-  const done = await transact([{ ...item, to: { value } }], {});
+  const done = await transact([{ ...item, op: undefined, to: { value } }], {});
   item.from = { type: "json", value, version: done.items[0].version };
 }
 

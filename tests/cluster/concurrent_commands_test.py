@@ -149,8 +149,8 @@ def test_disabling_a_busy_flag_keeps_the_latest_edit(cluster):
         list(editors)
     assert (done.returncode, done.stderr) == (0, "")
     history = [x["definition"] for x in http(leader, "GET", "flags/busy?history=true")["items"]]
-    at, = (i for i, definition in enumerate(history) if "state" in definition)
-    assert history[at] == {**history[at + 1], "state": "DISABLED"}
+    at, = (i for i, definition in enumerate(history) if "kill" in definition)
+    assert history[at] == {**history[at + 1], "kill": True}
 
 
 def test_a_transaction_switches_a_flag(cluster):
@@ -181,7 +181,7 @@ def test_disabling_a_flag_that_becomes_inherited(cluster):
                 data = source.recv(65536)
                 if not data:
                     return
-                if b"if_version" in data and pending:
+                if b"switch_off" in data and pending:
                     http(leader, "DELETE", pending.pop())
                 (server if source is client else client).sendall(data)
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), delete_before_the_first_write) as proxy:
@@ -190,7 +190,7 @@ def test_disabling_a_flag_that_becomes_inherited(cluster):
                    "flag", "disable", "i", "-e", "child")
         proxy.shutdown()
     assert (done.returncode, done.stderr) == (0, "")
-    assert http(leader, "GET", own)["definition"] == {"percentage": 100, "state": "DISABLED"}
+    assert http(leader, "GET", own)["definition"] == {"percentage": 100, "kill": True}
 
 
 def test_export_without_a_quorum_exits_like_other_reads():

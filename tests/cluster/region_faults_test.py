@@ -535,7 +535,7 @@ class Alarms(Regions):
         us.cli(*disable)
         us.cli("service-account", "set", "ci", "--disabled")
         us.cli("secret", "destroy", "db", "--versions", "1")
-        self.assertIn(b"DISABLED", eu.ask("GET", "flags/checkout").body)
+        self.assertTrue(eu.get("flags/checkout")["definition"]["kill"])
         self.assertTrue(eu.get("service-accounts/ci")["disabled"])
         self.assertIn("destroyed", eu.cli("secret", "versions", "db"))
 

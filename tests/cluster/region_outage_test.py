@@ -129,13 +129,14 @@ class FlagsThatAreAlreadyOff(unittest.TestCase):
         eu, us = regions.join()
         eu.do("PUT", "environments/prod", dict(parent="default"))
         for name in "scheduled", "inherited", "idle", "late":
-            eu.do("PUT", "flags/" + name, dict(ON, state="DISABLED"))
+            eu.do("PUT", "flags/" + name, KILLED)
+        eu.do("PUT", "flags/fallback", dict(ON, state="DISABLED"))
         draft = "drafts/%d" % eu.do("POST", "drafts", dict(
             changes=[dict(kind="flag", key="scheduled", value=ON)])).json["id"]
         eu.do("POST", draft + ":schedule", dict(at="2100-01-01T00:00:00Z"))
         regions.settle()
         eu.door.kill()
-        for words in ["scheduled"], ["idle"], ["inherited", "--environment", "prod"]:
+        for words in ["scheduled"], ["idle"], ["fallback"], ["inherited", "--environment", "prod"]:
             us.cli("flag", "disable", *words)
         eu.door.start().wait_ready(PATIENCE)
         eventually(lambda: "flag_override" not in alarms(us))
@@ -143,6 +144,7 @@ class FlagsThatAreAlreadyOff(unittest.TestCase):
         self.assertFalse(is_on(eu, "inherited", "prod"))
         self.assertEqual([c["key"] for c in eu.get(draft)["conflicts"]], ["scheduled"])
         self.assertEqual(eu.get("flags/idle")["version"], 1)
+        self.assertIs(eu.do("POST", "flags/fallback:evaluate", {}).json["value"], False)
 
         regions.settle()
         with regions.without(eu):
@@ -283,6 +285,8 @@ class WithoutFailover(ThreeRegions):
         eventually(lambda: "flag_override" not in alarms(ap))
         self.assertEqual([name for name in flags if is_on(ap, name, "child")], [])
         self.assertEqual(refusals, [503, 503])
+        eu.cli("flag", "enable", "launched", "--environment", "base")
+        self.assertEqual(eu.get("flags/launched?environment=base")["definition"], launched)
 
     def test_a_kill_that_serves_on_races_a_local_disable(self):
         eu, ap = self.eu, self.ap

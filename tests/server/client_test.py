@@ -385,6 +385,12 @@ class ClientTest(ServerTest):
                          "CONFMAN_INVALID own - ERROR INVALID_CONTEXT")
         self.put("flags/f?environment=" + environment, '{"state":"DISABLED","percentage":1}')
         d.until(OK + " -1 - DISABLED ", "flag", "boolean", "f")
+        self.put("flags/f?environment=" + environment,
+                 '{"variants":{"on":true,"off":false},"defaultVariant":"on"}')
+        curl(self.node.url + "/v1/txn?environment=" + environment, "-H",
+             "Content-Type: application/json",
+             body=b'[{"op":"switch_off","kind":"flag","key":"f"}]')
+        d.until(OK + " 0 off DISABLED ", "flag", "boolean", "f")
         users = ["user-%d" % i for i in range(40)]
         self.put("flags/half?environment=" + environment, '{"percentage":50}')
         wait_until(lambda: d.ask("flag", "boolean", "half", "targetingKey=u").endswith(" SPLIT "),

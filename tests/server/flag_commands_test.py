@@ -78,7 +78,7 @@ class FlagCommandsTest(ServerTest):
         self.cli("flag", "set", "a-b", '{"percentage": 10}', "-e", "h", "--change-log", "start")
         self.cli("flag", "disable", "a-b", "-e", "h", "--change-log", "stop")
         first = str(self.history("h", "a-b")[1]["revision"])
-        self.assertIn('~ a-b\n  /state\n  + "DISABLED"',
+        self.assertIn('~ a-b\n  /kill\n  + true',
                       self.cli("flag", "diff", "-e", "h", "--from", first))
         for target in "v1", first:
             self.assertIn("confman flag rollback",

@@ -164,10 +164,10 @@ class FlagImportTest(ServerTest):
         self.assertIn("the targeting key is one of target_users",
                       self.flag("explain", "beta", "targetingKey=ann", "age=7"))
         self.flag("disable", "beta")
-        self.assertIn("DISABLED", self.flag("list"))
-        self.assertIn("(the caller's own default)", self.flag("eval", "beta"))
+        self.assertIn("KILLED", self.flag("list"))
+        self.assertEqual(self.flag("eval", "beta"), "false\toff\tDISABLED\n")
         self.flag("enable", "beta")
-        self.assertEqual(json.loads(self.flag("get", "beta"))["state"], "ENABLED")
+        self.assertNotIn("kill", json.loads(self.flag("get", "beta")))
         self.assertEqual(json.loads(self.flag("list", "--output", "json"))["flags"][0]["version"],
                          4)
         self.assertIn("/percentage", self.flag("set", "beta", '{"percentage": 101}', status=1))

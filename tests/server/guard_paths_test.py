@@ -241,8 +241,9 @@ class PathsTest(Base):
 
         def launch(name, **fields):
             return {"changes": [dict(kind="flag", key=name, value=dict(FLAG, **fields))]}
-        for name in "held-rolling", "held-due", "base":
+        for name in "held-rolling", "held-due":
             self.call("POST", "/v1/txn", launch(name, state="DISABLED"))
+        self.call("POST", "/v1/txn", launch("base", defaultVariant="off", kill=True))
         self.call("PUT", "/v1/flags/held-dependent", dict(
             FLAG, defaultVariant="off", targeting={"if": [True, "on"]},
             prerequisites=[{"flag": "base", "variant": "on"}]))
@@ -266,8 +267,9 @@ class PathsTest(Base):
         self.call("DELETE", "/v1/flags/held-rolling?environment=prod", code="guard_approvals")
         self.call("DELETE", "/v1/flags/base?environment=prod", code="rollout_overlaps")
         # The same definition in other bytes.
-        self.call("PUT", "/v1/flags/held-rolling?environment=prod", dict(FLAG, state="DISABLED"))
-        self.call("DELETE", "/v1/flags/held-rolling?environment=prod", code="rollout_overlaps")
+        self.call("PUT", "/v1/flags/base?environment=prod",
+                  dict(FLAG, defaultVariant="off", kill=True))
+        self.call("DELETE", "/v1/flags/base?environment=prod", code="rollout_overlaps")
         self.call("PUT", "/v1/flags/held-due?environment=prod", FLAG, "guard_approvals")
 
     def test_every_way_to_switch_a_flag_off_ends_its_rollout(self):

@@ -31,7 +31,7 @@ module.exports = {
     });
     const page = await open("#/flag?environment=default&name=rolling");
     await page.see(`Rollout ${id} is changing this flag`);
-    assert.strictEqual(await page.getByText("Switched off: everyone gets").count(), 0);
+    assert.strictEqual(await page.getByText("applications use the fallback").count(), 0);
     await close(page);
     await api("POST", `rollouts/${id}:abort`, {});
     await api("DELETE", "flags/rolling?now=true");
@@ -193,6 +193,7 @@ module.exports = {
       await page.see("while you were editing");
       if (moment === "overruled") {
         await page.hit("Switch on");
+        await page.getByRole("switch", { checked: true }).waitFor();
         await page.reload();
       }
       if (moment === "reviewing") {
@@ -226,6 +227,24 @@ module.exports = {
     await api("DELETE", "flags/parental?environment=elder");
     await api("DELETE", "environments/child");
     await api("DELETE", "environments/elder");
+  },
+
+  async flags_that_are_on_by_default_are_switched_off_edited_and_switched_on() {
+    const definition = { ...ON_OFF, defaultVariant: "on" };
+    const page = await opened("usual", definition);
+    await page.hit("usual in default", "switch");
+    await page.see("Switched off: everyone gets off.");
+    await page.enter("Owner", "ann");
+    await page.publish();
+    await page.see("published as version 3");
+    assert.strictEqual(await variant("usual", {}), "off");
+    await page.hit("usual in default", "switch");
+    await page.see("usual is on in default.");
+    assert.deepStrictEqual(await stored("usual"), { ...definition, metadata: { owner: "ann" } });
+    await api("PUT", "flags/usual", { ...definition, state: "DISABLED" });
+    await page.see("Disabled: applications use the fallback in their code");
+    await close(page);
+    await api("DELETE", "flags/usual");
   },
 
   async flags_keep_a_later_edit_when_a_switch_is_undone() {
@@ -364,12 +383,13 @@ module.exports = {
         [m.audienceOf({ ...on, targeting }), "Everyone, 1 exception"],
         [m.audienceOf({ variants, targeting: split("a", "b") }), "100%"],
         [m.flagInWords({ variants, targeting: split("a", "a") }).slice(-12), "50% a, 50% a"],
-        [m.describeChange({ kill: true }, { state: "DISABLED" })[0], "killed → disabled"],
+        [m.describeChange({ kill: true }, { state: "DISABLED" })[0], "disabled"],
+        [m.audienceOf({ ...plain, kill: true }), "Off"],
+        [m.audienceOf({ ...plain, state: "DISABLED" }), "Fallback in code"],
         [m.blockerIn({ prerequisites: [{ flag: "x", variant: "off" }] }, store), undefined],
         [m.planOf({ target_users: [] }).steps.length, 0],
         [m.withPlan(small, m.planOf(small)).percentage, 1.1],
         [m.defaultOf(m.withVariants({ ...small, variants: { on: 1 } }, { on: 1, off: 0 })), null],
-        [m.withTheirSwitch?.(on, plain, { ...plain, kill: true }).state, "DISABLED"],
       ].filter(([found, expected]) => found !== expected);
     }, ON_OFF);
     assert.deepStrictEqual(wrong, []);

@@ -43,7 +43,7 @@ module.exports = {
     await inspect(page, "review-switch");
     await page.confirm("Switch off");
     await page.see("sw-base is off in sw.");
-    assert.strictEqual((await flagIn("sw-base", "sw-prod")).state, "DISABLED");
+    assert.strictEqual((await flagIn("sw-base", "sw-prod")).kill, true);
 
     await page.hit("sw-a in sw-prod", "switch"); // nothing depends on this one
     await page.see("sw-a is off in sw-prod.");
@@ -77,8 +77,9 @@ module.exports = {
     await guard("big-", { flags: true, approvals: 1 });
     const page = await open("#/flags?show=big/big-prod");
     await page.hit("big-id in big", "switch");
+    await page.see("the flag has no off variant");
     await page.confirm("Switch off");
-    await page.see("big-id is off in big.");
+    await page.see("Fallback in code");
     assert.ok((await (await fetch(url)).text()).includes(variants));
     await close(page);
     await remove("big", "big-");

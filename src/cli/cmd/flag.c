@@ -67,7 +67,9 @@ static int run_list(const struct options *o, struct arena *arena)
         {
             const json_t *d = json_object_get(f, "definition");
             const char *state = jsonr_get_string(d, "state");
-            const char *shown = is_killed(d) ? "KILLED" : *state ? state : "ENABLED";
+            const char *shown = strcmp(state, "DISABLED") == 0 ? state
+                                : is_killed(d)                 ? "KILLED"
+                                                               : "ENABLED";
             table_add_cell(t, "%s", shown);
             table_add_cell(t, "%s", jsonr_get_string(d, "defaultVariant"));
             table_end_row(t, f);
@@ -478,6 +480,8 @@ static int send_change(const struct options *o, json_t *change, const char *expe
     if (strcmp(o->args[0], "disable") == 0 && !has_timeout)
         waiting.timeout_ms = OVERRIDE_TIMEOUT_MS;
     int status = door_post_expecting(&waiting, &path, buf_all(&body), expected, met, &answer);
+    if (status == EXIT_DONE && !jsonr_get_bool(answer, "local_override"))
+        cli_print_warning(answer);
     if (status == EXIT_DONE && o->json) {
         door_print(answer, false);
         putchar('\n');
@@ -490,67 +494,58 @@ static int send_change(const struct options *o, json_t *change, const char *expe
     return status;
 }
 
-/* "kill" and "enabled" switch a flag off too, whatever its state is. */
-static int lift_switches(const struct options *o, json_t *definition)
-{
-    if (cli_flag_is_overridden_in_region(o, option_text(o, "environment"), o->args[1]))
-        return cli_error(EXIT_REFUSED,
-                         "flag enable %s: it is switched off in this region only, and stays off "
-                         "until the home region has that change. When the home is reachable, run "
-                         "confman flag disable there, then enable it",
-                         o->args[1]);
-    if (jsonr_get_bool(definition, "kill"))
-        json_object_del(definition, "kill");
-    if (json_is_false(json_object_get(definition, "enabled")))
-        json_object_set_new(definition, "enabled", json_true());
-    return EXIT_DONE;
-}
-
 /* An inherited flag has no version in this environment yet. */
 static int64_t own_version(const json_t *flag)
 {
     return json_object_get(flag, "from") ? 0 : jsonr_get_integer(flag, "version");
 }
 
-/* Reads the flag, and writes it with the new state unless it has changed since. */
-static int rewrite_state(const struct options *o, struct arena *arena, bool enables, bool *conflict)
+/* How a server before release 0.4 refuses the operations that switch a flag. */
+static const char UNKNOWN_OP[] = "must be set or delete";
+
+static json_t *operation(const struct options *o, const char *op)
 {
-    json_t *flag;
-    int status = read_stored(o, true, arena, &flag);
+    return json_pack("{s:s,s:s,s:s}", "op", op, "kind", "flag", "key", o->args[1]);
+}
+
+/* For an older server: writes the flag with the new state, unless it has changed since it was
+ * read. */
+static int rewrite_state(const struct options *o, json_t *flag, bool enables, bool *conflict)
+{
     json_t *definition = json_object_get(flag, "definition");
     *conflict = false;
-    if (status == EXIT_DONE && !json_is_object(definition))
-        status = cli_error(EXIT_REFUSED,
-                           "flag: its definition is damaged; write it again with confman flag set");
-    if (status == EXIT_DONE && enables)
-        status = lift_switches(o, definition);
-    if (status == EXIT_DONE) {
-        json_object_set_new(definition, "state", json_string(enables ? "ENABLED" : "DISABLED"));
-        json_t *change = change_of("flag", o->args[1], definition);
-        json_object_set_new(change, "if_version", json_integer(own_version(flag)));
-        status =
-            send_change(o, change, enables ? NULL : "another version than if_version", conflict);
-    }
-    json_decref(flag);
-    return status;
+    if (!json_is_object(definition))
+        return cli_error(EXIT_REFUSED,
+                         "flag: its definition is damaged; write it again with confman flag set");
+    if (enables && jsonr_get_bool(definition, "kill"))
+        json_object_del(definition, "kill");
+    if (enables && json_is_false(json_object_get(definition, "enabled")))
+        json_object_set_new(definition, "enabled", json_true());
+    json_object_set_new(definition, "state", json_string(enables ? "ENABLED" : "DISABLED"));
+    json_t *change = change_of("flag", o->args[1], definition);
+    json_object_set_new(change, "if_version", json_integer(own_version(flag)));
+    return send_change(o, change, enables ? NULL : "another version than if_version", conflict);
 }
 
 /* A conditional write works with every server and for an inherited flag, but a distant client can
  * lose every race. After a conflict the server therefore makes the change, if it can. */
-static int run_disable(const struct options *o, struct arena *arena)
+static int disable_on_older_server(const struct options *o, json_t **flag, struct arena *arena)
 {
     enum { ATTEMPTS_MAX = 50 };
     bool again;
-    int status = rewrite_state(o, arena, false, &again);
-    if (again) {
-        json_t *change =
-            json_pack("{s:s,s:s,s:s}", "op", "disable", "kind", "flag", "key", o->args[1]);
-        /* An older server refuses this, and so does any server if the flag is inherited by now.
-         * After any refusal, the conditional write either succeeds or reports the reason. */
-        status = send_change(o, change, "", &again);
+    cli_error(EXIT_DONE, "warning: applications use the fallback in their code, which may be on; "
+                         "the flag can serve its off variant once all members run release 0.4");
+    int status = rewrite_state(o, *flag, false, &again);
+    /* After any refusal, the conditional write either succeeds or reports the reason. */
+    if (again)
+        status = send_change(o, operation(o, "disable"), "", &again);
+    for (int attempt = 1; again && attempt < ATTEMPTS_MAX; attempt++) {
+        json_decref(*flag);
+        status = read_stored(o, true, arena, flag);
+        if (status != EXIT_DONE)
+            return status;
+        status = rewrite_state(o, *flag, false, &again);
     }
-    for (int attempt = 1; again && attempt < ATTEMPTS_MAX; attempt++)
-        status = rewrite_state(o, arena, false, &again);
     if (again)
         cli_error(status,
                   "flag %s %s: nothing was written, because another client keeps changing the "
@@ -559,11 +554,42 @@ static int run_disable(const struct options *o, struct arena *arena)
     return status;
 }
 
+/* The flag is read first for --own, and for the message that explains a missing flag. */
+static int run_disable(const struct options *o, struct arena *arena)
+{
+    json_t *flag;
+    bool older = false;
+    int status = read_stored(o, true, arena, &flag);
+    if (status == EXIT_DONE)
+        status = send_change(o, operation(o, "switch_off"), UNKNOWN_OP, &older);
+    if (older)
+        status = disable_on_older_server(o, &flag, arena);
+    json_decref(flag);
+    return status;
+}
+
 /* Fails after a concurrent change, because that change may be a kill. */
 static int run_enable(const struct options *o, struct arena *arena)
 {
-    bool conflict;
-    return rewrite_state(o, arena, true, &conflict);
+    json_t *flag;
+    bool older = false, conflict;
+    int status = read_stored(o, true, arena, &flag);
+    if (status == EXIT_DONE &&
+        cli_flag_is_overridden_in_region(o, option_text(o, "environment"), o->args[1]))
+        status = cli_error(EXIT_REFUSED,
+                           "flag enable %s: it is switched off in this region only, and stays off "
+                           "until the home region has that change. When the home is reachable, run "
+                           "confman flag disable there, then enable it",
+                           o->args[1]);
+    if (status == EXIT_DONE) {
+        json_t *change = operation(o, "switch_on");
+        json_object_set_new(change, "if_version", json_integer(own_version(flag)));
+        status = send_change(o, change, UNKNOWN_OP, &older);
+    }
+    if (older)
+        status = rewrite_state(o, flag, true, &conflict);
+    json_decref(flag);
+    return status;
 }
 
 /* ---- confman flag ---- */
@@ -583,8 +609,10 @@ static const struct cli_option opt_format = { "format", OPTION_TEXT,
                                                       "flagd)" };
 
 static const struct cli_verb flag_verbs[] = {
-    { "list", VERB_READS, run_list, .text = "list flags", .options = { &opt_environment, &opt_own },
-      .ignores = "dry-run format" },
+    { "list", VERB_READS, run_list,
+      .text = "list flags. A KILLED flag serves its default variant; with a DISABLED one, "
+              "applications use the fallback in their code",
+      .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
     { "get NAME", VERB_READS, run_get_one, .text = "print a definition",
       .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
     { "set NAME [DEFINITION|-]", VERB_WRITES, run_set, .would = "set flag $1",
@@ -602,10 +630,10 @@ static const struct cli_verb flag_verbs[] = {
       .text = "evaluate a flag, and show each step", .options = { &opt_environment },
       .ignores = "dry-run format" },
     { "enable NAME", VERB_WRITES, run_enable, .would = "enable flag $1",
-      .text = "turn a flag on, even if it has kill: true or enabled: false",
+      .text = "turn a flag on again, with its rules",
       .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now }, .ignores = "format" },
     { "disable NAME", VERB_WRITES, run_disable, .would = "disable flag $1",
-      .text = "turn a flag off: everybody gets the default",
+      .text = "turn a flag off: everybody gets its off variant",
       .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now }, .ignores = "format" },
     { "history NAME", VERB_READS, run_history, .text = "list the versions, newest first",
       .options = { &opt_environment, &opt_history_revision } },

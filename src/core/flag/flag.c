@@ -285,6 +285,18 @@ static enum err take_member(struct making *m, const struct fval_member *v)
     return ERR_FLAG_INVALID;
 }
 
+static void check_switch_metadata(struct flag *f, const struct fval *metadata)
+{
+    const struct fval *off = fval_find(metadata, SPAN(FLAG_OFF_VARIANT));
+    if (off && off->type == FVAL_TEXT && find_variant(f, fval_span(off)) < 0)
+        f->tolerated = "/metadata/" FLAG_OFF_VARIANT ": there is no variant of this name";
+    /* Removing "kill" alone would leave the off variant as the default. */
+    if (fval_find(metadata, SPAN(FLAG_SAVED_DEFAULT)))
+        f->tolerated =
+            "/metadata/" FLAG_SAVED_DEFAULT ": only a flag that is off has this; move it "
+            "to defaultVariant, or use confman flag enable of release 0.4 or later";
+}
+
 static enum err finish(struct making *m, const struct fval *def)
 {
     static const struct variant on_off[] = { { SPAN("on"), SPAN("true") },
@@ -310,6 +322,7 @@ static enum err finish(struct making *m, const struct fval *def)
     f->first = find_variant(f, name);
     if (f->first < 0 && first && first->type == FVAL_TEXT)
         return refuse(m, "/defaultVariant: there is no variant of this name");
+    check_switch_metadata(f, fval_find(def, SPAN("metadata")));
     return ERR_OK;
 }
 

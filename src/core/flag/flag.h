@@ -28,6 +28,11 @@ enum {
     FLAG_WHY_MAX = 240,
 };
 
+/* Names in a flag's metadata: the variant to serve while the flag is switched off, and the default
+ * variant to restore when it is switched on. */
+#define FLAG_OFF_VARIANT "offVariant"
+#define FLAG_SAVED_DEFAULT "defaultVariantWhenOn"
+
 /* ---- JSON values ---- */
 
 enum fval_type { FVAL_NULL, FVAL_FALSE, FVAL_TRUE, FVAL_NUMBER, FVAL_TEXT, FVAL_LIST, FVAL_OBJECT };
@@ -36,7 +41,7 @@ struct fval_member;
 struct fval {
     uint8_t type;
     bool indexed; /* an index by name follows the members; see fval_make_object */
-    uint32_t n; /* bytes of a text, items, members */
+    uint32_t n;   /* bytes of a text, items, members */
     union {
         double number;
         const uint8_t *text;

@@ -185,7 +185,14 @@ bool flagset_change_is_kill_switch(struct span before, struct span after, struct
      * Adding a duplicate does not count. Clients receive the text unchanged, and some JSON parsers
      * use the first of the duplicates, so an added one could change the flag for those clients. */
     struct span plain = flagset_drop_repeated_fields(before, arena);
-    return plain.len != before.len && only_switches_off(plain, after, arena);
+    if (plain.len != before.len && only_switches_off(plain, after, arena))
+        return true;
+    /* A guard may have let a flag be created because it was off. Switching it off again must not
+     * make it serve a value that nobody has approved. */
+    struct span off = flagset_switch_off(before, arena);
+    return off.len && only_switches_off(off, after, arena) &&
+           (!flagset_is_flag_switched_off(before, arena) ||
+            flagset_flag_is_off_and_serves_false(off, arena));
 }
 
 static void write_field(struct span name, struct span raw, struct buf *out)

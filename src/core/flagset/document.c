@@ -122,6 +122,8 @@ static bool can_be_said(const struct fval *def, struct flagset *s, enum flagset_
     const struct fval *needs = fval_find(def, SPAN("prerequisites"));
     const struct fval *targeting = fval_find(def, SPAN("targeting"));
     bool share = percentage_of(def) > 0;
+    if (flagset_is_killed(def)) /* It is sent without its rules. */
+        return true;
     if ((needs && needs->n) || (targeting && is_ours(targeting, s, 0)))
         return false;
     return is_own_hash(fval_find(def, SPAN("bucketing")), hash) ||

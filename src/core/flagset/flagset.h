@@ -138,11 +138,20 @@ const char *flagset_build_conditional_flag_definition(struct span before, struct
                                                       struct buf *out);
 /* Whether the definition switches its flag off for everybody. */
 bool flagset_is_flag_switched_off(struct span definition, struct arena *arena);
+/* These return the definition switched, or an empty span if it is no object. Off, it serves its
+ * off variant to everybody; the result is also empty if it has none. Disabled, it serves no value.
+ * Switching on reverses both. */
+struct span flagset_switch_off(struct span definition, struct arena *arena);
+struct span flagset_disable(struct span definition, struct arena *arena);
+struct span flagset_switch_on(struct span definition, struct arena *arena);
+/* True if flagset_switch_off would change nothing. */
+bool flagset_serves_off_variant(struct span definition, struct arena *arena);
 /* Keeps only the last of the fields with the same name, at every depth. A stored flag may repeat a
  * field, but a transaction may not. The remaining text is unchanged. */
 struct span flagset_drop_repeated_fields(struct span definition, struct arena *arena);
-/* True if `after` switches the flag off and differs from `before` in nothing else. A kill that
- * can switch somebody on, because the default variant is true or "on", does not count. */
+/* True if `after` switches the flag off, as flagset_switch_off does or with one field, and differs
+ * from `before` in nothing else. A kill that can switch somebody on, because the default variant is
+ * true or "on", does not count. */
 bool flagset_change_is_kill_switch(struct span before, struct span after, struct arena *arena);
 /* Returns `definition`, switched off in the way that `off` is. It is disabled instead if a kill
  * could switch somebody on. If `definition` is no JSON object, returns `off`. */

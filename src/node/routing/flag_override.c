@@ -223,6 +223,16 @@ static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
            !rollout_find_active_by_changed_key(active, kv_key(flag));
 }
 
+/* Returns `flag` switched to its off variant, if the override serves that variant too. Otherwise,
+ * or if the flag no longer has one, returns an empty span. */
+static struct span with_off_variant(struct node *n, const struct kv_version *flag,
+                                    const struct kv_version *override)
+{
+    bool serves = n->machine.level >= MACHINE_LEVEL_0_4 &&
+                  flagset_serves_off_variant(kv_value(override), &n->turn);
+    return serves ? flagset_switch_off(kv_value(flag), &n->turn) : SPAN_NONE;
+}
+
 /* True if a flag override can be deleted. That is so in three cases:
  * - The replicated flag is deleted.
  * - The replicated flag is already off for everybody, and a request to switch it off in the home
@@ -233,8 +243,13 @@ static bool is_obsolete(struct node *n, struct kill_switch_check *check,
                         const struct kv_version *override, struct span key)
 {
     const struct kv_version *now = stored_flag(n, key), *history[HISTORY_MAX];
-    if (!now || (span_equal(kv_key(now), key) && is_off_for_everybody(n, now, override) &&
-                 !kill_switch_needs_write_even_if_flag_is_off(check, now)))
+    /* A disabled flag does not replace an off variant, because an application's fallback may be
+     * on. */
+    bool weaker = now && with_off_variant(n, now, override).len &&
+                  !flagset_serves_off_variant(kv_value(now), &n->turn);
+    if (!now ||
+        (span_equal(kv_key(now), key) && !weaker && is_off_for_everybody(n, now, override) &&
+         !kill_switch_needs_write_even_if_flag_is_off(check, now)))
         return true;
     size_t count = kv_versions(n->machine.kv, key, 0, history, HISTORY_MAX);
     for (size_t i = 0; i < count && history[i]->mod_revision > override->mod_revision; i++) {
@@ -288,7 +303,9 @@ static struct span build_change(struct node *n, const struct kv_version *overrid
     struct buf body;
     struct jsonw w;
     CHECK(now && flagset_key_split(key, &environment, &name));
-    struct span off = flagset_apply_kill_switch(kv_value(now), kv_value(override), &n->turn);
+    struct span off = with_off_variant(n, now, override);
+    if (!off.len)
+        off = flagset_apply_kill_switch(kv_value(now), kv_value(override), &n->turn);
     if (!stays_off(off, override, &n->turn))
         off = flagset_apply_kill_switch(kv_value(now), SPAN("{\"state\":\"DISABLED\"}"), &n->turn);
     buf_open(&body, &n->alloc);

@@ -92,11 +92,36 @@ async function follow(name, client) {
   }
 }
 
+// A flag that is switched off is off also for an application whose fallback is true.
+async function switchOff(name, client) {
+  const flag = `${name}-switched`;
+  const is = (value) => until(`${name} sees ${value}`, async () =>
+    (await client.getBooleanValue(flag, !value, { targetingKey: 'u' })) === value);
+  const send = async (op) => assert((await fetch(`http://${writes}/v1/txn`, {
+    method: 'POST', body: JSON.stringify([{ op, kind: 'flag', key: flag }]),
+    headers: { 'content-type': 'application/json' },
+  })).ok);
+  const onByDefault = { variants: { on: true, off: false }, defaultVariant: 'on' };
+  for (const definition of [{ percentage: 100 }, onByDefault]) {
+    await put(flag, definition);
+    await is(true);
+    await send('switch_off');
+    await is(false);
+    await send('switch_on');
+    await is(true);
+  }
+  // In-process providers get a flag with prerequisites only while it is off.
+  await put(flag, { ...onByDefault, prerequisites: [{ flag: 'colour', variant: 'red' }] });
+  await send('switch_off');
+  await is(false);
+}
+
 async function run(name, client, contexts) {
   await check(client, contexts);
   told[name] = await sides(client, contexts);
   await contexts({ targetingKey: 'u' });
   await follow(name, client);
+  await switchOff(name, client);
 }
 
 const still = async () => {};

@@ -1,46 +1,34 @@
-/* Implements the operation "disable" of POST /v1/txn. Each attempt reads the flag's current
- * definition and writes it back with the state DISABLED. A concurrent edit of the flag is therefore
- * kept, and causes no conflict. */
+/* Implements the operations "switch_off", "switch_on" and "disable" of POST /v1/txn. Each attempt
+ * reads the flag's current definition and writes it back switched. A concurrent edit of the flag is
+ * therefore kept, and causes no conflict. */
 #include "api/rest/change/change.h"
 #include "core/flagset/flagset.h"
 
-static void write_definition(struct buf *b, const struct jdoc *stored)
+static bool is_op(const struct jdoc *item, const char *op)
 {
-    const char *state = "\"DISABLED\"", *comma = "";
-    buf_text(b, "{");
-    for (uint32_t i = 0; i < stored->n; i++) {
-        const struct jdoc *field = &stored->items[i];
-        buf_text(b, comma);
-        comma = ",";
-        jdoc_write_text(field->name, b);
-        buf_text(b, ":");
-        if (span_is(field->name, "state"))
-            buf_text(b, state);
-        else
-            jdoc_write(field, b);
-    }
-    if (!jdoc_get(stored, "state"))
-        buf_format(b, "%s\"state\":%s", comma, state);
-    buf_text(b, "}");
+    return span_is(jdoc_get_text(item, "op"), op);
 }
 
-/* Replaces the request's list of changes with one write of the flag `definition`, with its state
- * set to DISABLED. */
+static bool is_switch(const struct jdoc *item)
+{
+    return is_op(item, "switch_off") || is_op(item, "switch_on") || is_op(item, "disable");
+}
+
+/* Replaces the request's list of changes with one write of the flag `definition`. */
 static enum err expand(struct rest_call *call, struct span definition, struct arena *arena,
                        const char **detail)
 {
     const struct jdoc *item = call->flag_switch;
-    struct jdoc *stored, *list;
+    struct jdoc *list;
     struct buf b;
-    definition = flagset_drop_repeated_fields(definition, arena);
-    if (change_body(definition, arena, &stored, detail) != ERR_OK || stored->type != JDOC_OBJECT)
+    if (!definition.len)
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "the flag's definition is damaged; write it again");
     buf_open(&b, arena->alloc);
     buf_text(&b, "[{\"value\":");
-    write_definition(&b, stored);
+    buf_span(&b, definition);
     for (uint32_t i = 0; i < item->n; i++) {
-        if (span_is(item->items[i].name, "op"))
+        if (span_is(item->items[i].name, "op") || span_is(item->items[i].name, "value"))
             continue;
         buf_text(&b, ",");
         jdoc_write_text(item->items[i].name, &b);
@@ -56,36 +44,86 @@ static enum err expand(struct rest_call *call, struct span definition, struct ar
 
 enum err flag_parse_kill_switch(struct rest_call *call, struct arena *arena, const char **detail)
 {
-    const struct jdoc *list = call->change->list;
-    bool disables = false;
-    for (uint32_t i = 0; i < list->n && !disables; i++)
-        disables = span_is(jdoc_get_text(&list->items[i], "op"), "disable");
-    if (!disables)
+    const struct jdoc *list = call->change->list, *item = NULL;
+    for (uint32_t i = 0; i < list->n && !item; i++)
+        item = is_switch(&list->items[i]) ? &list->items[i] : NULL;
+    if (!item)
         return ERR_OK;
-    if (list->n > 1 || !span_is(jdoc_get_text(list->items, "kind"), "flag") ||
-        jdoc_get(list->items, "value"))
+    const struct jdoc *value = jdoc_get(item, "value");
+    if (list->n > 1 || !span_is(jdoc_get_text(item, "kind"), "flag"))
         return http_refuse(detail, ERR_BAD_REQUEST,
-                           "disable must be the only change, with the kind flag and "
-                           "without a value");
-    call->flag_switch = list->items;
+                           "switching a flag must be the only change, with the kind flag");
+    if (value && (is_op(item, "disable") || value->type != JDOC_OBJECT))
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "only switch_off and switch_on take a value, which is a definition");
+    call->flag_switch = item;
     /* Use a placeholder definition, so that the request can be routed and authorized.
-     * flag_plan_kill_switch replaces it with the stored definition before anything is
-     * written. */
-    return expand(call, SPAN("{\"percentage\":0}"), arena, detail);
+     * flag_plan_kill_switch replaces it before anything is written. */
+    return expand(call,
+                  is_op(item, "switch_on") ? SPAN("{\"percentage\":0}")
+                                           : SPAN("{\"percentage\":0,\"kill\":true}"),
+                  arena, detail);
+}
+
+/* Finds the definition to switch. Only "disable" does not look in the environment's ancestors. */
+static enum err find_definition(const struct rest_call *call, const struct kv *kv,
+                                struct arena *arena, struct span *out, const char **detail)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX], name;
+    const struct jdoc *given = jdoc_get(call->flag_switch, "value");
+    bool own = is_op(call->flag_switch, "disable");
+    if (given) {
+        *out = jdoc_serialize(given, arena);
+        return ERR_OK;
+    }
+    size_t levels = flagset_key_split(call->change->items[0].key, &chain[0], &name);
+    if (levels && !own)
+        levels = environment_load_current_ancestry(kv, chain[0], arena, chain);
+    for (size_t i = 0; i < levels; i++) {
+        struct span key = flagset_key(arena, chain[i], name);
+        const struct kv_version *v = kv_get(kv, key, 0);
+        if (!v)
+            continue;
+        *out = kv_value(v);
+        return config_authorize_read(call->world, key, SPAN_NONE);
+    }
+    *detail = own ? "this environment has no flag of its own with this name" : NULL;
+    return own ? ERR_NOT_FOUND : ERR_FLAG_NOT_FOUND;
+}
+
+static struct span switched(struct rest_call *call, struct span definition, struct arena *arena)
+{
+    if (is_op(call->flag_switch, "switch_on"))
+        return flagset_switch_on(definition, arena);
+    if (is_op(call->flag_switch, "disable"))
+        return flagset_disable(definition, arena);
+    /* The guards of an older member would not recognize the result as a kill switch. */
+    bool can = call->world->machine && call->world->machine->level >= MACHINE_LEVEL_0_4;
+    struct span off = can ? flagset_switch_off(definition, arena) : SPAN_NONE;
+    if (off.len)
+        return off;
+    change_set_warn(call->change,
+                    can ? "applications use the fallback in their code, because the flag has no "
+                          "off variant; name one in its metadata, as \"" FLAG_OFF_VARIANT "\""
+                        : "applications use the fallback in their code, which may be on; the flag "
+                          "can serve its off variant once all members run release 0.4");
+    return flagset_disable(definition, arena);
 }
 
 bool flag_plan_kill_switch(struct rest_call *call, const struct kv *kv, struct arena *arena,
                            struct http_answer *out)
 {
-    const char *detail = "this environment has no flag of its own with this name";
+    const char *detail = NULL;
+    struct span definition;
     /* Report validation errors before reading the flag. For an invalid request, the caller's
      * permission to read the flag has not been checked. */
     if (call->change->n_faults) {
         change_problem(call->change, arena, out);
         return false;
     }
-    const struct kv_version *v = kv_get(kv, call->change->items[0].key, 0);
-    enum err e = v ? expand(call, kv_value(v), arena, &detail) : ERR_NOT_FOUND;
+    enum err e = find_definition(call, kv, arena, &definition, &detail);
+    if (e == ERR_OK)
+        e = expand(call, switched(call, definition, arena), arena, &detail);
     if (e != ERR_OK)
         http_build_error(e, detail, arena, out);
     return e == ERR_OK;

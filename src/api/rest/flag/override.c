@@ -33,11 +33,13 @@ void rest_add_flag_override_warning(struct jsonw *w, const struct rest_call *cal
     if (!call->override_region.len)
         return;
     bool dry_run = call->change && call->change->dry_run;
+    const char *also = call->change ? change_set_warning(call->change, arena) : NULL;
     jsonw_put_bool(w, "local_override", true);
     jsonw_put_text(w, "warning",
                    arena_format_span(arena,
                                      "%sswitched off in region %.*s only, because the home region "
-                                     "is unavailable; the change %s sent there when it is back",
+                                     "is unavailable; the change %s sent there when it is back%s%s",
                                      dry_run ? "would be " : "", SPAN_ARG(call->override_region),
-                                     dry_run ? "would be" : "is"));
+                                     dry_run ? "would be" : "is", also ? "; " : "",
+                                     also ? also : ""));
 }

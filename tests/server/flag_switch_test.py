@@ -1,0 +1,136 @@
+"""A flag that is switched off serves its off variant, and gets its rules back when it is on."""
+import json
+import subprocess
+
+import pytest
+
+from lib.node import Node, confman_bin, target
+from lib.web import curl
+
+pytestmark = pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
+
+ON_OFF = {"on": True, "off": False}
+STAFF = {"if": [{"var": "guest"}, "off", None]}
+COLORS = {"variants": {"red": "r", "blue": "b"}, "defaultVariant": "red"}
+# Name: the definition, and what it serves when it is off.
+FLAGS = {
+    "share": ({"percentage": 10, "target_users": ["ann"]}, False),
+    "bare": ({"enabled": True}, False),
+    "static": ({"state": "ENABLED", "variants": ON_OFF, "defaultVariant": "on"}, False),
+    "ruled": ({"variants": ON_OFF, "defaultVariant": "on", "targeting": STAFF,
+               "metadata": {"owner": "shop"}}, False),
+    "no-default": ({"variants": {"yes": True, "no": False}, "defaultVariant": None}, False),
+    "dependent": ({"variants": ON_OFF, "defaultVariant": "on",
+                   "prerequisites": [{"flag": "bare", "variant": "on"}]}, False),
+    "named": (dict(COLORS, metadata={"offVariant": "blue"}), "b"),
+    "called-off": ({"variants": {"on": 5, "off": 0}, "percentage": 100}, 0),
+}
+
+
+@pytest.fixture(scope="module")
+def node():
+    with Node() as server:
+        yield server
+
+
+def cli(node, *words, status=0):
+    done = subprocess.run([confman_bin(), *words, "--endpoint", node.endpoint], text=True,
+                          input="", capture_output=True, check=False, timeout=120)
+    assert done.returncode == status, done
+    return done
+
+
+def http(node, method, path, body=None, *more):
+    return curl(node.url + path, "-X", method, "-H", "Content-Type: application/json", *more,
+                body=None if body is None else json.dumps(body).encode())
+
+
+def switch(node, op, name, query="", *more, **fields):
+    return http(node, "POST", "/v1/txn" + query, [dict(op=op, kind="flag", key=name, **fields)],
+                *more)
+
+
+def served(node, name, environment="default"):
+    return http(node, "POST", "/ofrep/v1/evaluate/flags/" + name,
+                {"context": {"targetingKey": "ann"}},
+                "-H", "X-Confman-Environment: " + environment).json.get("value")
+
+
+def stored(node, name, environment="default"):
+    return http(node, "GET", f"/v1/flags/{name}?environment={environment}").json["definition"]
+
+
+@pytest.mark.parametrize("name", FLAGS)
+def test_off_and_on_again_in_a_guarded_environment_that_inherits_the_flag(node, name):
+    definition, off = FLAGS[name]
+    base, prod = "base-" + name, "prod-" + name
+    http(node, "PUT", "/v1/environments/" + prod, {"parent": base})
+    assert http(node, "PUT", f"/v1/flags/{name}?environment={base}", definition).status == 201
+    guard = {"flags": True, "approvals": 1, "environments": [prod]}
+    assert http(node, "PUT", "/v1/guards/" + name, guard).status == 201
+
+    cli(node, "flag", "disable", name, "-e", prod, "--dry-run")
+    assert stored(node, name, prod) == definition
+    assert cli(node, "flag", "disable", name, "-e", prod).stderr == ""
+    assert json.dumps(served(node, name, prod)) == json.dumps(off)
+    assert "KILLED" in cli(node, "flag", "list", "-e", prod).stdout
+    assert switch(node, "switch_off", name, environment=prod).json["changed"] == 0
+    assert stored(node, name, base) == definition
+
+    assert switch(node, "switch_on", name, environment=prod).json["code"] == "guard_approvals"
+    http(node, "DELETE", "/v1/guards/" + name)
+    cli(node, "flag", "enable", name, "-e", prod)
+    assert stored(node, name, prod) == definition
+
+
+def test_a_flag_without_an_off_variant_is_disabled_with_a_warning(node):
+    http(node, "PUT", "/v1/flags/color?environment=none", COLORS)
+    for more in ["--dry-run"], []:
+        assert "offVariant" in cli(node, "flag", "disable", "color", "-e", "none", *more).stderr
+    assert stored(node, "color", "none") == dict(COLORS, state="DISABLED")
+    assert "DISABLED" in cli(node, "flag", "list", "-e", "none").stdout
+    typo = dict(COLORS, metadata={"offVariant": "green"})
+    assert "offVariant" in http(node, "PUT", "/v1/flags/typo", typo).json["detail"]
+
+
+def test_disable_keeps_its_meaning(node):
+    http(node, "PUT", "/v1/flags/old", {"percentage": 100})
+    for op, value in (("disable", None), ("switch_off", False), ("disable", None),
+                      ("switch_on", True)):
+        assert switch(node, op, "old").status == 200
+        assert served(node, "old") is value
+
+
+def test_switching_off_cannot_publish_an_unapproved_variant(node):
+    definition = {"state": "DISABLED", "percentage": 0, "metadata": {"offVariant": "on"}}
+    http(node, "PUT", "/v1/flags/sly", definition)
+    http(node, "PUT", "/v1/guards/sly", {"flags": True, "approvals": 1})
+    assert switch(node, "switch_off", "sly").json["code"] == "guard_approvals"
+
+
+def test_removing_kill_alone_is_refused_if_the_default_was_replaced(node):
+    assert switch(node, "switch_off", "by-hand", value=FLAGS["static"][0]).status == 200
+    answer = http(node, "PUT", "/v1/flags/by-hand", dict(stored(node, "by-hand"), kill=False))
+    assert "confman flag enable" in answer.json["detail"]
+
+
+def test_an_inherited_flag_needs_read_in_its_environment():
+    with Node() as node:
+        http(node, "PUT", "/v1/environments/prod", {"parent": "default"})
+        http(node, "PUT", "/v1/flags/f", {"percentage": 5})
+        for line in ("role add ops", "user add ann:pw", "user grant-role ann ops",
+                     "role grant-permission ops readwrite confman/flag/prod/ --prefix",
+                     "user add root:pw", "user grant-role root root", "auth enable"):
+            cli(node, *line.split())
+        assert switch(node, "switch_off", "f", "?environment=prod", "-u", "ann:pw").status == 403
+        cli(node, *"role grant-permission ops read confman/flag/default/f --user root:pw".split())
+        assert switch(node, "switch_off", "f", "?environment=prod", "-u", "ann:pw").status == 200
+
+
+def test_an_older_cluster_version_disables_the_flag_with_a_warning():
+    with Node(args=["--hold-level", "31"]) as node:
+        http(node, "PUT", "/v1/flags/f", {"percentage": 100})
+        assert "release 0.4" in cli(node, "flag", "disable", "f").stderr
+        assert stored(node, "f") == {"percentage": 100, "state": "DISABLED"}
+        cli(node, "flag", "enable", "f")
+        assert served(node, "f") is True
