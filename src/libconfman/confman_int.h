@@ -64,9 +64,10 @@ struct item {
     enum confman_type type;
     double number;
     bool truth;
-    bool secret; /* The value contains a secret. */
-    bool staged; /* It is the new value of a rollout. */
-    bool sealed; /* It is unresolved because the server is sealed. */
+    bool secret;  /* The value contains a secret. */
+    bool staged;  /* It is the new value of a rollout. */
+    bool sealed;  /* It is unresolved because the server is sealed. */
+    bool as_text; /* It is unresolved, but is meant as text. */
     uint64_t template_hash;
     int64_t version, revision;
 };

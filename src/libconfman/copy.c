@@ -54,7 +54,7 @@ static bool same_template(const struct item *a, const struct item *b)
 
 static bool same_config(const struct item *a, const struct item *b)
 {
-    return same_template(a, b) && a->secret == b->secret &&
+    return same_template(a, b) && a->secret == b->secret && a->as_text == b->as_text &&
            span_equal(a->unresolved, b->unresolved) && span_equal(a->value, b->value);
 }
 
@@ -689,7 +689,7 @@ enum confman_code confman_copy_get(struct confman_copy *copy, const char *key,
         return CONFMAN_UNAVAILABLE;
     size_t at = place_of(p, span_text(key));
     bool there = at < p->n && span_is(p->items[at].key, key);
-    bool unresolved = there && p->items[at].unresolved.len;
+    bool unresolved = there && p->items[at].unresolved.len && !p->items[at].as_text;
     if (there && !unresolved)
         *out = config_make(&p->items[at]);
     copy_release(copy, p);

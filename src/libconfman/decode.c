@@ -96,6 +96,7 @@ bool decode_item(const struct jdoc *v, struct arena *arena, struct item *out)
     (void)text_of(v, "unresolved", &out->unresolved);
     out->secret = jdoc_get(v, "secret") != NULL;
     out->staged = jdoc_get_bool(v, "staged");
+    out->as_text = jdoc_get_bool(v, "as_text");
     /* The second text is that of older servers. */
     out->sealed = ends_with(out->unresolved, err_native_text(ERR_SEALED)) ||
                   ends_with(out->unresolved, err_text(ERR_SEALED));

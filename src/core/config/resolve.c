@@ -200,6 +200,7 @@ static bool resolve_config(struct resolve_context *r, const struct frame *at,
     if (!known)
         return fail_reference(r, ERR_COMPACTED, "is not known any more as it was at that revision",
                               reference);
+    r->target_is_missing = !there;
     if (!there) { /* only callers with read permission learn that the key is missing */
         full = config_build_store_key(r->arena, environment, key);
         fresh = false;
@@ -221,6 +222,13 @@ static bool resolve_config(struct resolve_context *r, const struct frame *at,
 
 /* ---- secrets ---- */
 
+/* True if the config was created under release 0.1 or 0.2. */
+static bool is_legacy(const struct resolve_context *r, struct span key)
+{
+    const struct kv_version *v = r->world->machine && key.len ? kv_get(r->kv, key, 0) : NULL;
+    return v && machine_is_legacy(r->world->machine, kv_create_revision(v));
+}
+
 static bool extract_field(struct resolve_context *r, struct span data, struct span member,
                           struct span reference, struct arena *scratch, struct typed_value *out)
 {
@@ -233,7 +241,9 @@ static bool extract_field(struct resolve_context *r, struct span data, struct sp
     if (jdoc_read(data, scratch, &doc, &fault) != ERR_OK)
         return fail_reference(r, ERR_REFERENCE_UNKNOWN, "is not JSON", reference);
     const struct jdoc *v = member.len ? jdoc_member(doc, member) : doc;
-    if (!v || v->type == JDOC_NULL) /* the text "null" must not become a password */
+    /* The text "null" must not become a password. A JSON config of an older release may expect a
+     * null, though. */
+    if (!v || (v->type == JDOC_NULL && !is_legacy(r, r->json_key)))
         return fail_reference(r, ERR_REFERENCE_UNKNOWN, "has no such member", reference);
     buf_open(&b, r->arena->alloc);
     if (v->type == JDOC_STRING) {
@@ -494,8 +504,9 @@ static bool expand_value(struct resolve_context *r, const struct frame *at, stru
 }
 
 /* An error names only the reference that failed. If another one leads to a secret, this adds it to
- * the detail, so that clients do not pass the unresolved text to a program as a password. */
-static void report_hidden_secret(struct resolve_context *r, struct frame at, struct typed_value in)
+ * the detail, so that clients do not pass the unresolved text to a program as a password. Returns
+ * true if there is such a secret. */
+static bool report_hidden_secret(struct resolve_context *r, struct frame at, struct typed_value in)
 {
     struct span secret = SPAN_NONE;
     struct resolve_context search = *r;
@@ -510,6 +521,15 @@ static void report_hidden_secret(struct resolve_context *r, struct frame at, str
         r->detail =
             arena_text(r->arena, ARENA_JOIN(r->arena, span_text(r->detail),
                                             SPAN("; the value also uses ${"), secret, SPAN("}")));
+    return secret.len > 0;
+}
+
+/* True if the reference that failed is malformed or names no config. A malformed reference to a
+ * secret is still meant as one. */
+static bool leads_nowhere(const struct resolve_context *r, struct span value)
+{
+    return r->target_is_missing ||
+           (r->err == ERR_REFERENCE_INVALID && !memmem(value.data, value.len, "${secret:", 9));
 }
 
 enum err resolve(struct resolve_context *r, struct span key, struct span environment,
@@ -519,13 +539,17 @@ enum err resolve(struct resolve_context *r, struct span key, struct span environ
     struct typed_value found = { value, type };
     r->err = ERR_OK;
     r->template_hash = 0;
-    r->needs_secret = false;
+    r->needs_secret = r->target_is_missing = false;
+    r->json_key = type == KV_JSON ? key : SPAN_NONE;
     bool good = expand_value(r, &at, found, &found);
     CHECK(good == (r->err == ERR_OK));
     bool secret_failed = !good && r->needs_secret && strstr(r->detail, "${secret:");
+    bool has_secret = r->needs_secret;
     if (!good && r->secrets && !secret_failed && r->err != ERR_REFERENCE_LIMIT)
-        report_hidden_secret(r, at, (struct typed_value){ value, type });
-    *out = found.value;
+        has_secret |= report_hidden_secret(r, at, (struct typed_value){ value, type });
+    r->is_text =
+        !good && type == KV_BYTES && !has_secret && leads_nowhere(r, value) && is_legacy(r, key);
+    *out = r->is_text ? value : found.value;
     return r->err;
 }
 

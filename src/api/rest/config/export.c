@@ -365,8 +365,9 @@ static enum err env_value(struct rest_export *x, const struct kv *kv, const stru
     };
     enum err e = resolve(&r, kv_key(v), c->environment, kv_value(v), v->type, value);
     x->work += resolve_reset_limits(&r);
-    if (e != ERR_OK)
-        x->detail = resolve_error_message(&r, kv_key(v), c->environment, x->arena);
+    if (e == ERR_OK || r.is_text)
+        return ERR_OK;
+    x->detail = resolve_error_message(&r, kv_key(v), c->environment, x->arena);
     return e;
 }
 

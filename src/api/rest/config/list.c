@@ -199,7 +199,7 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
         revealed |= item->secret;
         if (e == ERR_PROVIDER)
             *failure = (struct list_failure){ e, r.detail };
-        else if (e != ERR_OK && call->resolves_all && failure->err == ERR_OK)
+        else if (e != ERR_OK && !r.is_text && call->resolves_all && failure->err == ERR_OK)
             *failure = (struct list_failure){ err_http(e) == 404 ? ERR_REFERENCE_UNKNOWN : e,
                                               resolve_error_message(&r, item->mark.key,
                                                                     call->environment, arena) };

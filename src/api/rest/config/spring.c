@@ -545,7 +545,7 @@ static void read_configs(struct source_reader *x, const struct part *part,
             continue;
         enum err e = resolve(r, full, r->chain[0], kv_value(v), v->type, &value);
         x->work += resolve_reset_limits(r);
-        if (e == ERR_OK) {
+        if (e == ERR_OK || r->is_text) {
             *tail = copy_config(x, v, value);
             tail = &(*tail)->next;
             continue;
