@@ -62,8 +62,8 @@ def test_go_install_commands(source, tmp_path):
 
 
 @contextlib.contextmanager
-def gunicorn(folder, endpoint, timeout, options):
-    """Yields a function that returns the process ID and the value of the worker that answers."""
+def gunicorn(folder, endpoint, timeout, *options):
+    """Yields a function that returns a worker's process ID and value, and the master."""
     recipe, = [block for block in blocks("python", "python") if "def when_ready" in block]
     (folder / "gunicorn.conf.py").write_text(recipe.replace("10.0.0.5", "127.0.0.1"))
     (folder / "myapp.py").write_text(APPLICATION)
@@ -80,7 +80,7 @@ def gunicorn(folder, endpoint, timeout, options):
         with urllib.request.urlopen(url, timeout=SECONDS) as response:
             return json.load(response)
     try:
-        yield ask
+        yield ask, master
         master.terminate()
         assert master.wait(SECONDS) == 0
     finally:
@@ -89,30 +89,46 @@ def gunicorn(folder, endpoint, timeout, options):
             master.wait()
 
 
-@pytest.mark.skipif("python" not in LANGUAGES, reason="Python is not selected")
-@pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])
-def test_gunicorn_recipe(options, tmp_path):
-    def write(timeout):
-        answer = curl(node.url + "/v1/txn", "-H", "Content-Type: application/json", "-d",
-                      json.dumps(dict(changes=[dict(key="app/timeout", value=timeout)])))
-        assert answer.status == 200, answer.body
+def write(node, timeout):
+    answer = curl(node.url + "/v1/txn", "-H", "Content-Type: application/json", "-d",
+                  json.dumps(dict(changes=[dict(key="app/timeout", value=timeout)])))
+    assert answer.status == 200, answer.body
 
+
+def await_states(node, wanted):
     def states():
         clients = curl(node.url + "/v1/deliveries?client=shop").json["clients"]
         return [s["state"] for c in clients if c["connected"] for s in c["subscriptions"]]
+    poll(states, lambda found: found == wanted, "the states are %s" % wanted)
 
+
+@pytest.mark.skipif("python" not in LANGUAGES, reason="Python is not selected")
+def test_gunicorn_master_does_not_acknowledge_for_its_workers(tmp_path):
+    with Node() as node:
+        write(node, 5)
+        with gunicorn(tmp_path, node.endpoint, str(SECONDS), "--preload") as (ask, master):
+            assert ask()[1] == 5
+            await_states(node, ["running"])
+            write(node, 6)
+            await_states(node, ["needs_restart"])
+            master.send_signal(signal.SIGHUP)   # replaces the workers
+            await_states(node, ["running"])
+            assert ask()[1] == 6
+
+
+@pytest.mark.skipif("python" not in LANGUAGES, reason="Python is not selected")
+def test_gunicorn_recipe(tmp_path):
     def instances():
         return curl(node.url + "/v1/services/web?health=any").json
 
     def await_running():
-        count = 3 if options else 2     # A master that has loaded the configs is a client too.
-        poll(states, lambda found: found == ["running"] * count, "all processes run the value")
+        await_states(node, ["running"] * 2)
 
     with Node() as node, contextlib.closing(Relay(node)) as relay:
-        write(5)
-        with gunicorn(tmp_path, node.endpoint, str(SECONDS), options) as ask:
+        write(node, 5)
+        with gunicorn(tmp_path, node.endpoint, str(SECONDS)) as (ask, _):
             await_running()
-            write(6)
+            write(node, 6)
             await_running()
             values = {}
             poll(lambda: values.setdefault(*ask()), lambda _: len(values) == 2, "both answer")
@@ -120,8 +136,8 @@ def test_gunicorn_recipe(options, tmp_path):
             poll(instances, bool, "the master registers")
         assert instances() == []
 
-        write(7)
-        with gunicorn(tmp_path, "127.0.0.1:%d" % relay.port, "1", options) as ask:
+        write(node, 7)
+        with gunicorn(tmp_path, "127.0.0.1:%d" % relay.port, "1") as (ask, _):
             assert ask()[1] == 6
             relay.open()
             poll(instances, bool, "the master registers")

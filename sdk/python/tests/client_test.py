@@ -184,61 +184,60 @@ class ConfigTest(Case):
             return flags.get_boolean_details("new-checkout", False).variant
 
         self.serve([WELCOME, view(1, n=1)], [WELCOME, view(2, n=2)])
-        self.enterContext(mock.patch("confman._subscription._FORK_DELAY_S", SECONDS))
-        path = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "cache")
-        config = self.client.config("app/", dict, cache_file=path)
+        config = self.client.config("app/", dict)
         registration = self.client.register("web", "127.0.0.1", 80, ttl=3600)
         flags = confman.flags.setup(self.client)
         parents = port()
-        if not (child := os.fork()):
-            try:
-                good = port() not in (parents, None)
-                again = self.client.config("app/", dict, cache_file=path)
-                config.close()
-                registration.close()
-                os._exit(0 if good and again.value == {"n": 2} else 1)
-            finally:
-                os._exit(2)
+        with self.assertLogs("confman") as logs:
+            confman._subscription.logger.warning("before the fork")
+            if not (child := os.fork()):
+                try:
+                    good = port() not in (parents, None) and "fork()" in logs.output[1]
+                    config.close()
+                    registration.close()
+                    good = good and self.client.config("app/", dict).value == {"n": 2}
+                    os._exit(0 if good else 1)
+                finally:
+                    os._exit(2)
         self.assertEqual(os.waitpid(child, 0)[1], 0)
         self.assertEqual(self.posts(5)[-1], {"type": "ack", "revision": 2})
         self.assertTrue(self.server.posts.empty())
         self.assertEqual(port(), parents)
         self.assertEqual(len({headers["X-Confman-Client"] for _, headers in self.requests(2)}), 2)
 
-    def test_child_of_multiprocessing_follows_changes_and_announces_its_end(self):
-        def work():
-            self.assertEqual(values.get(timeout=SECONDS), {"n": 2})
-            acknowledged.wait(SECONDS)
+    def test_parent_needs_a_restart_while_a_child_has_old_values(self):
+        def work(let_go):
+            go.wait(SECONDS)
+            if let_go:
+                self.client.close()
+                end.wait(SECONDS)
 
-        self.serve([WELCOME, view(1, n=1)], [WELCOME, view(2, n=2)])
-        self.enterContext(mock.patch("confman._subscription._FORK_DELAY_S", 0))
-        values, context = queue.Queue(), multiprocessing.get_context("fork")
-        self.client.config("app/", dict, on_change=values.put)
-        values.get()
-        acknowledged, child = context.Event(), context.Process(target=work)
-        child.start()
-        self.assertEqual(self.posts(2)[1], {"type": "ack", "revision": 2})
-        acknowledged.set()
-        child.join()
-        self.assertEqual((child.exitcode, self.posts(1)), (0, [{"type": "leave"}]))
+        def bind(value):
+            if value["n"] == 2:
+                forked.wait(SECONDS)
+            return value
 
-    def test_child_without_the_event_loop_needs_a_restart(self):
-        async def load():
-            client = confman.AsyncClient()
-            self.addCleanup(client._close, None)
-            await client.config("app/", dict, on_change=lambda value: None)
-
-        self.serve([WELCOME, view(1, n=1)], [{**WELCOME, "restart": True}, view(2, n=2)])
-        self.enterContext(mock.patch("confman._subscription._FORK_DELAY_S", 0))
-        self.enterContext(mock.patch("confman._subscription.logger"))
-        asyncio.run(load())
         context = multiprocessing.get_context("fork")
-        acknowledged = context.Event()
-        child = context.Process(target=acknowledged.wait, args=(SECONDS,))
-        child.start()
-        self.assertEqual(self.posts(2)[1]["restart"], "a restart is needed to apply app/n")
-        acknowledged.set()
-        child.join()
+        go, end, forked = context.Event(), context.Event(), threading.Event()
+        self.enterContext(mock.patch("confman._client.logger"))
+        self.serve([{**WELCOME, "restart": True}, view(1, n=1), view(2, n=2), view(3, n=1),
+                    view(4, n=4)])
+        with mock.patch("confman._client._start", lambda config: config):
+            config = self.client.config("app/", bind)
+        config._thread.start()
+        self.assertEqual(self.posts(1), [{"type": "ack", "revision": 1}])
+        children = [context.Process(target=work, args=(let_go,)) for let_go in (False, True)]
+        for child in children:
+            child.start()
+        forked.set()
+        self.assertEqual([(post["revision"], "restart" in post) for post in self.posts(3)],
+                         [(2, True), (3, False), (4, True)])
+        self.assertEqual(config.value, {"n": 4})
+        go.set()
+        self.assertEqual(self.posts(1), [{"type": "ack", "revision": 4}])
+        end.set()
+        for child in children:
+            child.join()
 
     def test_older_server_gets_no_acknowledgement_if_a_restart_is_needed(self):
         def on_change(value):

@@ -15,10 +15,10 @@ from . import _options
 from ._binding import Schema, make_binder, normalize_prefix
 from ._cache import CacheFile
 from ._config import Config
-from ._errors import ConfmanError, RestartNeeded
+from ._errors import ConfmanError
 from ._options import Path, variable
 from ._services import Instance, Registration, Service
-from ._subscription import ErrorListener, Subscription, report
+from ._subscription import ErrorListener, Subscription, logger
 from ._transport import Credentials, Transport
 
 T = TypeVar("T")
@@ -76,6 +76,7 @@ class BaseClient:
         self._given_labels = {**_options.parse_labels(variable("LABELS") or ""), **(labels or {})}
         self._closed = False
         self._saw_secret = threading.Event()
+        self._inherited: list[Subscription] = []
         self._begin_process(self._given_instance)
         _clients.add(self)
 
@@ -88,28 +89,17 @@ class BaseClient:
 
     def _after_fork(self) -> None:
         """Runs in the child. The connections, subscriptions and registrations are the parent's:
-        the child must not read its responses, announce its shutdown or deregister it. It follows
-        the configs and services as an instance of its own, since the parent cannot speak for it."""
+        the child must not read its responses, announce its shutdown or deregister it."""
         self._transport.after_fork()
         parts = self._parts
+        if any(isinstance(p, Subscription) and not p._closed.is_set() for p in parts):
+            logger.warning("configs and services that were loaded before fork() do not change in "
+                           "process %d; load them again there to follow changes", os.getpid())
         for part in parts:
             part._after_fork()
         self._begin_process(self._given_instance and f"{self._given_instance}-{os.getpid()}")
-        for part in parts:
-            if isinstance(part, Subscription) and not part._closed.is_set():
-                if isinstance(part, Config):
-                    part._headers = {"X-Confman-Client": self._unused_identity()}
-                self._add(part)._follow_in_child()
-
-    def _open_configs(self) -> list[Config[object]]:
-        return [p for p in self._parts if isinstance(p, Config) and not p._closed.is_set()]
-
-    def _unused_identity(self) -> str:
-        """The server tracks one connection for an instance, so each further one gets a number."""
-        used = {other._headers["X-Confman-Client"] for other in self._open_configs()}
-        numbered = (_options.client_header(self._name, f"{self._instance}.{n}", self._labels)
-                    for n in itertools.count(2))
-        return next(i for i in itertools.chain([self._identity], numbered) if i not in used)
+        # They are closed, but the parent waits for them until the child closes them too.
+        self._inherited += [part for part in parts if isinstance(part, Config)]
 
     def _config(self, prefix: str, schema: Schema[T], cache_file: Path | None,
                 on_change: Callable[[T], object] | None,
@@ -119,14 +109,17 @@ class BaseClient:
         path = variable("CACHE_FILE") if cache_file is None else cache_file
         cache = CacheFile(path, self.environment, prefix) if path else None
         with self._lock:
-            for other in self._open_configs():
-                if cache and other._cache and other._cache.path == cache.path:
-                    if not other._inherited:
-                        raise ValueError(f"another config uses the cache file {cache.path}; "
-                                         'pass another cache_file, or "" for none')
-                    other._cache = None     # A child may load again what it has inherited.
-            return self._add(Config(self._transport, self._unused_identity(), self.environment,
-                                    prefix, bind, cache, on_change, on_error, self._saw_secret))
+            others = [p for p in self._parts if isinstance(p, Config) and not p._closed.is_set()]
+            if cache and any(o._cache and o._cache.path == cache.path for o in others):
+                raise ValueError(f"another config uses the cache file {cache.path}; "
+                                 'pass another cache_file, or "" for none')
+            # The server tracks one connection for an instance, so each further one gets a number.
+            used = {other._headers["X-Confman-Client"] for other in others}
+            numbered = (_options.client_header(self._name, f"{self._instance}.{n}", self._labels)
+                        for n in itertools.count(2))
+            identity = next(i for i in itertools.chain([self._identity], numbered) if i not in used)
+            return self._add(Config(self._transport, identity, self.environment, prefix, bind,
+                                    cache, on_change, on_error, self._saw_secret))
 
     def _service(self, name: str, namespace: str,
                  on_change: Callable[[tuple[Instance, ...]], object] | None,
@@ -160,7 +153,7 @@ class BaseClient:
         failed = exception.code if isinstance(exception, SystemExit) else (
             isinstance(exception, Exception))
         with self._lock:
-            parts, self._parts, self._closed = self._parts, [], True
+            parts, self._parts, self._closed = [*self._parts, *self._inherited], [], True
         # A rollout must learn of the shutdown before it sees the registration disappear.
         for subscription in (p for p in parts if isinstance(p, Subscription)):
             subscription._close(orderly=not failed)
@@ -192,8 +185,7 @@ class Client(BaseClient):
     """A client that any thread may use. Listeners run on its threads, one call at a time for each
     config or service. Without `on_error`, errors go to the logger "confman".
 
-    After fork(), the child follows the same configs and services as an instance of its own, and
-    calls the listeners too. Registrations stay with the parent.
+    After fork(), the child can use the client, but has to load its configs and services again.
     """
 
     def config(self, prefix: str, schema: Schema[T], *,
@@ -247,20 +239,12 @@ def _on_loop(listener: Callable[[T], object] | None) -> Callable[[T], object] | 
     """Makes a client's thread run the listener on the current event loop, and wait for it."""
     if listener is None:
         return None
-    loop, function, pid = asyncio.get_running_loop(), listener, os.getpid()
+    loop, function = asyncio.get_running_loop(), listener
 
     async def call(value: T) -> None:
         if inspect.isawaitable(result := function(value)):
             await result
-
-    def run(value: T) -> None:
-        if os.getpid() == pid:
-            asyncio.run_coroutine_threadsafe(call(value), loop).result()
-        elif isinstance(value, ConfmanError):
-            report(None, value)
-        else:
-            raise RestartNeeded("the listener's event loop does not run after fork()")
-    return run
+    return lambda value: asyncio.run_coroutine_threadsafe(call(value), loop).result()
 
 
 class AsyncClient(BaseClient):

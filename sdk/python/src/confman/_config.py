@@ -1,10 +1,12 @@
 """The configs below a prefix, as a typed value that follows their changes."""
+import contextlib
 import json
 import threading
 import time
 from collections.abc import Callable, Mapping
 from typing import Generic, TypeVar
 
+from . import _forks
 from ._binding import Document, Item, describe, nest
 from ._cache import CacheFile
 from ._errors import CacheError, ConfigError, ConfmanError, RestartNeeded
@@ -14,6 +16,8 @@ from ._transport import Response, Transport
 T = TypeVar("T")
 
 _ACK_ERROR_CHARS_MAX = 300  # A message has at most 4,096 bytes, and JSON escapes take up to 12.
+_FORKS_POLL_S = 0.2
+_FORKS_OUTDATED = "processes that were forked after the configs were loaded still have old values"
 _TOO_OLD = "the server is too old for this library: it cannot resolve a subscription; upgrade it"
 
 
@@ -40,10 +44,13 @@ class Config(Subscription, Generic[T]):
         self._running: dict[str, str] = {}  # the values behind `value`, for comparison
         self._refusal: ConfmanError | None = None
         self._server_knows_restart = False
+        self._forks = _forks.Forks(self._subject)
+        self._ack_lock = threading.Lock()   # keeps acknowledgements in order
+        self._acks = 0                      # how many views have been answered
 
     def _query(self) -> dict[str, str]:
         return {"prefix": self._prefix, "environment": self._environment, "resolve": "true",
-                "runs": str(self.revision)}
+                "runs": "0" if self._forks.any_outdated() else str(self.revision)}
 
     def _rejection(self, response: Response) -> ConfmanError:
         if response.status == 400 and b"unknown query parameter" in response.body:
@@ -67,12 +74,29 @@ class Config(Subscription, Generic[T]):
             else:
                 self._served[item["key"]] = item
         try:
-            fields = self._accept(message["revision"])
-            # An older server gets no acknowledgement, so that its rollouts wait too.
-            if self._server_knows_restart or "restart" not in fields:
-                self._send({"type": "ack", "revision": message["revision"], **fields})
+            with self._ack_lock:
+                self._acks += 1
+                self._acknowledge(message["revision"], self._accept(message["revision"]))
         finally:
             self._answered.set()
+
+    def _acknowledge(self, revision: int, fields: Message) -> None:
+        if not fields and self._forks.any_outdated():
+            fields = {"restart": _FORKS_OUTDATED}
+            threading.Thread(target=self._acknowledge_after_forks, args=(revision, self._acks),
+                             name="confman-forks", daemon=True).start()
+        # An older server gets no acknowledgement, so that its rollouts wait too.
+        if self._server_knows_restart or "restart" not in fields:
+            self._send({"type": "ack", "revision": revision, **fields})
+
+    def _acknowledge_after_forks(self, revision: int, acks: int) -> None:
+        while not self._closed.wait(_FORKS_POLL_S):
+            with self._ack_lock, contextlib.suppress(ConfmanError):
+                if acks != self._acks:
+                    return
+                if not self._forks.any_outdated():
+                    self._send({"type": "ack", "revision": revision})
+                    return
 
     def _accept(self, revision: int) -> Message:
         """Returns the further fields of the acknowledgement."""
@@ -86,8 +110,8 @@ class Config(Subscription, Generic[T]):
                 field = "restart" if isinstance(self._refusal, RestartNeeded) else "error"
                 return {field: "".join(c if c.isprintable() else " " for c in text)}
             try:
-                if cache := self._cache:
-                    cache.write(revision, self._served)
+                if self._cache:
+                    self._cache.write(revision, self._served)
             except CacheError as e:
                 report(self._on_error, e)
             return {}
@@ -101,7 +125,7 @@ class Config(Subscription, Generic[T]):
             self._saw_secret.set()
         if not self._loaded or values != self._running:
             try:
-                self._swap(self._bind(nest(self._prefix, items)))
+                self._swap(self._bind(nest(self._prefix, items)), values)
             except BaseException as e:
                 if isinstance(e, KeyboardInterrupt) and threading.current_thread() != self._thread:
                     raise
@@ -112,16 +136,17 @@ class Config(Subscription, Generic[T]):
                 return ConfigError(describe(e, self._prefix, items, self._saw_secret.is_set())
                                    + f" (environment {self._environment}, revision {revision})")
         self._running, self.revision, self._loaded = values, revision, True
+        _forks.release(self._subject)
         return None
 
-    def _swap(self, new: T) -> None:
-        old = self.value if self._loaded else new
-        self.value = new
+    def _swap(self, new: T, values: dict[str, str]) -> None:
+        old = self.value if self._loaded else new, self._forks.values
+        self.value, self._forks.values = new, values    # A listener may fork new workers.
         try:
             if self._on_change:
                 self._on_change(new)
         except BaseException:
-            self.value = old
+            self.value, self._forks.values = old
             raise
 
     def _start_without_server(self, cause: ConfmanError) -> None:
@@ -140,6 +165,12 @@ class Config(Subscription, Generic[T]):
         if secrets:
             self.revision = 0   # Without its secrets, the application does not run that revision.
         report(self._on_error, type(cause)(f"started from {self._cache.path}: {cause}{note}"))
+
+    def _close(self, orderly: bool) -> None:
+        super()._close(orderly)
+        self._forks.close()
+        if self._loaded:
+            _forks.release(self._subject)
 
     def _announce_shutdown(self) -> None:
         """Keeps a rollout from counting this process as lost."""

@@ -1,5 +1,4 @@
 """A subscription over server-sent events, which a thread of its own keeps connected."""
-import atexit
 import contextlib
 import itertools
 import json
@@ -7,7 +6,6 @@ import logging
 import os
 import random
 import socket
-import sys
 import threading
 import time
 from abc import ABC, abstractmethod
@@ -28,7 +26,6 @@ logger = logging.getLogger("confman")
 _SERVER_DELAY_MAX_S = 300
 _LINE_BYTES_MAX = 128 << 20
 _ERRORS_MAX = 32
-_FORK_DELAY_S = 1.0     # A child that soon exits or executes a program never becomes a client.
 
 
 def report(listener: ErrorListener | None, error: ConfmanError) -> None:
@@ -68,7 +65,6 @@ class Subscription(ABC):
         self._invalid: ConfmanError | None = None       # the server's answer to a bad request
         self._reply_to: tuple[Endpoint, str] | None = None
         self._server_delay = 0.0
-        self._inherited = False                 # it was loaded before a fork()
         self._thread = threading.Thread(target=self._run, name="confman", daemon=True)
 
     @abstractmethod
@@ -206,31 +202,14 @@ class Subscription(ABC):
         return self._transport.post_to(*reply_to, message).check()
 
     def _after_fork(self) -> None:
-        """Closes the child's copy of the connection silently. Its descriptors would hide the
-        parent's end from the server. The locks are replaced, because their owners are gone."""
-        is_open = self._loaded and not self._closed.is_set()
-        self._lock, self._socket_lock = threading.RLock(), threading.Lock()
-        self._answered, self._closed = threading.Event(), threading.Event()
-        if not is_open:
-            self._closed.set()
+        """Closes the child's copy silently. Its descriptors would hide the parent's end from the
+        server."""
+        self._socket_lock, self._closed = threading.Lock(), threading.Event()
+        self._closed.set()
         for sock in self._socket, self._stream_socket:
             with contextlib.suppress(OSError):
                 if sock:
                     os.close(sock.detach())
-        self._socket = self._stream_socket = self._reply_to = None
-
-    def _follow_in_child(self) -> None:
-        self._inherited = True
-        # The child has not opened the subscription, so it cannot be expected to close it.
-        atexit.register(self.close)
-        if util := sys.modules.get("multiprocessing.util"):     # Its children skip atexit.
-            util.register_after_fork(self, lambda s: util.Finalize(None, s.close, exitpriority=0))
-        self._thread = threading.Thread(target=self._run_in_child, name="confman", daemon=True)
-        self._thread.start()
-
-    def _run_in_child(self) -> None:
-        if not self._closed.wait(_FORK_DELAY_S):
-            self._run()
 
     def close(self) -> None:
         """Stops following changes. The last values stay readable."""
