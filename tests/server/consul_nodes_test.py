@@ -98,7 +98,7 @@ class NodesTest(DiscoveryTest):
                 self.must("PUT", "catalog/deregister", {**body, "Node": name})
                 self.assertEqual(len(self.must("GET", "health/state/critical")), left)
 
-    def test_the_ids_of_maintenance_checks_are_reserved(self):
+    def test_a_service_cannot_take_the_id_of_another_maintenance(self):
         self.must("PUT", "agent/service/register", {"Name": "web"})
         entry = {"Node": "n", "Address": "192.0.2.1", "Service": {"Service": "web"}}
         own = "_service_maintenance:web"
@@ -110,7 +110,8 @@ class NodesTest(DiscoveryTest):
                                ("agent/check/register", {**check, "TTL": "1h"}),
                                ("catalog/register", {**entry, "Service": service}),
                                ("catalog/register", {**entry, "Check": check})):
-                expected = 200 if (path, id) == ("catalog/register", own) else 400
+                of_node = body == {"Name": id, "TTL": "1h"}
+                expected = 200 if id == own or of_node else 400
                 self.assertEqual(self.call("PUT", path, body)[0], expected, (path, body))
         self.must("PUT", "catalog/register", {**entry, "Check": {"Name": "_node_maintenance"}})
 

@@ -201,7 +201,7 @@ bool consul_validate_check_id(struct consul_request_parser *r, struct span id,
     if (!of_service && !span_is(id, "_node_maintenance"))
         return true;
     bool is_own = of_service && span_equal(span_from(id, prefix.len), service_id);
-    if (r->call->op == CONSUL_CATALOG_REGISTER && (is_own || !service_id.len))
+    if (!r->for_agent && (is_own || !service_id.len))
         return true;
     return consul_reject_request(
         r, 400, "Invalid check: the ID \"%.*s\" is reserved for maintenance mode", SPAN_ARG(id));

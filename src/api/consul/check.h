@@ -32,9 +32,8 @@ bool consul_validate_check(struct consul_request_parser *r,
                            const struct parsed_check *c) MUST_CHECK;
 /* Rejects reserved check IDs. `service_id` is empty for a node's check.
  * - "serfHealth" is allowed only for a node's check.
- * - The IDs of maintenance checks are allowed only in catalog/register, so that tools can copy such
- *   checks from Consul. Even there, the only maintenance ID allowed for an instance's check is that
- *   of the same instance. */
+ * - The IDs of maintenance checks are not allowed at `confman agent`. Elsewhere, the only one
+ *   allowed for an instance's check is that of the same instance. */
 bool consul_validate_check_id(struct consul_request_parser *r, struct span id,
                               struct span service_id) MUST_CHECK;
 /* True if s is empty, "passing", "warning" or "critical". */
