@@ -4,6 +4,8 @@ import contextlib
 import http.client
 import itertools
 import os
+import subprocess
+import sys
 import tempfile
 import time
 import unittest
@@ -12,10 +14,19 @@ import pytest
 
 from lib.cluster import Cluster
 from lib.fleet import Gates, ask, vector
-from lib.node import confman_only, wait_until
+from lib.node import ROOT, confman_only, wait_until
 from lib.supervised import Supervised
 
 SECONDS = 180
+
+
+@confman_only
+@pytest.mark.soak
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("client", ["run", "python", "go", "java", "node"])
+def test_crashes_and_rolling_restarts_of_twenty_instances(client):
+    subprocess.run([sys.executable, os.path.join(ROOT, "tests", "cluster", "rollout_crashes.py"),
+                    "--clients", client], check=True)
 
 
 @confman_only

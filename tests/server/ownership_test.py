@@ -14,7 +14,7 @@ from lib.cluster import Cluster
 from lib.consul import consul_node
 from lib.discovery import Request, b64
 from lib.fleet import QUICK, SECONDS, Gates, Program, ask, vector
-from lib.node import confman_only, wait_until
+from lib.node import Node, confman_only, wait_until
 
 FAST_LOGIN = ("--bcrypt-cost", "4")
 
@@ -547,3 +547,23 @@ class DraftVerbsTest(Base):
         self.user("bob", configs(self.env, "read"), configs("heir", "approve"))
         draft = self.call("root", "POST", "/v1/drafts?$E", dict(changes=[dict(key="k", value=1)]))
         self.call("bob", "POST", "/v1/drafts/%d:comment" % draft["id"], dict(text="why?"))
+
+
+class UpgradeTest(Base):
+    def test_keys_of_0_2_need_no_permission_for_a_hook(self):
+        node = self.enterContext(Node(args=[
+            *QUICK, *FAST_LOGIN, "--rollout-metrics", self.gates.url,
+            "--rollout-hooks", "a=%s/a" % self.gates.url, "--hold-level", "9"]))
+        self.enable_auth(node.endpoint)
+        self.call("root", "PUT", "/v1/config/k?$E", dict(value="old"))
+        self.user("dev", configs(self.env, "write"))
+        node.stop()
+        del node.args[-2:]
+        node.start()
+        wait_until(lambda: self.call("root", "GET", "/v1/cluster")["level"] > 9, SECONDS,
+                   "the cluster version is raised")
+        self.call("root", "PUT", "/v1/config/later?$E", dict(value="old"))
+        self.program("root", "shop; instance=1")
+        self.start("dev", "later", status=403, gates=[dict(hook="a")])
+        self.start("dev", status=403, gates=[dict(query="revenue", max=0)])
+        self.start("dev", gates=[dict(hook="a")])

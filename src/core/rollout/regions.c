@@ -100,16 +100,17 @@ static int64_t find_canary(const struct rollout_state *s, const struct rollout_c
     return 0;
 }
 
-/* Evaluates the gates for this region's clients, and returns the worst result. */
+/* Evaluates the gates for this region's clients, and returns the worst result. `alone` is true if
+ * the current wave has no clients in the home region. */
 static struct rollout_gate_result judge_region(const struct rollout *r,
                                                struct rollout_leader_state *leader,
                                                const struct rollout_inputs *inputs,
-                                               const struct rollout_counts *k)
+                                               const struct rollout_counts *k, bool alone)
 {
     struct rollout_gate_result *clients = &leader->gates[ROLLOUT_CLIENTS];
     rollout_evaluate_gates_needing_no_remote_call(r, leader, inputs, k);
     /* Only the home region can replace a canary, so nothing here would try the values again. */
-    if (k->suspects && !k->in && clients->verdict == ROLLOUT_GOOD)
+    if (alone && k->suspects && !k->in && clients->verdict == ROLLOUT_GOOD)
         clients->verdict = ROLLOUT_HOLDS;
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind != ROLLOUT_PERSON)
@@ -150,7 +151,8 @@ struct span rollout_build_region_report(const struct rollout *shared,
         s->roster.partial = s->roster.partial || fewer;
         k = rollout_count_client_groups_by_status(s, inputs->census);
     }
-    struct rollout_gate_result worst = judge_region(r, leader, inputs, &k);
+    struct rollout_gate_result worst =
+        judge_region(r, leader, inputs, &k, !shared->state.roster.populated);
     struct buf b;
     struct jsonw w = { .out = &b };
     buf_open(&b, arena->alloc);

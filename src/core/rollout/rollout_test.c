@@ -796,6 +796,20 @@ TEST(rollout_suspects_in_another_region_hold)
     EXPECT(own.verdict == ROLLOUT_BREAKS);
 }
 
+TEST(rollout_a_lost_canary_of_another_region_holds_unless_the_home_has_one)
+{
+    for (int at_home = 0; at_home < 2; at_home++) {
+        struct rollout_region_report own = { 0 };
+        setup_roster(DEFAULT_WAVES, 4);
+        r.state.roster.populated = at_home;
+        report_again(&own);
+        shut_down(0, 1);
+        report_again(&own);
+        EXPECT(own.verdict == (at_home ? ROLLOUT_GOOD : ROLLOUT_HOLDS));
+        EXPECT(says(own.why, "1 of 1 units ended soon"));
+    }
+}
+
 TEST(rollout_no_trial_is_stored_during_an_upgrade)
 {
     setup(HALF, 4);
