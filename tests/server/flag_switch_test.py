@@ -51,9 +51,13 @@ def switch(node, op, name, query="", *more, **fields):
 
 
 def served(node, name, environment="default"):
-    return http(node, "POST", "/ofrep/v1/evaluate/flags/" + name,
-                {"context": {"targetingKey": "ann"}},
-                "-H", "X-Confman-Environment: " + environment).json.get("value")
+    """Returns what Go's OFREP provider uses: it ignores a value whose reason is DISABLED."""
+    one, every = (http(node, "POST", "/ofrep/v1/evaluate/flags" + rest,
+                       {"context": {"targetingKey": "ann"}},
+                       "-H", "X-Confman-Environment: " + environment).json
+                  for rest in ("/" + name, ""))
+    assert one in every["flags"]
+    return None if one["reason"] == "DISABLED" else one["value"]
 
 
 def stored(node, name, environment="default"):

@@ -556,6 +556,8 @@ static void one_answer(struct answering *a, const struct kv_range_result *r,
         buf_close(&trace);
         return;
     }
+    if (ofrep)
+        flag_result_adapt_to_ofrep(&result);
     if (ofrep && flag_result_defer_encoding(a->call, a->flag->name, &result, out))
         return;
     struct jsonw *w = http_begin_json_response(a->arena);
@@ -584,22 +586,6 @@ static void unsaved_answer(struct answering *a, struct http_answer *out)
     trace_write(w, buf_all(&trace));
     buf_close(&trace);
     http_finish_json_response(w, 200, a->arena, out);
-}
-
-void rest_bulk_flags_begin(struct buf *out)
-{
-    buf_text(out, "{\"flags\":[");
-}
-
-void rest_bulk_flags_add_result(struct flagset *set, size_t i, struct flag_context *context,
-                                struct buf *out)
-{
-    struct flag_result result;
-    struct jsonw w = { .out = out, .comma = out->data[out->len - 1] != '[' };
-    flagset_evaluate(set, i, context, &result);
-    jsonw_object(&w);
-    flag_result_write_json_fields(&w, flagset_name(set, i), &result);
-    jsonw_object_end(&w);
 }
 
 void rest_bulk_flags_end(struct span environment, struct buf *out)

@@ -1,5 +1,6 @@
 /* Encodes the result of a flag evaluation as JSON. */
 #include "api/rest/rest_int.h"
+#include "api/rest/flag/values.h"
 #include "core/flag/flag.h"
 
 enum { RESULT_BYTES = 128 }; /* size of an encoded result, excluding its strings */
@@ -29,6 +30,29 @@ void flag_result_write_json_fields(struct jsonw *w, struct span name, const stru
     }
     if (r->metadata.len)
         jsonw_put_raw(w, "metadata", r->metadata);
+}
+
+void flag_result_adapt_to_ofrep(struct flag_result *r)
+{
+    if (r->reason == FLAG_DISABLED && r->value.len)
+        r->reason = FLAG_DEFAULT;
+}
+
+void rest_bulk_flags_begin(struct buf *out)
+{
+    buf_text(out, "{\"flags\":[");
+}
+
+void rest_bulk_flags_add_result(struct flagset *set, size_t i, struct flag_context *context,
+                                struct buf *out)
+{
+    struct flag_result result;
+    struct jsonw w = { .out = out, .comma = out->data[out->len - 1] != '[' };
+    flagset_evaluate(set, i, context, &result);
+    flag_result_adapt_to_ofrep(&result);
+    jsonw_object(&w);
+    flag_result_write_json_fields(&w, flagset_name(set, i), &result);
+    jsonw_object_end(&w);
 }
 
 struct deferred_result {

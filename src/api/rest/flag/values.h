@@ -3,6 +3,9 @@
 #include "api/rest/rest.h"
 
 enum { REST_VALUES_MAX = 16 << 20 }; /* maximum size in bytes of a bulk evaluation response */
+/* Gives the result of a flag that is off the reason DEFAULT. With the reason DISABLED, Go's OFREP
+ * provider discards the value and returns the application's fallback. */
+void flag_result_adapt_to_ofrep(struct flag_result *r);
 /* True if the call is an OFREP request to evaluate all flags, without a filter. If so, sets
  * *environment and *context (the evaluation context) from the request. */
 bool rest_is_bulk_flag_request(const struct rest_call *call, struct span *environment,
