@@ -150,7 +150,13 @@ class FileDialectsTest(History):
         self.assertEqual(said.count("ini-php, ini-mysql"), 5, said)
         for line in ('a = "C:\\\\x"', "a = x\\", "a = issue #12", "a:b=c"):
             self.assertIn("INI parsers disagree", self.bring("a.ini", line, status=1))
-        self.assertIn("conditions", self.bring("a.ini", "[uwsgi]\nif-env = A\nendif\n", status=1))
+
+    def test_uwsgis_conditions_do_not_become_unconditional(self):
+        for end in ("endif", "endif =", "endfor="):
+            text = "[uwsgi]\nmaster\nif-env = DEV\npy-autoreload = 1\n" + end
+            self.assertIn("conditions", self.bring("a.ini", text, status=1))
+        self.assertIn("reads this file differently",
+                      self.bring("a.ini", text.replace("master\n", "")))
 
     def test_a_file_that_is_strict_ini_keeps_its_meaning(self):
         said = self.bring("php.ini", "[PHP]\na = b;c\nx[] = 1\n")
@@ -186,6 +192,24 @@ class FileDialectsTest(History):
         for expression in ("a & b | c", "(a", "a b", "(" * 100):
             self.assertIn("malformed", self.bring(
                 "a.yml", "a: 1\n---\nspring.profiles: " + expression, status=1))
+
+    def test_profiles_that_others_activate(self):
+        rest = "".join("---\nspring.config.activate.on-profile: %s\n%s: 1\n" % (x, x)
+                       for x in "abc")
+        for head, options, expected in (
+                ("{group: {live: [a], a: 'b, live'}}", ("--select", "live"), "ab"),
+                ("{group.a: c, active: a}", (), "ac"),
+                ("{include: [b], active: c}", ("--select", "a"), "ab"),
+                ("{include: b, default: c}", (), "b"),
+                ("{active: '${PROFILE}', default: c}", ("--references-as-text",), "c")):
+            self.bring("a.yml", "spring.profiles: %s\n%s" % (head, rest), *options)
+            self.assertEqual(set(self.stored()), {"spring.profiles", *expected})
+
+    def test_the_work_of_a_merge_is_limited(self):
+        for text, limit in (("--- {}\n" * 1001, "1,000 documents"),
+                            ("a: 1\n---\nspring.profiles: " + "a," * 200 + "a", "256 bytes"),
+                            ("a: 1\n---\nspring.profiles.active: " + "a" * 1025, "1,024 bytes")):
+            self.assertIn(limit, self.bring("a.yml", text, status=1))
 
     def test_other_documents_are_merged_unless_they_conflict(self):
         self.assertEqual(self.bring("a.yml", "a: {b: 1}\n---\na: {b: 1, c: 2}\nd: {}\n"), "")

@@ -6,6 +6,8 @@
 #include "wire/docfile/docfile_int.h"
 
 enum { LISTED_BYTES_MAX = 200, PROPERTY_BYTES_MAX = 256, EXPRESSION_DEPTH_MAX = 32 };
+/* Each profile is looked up in each document, so both are limited. */
+enum { MERGED_DOCUMENTS_MAX = 1000, PROFILES_BYTES_MAX = 1024 };
 
 static void list_add(struct buf *list, struct span name)
 {
@@ -140,15 +142,18 @@ static const struct jdoc *find_condition(const struct jdoc *document)
     return v && v->type != JDOC_OBJECT && v->type != JDOC_NULL ? v : NULL;
 }
 
-/* Appends a property's text, with commas between the items of a list. */
-static void write_list(const struct jdoc *v, struct buf *out)
+/* Returns a property's text, with commas between the items of a list. */
+static struct span text_of(struct docfile_reader *r, const struct jdoc *v)
 {
+    struct buf b;
     if (v->type != JDOC_ARRAY)
-        buf_span(out, v->text);
-    for (uint32_t i = 0; v->type == JDOC_ARRAY && i < v->n; i++) {
-        buf_text(out, i ? "," : "");
-        buf_span(out, v->items[i].text);
+        return v->text;
+    buf_open(&b, r->arena->alloc);
+    for (uint32_t i = 0; i < v->n; i++) {
+        buf_text(&b, i ? "," : "");
+        buf_span(&b, v->items[i].text);
     }
+    return arena_take(&r->scratch, &b);
 }
 
 /* Removes and returns the next operator or profile name. */
@@ -281,36 +286,68 @@ static bool merge(struct merger *m, const struct jdoc *mapping, struct place *in
     return good;
 }
 
-static struct span text_of(struct docfile_reader *r, const struct jdoc *v)
+/* Returns the last value of spring.profiles.NAME in the documents that are for all profiles. */
+static struct span find_profiles(struct docfile_reader *r, const struct jdoc *all, struct span name)
 {
-    struct buf b;
-    buf_open(&b, r->arena->alloc);
-    write_list(v, &b);
-    return arena_take(&r->scratch, &b);
-}
-
-/* Returns the selected profiles, or else those that the file activates, or else "default". */
-static struct span active_profiles(struct docfile_reader *r, const struct jdoc *all)
-{
-    struct span active = r->options.select;
-    for (uint32_t i = 0; !r->options.select.len && i < all->n; i++) {
-        const struct jdoc *v = find_property(&all->items[i], SPAN("spring.profiles.active"));
-        if (v && !find_condition(&all->items[i]))
-            active = text_of(r, v);
+    struct span property = ARENA_JOIN(&r->scratch, SPAN("spring.profiles."), name);
+    for (uint32_t i = all->n; i-- > 0;) {
+        const struct jdoc *v = find_property(&all->items[i], property);
+        if (v && !find_condition(&all->items[i])) {
+            struct span list = text_of(r, v);
+            /* A placeholder gets its value only when the application starts. */
+            return span_contains(list, SPAN("${")) ? SPAN_NONE : list;
+        }
     }
-    /* A placeholder gets its value only when the application starts. */
-    bool usable =
-        active.len && active.len <= PROPERTY_BYTES_MAX && !span_contains(active, SPAN("${"));
-    return usable ? active : SPAN("default");
+    return SPAN_NONE;
 }
 
-/* Refuses a selected profile that no document names, because it is probably mistyped. */
-static bool check_selection(struct docfile_reader *r, struct span conditions, struct span listed)
+static struct span find_group(struct docfile_reader *r, const struct jdoc *all, struct span name)
+{
+    return find_profiles(r, all, ARENA_JOIN(&r->scratch, SPAN("group."), name));
+}
+
+/* Adds the profiles of `list` that `active` lacks. Returns false if there are too many. */
+static bool activate(struct docfile_reader *r, struct span list, struct span *active)
+{
+    if (active->len + list.len > PROFILES_BYTES_MAX)
+        return docfile_fail(r, NULL, "the names of the active profiles have over 1,024 bytes");
+    while (list.len) {
+        struct span name = take_token(&list);
+        if (name.len && !span_is(name, ",") && !has_token(*active, name))
+            *active = active->len ? ARENA_JOIN(&r->scratch, *active, SPAN(","), name) : name;
+    }
+    return true;
+}
+
+/* Finds the profiles as Spring does: those selected or else activated by the file, and those that
+ * it includes; without any, the default ones. Each then activates the members of its group. */
+static bool find_active_profiles(struct docfile_reader *r, const struct jdoc *all,
+                                 struct span *active)
+{
+    struct span select = r->options.select;
+    *active = SPAN_NONE;
+    bool good = activate(r, select.len ? select : find_profiles(r, all, SPAN("active")), active) &&
+                activate(r, find_profiles(r, all, SPAN("include")), active);
+    if (good && !active->len)
+        good = activate(r, find_profiles(r, all, SPAN("default")), active);
+    if (!active->len)
+        *active = SPAN("default");
+    for (size_t done = 0; good && done < active->len;) {
+        struct span rest = span_from(*active, done), name = take_token(&rest);
+        done += name.len + 1;
+        good = activate(r, find_group(r, all, name), active);
+    }
+    return good;
+}
+
+/* Refuses a selected profile that the file does not name, because it is probably mistyped. */
+static bool check_selection(struct docfile_reader *r, const struct jdoc *all,
+                            struct span conditions, struct span listed)
 {
     for (struct span rest = r->options.select; rest.len;) {
         struct span name = take_token(&rest);
         if (name.len && !span_is(name, ",") && !span_is(name, "default") &&
-            !has_token(conditions, name))
+            !has_token(conditions, name) && !find_group(r, all, name).len)
             return docfile_fail(r, NULL, "no document is for the profile %.*s%s%.*s",
                                 SPAN_ARG(name), listed.len ? "; the file has " : "",
                                 SPAN_ARG(listed));
@@ -322,7 +359,9 @@ static bool merge_documents(struct merger *m, const struct jdoc *all, struct buf
                             struct docfile_node *root)
 {
     struct docfile_reader *r = m->r;
-    struct span active = active_profiles(r, all);
+    struct span active;
+    if (!find_active_profiles(r, all, &active))
+        return false;
     for (const struct jdoc *v = all->items; v < all->items + all->n; v++) {
         m->condition = find_condition(v);
         struct span expression = m->condition ? text_of(r, m->condition) : SPAN_NONE;
@@ -353,19 +392,25 @@ static bool read_profiles(struct docfile_reader *r, const struct jdoc *all, stru
 {
     struct merger m = { .r = r, .properties = docfile_new_root() };
     struct buf conditions;
+    if (all->n > MERGED_DOCUMENTS_MAX)
+        return docfile_fail(r, NULL, "more than 1,000 documents cannot be merged");
     buf_open(&m.name, r->arena->alloc);
     buf_open(&conditions, r->arena->alloc);
     for (const struct jdoc *v = all->items; v < all->items + all->n; v++) {
         const struct jdoc *condition = find_condition(v);
         /* Only in a file of Spring's is it certain that a later value replaces an earlier one. */
         m.overrides |= condition || find_property(v, SPAN("spring.config.activate"));
-        if (condition) {
-            write_list(condition, &conditions);
-            buf_u8(&conditions, ',');
-            list_add(skipped, text_of(r, condition));
-        }
+        if (!condition)
+            continue;
+        struct span expression = text_of(r, condition);
+        if (expression.len > PROPERTY_BYTES_MAX)
+            docfile_fail(r, NULL, "the profile expression of document %u has over 256 bytes",
+                         v->place + 1);
+        buf_span(&conditions, expression);
+        buf_u8(&conditions, ',');
+        list_add(skipped, expression);
     }
-    bool good = check_selection(r, buf_all(&conditions), buf_all(skipped));
+    bool good = !r->out->why && check_selection(r, all, buf_all(&conditions), buf_all(skipped));
     buf_reset(skipped);
     good = good && merge_documents(&m, all, skipped, root);
     buf_close(&conditions);

@@ -319,6 +319,12 @@ static bool keeps_every_value(const struct ini *f, struct span name)
 static struct docfile_node *add_name(struct ini *f, struct docfile_node *parent, struct span name)
 {
     struct docfile_node *node = docfile_find_child(parent, name);
+    if (f->dialect == UWSGI && (span_is(name, "endif") || span_is(name, "endfor"))) {
+        docfile_fail(f->r, name.data,
+                     "uWSGI's conditions and loops depend on the order of lines, which configs "
+                     "lack; store the whole file as one config");
+        return NULL;
+    }
     if (!node || f->dialect == STRICT || f->dialect == PYTHON)
         return docfile_add_child(f->r, parent, name, name.data);
     if (keeps_every_value(f, name))
@@ -392,10 +398,6 @@ static bool read_bare_name(struct ini *f, struct span line)
     /* A line of several words is more likely a mistake than a name. */
     if (f->dialect == SUPERVISORD || before(line, " \t").len < line.len)
         return docfile_fail(f->r, line.data, "this is not NAME = value, a [section] or a comment");
-    if (f->dialect == UWSGI && (span_is(line, "endif") || span_is(line, "endfor")))
-        return docfile_fail(f->r, line.data,
-                            "uWSGI's conditions and loops depend on the order of lines, which "
-                            "configs lack; store the whole file as one config");
     struct docfile_node *node = add_name(f, f->section, line);
     if (node)
         docfile_set_value(f->r, node, NODE_JSON, SPAN("true"));
