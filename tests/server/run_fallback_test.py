@@ -126,6 +126,17 @@ class RunFallbackTest(SecretsCase):
             process = self.start("--cache-file", self.cache, script='echo "$HOST"; exit 1')
             self.assertEqual(process.communicate(timeout=60)[0], host)
 
+    @pytest.mark.check
+    def test_a_late_crash_does_not_bring_the_refused_values_back(self):
+        self.fill_cache()
+        process = self.start("--cache-file", self.cache, script=PICKY)
+        self.await_line("start app good -")
+        self.config("host", "bad")
+        self.assertEqual(process.wait(60), 1)
+        for script in 'echo "$HOST"; sleep 9; exit 1', 'echo "$HOST"':
+            process = self.start("--cache-file", self.cache, script=script)
+            self.assertEqual(process.communicate(timeout=60)[0], "good\n")
+
     def test_a_changed_variable_needs_a_restart(self):
         self.config("host", "old")
         self.config("port", 1)

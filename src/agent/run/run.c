@@ -168,7 +168,7 @@ static void save_cache(struct running *r)
  * no earlier values to protect, so the wait is shorter. */
 static void cache_when_settled(struct running *r)
 {
-    if (r->settling || r->unproven || !r->now.snapshot)
+    if (r->settling || r->unproven || !r->cache.path)
         return;
     r->settling = true;
     loop_timer_set(r->loop, &r->settle,
