@@ -168,6 +168,10 @@ module.exports = {
     await becomes(async () => (await api("GET", "deliveries?key=refers/url")).counts.failed, 1);
     await page.visit("#/deliveries?key=refers/url&environment=default");
     assert.match(await page.getByRole("row", { name: /pod-r/ }).last().innerText(), /Failed/);
+    await say({ type: "ack", revision: next.revision, restart: "<b>refers/url</b>" });
+    await page.getByText("Needs a restart: <b>refers/url</b>").waitFor();
+    await page.visit("#/overview");
+    await page.getByText("1 client needs a restart").waitFor();
     await close(page);
     for (const key of ["url", "host"]) await api("DELETE", `config/refers/${key}`);
   },
