@@ -205,6 +205,20 @@ class ConfigTest(Case):
         self.assertEqual(port(), parents)
         self.assertEqual(len({headers["X-Confman-Client"] for _, headers in self.requests(2)}), 2)
 
+    def test_child_that_reuses_inherited_descriptors_keeps_its_files(self):
+        self.enterContext(mock.patch("confman._client.logger"))
+        self.serve([WELCOME, view(1, n=1)], [WELCOME, view(2, n=2)])
+        self.client.config("app/", dict)
+        if not (child := os.fork()):
+            try:
+                end = confman._forks._held_ends[-1][1]
+                os.dup2(os.open(os.devnull, os.O_WRONLY), end)
+                self.client.config("app/", dict)
+                os._exit(0 if os.path.samestat(os.fstat(end), os.stat(os.devnull)) else 1)
+            finally:
+                os._exit(2)
+        self.assertEqual(os.waitpid(child, 0)[1], 0)
+
     def test_parent_needs_a_restart_while_a_child_has_old_values(self):
         def work(let_go):
             go.wait(SECONDS)

@@ -3,6 +3,7 @@
 Each child holds the writing end of a pipe, so the parent sees the end of the pipe once the child
 has exited, executed another program or let go of the values.
 """
+import contextlib
 import os
 import selectors
 import threading
@@ -10,8 +11,9 @@ import weakref
 
 _lock = threading.RLock()   # held during a fork(), so that no other child inherits its pipes
 _trackers: "weakref.WeakSet[Forks]" = weakref.WeakSet()
-_new_ends: list[tuple[str, int]] = []       # of the fork() in progress
-_held_ends: list[tuple[str, int]] = []      # inherited by this process
+_End = tuple[str, int, os.stat_result]      # a config's subject, a writing end, and its identity
+_new_ends: list[_End] = []      # of the fork() in progress
+_held_ends: list[_End] = []     # inherited by this process
 
 
 class Forks:
@@ -47,7 +49,7 @@ class Forks:
         if self.values is not None:
             reading, writing = os.pipe()
             self._children[reading] = self.values
-            _new_ends.append((self._subject, writing))
+            _new_ends.append((self._subject, writing, os.fstat(writing)))
 
 
 def release(subject: str) -> None:
@@ -55,7 +57,10 @@ def release(subject: str) -> None:
     with _lock:
         for held in [held for held in _held_ends if held[0] == subject]:
             _held_ends.remove(held)
-            os.close(held[1])
+            # A daemon closes all descriptors, so the number may belong to another file by now.
+            with contextlib.suppress(OSError):
+                if os.path.samestat(os.fstat(held[1]), held[2]):
+                    os.close(held[1])
 
 
 def _before() -> None:
