@@ -121,6 +121,10 @@ def test_what_running_beans_do_not_get(node, tmp_path):
             write(node, **{key: old})
             await_delivery(node, "running")
 
+        write(node, unused=0, login__unused=0, cache__unused=0, reports__unused=0, timeout=7)
+        app.expect("config", timeout=7)
+        await_delivery(node, "running")
+
         # Other properties are still refreshed while a restart is needed.
         rotate("hunter3")
         await_delivery(node, "needs_restart", "apply login.password")
