@@ -98,6 +98,15 @@ def test_a_body_that_would_do_harm_is_refused(call):
     assert "resolved secret" in refusal["detail"]
 
 
+@pytest.mark.parametrize("path, body", [
+    ("config/asked", {"value": 1, "rollout": {"waves": "1,all"}}),
+    ("secrets/asked", {"data": {"a": "b"}, "deletes_at_ms": 4000000000000}),
+    ("quotas/prefix/asked", {"keys": 100, "rate": 5}),
+    ("drafts", {"changes": [{"key": "d", "value": 1}], "publish_at": "2100-01-01T00:00:00Z"})])
+def test_a_field_that_asks_for_something_is_not_ignored(call, path, body):
+    call("PUT", create(call, "/v1/drafts/{id}") if path == "drafts" else path, body, status=(400,))
+
+
 def test_quotas_and_settings_of_secrets(call):
     call("PUT", "quotas/prefix/q", {"max_keys": 3})
     call("PUT", "quotas/user/q", {"rate": 5})

@@ -8,10 +8,10 @@
 #define MODIFIED "version revision updated_at updated_by "
 #define SERVED "from rollout staged local_override "
 
-/* In a body that a person wrote, these ask for a condition or a change, which must not be ignored.
- * They are dropped only beside the route's stamp. */
-static const char requests[] =
-    "version versions revision edit state environment namespace no_password";
+/* These only describe the object. In a body that a person wrote, any other field asks for a
+ * condition or a change, which must not be ignored. It is dropped only beside the stamp. */
+static const char labels[] = "key name id path prefix user author created_at created_by updated_at "
+                             "updated_by created_at_ms updated_at_ms values usage";
 
 static const struct shape {
     int route;
@@ -22,8 +22,9 @@ static const struct shape {
     /* The field that repeats a query parameter, and the default of that parameter. */
     const char *place, *default_place;
 } shapes[] = {
-    { ROUTE_CONFIG, NULL, MODIFIED SERVED "key environment created_at created_by unresolved",
-      "updated_at", NULL, "environment", "default" },
+    { ROUTE_CONFIG, NULL,
+      MODIFIED SERVED "key environment created_at created_by unresolved as_text", "updated_at",
+      NULL, "environment", "default" },
     { ROUTE_FLAG, NULL, MODIFIED SERVED "name usage", "updated_at", "definition", NULL, NULL },
     { ROUTE_SCHEMA, NULL, MODIFIED "key values", "updated_at", "schema", NULL, NULL },
     { ROUTE_GUARD, NULL, MODIFIED "key", "updated_at", "guard", NULL, NULL },
@@ -100,7 +101,7 @@ static bool is_dropped(const struct http_request *http, const struct shape *s,
                        const struct jdoc *field, struct arena *arena)
 {
     return lists(s->fields, field->name) &&
-           (!lists(requests, field->name) || jdoc_get(field->parent, s->stamp) ||
+           (lists(labels, field->name) || jdoc_get(field->parent, s->stamp) ||
             is_in_place(http, s, field, arena));
 }
 
