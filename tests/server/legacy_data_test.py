@@ -106,6 +106,17 @@ def test_a_guard_covers_only_what_it_names(old):
     old.set("default", "shop/debug", "not inherited")
 
 
+def test_a_guard_covers_what_spring_clients_of_newer_environments_get(old):
+    old.call("PUT", "/v1/guards/shop/", APPROVAL)
+    old.upgrade()
+    old.call("PUT", "/v1/guards/shop/", dict(APPROVAL, environments=["prod", "eu"]))
+    old.set("default", "shop/debug", False, status=(409,))
+    old.call("PUT", "/v1/guards/shop/", APPROVAL)
+    old.set("default", "shop/debug", False)
+    old.cli("put", "confman/legacy-environments", "default")
+    old.set("default", "shop/debug", True, status=(409,))
+
+
 def test_a_size_limit_applies_only_to_direct_writes(old):
     old.call("PUT", "/v1/environments/prod", {"parent": "default"})
     old.call("PUT", "/v1/guards/shop/", {"max_value_bytes": 8, "environments": ["prod"]})
@@ -137,7 +148,8 @@ def test_authors_delete_reviewed_drafts(old):
 
     delete_after("reject")
     delete_after("approve", "publish")
-    old.call("PUT", "/v1/guards/pay/", APPROVAL, user="root")
     delete_after("comment", "approve")
+    old.call("PUT", "/v1/guards/pay/", APPROVAL, user="root")
+    delete_after("comment", "approve", status=(409,))
     delete_after("reject", status=(409,))
     delete_after("approve", "publish", status=(409,))

@@ -260,14 +260,24 @@ class DraftTest(Base):
         draft = self.call(user, "POST", "/v1/drafts?$E", dict(changes=[dict(key=user, value=1)]))
         return "/v1/drafts/%d" % draft["id"]
 
-    def test_an_author_deletes_a_reviewed_draft(self):
+    def test_reviews_survive_the_author(self):
+        self.user("reviewer", configs(self.env, "approve"))
         for verb in "propose", "write":
             self.user(verb, configs(self.env, verb))
-            for action in "reject", "approve", "comment", "publish":
+            for action in "reject", "approve", "comment":
                 path = self.propose(verb)
                 self.call("root", "POST", path + ":" + action, dict(text="seen"))
-                self.call(verb, "DELETE", path)
-                self.call("root", "GET", path, status=404)
+                self.call(verb, "DELETE", path, status=409)
+                self.call(verb, "PUT", path + "?$E", dict(changes=[dict(key=verb, value=2)]))
+                self.call(verb, "DELETE", path, status=409)
+                self.assertEqual(self.call("root", "GET", path)["reviews"][0]["text"], "seen")
+                if action == "reject":
+                    self.call("reviewer", "DELETE", path, status=409)
+                self.call("root" if action == "reject" else "reviewer", "DELETE", path)
+            path = self.propose(verb)
+            self.call("root", "POST", path + ":publish", {})
+            self.call(verb, "DELETE", path, status=409)
+            self.call("root", "DELETE", path)
 
     def test_an_author_withdraws_a_draft(self):
         for user in "ann", "bob":

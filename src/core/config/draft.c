@@ -730,6 +730,24 @@ static void cancel(struct change_set *c, const struct draft *d, struct arena *ar
     add_delete(c, draft_key(arena, d->id, "/state"));
 }
 
+/* An author cannot erase a decision, or what others wrote about the draft. */
+static void check_author_may_delete(struct change_set *c, struct draft *d, const struct kv *kv,
+                                    struct arena *arena)
+{
+    bool reviewed = false;
+    for (size_t i = 0; i < d->n_events; i++)
+        reviewed = reviewed || !span_equal(d->events[i].by, kv_author(kv, d->record));
+    if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)
+        add_error(c, ERR_DRAFT_STATE,
+                  "it is published or rejected, so its author cannot delete it: ask its reviewer "
+                  "or root");
+    else if (reviewed)
+        add_error(c, ERR_DRAFT_STATE,
+                  "it has reviews or comments of other users, so its author cannot delete it: "
+                  "withdraw it with confman draft reject");
+    require_no_new_events(c, d, kv, arena);
+}
+
 /* Permission to delete a draft comes from its present keys and author. An edit can replace both, so
  * that permission says nothing about the edit that was rejected. */
 static void check_earlier_rejections(struct change_set *c, const struct draft *d,
@@ -746,8 +764,7 @@ static void check_earlier_rejections(struct change_set *c, const struct draft *d
     }
 }
 
-/* Today's values do not show which guards a closed draft reached, so any guard protects it. The
- * guards of releases 0.1 and 0.2 do not, because those let authors delete any draft. */
+/* Today's values do not show which guards a closed draft reached, so any guard protects it. */
 static void check_final_reviews(struct change_set *c, const struct draft *d, const struct kv *kv)
 {
     struct span user = user_name_for_fair_share_limit(c->world), author = kv_author(kv, d->record);
@@ -767,11 +784,14 @@ static void check_may_delete(struct change_set *c, struct draft *d, const struct
 {
     add_error_if_failed(c, draft_authorize_edit(c, kv, d, arena));
     if (c->n_faults || !user_name_for_fair_share_limit(c->world).len ||
-        !legacy_has_newer_guard(c->world->machine, kv, arena))
+        legacy_allows_deleting_reviews(c->world->machine, kv, arena))
         return;
     draft_load_events(kv, d, arena);
+    if (caller_is_ordinary_author(c, d, kv))
+        check_author_may_delete(c, d, kv, arena);
     check_earlier_rejections(c, d, kv);
-    check_final_reviews(c, d, kv);
+    if (config_count_schemas_or_guards(kv, KEYS_GUARD, arena))
+        check_final_reviews(c, d, kv);
 }
 
 static void remove_draft(struct change_set *c, const struct draft *d, struct arena *arena)

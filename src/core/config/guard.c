@@ -339,8 +339,12 @@ bool guard_covers(struct impact *m, const struct guard *g, struct span name,
 {
     if (!guard_applies_to(g, v->environment->name) || (v->spring && !guard_restricts_changes(g)))
         return false;
+    /* The Spring clients of a newer environment get values from "default", whatever the guard's
+     * age. A write there must not get around the guard. */
     if (g->legacy)
-        return v->kind == LINK_CONFIG && !v->spring && names_value(name, v);
+        return v->kind == LINK_CONFIG && names_value(name, v) &&
+               !(v->spring &&
+                 legacy_has_environment(m->world->machine, v->environment->name, scratch));
     if (names_value(name, v))
         return v->kind == LINK_CONFIG || (v->kind == LINK_FLAG && g->flags);
     if (v->kind != LINK_CONFIG || !guard_restricts_changes(g))

@@ -108,14 +108,17 @@ bool legacy_is_guard(const struct machine *m, const struct kv_version *stored,
     return m && !guard->needs_version_11 && machine_is_legacy(m, kv_create_revision(stored));
 }
 
-bool legacy_has_newer_guard(const struct machine *m, const struct kv *kv, struct arena *arena)
+bool legacy_allows_deleting_reviews(const struct machine *m, const struct kv *kv,
+                                    struct arena *arena)
 {
+    if (!m || !machine_is_legacy(m, 1)) /* the cluster's first revision */
+        return false;
     struct kv_range_result found = read_prefix(kv, keys_prefix(KEYS_GUARD), RULES_MAX, arena);
     for (size_t i = 0; i < found.n; i++) {
         struct guard g;
         if (!guard_read(kv_value(found.items[i]), arena, &g, ignore_error, NULL) ||
             !legacy_is_guard(m, found.items[i], &g))
-            return true;
+            return false;
     }
-    return false;
+    return true;
 }

@@ -4,10 +4,11 @@
  * environment inherits, in one property source for each application. The upgrade stores the names
  * in one key, which regions replicate and which no change of configs or parents affects. */
 #pragma once
+#include "core/keys/keys.h"
 #include "core/machine/machine.h"
 
 /* The value is the names, separated by white space. */
-#define LEGACY_ENVIRONMENTS_KEY SPAN("confman/legacy-environments")
+#define LEGACY_ENVIRONMENTS_KEY keys_prefix(KEYS_LEGACY_ENVIRONMENTS)
 
 /* Appends the value of that key: each environment with a legacy config, record or guard. */
 void legacy_list_environments(const struct machine *machine, struct arena *arena, struct buf *out);
@@ -18,6 +19,7 @@ bool legacy_has_environment(const struct machine *machine, struct span name, str
 struct guard;
 bool legacy_is_guard(const struct machine *machine, const struct kv_version *stored,
                      const struct guard *guard);
-/* Returns true if the store has a guard that does not. */
-bool legacy_has_newer_guard(const struct machine *machine, const struct kv *kv,
-                            struct arena *arena);
+/* Those releases did not protect a draft's reviews from deletion. Returns true if the cluster comes
+ * from one of them, and all its guards are legacy ones. */
+bool legacy_allows_deleting_reviews(const struct machine *machine, const struct kv *kv,
+                                    struct arena *arena);
