@@ -95,7 +95,8 @@ class Instance(threading.Thread):
 
     def spawn(self):
         variables = dict(os.environ, CONFMAN_ENDPOINT=self.fleet.node.url, CONFMAN_CLIENT="shop",
-                         CONFMAN_ENVIRONMENT=self.fleet.env, CONFMAN_LABELS="host=" + self.host)
+                         CONFMAN_ENVIRONMENT=self.fleet.env, CONFMAN_LABELS="host=" + self.host,
+                         CONFMAN_TIMEOUT="60s")
         with open(os.path.join(self.fleet.folder, self.host), "a") as log:
             return subprocess.Popen(self.fleet.command, env=variables, stdin=subprocess.DEVNULL,
                                     stdout=log, stderr=log)
@@ -117,8 +118,8 @@ class Instance(threading.Thread):
 
 class Fleet:
     numbers = itertools.count()
-    # The machine is too small to start several fleets at once.
-    starting = threading.Lock()
+    # Programs that all start at once can miss their deadline for the first load.
+    starting = threading.Semaphore(4)
 
     def __init__(self, node, command, folder):
         self.node, self.command, self.folder = node, command, folder
@@ -129,22 +130,28 @@ class Fleet:
         assert status < 400, answer
         return answer
 
-    def poll(self, path, condition):
+    def poll(self, path, condition, interval=0.5):
         end = time.monotonic() + SECONDS
         while not condition(answer := self.call("GET", path)):
             assert time.monotonic() < end, answer
-            time.sleep(0.5)
+            time.sleep(interval)
         return answer
 
-    def await_running(self):
-        self.poll("/v1/deliveries?environment=" + self.env,
-                  lambda d: d["counts"]["running"] == INSTANCES)
+    def add(self, host, delays):
+        """Starts an instance, and waits until it runs."""
+        def runs(deliveries):
+            assert instance.process.poll() is None, "the program on %s does not start" % host
+            return any(c["labels"]["host"] == host and s["state"] == "running"
+                       for c in deliveries["clients"] for s in c["subscriptions"])
+        with self.starting:
+            instance = Instance(self, host, delays)
+            self.instances.append(instance)
+            self.poll("/v1/deliveries?environment=" + self.env, runs, 0.1)
 
     def start_rollout(self, value, delays):
         self.call("PUT", "/v1/config/app/timeout?environment=" + self.env, dict(value=OLD))
-        with self.starting:
-            self.instances += [Instance(self, "h%d" % i, delays()) for i in range(INSTANCES)]
-            self.await_running()
+        for i in range(INSTANCES):
+            self.add("h%d" % i, delays())
         self.path = "/v1/rollouts/%d" % self.call(
             "POST", "/v1/rollouts?environment=" + self.env,
             dict(changes=[dict(key="app/timeout", value=value)], bake_s=30))["id"]
@@ -180,8 +187,7 @@ def rolling_restart(fleet, wave, moves):
     for old in random.sample(fleet.instances, INSTANCES):
         old.stop()
         old.process.wait()
-        fleet.instances.append(Instance(fleet, old.host + ("-new" if moves else ""), iter(())))
-        fleet.await_running()
+        fleet.add(old.host + ("-new" if moves else ""), iter(()))
         time.sleep(2)   # the pace of the deployment
     r = fleet.outcome()
     assert r["state"] == "done", r.get("why")
