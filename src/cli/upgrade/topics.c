@@ -12,6 +12,8 @@ const struct topic upgrade_topics[] = {
           "process with an outdated variable has restarted.",
           "If a Spring listener applies a property itself, such as by rebuilding a pool, call "
           "`appliedByApplication` for it. Otherwise its rollouts wait for a restart.",
+          "If a Python application forks long-lived children that use no configs, call "
+          "`client.close()` in them. Otherwise its rollouts wait until they exit.",
       } },
     { "0.3", "running_rollouts", "Rollouts are running",
       .certain = true, .path = "/v1/rollouts?limit=1000", .list = "items",
