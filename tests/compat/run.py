@@ -35,8 +35,8 @@ CLIENT_FILES = """access agent audit batch cli client client_subscribe discovery
 
 # What `make check` has time for: one file for each protocol and feature.
 QUICK_FILES = {
-    "suite": """auth consul discovery dns draft etcdctl eureka flag flagd gateway import push rest
-        rollout schema secret spring vault""".split(),
+    "suite": """auth consul discovery dns draft etcdctl eureka flag flagd gateway import rest
+        push_resume rollout schema secret spring vault""".split(),
     "clients": "cli client_subscribe flag_commands run".split(),
     "server": "cli client_subscribe flag_commands run".split(),
 }
