@@ -471,7 +471,8 @@ class DoorsTest(Base):
                                         "--environment", self.env))
         draft = self.call("POST", "/v1/drafts?$E", dict(changes=[*stored, dict(key="y", value=1)]))
         self.assertIn(warning, self.cli("draft", "publish", draft["id"]))
-        self.assertNotIn("warning", self.call("POST", "/v1/import?$E&format=json", large))
+        numbers = dict.fromkeys(large, 2)   # a change of type would have a warning of its own
+        self.assertNotIn("warning", self.call("POST", "/v1/import?$E&format=json", numbers))
         self.until("held", 1)
 
     def test_clients_that_come_back(self):

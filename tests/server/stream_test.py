@@ -63,7 +63,7 @@ class EventsTest(Watching):
         events = self.follow()
         first = self.put("a/b", {"x": "line\nbreak"})
         self.put_beside()
-        second = self.put("a/b", "two")
+        second = self.put("a/b", {"x": "two"})
         gone = self.delete("a/b")
         self.heard(events, first)
         self.heard(events, second)
