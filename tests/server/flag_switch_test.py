@@ -105,11 +105,17 @@ def test_disable_keeps_its_meaning(node):
         assert served(node, "old") is value
 
 
-def test_switching_off_cannot_publish_an_unapproved_variant(node):
-    definition = {"state": "DISABLED", "percentage": 0, "metadata": {"offVariant": "on"}}
-    http(node, "PUT", "/v1/flags/sly", definition)
-    http(node, "PUT", "/v1/guards/sly", {"flags": True, "approvals": 1})
-    assert switch(node, "switch_off", "sly").json["code"] == "guard_approvals"
+@pytest.mark.parametrize("name, definition", [
+    ("hidden", dict(COLORS, state="DISABLED", metadata={"offVariant": "blue"})),
+    ("launch", {"percentage": 0, "metadata": {"offVariant": "on"}}),
+    ("yes", {"variants": {"a": True, "b": False}, "defaultVariant": "b",
+             "metadata": {"offVariant": "a"}}),
+])
+def test_switching_off_cannot_turn_a_guarded_feature_on(node, name, definition):
+    http(node, "PUT", "/v1/flags/" + name, definition)
+    http(node, "PUT", "/v1/guards/" + name, {"flags": True, "approvals": 1})
+    assert switch(node, "switch_off", name).json["code"] == "guard_approvals"
+    assert switch(node, "disable", name).status == 200
 
 
 def test_removing_kill_alone_is_refused_if_the_default_was_replaced(node):

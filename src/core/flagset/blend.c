@@ -49,17 +49,21 @@ static struct span default_variant(const struct fval *def)
     return name ? fval_span(name) : SPAN("off");
 }
 
+static bool default_means_on(const struct fval *def)
+{
+    const struct fval *value = fval_find(fval_find(def, SPAN("variants")), default_variant(def));
+    if (value && (value->type == FVAL_TRUE || value->type == FVAL_FALSE))
+        return value->type == FVAL_TRUE;
+    return span_is(default_variant(def), "on");
+}
+
 /* True if switching the flag off could turn the feature on for some users. A flag that is off
  * serves its default variant to everyone, unless its state is "DISABLED". So this happens if the
  * default variant means "on", and the flag's rules may now give some users another variant. */
 static bool falls_back_to_on(const struct fval *def)
 {
     const struct fval *targeting = fval_find(def, SPAN("targeting"));
-    const struct fval *value = fval_find(fval_find(def, SPAN("variants")), default_variant(def));
-    bool is_on = span_is(default_variant(def), "on");
-    if (value && (value->type == FVAL_TRUE || value->type == FVAL_FALSE))
-        is_on = value->type == FVAL_TRUE;
-    if (!is_on || is_disabled(def) || flagset_is_killed(def))
+    if (!default_means_on(def) || is_disabled(def) || flagset_is_killed(def))
         return false;
     /* These three fields are shorthands for a rule that selects either "on" or the default
      * variant. */
@@ -187,12 +191,17 @@ bool flagset_change_is_kill_switch(struct span before, struct span after, struct
     struct span plain = flagset_drop_repeated_fields(before, arena);
     if (plain.len != before.len && only_switches_off(plain, after, arena))
         return true;
+    struct span off = flagset_switch_off(before, arena);
+    struct fval def;
+    char why[FLAG_WHY_MAX];
+    if (fval_read(off, arena, &def, why) != ERR_OK || !only_switches_off(off, after, arena))
+        return false;
     /* A guard may have let a flag be created because it was off. Switching it off again must not
      * make it serve a value that nobody has approved. */
-    struct span off = flagset_switch_off(before, arena);
-    return off.len && only_switches_off(off, after, arena) &&
-           (!flagset_is_flag_switched_off(before, arena) ||
-            flagset_flag_is_off_and_serves_false(off, arena));
+    if (flagset_is_flag_switched_off(before, arena))
+        return flagset_flag_is_off_and_serves_false(off, arena);
+    /* A flag can name "on" as its off variant, which would launch the feature for everybody. */
+    return !default_means_on(&def);
 }
 
 static void write_field(struct span name, struct span raw, struct buf *out)

@@ -150,8 +150,8 @@ bool flagset_serves_off_variant(struct span definition, struct arena *arena);
  * field, but a transaction may not. The remaining text is unchanged. */
 struct span flagset_drop_repeated_fields(struct span definition, struct arena *arena);
 /* True if `after` switches the flag off, as flagset_switch_off does or with one field, and differs
- * from `before` in nothing else. A kill that can switch somebody on, because the default variant is
- * true or "on", does not count. */
+ * from `before` in nothing else. A kill that can switch somebody on, because the variant that it
+ * serves is true or "on", does not count. */
 bool flagset_change_is_kill_switch(struct span before, struct span after, struct arena *arena);
 /* Returns `definition`, switched off in the way that `off` is. It is disabled instead if a kill
  * could switch somebody on. If `definition` is no JSON object, returns `off`. */
