@@ -285,11 +285,14 @@ struct rollout_counts rollout_count_client_groups_by_status(const struct rollout
         k.polling += u.in && !u.subscribes;
         k.others_polling += !u.in && !u.subscribes;
         k.newest += of_newest;
+        k.intact += of_newest && !rollout_group_has_early_exit(&s->roster, u.place.bucket);
         speaking += of_newest && u.speaks;
     }
     k.wave_silent = k.newest && !speaking;
     count_away(s, c, &k);
     rollout_count_suspects(s, c, &k);
+    if (!k.suspects) /* Every process that has ended has a successor. */
+        k.intact = k.newest;
     k.wave_untried = is_untried(s, c, &k);
     return k;
 }

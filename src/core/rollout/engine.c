@@ -190,7 +190,7 @@ static bool fill_wave(struct step_context *x)
         rollout_start_tracking_processes(s, x->f, x->f->wall_ms, x->arena);
     struct rollout_counts k = rollout_count_client_groups_by_status(s, x->f->census);
     rollout_state_set_client_group_counts(s, &k);
-    s->roster.populated = x->f->tracks && k.newest;
+    s->roster.populated = x->f->tracks && k.intact;
     s->skip = false;
     continue_rollout(x);
     return true;
@@ -276,9 +276,10 @@ static bool open_wave(struct step_context *x)
 static bool reselect_wave(const struct step_context *x, struct rollout_state *grown)
 {
     int64_t bound = rollout_current_wave_bound(x->s);
+    struct rollout_census intact = rollout_trial_intact_clients(x->s, x->f->census, x->arena);
     *grown = *x->s;
     grown->n_waves--;
-    grown->goal = rollout_select_next_wave_clients(&x->r->plan, grown, x->f->census);
+    grown->goal = rollout_select_next_wave_clients(&x->r->plan, grown, &intact);
     /* Always raise the wave's hash threshold (`bound`) by at least 1, even if it already covers the
      * added clients. Timers, guards and other regions watch the threshold to detect that the wave
      * has gained clients. */
@@ -318,18 +319,18 @@ static struct rollout_selection limit_refill(const struct step_context *x,
     return kept;
 }
 
-/* Handles a wave that has no clients left, and so cannot show that the new values work. If its
- * clients shut down cleanly, other clients are added. Otherwise the rollout is put on hold. The
- * gate for clients limits how often this happens (trial.c). */
+/* Handles a wave that has no intact client group left, and so cannot show that the new values work.
+ * If its clients shut down cleanly, other clients are added. Otherwise the rollout is put on hold.
+ * The gate for clients limits how often this happens (trial.c). */
 static bool refill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
     struct rollout_state grown;
     if (!s->roster.vacated || !reselect_wave(x, &grown)) {
         struct rollout_gate_result *clients = &x->m->gates[ROLLOUT_CLIENTS];
-        *clients = rollout_make_gate_result(ROLLOUT_HOLDS, "no unit of this wave is left%s%s",
-                                            x->k->suspects ? ": " : "",
-                                            x->k->suspects ? clients->why : "");
+        *clients = rollout_make_gate_result(
+            ROLLOUT_HOLDS, "no unit of this wave is %s%s%s", x->k->newest ? "intact" : "left",
+            x->k->suspects ? ": " : "", x->k->suspects ? clients->why : "");
         return rollout_put_on_hold_for_gate(
             s, "wave", arena_copy(x->arena, span_text(clients->why)), x->f->wall_ms);
     }

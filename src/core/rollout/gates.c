@@ -138,7 +138,7 @@ static struct rollout_gate_result evaluate_clients(const struct rollout *r,
     int64_t losing =
         duration_true_ms(&m->losing_ms, !silent.len && has_excess_disconnects(r, k), f->now_ms);
     int64_t empty = duration_true_ms(
-        &m->empty_ms, !silent.len && r->state.roster.populated && !k->newest, f->now_ms);
+        &m->empty_ms, !silent.len && r->state.roster.populated && !k->intact, f->now_ms);
     if (silent.len || !m->unsettled_ms)
         m->unsettled_ms = f->now_ms;
     if (k->failed > r->plan.errors_max)

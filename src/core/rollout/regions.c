@@ -110,7 +110,7 @@ static struct rollout_gate_result judge_region(const struct rollout *r,
     struct rollout_gate_result *clients = &leader->gates[ROLLOUT_CLIENTS];
     rollout_evaluate_gates_needing_no_remote_call(r, leader, inputs, k);
     /* Only the home region can replace a canary, so nothing here would try the values again. */
-    if (alone && k->suspects && !k->in && clients->verdict == ROLLOUT_GOOD)
+    if (alone && k->suspects && !k->intact && clients->verdict == ROLLOUT_GOOD)
         clients->verdict = ROLLOUT_HOLDS;
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind != ROLLOUT_PERSON)

@@ -608,6 +608,7 @@ struct rollout_counts {
      * `polling` counts the groups with the new values, and `others_polling` the rest. */
     int64_t polling, others_polling;
     int64_t newest; /* client groups in the current wave */
+    int64_t intact; /* those of them in which no process is suspect */
     /* Counts of client groups (clients that get new values together). `looping` counts those in a
      * crash loop, and `unregistered` those that were healthy but have left the service registry. */
     int64_t looping, unregistered;

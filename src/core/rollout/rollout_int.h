@@ -76,6 +76,8 @@ void rollout_start_tracking_processes(struct rollout_state *s, const struct roll
 int64_t rollout_count_crashing_and_vanished_clients(const struct rollout_tracked_processes *r,
                                                     const struct rollout_census *c,
                                                     struct rollout_counts *counts, int64_t *unsure);
+/* True if a process of this client group has ended early. Its other processes may run on. */
+bool rollout_group_has_early_exit(const struct rollout_tracked_processes *r, uint32_t bucket);
 /* Sets the counts `tried`, `suspects` and `trial`, and their examples. */
 void rollout_count_suspects(const struct rollout_state *s, const struct rollout_census *c,
                             struct rollout_counts *counts);
@@ -88,6 +90,10 @@ void rollout_trial_write(struct jsonw *w, const struct rollout_trial *t);
 /* Counts `processes`, `others` and `others_ended` as the census shows them now. */
 struct rollout_trial rollout_trial_measure(const struct rollout_state *s,
                                            const struct rollout_census *c, int64_t wall_ms);
+/* Returns the census without the client groups in which a process has ended early. */
+struct rollout_census rollout_trial_intact_clients(const struct rollout_state *s,
+                                                   const struct rollout_census *c,
+                                                   struct arena *arena);
 /* Judges the suspects. Even a good result describes them, if there are any. */
 struct rollout_gate_result rollout_trial_judge(const struct rollout_plan *p,
                                                const struct rollout_counts *k);

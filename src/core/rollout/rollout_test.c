@@ -621,6 +621,54 @@ TEST(rollout_a_value_that_ends_its_programs_reaches_two_units)
             }
 }
 
+/* Each host runs two programs, and the new values can end only the one with the even index. */
+static void setup_pairs(int hosts)
+{
+    setup(DEFAULT_WAVES, 2 * hosts);
+    for (size_t i = 1; i < census.n; i += 2) {
+        census.clients[i].place = census.clients[i - 1].place;
+        census.clients[i].process = 1000;
+    }
+    facts.tracks = facts.trials = true;
+    step(1);
+}
+
+TEST(rollout_a_program_that_survives_does_not_vouch_for_its_host)
+{
+    for (int hosts = 1; hosts <= 101; hosts += hosts < 5 ? 1 : 16) {
+        setup_pairs(hosts);
+        for (int second = 0; second < 300; second++) {
+            for (size_t i = 0; i < census.n; i += 2)
+                if (census.clients[i].flags & ROLLOUT_DELIVERED)
+                    shut_down(i, i + 1);
+            run_for(1);
+        }
+        EXPECT(r.state.phase == (hosts > 1 ? ROLLOUT_UNDONE : ROLLOUT_HELD));
+        EXPECT(count_reached() <= 4 && says(r.state.why, "ended soon"));
+    }
+    setup_pairs(20);
+    shut_down(0, 1);
+    EXPECT(run_for(200) == ROLLOUT_DONE);
+}
+
+TEST(rollout_the_trial_begins_when_a_late_restart_applies_the_values)
+{
+    for (int crashes = 0; crashes < 2; crashes++) {
+        setup_roster("\"waves\":[{}],\"bake_s\":30", 4);
+        for (size_t i = 0; i < 4; i++)
+            census.clients[i].flags = ROLLOUT_IS_UNIT | ROLLOUT_HAS_BOOT_ID | ROLLOUT_NEEDS_RESTART;
+        step(1000);
+        step(HOUR_MS);
+        shut_down(0, 4);
+        run_for(5);
+        for (size_t i = 0; i < 4; i++)
+            start_again(i);
+        run_for(20);
+        shut_down(0, crashes ? 3 : 0);
+        EXPECT(run_for(100) == (crashes ? ROLLOUT_HELD : ROLLOUT_DONE));
+    }
+}
+
 TEST(rollout_a_new_leader_knows_the_suspects)
 {
     setup_roster(DEFAULT_WAVES, 20);

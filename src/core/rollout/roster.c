@@ -159,6 +159,14 @@ rollout_find_tracked_process(const struct rollout_tracked_processes *r,
     return NULL;
 }
 
+bool rollout_group_has_early_exit(const struct rollout_tracked_processes *r, uint32_t bucket)
+{
+    for (size_t i = first_of_unit(r, bucket); i < r->n && r->items[i].bucket == bucket; i++)
+        if (rollout_process_ended_early(&r->items[i]))
+            return true;
+    return false;
+}
+
 uint32_t rollout_compute_client_process_id(struct span user, struct span client,
                                            struct span instance, struct span labels)
 {
@@ -190,7 +198,7 @@ struct update {
     const struct rollout_inputs *f;
     struct arena *arena;
     bool changed;
-    bool soon; /* the wave grew so recently that an exit may be due to the new values */
+    bool soon; /* the values took effect so recently that an exit may be due to the new values */
 };
 
 static struct update begin_update(struct rollout_state *s, const struct rollout_inputs *f,
@@ -224,7 +232,10 @@ static void count_restart(struct update *u, struct rollout_process *p)
 {
     bool recent = u->f->wall_ms - p->restarted_ms < ROLLOUT_CRASH_LOOP_MS;
     bool meant = was_meant_to_end(p);
-    u->roster->rebakes += (p->flags & ROLLOUT_RESTART_ASKED) != 0;
+    if (p->flags & ROLLOUT_RESTART_ASKED) {
+        u->roster->rebakes++;
+        p->restarted_ms = u->f->wall_ms;
+    }
     p->left_ms = 0;
     p->flags &= ROLLOUT_WAS_HEALTHY | ROLLOUT_ON_TRIAL | ROLLOUT_LACKS_BOOT_ID |
                 (meant ? ROLLOUT_JOINED_LATER : 0U);
@@ -372,6 +383,19 @@ static bool has_left_for_good(const struct rollout_process *p, const struct roll
            wall_ms - p->left_ms > (p->restarts ? ROLLOUT_CRASH_LOOP_MS : plan->away_s * 1000);
 }
 
+/* Returns when the new values last took effect in the wave. A process that needs a restart applies
+ * them only when somebody restarts it, which may be hours after the wave grew. */
+static int64_t last_applied_ms(const struct rollout_tracked_processes *r, int64_t wall_ms)
+{
+    int64_t last = r->grown_ms;
+    for (const struct rollout_process *p = r->items; p < r->items + r->n; p++) {
+        int64_t at = p->flags & ROLLOUT_RESTART_ASKED ? wall_ms : p->restarted_ms;
+        if (p->flags & ROLLOUT_ON_TRIAL && at > last)
+            last = at;
+    }
+    return last;
+}
+
 /* The count is stored because a member that restarts forgets the clients that have left. */
 static void count_others_ended(struct update *u)
 {
@@ -397,7 +421,8 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
     }
     struct update u = begin_update(s, inputs, arena);
     size_t absent = 0;
-    u.soon = inputs->wall_ms - s->roster.grown_ms < plan->bake_s * 1000 + ROLLOUT_CRASH_LOOP_MS;
+    u.soon = inputs->wall_ms - last_applied_ms(u.roster, inputs->wall_ms) <
+             plan->bake_s * 1000 + ROLLOUT_CRASH_LOOP_MS;
     count_others_ended(&u);
     for (size_t i = u.roster->n; i-- > 0;) {
         struct rollout_process *p = &u.items[i], before = *p;

@@ -62,6 +62,20 @@ struct rollout_trial rollout_trial_measure(const struct rollout_state *s,
     return t;
 }
 
+struct rollout_census rollout_trial_intact_clients(const struct rollout_state *s,
+                                                   const struct rollout_census *c,
+                                                   struct arena *arena)
+{
+    struct rollout_census rest = *c;
+    rest.clients = ARENA_ARRAY(arena, struct rollout_client, c->n + 1);
+    rest.cap = c->n + 1;
+    rest.n = 0;
+    for (size_t i = 0; i < c->n; i++)
+        if (!rollout_group_has_early_exit(&s->roster, c->clients[i].place.bucket))
+            rest.clients[rest.n++] = c->clients[i];
+    return rest;
+}
+
 /* Returns the probability that at least `hits` of `draws` exits fall on the wave by chance, if each
  * does so with the odds `odds`. This is the tail of the binomial distribution. The terms are
  * relative to that of `hits`, so that none needs a power. */
