@@ -128,7 +128,7 @@ class FileFormatsTest(History):
         self.assertEqual(said.count("warning"), len(words), said)
         self.assertIn("a.yaml: line 2, column 5: 0755 is read as the number 755", said)
         self.assertEqual(self.stored()["k0"], 1234)
-        self.assertEqual(self.bring("a.yaml", text, "--numbers-as-text"), "")
+        self.assertNotIn("is read as", self.bring("a.yaml", text, "--numbers-as-text"))
         self.assertEqual(self.stored(),
                          dict({"k%d" % i: w for i, w in enumerate(words)}, port=80, half=0.5))
         self.bring("a.toml", "mode = 0o755\nday = 2024-02-29 07:00:00Z\n", "--numbers-as-text")

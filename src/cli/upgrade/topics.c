@@ -14,6 +14,18 @@ const struct topic upgrade_topics[] = {
           "`appliedByApplication` for it. Otherwise its rollouts wait for a restart.",
           "If a Python application forks long-lived children that use no configs, call "
           "`client.close()` in them. Otherwise its rollouts wait until they exit.",
+          "Give recurring jobs that subscribe to configs the label `passive=true`. Otherwise their "
+          "exits can roll a rollout back.",
+          "If you wrote your own subscriber, send the label `boot_id`, so that rollouts detect its "
+          "crash loops.",
+      } },
+    { "0.4", "off_flags", "Flags that are switched off",
+      .prefixes = { "confman/flag/" },
+      .steps = {
+          "`flag disable` serves the flag's off variant. To make applications use their own "
+          "fallback, set `\"state\": \"DISABLED\"`.",
+          "If a program tests OFREP's reason to recognize a killed flag, test the value instead. "
+          "The reason is `DEFAULT`, because some providers discard a value with `DISABLED`.",
       } },
     { "0.3", "running_rollouts", "Rollouts are running",
       .certain = true, .path = "/v1/rollouts?limit=1000", .list = "items",
@@ -173,8 +185,6 @@ const struct topic upgrade_topics[] = {
     { "0.3", "rollouts", "Rollouts",
       .prefixes = { "confman/rollout/" },
       .steps = {
-          "Give recurring jobs the label `passive=true`, or run them with `confman run "
-          "--on-change none`.",
           "Grant `read` on `confman/outside/gate/` to the roles that add `--query` or `--hook` "
           "gates.",
           "Add a query or hook gate to waves whose clients only poll. Do not use `$out` if the "
