@@ -321,6 +321,12 @@ const struct topic upgrade_topics[] = {
       .steps = {
           "Delete them. The prefix holds the CA that issues mesh certificates.",
       } },
+    { "0.2", "configs", "Configs",
+      .prefixes = { "confman/config/" },
+      .steps = {
+          "Do not expect version 1 when a deleted config is created again. Its numbers continue.",
+          "Read `.env` exports with a shell or a dotenv library, because values may be quoted.",
+      } },
     { "0.2", "transit", "Transit keys",
       .prefixes = { "confman/transit/" },
       .steps = {
