@@ -621,6 +621,26 @@ TEST(rollout_a_value_that_ends_its_programs_reaches_two_units)
             }
 }
 
+TEST(rollout_a_crash_loop_between_censuses_is_counted)
+{
+    setup_roster(DEFAULT_WAVES, 6);
+    step(1000);
+    shut_down(0, 1);
+    census.clients[0].gone_ms = 500;
+    step(1000);
+    EXPECT(r.state.roster.restarts == 0);
+    census.clients[0].process++;
+    step(1000);
+    census.clients[0].gone_ms = 1500;
+    step(1000);
+    EXPECT(r.state.phase == ROLLOUT_GOING && r.state.roster.restarts == 1);
+    for (int i = 0; i < 2; i++) {
+        census.clients[0].gone_ms = 500;
+        replace_process(0);
+    }
+    EXPECT(r.state.phase == ROLLOUT_UNDONE && says(r.state.why, "crash loop"));
+}
+
 /* Each host runs two programs, and the new values can end only the one with the even index. */
 static void setup_pairs(int hosts)
 {

@@ -374,6 +374,49 @@ static void on_unknown(struct update *u, const struct rollout_client *c, bool an
         add(u, c, ROLLOUT_JOINED_LATER);
 }
 
+/* True if `c` got the new values and ended since the previous census, which did not show it. */
+static bool is_short_lived(const struct update *u, const struct rollout_client *c,
+                           int64_t elapsed_ms)
+{
+    const uint32_t needed = ROLLOUT_IS_GONE | ROLLOUT_HAS_BOOT_ID | ROLLOUT_DELIVERED;
+    struct rollout_process self = { .bucket = c->place.bucket, .id = c->process };
+    return (c->flags & (needed | ROLLOUT_IS_SILENT)) == needed && c->gone_ms < elapsed_ms &&
+           !rollout_find_tracked_process(u->roster, c) &&
+           !find_in_census(u->f->census, &self).connected;
+}
+
+/* Counts the short-lived process `c` as a restart of one that has ended in its client group. */
+static bool succeed_ended_process(struct update *u, const struct rollout_client *c)
+{
+    for (size_t i = first_of_unit(u->roster, c->place.bucket);
+         i < u->roster->n && u->items[i].bucket == c->place.bucket; i++) {
+        struct rollout_process *p = &u->items[i];
+        struct sighting s = find_in_census(u->f->census, p);
+        if (s.connected || (s.gone && s.gone->gone_ms <= c->gone_ms))
+            continue;
+        p->id = c->process;
+        count_restart(u, p);
+        return true;
+    }
+    return false;
+}
+
+/* In a fast crash loop, no census finds the process connected. One restart is counted for each
+ * client group, because the replaced process would otherwise look short-lived too. */
+static void count_short_lived(struct update *u, int64_t elapsed_ms)
+{
+    const struct rollout_census *census = u->f->census;
+    const struct rollout_client *counted = NULL;
+    if (!u->f->trials || census->silent.len)
+        return;
+    for (size_t i = 0; i < census->n; i++) {
+        const struct rollout_client *c = &census->clients[i];
+        if ((!counted || counted->place.bucket != c->place.bucket) &&
+            is_short_lived(u, c, elapsed_ms) && succeed_ended_process(u, c))
+            counted = c;
+    }
+}
+
 /* A new process normally counts as a restart of a process that has left the same client group.
  * Returns true if `p` shut down too long ago for that. */
 static bool has_left_for_good(const struct rollout_process *p, const struct rollout_plan *plan,
@@ -424,6 +467,7 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
     u.soon = inputs->wall_ms - last_applied_ms(u.roster, inputs->wall_ms) <
              plan->bake_s * 1000 + ROLLOUT_CRASH_LOOP_MS;
     count_others_ended(&u);
+    count_short_lived(&u, elapsed_ms);
     for (size_t i = u.roster->n; i-- > 0;) {
         struct rollout_process *p = &u.items[i], before = *p;
         struct sighting seen = find_in_census(inputs->census, p);
