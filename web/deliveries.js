@@ -196,7 +196,7 @@ function row(c, s, found) {
       hint(c.user ? `${c.instance} as ${c.user}` : c.instance),
       Object.entries(c.labels || {}).map(([k, v]) => chip(`${k} ${v}`)),
     ),
-    stated(tone, s.error || s.restart ? `${text}: ${s.error || s.restart}` : text),
+    stated(tone, [text, s.error || restartReason(s.restart)].filter(Boolean).join(": ")),
     h("span", {}, scopeOf(s), hint(` in ${s.environment}`)),
     s.old_secret
       ? h(
@@ -350,4 +350,12 @@ export async function deliveries(view) {
     );
     (stop ? soon : follow)();
   });
+}
+
+/**
+ * Drops the words of an SDK's message that repeat the state.
+ * @param {string} [text]
+ */
+function restartReason(text) {
+  return text?.replace(/^a restart is needed( to apply |$)/, "");
 }

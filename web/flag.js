@@ -15,6 +15,7 @@ import {
   isIgnored,
   isOn,
   planOf,
+  showsOn,
   withSavedDefault,
   withServedDefault,
   withTheirSwitch,
@@ -151,7 +152,7 @@ export async function flag(view) {
     if (!unsaved(id)) return switchFlag(store, name, environment);
     const d = definition(),
       asked = text,
-      next = await switched(item(d), d, !isOn(d)).catch(complain);
+      next = await switched(item(d), d, !showsOn(d)).catch(complain);
     if (!next || asked !== text) return;
     edited(pretty(next));
     draw();
@@ -217,8 +218,8 @@ export async function flag(view) {
         h(
           "span",
           { class: "with" },
-          toggle(`${name} in ${environment}`, isOn(d), writes ? turn : null, inherited),
-          isOn(d) ? "On" : d.state === "DISABLED" ? "Disabled" : "Off",
+          toggle(`${name} in ${environment}`, showsOn(d), writes ? turn : null, inherited),
+          showsOn(d) ? "On" : d.state === "DISABLED" ? "Disabled" : "Off",
         ),
       h("div", { class: unsaved(id) ? "actions pending" : "actions" }, actions()),
     );
@@ -255,6 +256,15 @@ export async function flag(view) {
         ),
       isFlag(d) &&
         !isOn(d) &&
+        showsOn(d) &&
+        banner(
+          "warn",
+          `Everyone gets ${defaultOf(d)}: “enabled” or “kill” skips the steps, ` +
+            "but the default variant is on.",
+          writes && button("Switch off", turn, { class: "small" }),
+        ),
+      isFlag(d) &&
+        !showsOn(d) &&
         !rollout &&
         banner(
           "hold",

@@ -47,6 +47,15 @@ export const isOn = (d) => Boolean(d) && d.state !== "DISABLED" && !d.kill && d.
 const switchOf = (d) => (isOn(d) ? "on" : d.state === "DISABLED" ? "disabled" : "killed");
 /** @type {(d: any) => any} */
 const defaultValueOf = (d) => variantsOf(d)[defaultOf(d) ?? ""];
+/**
+ * The position of a flag's switch. A killed flag serves its default variant, which may be on.
+ * @type {(d: any) => boolean}
+ */
+export const showsOn = (d) => {
+  if (!d || switchOf(d) !== "killed" || defaultOf(d) === d.metadata?.offVariant) return isOn(d);
+  const value = defaultValueOf(d);
+  return typeof value === "boolean" ? value : defaultOf(d) === "on";
+};
 /** @type {(d: any) => boolean} */
 const hasSavedDefault = (d) => d.metadata?.defaultVariantWhenOn !== undefined;
 /** @type {(d: any) => boolean} */
@@ -387,7 +396,9 @@ export const audienceOf = (d) => {
     (Date.parse(until) < Date.now() && "Ended");
   // An inactive flag serves its default variant, which can leave the feature on.
   if (inactive === "Off" && defaultOf(d) === null) return "Fallback in code";
-  if (inactive) return defaultValueOf(d) === true ? `Everyone gets ${defaultOf(d)}` : inactive;
+  if (defaultValueOf(d) === true ? inactive : inactive === "Off" && showsOn(d))
+    return `Everyone gets ${defaultOf(d)}`;
+  if (inactive) return inactive;
   const rest = describeRest(d);
   /** @type {(step: Step) => boolean} */
   const excludes = ({ then }) =>

@@ -7,6 +7,7 @@ import {
   groupsOf,
   isFlag,
   isOn,
+  showsOn,
   percentOf,
   planOf,
   splitOf,
@@ -95,7 +96,9 @@ const explanation = (d, answer, step, typed, unmet) => {
       ? [
           reason(
             false,
-            isOn(d) ? sentence(answer.trace[answer.trace.length - 1]) : "The flag is switched off.",
+            isOn(d)
+              ? sentence(answer.trace[answer.trace.length - 1])
+              : `The flag ${showsOn(d) ? "skips its steps" : "is switched off"}.`,
           ),
         ]
       : [

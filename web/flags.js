@@ -24,6 +24,7 @@ import {
   isIgnored,
   isOn,
   planOf,
+  showsOn,
   splitOf,
   toneOf,
   variantsOf,
@@ -77,7 +78,7 @@ export async function switchFlag(store, name, environment) {
   const what = `${name} in ${environment}`;
   if (switching.has(what)) return;
   const { value } = store.at(name, environment),
-    on = !isOn(value),
+    on = !showsOn(value),
     state = on ? "on" : "off";
   switching.add(what);
   const item = store.item(name, environment, { type: "json", value });
@@ -271,7 +272,7 @@ export async function flags(view) {
         { class: (blocker ? blocked : words === "Nobody") ? "with dormant" : "with" },
         toggle(
           `${name} in ${environment}`,
-          isOn(d),
+          showsOn(d),
           canFlag("propose", environment, name) ? () => switchFlag(store, name, environment) : null,
           item.environment !== environment,
         ),

@@ -215,6 +215,17 @@ static bool is_denied_flag_switch(const struct options *o, enum err e)
            (strcmp(o->args[0], "disable") == 0 || strcmp(o->args[0], "enable") == 0);
 }
 
+/* Returns the way past a guard that has refused `flag enable`, or else `otherwise`. */
+static const char *hint_for_guarded_switch(const struct options *o, enum err e,
+                                           const char *otherwise)
+{
+    if (!o->verb || strcmp(o->of->name, "flag") != 0 || strcmp(o->args[0], "enable") != 0)
+        return otherwise;
+    if (e == ERR_GUARD_ROLLOUT)
+        return "add --draft, then run `confman rollout start --draft ID`";
+    return e == ERR_GUARD_APPROVALS ? "add --draft to propose it" : otherwise;
+}
+
 /* True if the error means that the CLI failed to log in again with the context's password file.
  * That automatic login prints no error of its own. The only sign of its failure is that the server
  * rejects the old token. */
@@ -227,7 +238,8 @@ static bool is_failed_renewal(const struct options *o, enum err e)
 void cli_print_server_error_hint(const struct options *o, const char *code, const char *text)
 {
     struct buf b;
-    const char *hint = hints[find_error(code, text)];
+    const char *hint =
+        hint_for_guarded_switch(o, find_error(code, text), hints[find_error(code, text)]);
     if (strstr(text, "confirm_deletions="))
         hint = "add --confirm-deletions with that number to delete them";
     if (strstr(text, "depend on a key that has a lease"))

@@ -86,6 +86,17 @@ def test_a_named_type_is_stored_without_a_warning(node):
     assert http(node, "GET", "config/named")["value"] == "False"
 
 
+@pytest.mark.parametrize("environment", ["prod", "default"])
+@pytest.mark.parametrize("kind, value, typo", [("boolean", False, "flase"), ("number", 30, "3O")])
+def test_a_typo_and_its_correction_name_the_way_back(node, environment, kind, value, typo):
+    key = f"typo/{environment}/{kind}"
+    http(node, "PUT", f"config/{key}?environment={environment}", {"value": value})
+    for text in typo, json.dumps(value):
+        assert "--type " + kind in cli(node, "config", "set", key, text, "-e", "prod")
+    assert cli(node, "config", "set", key, json.dumps(value), "-e", "prod", "--type", kind) == ""
+    assert http(node, "GET", f"config/{key}?environment=prod")["type"] == kind
+
+
 def test_a_dry_run_warns(node):
     http(node, "PUT", "config/dry", {"value": 30})
     assert "from number to string" in cli(node, "config", "set", "dry", "3O", "--dry-run")
@@ -112,6 +123,6 @@ def test_a_file_of_strings_keeps_inherited_types(node, count):
          {"SIZE": 1, "DEBUG": True, **{f"N{i}": i for i in range(count)}})
     text = "SIZE=2\nDEBUG=False\n" + "".join(f"N{i}=x\n" for i in range(count))
     said = cli(node, "import", "-", "--format", "env", "--below", prefix, "-e", "prod", stdin=text)
-    assert f"from number to string ({count} configs change their type)" in said
+    assert "from number to string" in said and f"({count} configs have such a warning)" in said
     assert [http(node, "GET", f"config/{prefix}{key}?environment=prod")["type"]
             for key in ("SIZE", "DEBUG")] == ["number", "boolean"]

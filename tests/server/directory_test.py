@@ -253,6 +253,10 @@ class Files(DirectoryTest):
         self.set("a\ufffd", 1)
         self.assertIn("not UTF-8", self.attempt("export", "--dir", "out", status=1).stderr)
 
+    def test_a_mistyped_owns_is_told_the_right_name(self):
+        self.write(own={})
+        self.assertIn("valid ones are owns, ", self.attempt("validate", "tree", status=2).stderr)
+
     def test_errors_have_positions(self):
         self.write(owns={"configs": ["prod/*"], "environments": ["prod"]})
         head = "environment: prod\nconfigs:\n"

@@ -1,5 +1,6 @@
 """A flag that is switched off serves its off variant, and gets its rules back when it is on."""
 import json
+import pty
 import subprocess
 
 import pytest
@@ -64,6 +65,17 @@ def stored(node, name, environment="default"):
     return http(node, "GET", f"/v1/flags/{name}?environment={environment}").json["definition"]
 
 
+def is_inherited(node, name, environment):
+    return "from" in http(node, "GET", f"/v1/flags/{name}?environment={environment}").json
+
+
+def family(node, name, definition):
+    """Writes the flag in the environment `name`, and returns the name of a new child of that."""
+    http(node, "PUT", f"/v1/environments/{name}-prod", {"parent": name})
+    http(node, "PUT", f"/v1/flags/{name}?environment={name}", definition)
+    return name + "-prod"
+
+
 @pytest.mark.parametrize("name", FLAGS)
 def test_off_and_on_again_in_a_guarded_environment_that_inherits_the_flag(node, name):
     definition, off = FLAGS[name]
@@ -85,6 +97,110 @@ def test_off_and_on_again_in_a_guarded_environment_that_inherits_the_flag(node, 
     http(node, "DELETE", "/v1/guards/" + name)
     cli(node, "flag", "enable", name, "-e", prod)
     assert stored(node, name, prod) == definition
+    assert is_inherited(node, name, prod)
+
+
+@pytest.mark.parametrize("name, parent", [
+    ("parent-edited", {"percentage": 5}), ("parent-off", {"percentage": 100, "kill": True}),
+    ("own-before", None)])
+def test_switching_on_keeps_a_definition_that_is_more_than_a_copy(node, name, parent):
+    prod = family(node, name, {"percentage": 100})
+    if not parent:
+        http(node, "PUT", f"/v1/flags/{name}?environment={prod}", {"percentage": 100})
+    cli(node, "flag", "disable", name, "-e", prod)
+    if parent:
+        http(node, "PUT", f"/v1/flags/{name}?environment={name}", parent)
+    cli(node, "flag", "enable", name, "-e", prod)
+    assert served(node, name, prod) is True and not is_inherited(node, name, prod)
+
+
+def test_the_copy_of_a_prerequisite_or_a_disabled_flag_is_removed(node):
+    prod = family(node, "needed", COLORS)
+    http(node, "PUT", "/v1/flags/needs?environment=" + prod,
+         {"percentage": 100, "prerequisites": [{"flag": "needed", "variant": "red"}]})
+    for verb in "disable", "enable":
+        cli(node, "flag", verb, "needed", "-e", prod, "--change-log", verb)
+    assert served(node, "needs", prod) is True and is_inherited(node, "needed", prod)
+    assert "enable" in cli(node, "flag", "history", "needed", "-e", prod).stdout
+
+
+def test_switching_off_names_the_environments_where_the_flag_stays_on(node):
+    prod = family(node, "wide", {"percentage": 100})
+    for child, parent, definition in (("wide-eu", prod, {"percentage": 1}),
+                                      ("wide-off", "wide", {"enabled": False}),
+                                      ("unrelated", None, {"percentage": 1})):
+        http(node, "PUT", "/v1/environments/" + child, {"parent": parent})
+        http(node, "PUT", "/v1/flags/wide?environment=" + child, definition)
+    for _ in "changed", "unchanged":
+        assert "stays on in wide-eu, which has" in cli(node, "flag", "disable", "wide",
+                                                       "-e", "wide").stderr
+    for i in range(9):
+        http(node, "PUT", f"/v1/environments/{i}{'x' * 49}", {"parent": "wide"})
+        http(node, "PUT", f"/v1/flags/wide?environment={i}{'x' * 49}", {"percentage": 1})
+    http(node, "PUT", "/v1/flags/wide?environment=wide", COLORS)
+    warning = switch(node, "switch_off", "wide", environment="wide").json["warning"]
+    assert "offVariant" in warning and " more, which have their own" in warning
+
+
+@pytest.mark.parametrize("name, own", [("asked", False), ("asked-own", True)])
+def test_a_guarded_flag_is_switched_on_by_a_draft(node, name, own):
+    prod = family(node, name, FLAGS["static"][0])
+    where = name if own else prod
+    http(node, "PUT", "/v1/guards/" + name,
+         {"flags": True, "approvals": 1, "author_may_approve": True, "environments": [prod]})
+    enable = "flag", "enable", name, "-e", where
+    cli(node, "flag", "disable", name, "-e", where)
+    assert "add --draft" in cli(node, *enable, status=1).stderr
+    drafts = http(node, "GET", "/v1/drafts").json
+    cli(node, *enable, "--draft", "--dry-run")
+    assert http(node, "GET", "/v1/drafts").json == drafts
+    draft = cli(node, *enable, "--draft").stdout.split()[-1]
+    assert served(node, name, prod) is False
+    for verb in "approve", "publish":
+        cli(node, "draft", verb, draft)
+    assert served(node, name, prod) is True and is_inherited(node, name, prod)
+    assert stored(node, name, prod) == FLAGS["static"][0]
+
+
+def test_a_guard_that_requires_a_rollout_gets_a_draft_that_can_be_rolled_out(node):
+    prod = family(node, "waves", FLAGS["static"][0])
+    http(node, "PUT", "/v1/guards/waves", {"flags": True, "rollout": True, "environments": [prod]})
+    cli(node, "flag", "disable", "waves", "-e", prod)
+    assert "rollout start --draft" in cli(node, "flag", "enable", "waves", "-e", prod,
+                                          status=1).stderr
+    draft = cli(node, "flag", "enable", "waves", "-e", prod, "--draft").stdout.split()[-1]
+    cli(node, "rollout", "start", "--draft", draft, "--dry-run")
+
+
+def test_a_killed_flag_whose_default_is_on_is_not_presented_as_off(node):
+    definition = {"variants": ON_OFF, "defaultVariant": "on", "enabled": False}
+    assert "flag disable" in cli(node, "flag", "set", "f", json.dumps(definition),
+                                 "-e", "seeming").stderr
+    assert "flag disable" in switch(node, "set", "g", value=definition).json["warning"]
+    assert served(node, "f", "seeming") is True
+    assert "KILLED" in cli(node, "flag", "list", "-e", "seeming").stdout
+    ours, theirs = pty.openpty()
+    with open(ours, "rb", buffering=0) as screen, open(theirs, "wb") as terminal:
+        subprocess.run([confman_bin(), "flag", "list", "-e", "seeming", "--own", "--endpoint",
+                        node.endpoint], stdout=terminal, check=True, timeout=120)
+        assert b"STATE" in screen.readline() and b"ON FOR ALL" in screen.readline()
+    assert cli(node, "flag", "disable", "f", "-e", "seeming").stderr == ""
+    assert served(node, "f", "seeming") is False
+
+
+def test_switching_respects_permissions_on_other_definitions():
+    with Node() as node:
+        prod = family(node, "f", {"percentage": 100})
+        http(node, "PUT", "/v1/environments/secret", {"parent": prod})
+        http(node, "PUT", "/v1/flags/f?environment=secret", {"percentage": 100})
+        for line in ("role add ops", "user add ann:pw", "user grant-role ann ops",
+                     "role grant ops -e f-prod --verbs read,put",
+                     "role grant ops -e f --verbs read",
+                     "user add root:pw", "user grant-role root root", "auth enable"):
+            cli(node, *line.split())
+        for op, change in ("switch_off", "added"), ("switch_on", "changed"):
+            answer = switch(node, op, "f", "?environment=" + prod, "-u", "ann:pw").json
+            assert answer["items"][0]["change"] == change and "warning" not in answer
 
 
 def test_a_flag_without_an_off_variant_is_disabled_with_a_warning(node):

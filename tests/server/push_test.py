@@ -462,6 +462,10 @@ class DeliveriesTest(Pushing):
                 self.assertEqual(len(self.mine("state=" + state)["clients"]), n, state)
             self.assertRegex(self.confman("--state", "needs_restart")[1][1],
                              r" needs_restart .*\(needs a restart for k\)")
+            sentence = "a restart is needed to apply k"
+            await a.say("ack", revision=second, restart=sentence)
+            await self.until(lambda d: sentence in str(d))
+            self.assertIn(f"({sentence})", self.confman("--state", "needs_restart")[1][1])
             await b.subscribe(self, id=1, topic="deliveries", prefix=self.name())
             await b.hear(self, "deliveries", counts=told["counts"])
             for fields, state in (({"error": "no"}, "failed"), ({"restart": "k"}, "needs_restart"),

@@ -247,6 +247,17 @@ module.exports = {
     await api("DELETE", "flags/usual");
   },
 
+  async flags_that_are_killed_but_on_are_shown_as_on() {
+    const page = await opened("seeming", { ...ON_OFF, defaultVariant: "on", enabled: false });
+    await page.see("but the default variant is on.");
+    await page.getByRole("switch", { checked: true }).waitFor();
+    await page.hit("seeming in default", "switch");
+    await page.see("Switched off: everyone gets off.");
+    assert.strictEqual(await variant("seeming", {}), "off");
+    await close(page);
+    await api("DELETE", "flags/seeming");
+  },
+
   async flags_keep_a_later_edit_when_a_switch_is_undone() {
     const page = await opened("undone", { percentage: 50 });
     await page.hit("undone in default", "switch");

@@ -65,6 +65,31 @@ module.exports = {
     await remove("sw", "sw-");
   },
 
+  async guards_and_switching_an_inherited_flag_off_and_on() {
+    const guard = await pair("back");
+    await api("PUT", "flags/back-a?environment=back", ON);
+    const page = await open("#/flags?show=back/back-prod");
+    for (const guarded of [false, true]) {
+      if (guarded) await guard("back-", { flags: true, approvals: 1, author_may_approve: true });
+      await page.getByRole("switch", { name: "back-a in back-prod", checked: true }).waitFor();
+      await page.hit("back-a in back-prod", "switch");
+      await page.getByRole("switch", { name: "back-a in back-prod", checked: false }).waitFor();
+      await page.hit("back-a in back-prod", "switch");
+      if (guarded) {
+        await page.see("inherits from back again");
+        await page.confirm("Propose");
+        await page.see("is proposed");
+        const [{ id }] = (await api("GET", "drafts")).items;
+        await api("POST", `drafts/${id}:approve`, {});
+        await api("POST", `drafts/${id}:publish`, {});
+        await api("DELETE", `drafts/${id}`);
+      } else await page.see("back-a is on in back-prod.");
+      assert.strictEqual((await api("GET", "flags/back-a?environment=back-prod")).from, "back");
+    }
+    await close(page);
+    await remove("back", "back-");
+  },
+
   async guards_and_switching_off_a_large_integer() {
     const guard = await pair("big"),
       variants = '{"a":1234567890123456789}';

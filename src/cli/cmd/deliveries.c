@@ -41,8 +41,10 @@ static void add_subscription(struct table *t, const json_t *client, const json_t
         table_add_cell(t, "failed at %lld: %s", jsonr_get_integer(s, "failed_revision"),
                        text_of(s, "error"));
     else if (json_object_get(s, "restart"))
-        table_add_cell(t, "%sneeds a restart for %s",
+        /* A client reports either a list of keys or a sentence about the restart. */
+        table_add_cell(t, "%s%s%s",
                        jsonr_get_bool(s, "old_secret") ? "runs an old version of a secret; " : "",
+                       strstr(text_of(s, "restart"), " restart") ? "" : "needs a restart for ",
                        text_of(s, "restart"));
     else if (jsonr_get_bool(s, "old_secret"))
         table_add_cell(t, "runs an old version of a secret");

@@ -45,6 +45,26 @@ static bool is_killed(const json_t *definition)
            json_is_false(json_object_get(definition, "enabled"));
 }
 
+/* A killed flag serves its default variant, which may be on. */
+static bool is_still_on(const json_t *definition)
+{
+    const char *name = jsonr_get_string(definition, "defaultVariant");
+    const json_t *value = json_object_get(json_object_get(definition, "variants"), name);
+    const char *off = jsonr_get_string(json_object_get(definition, "metadata"), "offVariant");
+    return strcmp(name, off) != 0 &&
+           (json_is_boolean(value) ? json_is_true(value) : strcmp(name, "on") == 0);
+}
+
+/* Scripts know only the three states that a pipe gets. */
+static const char *state_of(const json_t *definition)
+{
+    if (span_is(jsonr_get_text(definition, "state"), "DISABLED"))
+        return "DISABLED";
+    if (!is_killed(definition))
+        return "ENABLED";
+    return terminal_stdout_is_tty() && is_still_on(definition) ? "ON FOR ALL" : "KILLED";
+}
+
 static int run_list(const struct options *o, struct arena *arena)
 {
     struct buf path;
@@ -66,11 +86,7 @@ static int run_list(const struct options *o, struct arena *arena)
         json_array_foreach(json_object_get(page, "flags"), i, f)
         {
             const json_t *d = json_object_get(f, "definition");
-            const char *state = jsonr_get_string(d, "state");
-            const char *shown = strcmp(state, "DISABLED") == 0 ? state
-                                : is_killed(d)                 ? "KILLED"
-                                                               : "ENABLED";
-            table_add_cell(t, "%s", shown);
+            table_add_cell(t, "%s", state_of(d));
             table_add_cell(t, "%s", jsonr_get_string(d, "defaultVariant"));
             table_end_row(t, f);
         }
@@ -349,8 +365,10 @@ static int run_set(const struct options *o, struct arena *arena)
             cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
     }
     if (status == EXIT_DONE && f) {
-        if (!report_local_override(f))
+        if (!report_local_override(f)) {
+            cli_print_warning(f);
             printf("version %lld\n", jsonr_get_integer(f, "version"));
+        }
         json_decref(f);
     }
     buf_close(&path);
@@ -456,16 +474,34 @@ static int run_explain(const struct options *o, struct arena *arena)
 
 /* ---- transactions ---- */
 
-/* Takes over `change`. See door_post_expecting for `expected` and `met`. */
+static void print_success(const json_t *answer)
+{
+    long long draft = jsonr_get_integer(answer, "id");
+    if (draft)
+        printf("proposed as draft %lld; see confman draft show %lld\n", draft, draft);
+    else if (!report_local_override(answer))
+        puts("OK");
+}
+
+/* Takes over `change`, and proposes it if --draft is given.
+ * See door_post_expecting for `expected` and `met`. */
 static int send_change(const struct options *o, json_t *change, const char *expected, bool *met)
 {
+    enum { TITLE_MAX = 200 };
     struct buf path, body;
     json_t *answer;
     buf_open(&path, &cli_heap);
     buf_open(&body, &cli_heap);
-    buf_text(&path, "/v1/txn");
+    bool proposes = option_flag_if_declared(o, "draft");
+    buf_text(&path, proposes ? "/v1/drafts" : "/v1/txn");
     path_query(&path, "environment", option_text(o, "environment"));
     json_t *request = json_pack("{s:[o]}", "changes", change);
+    if (proposes) {
+        json_t *title = json_sprintf("Switch on %s", o->args[1]);
+        bool fits = title && json_string_length(title) <= TITLE_MAX;
+        json_object_set_new(request, "title", fits ? json_incref(title) : json_string("Switch on"));
+        json_decref(title);
+    }
     const char *why = option_text(o, "change-log");
     if (why) /* The server refuses the false that stands for text which is not UTF-8. */
         json_object_set_new(request, "change_log",
@@ -485,8 +521,8 @@ static int send_change(const struct options *o, json_t *change, const char *expe
     if (status == EXIT_DONE && o->json) {
         door_print(answer, false);
         putchar('\n');
-    } else if (status == EXIT_DONE && !report_local_override(answer)) {
-        puts("OK");
+    } else if (status == EXIT_DONE) {
+        print_success(answer);
     }
     json_decref(answer);
     buf_close(&path);
@@ -568,6 +604,38 @@ static int run_disable(const struct options *o, struct arena *arena)
     return status;
 }
 
+/* A draft holds the change that reviewers approve, so the server first works out what `change`
+ * would write. Takes over `change`. */
+static int propose_switch(const struct options *o, json_t *change, bool *older)
+{
+    struct buf path, body;
+    json_t *plan, *request = json_pack("[O]", change);
+    bool unused;
+    buf_open(&path, &cli_heap);
+    buf_open(&body, &cli_heap);
+    buf_text(&path, "/v1/txn?dry_run=draft");
+    path_query(&path, "environment", option_text(o, "environment"));
+    jsonr_write_lossless(request, &body);
+    int status = door_post_expecting(o, &path, buf_all(&body), UNKNOWN_OP, older, &plan);
+    const json_t *item = json_array_get(json_object_get(plan, "items"), 0);
+    json_t *value = json_object_get(json_object_get(item, "to"), "value");
+    if (status == EXIT_DONE && !item)
+        status = cli_error(EXIT_REFUSED, "flag enable %s: it is on already, so no draft is needed",
+                           o->args[1]);
+    if (status == EXIT_DONE) {
+        bool removes = span_is(jsonr_get_text(item, "change"), "removed");
+        json_object_set_new(change, "op", json_string(removes ? "delete" : "set"));
+        json_object_set(change, "value", value);
+        status = send_change(o, json_incref(change), NULL, &unused);
+    }
+    json_decref(plan);
+    json_decref(request);
+    json_decref(change);
+    buf_close(&path);
+    buf_close(&body);
+    return status;
+}
+
 /* Fails after a concurrent change, because that change may be a kill. */
 static int run_enable(const struct options *o, struct arena *arena)
 {
@@ -584,7 +652,8 @@ static int run_enable(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE) {
         json_t *change = operation(o, "switch_on");
         json_object_set_new(change, "if_version", json_integer(own_version(flag)));
-        status = send_change(o, change, UNKNOWN_OP, &older);
+        status = option_flag(o, "draft") ? propose_switch(o, change, &older)
+                                         : send_change(o, change, UNKNOWN_OP, &older);
     }
     if (older)
         status = rewrite_state(o, flag, true, &conflict);
@@ -607,6 +676,10 @@ static const struct cli_option opt_format = { "format", OPTION_TEXT,
                                               "flagd|launchdarkly|unleash|growthbook|goff",
                                               .text = "the system that wrote the file (default: "
                                                       "flagd)" };
+
+static const struct cli_option opt_draft = { "draft", OPTION_FLAG,
+                                             .text =
+                                                 "propose it as a draft, as a guard may require" };
 
 static const struct cli_verb flag_verbs[] = {
     { "list", VERB_READS, run_list,
@@ -631,7 +704,8 @@ static const struct cli_verb flag_verbs[] = {
       .ignores = "dry-run format" },
     { "enable NAME", VERB_WRITES, run_enable, .would = "enable flag $1",
       .text = "turn a flag on again, with its rules",
-      .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now }, .ignores = "format" },
+      .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now, &opt_draft },
+      .ignores = "format" },
     { "disable NAME", VERB_WRITES, run_disable, .would = "disable flag $1",
       .text = "turn a flag off: everybody gets its off variant",
       .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now }, .ignores = "format" },

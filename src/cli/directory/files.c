@@ -172,7 +172,9 @@ static void read_field(struct loader *l, const struct jdoc *field, bool is_manif
         if (field->type != JDOC_STRING || !environment_name_is_valid(field->text))
             refuse(l, field, ENVIRONMENT_RULE "; quote it if it looks like a number");
     } else if (!span_is(field->name, "owns")) {
-        refuse(l, field, "unknown field; the valid ones are environment, " KIND_SECTIONS);
+        refuse(l, field,
+               is_manifest ? "unknown field; the valid ones are owns, environment, " KIND_SECTIONS
+                           : "unknown field; the valid ones are environment, " KIND_SECTIONS);
     } else if (!is_manifest) {
         refuse(l, field, "only " DIRECTORY_MANIFEST ".yaml at the top can have this field");
     } else if (field->type == JDOC_OBJECT) {

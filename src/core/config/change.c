@@ -54,7 +54,8 @@ void change_set_warn(struct change_set *c, const char *text)
 const char *change_set_warning(const struct change_set *c, struct arena *arena)
 {
     if (c->n_warnings > 1)
-        return arena_format(arena, "%s (%zu configs change their type)", c->warning, c->n_warnings);
+        return arena_format(arena, "%s (%zu configs have such a warning)", c->warning,
+                            c->n_warnings);
     return c->n_warnings ? c->warning : NULL;
 }
 

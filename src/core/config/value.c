@@ -86,20 +86,22 @@ enum err config_value_parse(struct span value, uint8_t type, struct arena *arena
 
 /* ---- writes that name no type ---- */
 
+#define GO_BACK "to go back, use confman config set with --type %s"
+
 /* The API shows bytes that are text as a string. */
 static uint8_t shown_type(struct span value, uint8_t type)
 {
     return config_value_is_text(value, type) ? KV_STRING : type;
 }
 
-/* Returns the config that readers get at `key`, or NULL. */
-static const struct kv_version *current_config(const struct kv *kv, struct span key,
-                                               struct arena *arena)
+/* Returns the config that readers would get if `key` did not exist, or NULL. */
+static const struct kv_version *inherited_config(const struct kv *kv, struct span key,
+                                                 struct arena *arena)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX], environment, name;
-    const struct kv_version *v = kv_get(kv, key, 0);
+    const struct kv_version *v = NULL;
     config_split_key(key, &environment, &name);
-    size_t levels = v ? 1 : environment_load_current_ancestry(kv, environment, arena, chain);
+    size_t levels = environment_load_current_ancestry(kv, environment, arena, chain);
     for (size_t i = 1; i < levels && !v; i++)
         v = kv_get(kv, config_build_store_key(arena, chain[i], name), 0);
     return v;
@@ -122,15 +124,55 @@ static bool text_fits(struct span text, uint8_t type, struct arena *arena)
            (type == KV_JSON || type == default_types[v->type]);
 }
 
-const char *config_keep_type(const struct config_callbacks *world, const struct kv *kv,
-                             struct change *x, bool from_text, struct arena *arena)
+/* Returns what readers got before the version `now`: its predecessor, or else the inherited
+ * config. Returns NULL if there is none. */
+static const struct kv_version *previous_config(const struct kv *kv, const struct kv_version *now,
+                                                struct arena *arena)
+{
+    const struct kv_version *versions[2];
+    if (kv_is_creation(now))
+        return inherited_config(kv, kv_key(now), arena);
+    return kv_distinct_versions(kv, kv_key(now), 0, versions, 2) == 2 ? versions[1] : NULL;
+}
+
+static const char *config_label(struct span key, struct arena *arena)
 {
     enum { SHOWN_MAX = 120 };
     struct span environment, name;
-    const struct kv_version *now = current_config(kv, x->key, arena);
-    uint8_t type = shown_type(x->value, x->type);
-    uint8_t before = now ? shown_type(kv_value(now), now->type) : type;
-    if (type == before || !config_caller_may_read(world, kv_key(now)))
+    config_split_key(key, &environment, &name);
+    name = name.len > SHOWN_MAX ? SPAN("with a long name") : name;
+    return arena_format(arena, "config %.*s in %.*s", SPAN_ARG(name), SPAN_ARG(environment));
+}
+
+/* After a typo has made a boolean or a number a string, its correction is a string too. */
+static const char *warn_of_lost_type(const struct config_callbacks *world, const struct kv *kv,
+                                     const struct change *x, const struct kv_version *now,
+                                     struct arena *arena)
+{
+    const struct kv_version *was = previous_config(kv, now, arena);
+    if (!was || span_equal(x->value, kv_value(now)))
+        return NULL;
+    bool fits = was->type == KV_BOOLEAN
+                    ? is_word(x->value, "true") || is_word(x->value, "false")
+                    : was->type == KV_NUMBER && text_fits(x->value, KV_NUMBER, arena);
+    if (!fits || !config_caller_may_read(world, kv_key(now)) ||
+        !config_caller_may_read(world, kv_key(was)))
+        return NULL;
+    return arena_format(arena, "%s stays a string, but was a %s before; " GO_BACK,
+                        config_label(x->key, arena), type_names[was->type], type_names[was->type]);
+}
+
+const char *config_keep_type(const struct config_callbacks *world, const struct kv *kv,
+                             struct change *x, bool from_text, struct arena *arena)
+{
+    const struct kv_version *now = kv_get(kv, x->key, 0);
+    now = now ? now : inherited_config(kv, x->key, arena);
+    if (!now)
+        return NULL;
+    uint8_t type = shown_type(x->value, x->type), before = shown_type(kv_value(now), now->type);
+    if (type == before)
+        return type == KV_STRING ? warn_of_lost_type(world, kv, x, now, arena) : NULL;
+    if (!config_caller_may_read(world, kv_key(now)))
         return NULL;
     bool yes = is_word(x->value, "true"), no = is_word(x->value, "false");
     if (type == KV_STRING && before == KV_BOOLEAN && (yes || no)) {
@@ -142,11 +184,9 @@ const char *config_keep_type(const struct config_callbacks *world, const struct 
         x->type = before;
         return NULL;
     }
-    config_split_key(x->key, &environment, &name);
-    name = name.len > SHOWN_MAX ? SPAN("with a long name") : name;
-    return arena_format(arena, "the type of config %.*s in %.*s changes from %s to %s",
-                        SPAN_ARG(name), SPAN_ARG(environment), type_names[before],
-                        type_names[type]);
+    return arena_format(arena, "the type of %s changes from %s to %s; " GO_BACK,
+                        config_label(x->key, arena), type_names[before], type_names[type],
+                        type_names[before]);
 }
 
 /* ---- writing ---- */

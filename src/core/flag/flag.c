@@ -294,7 +294,8 @@ static void check_switch_metadata(struct flag *f, const struct fval *metadata)
     if (fval_find(metadata, SPAN(FLAG_SAVED_DEFAULT)))
         f->tolerated =
             "/metadata/" FLAG_SAVED_DEFAULT ": only a flag that is off has this; move it "
-            "to defaultVariant, or use confman flag enable of release 0.4 or later";
+            "to defaultVariant, or use confman flag enable of release 0.4 or later, with "
+            "--draft if the flag is guarded";
 }
 
 static enum err finish(struct making *m, const struct fval *def)

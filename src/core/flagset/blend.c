@@ -1,6 +1,7 @@
 /* Merges the old and new definitions of a flag into one flagd definition, so that confman and
  * third-party evaluators agree on whether a user gets the old or the new one. */
 #include "core/flagset/flagset_int.h"
+#include "core/flagset/switch.h"
 #include "base/format.h"
 #include <float.h>
 
@@ -55,6 +56,15 @@ static bool default_means_on(const struct fval *def)
     if (value && (value->type == FVAL_TRUE || value->type == FVAL_FALSE))
         return value->type == FVAL_TRUE;
     return span_is(default_variant(def), "on");
+}
+
+bool flagset_is_killed_but_on(struct span definition, struct arena *arena)
+{
+    struct fval def;
+    char why[FLAG_WHY_MAX];
+    return fval_read(definition, arena, &def, why) == ERR_OK && def.type == FVAL_OBJECT &&
+           flagset_is_killed(&def) && !is_disabled(&def) && default_means_on(&def) &&
+           !flagset_serves_off_variant(definition, arena);
 }
 
 /* True if switching the flag off could turn the feature on for some users. A flag that is off

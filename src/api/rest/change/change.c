@@ -2,6 +2,7 @@
 #include "api/rest/change/change.h"
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
+#include "core/flagset/switch.h"
 
 static const char *word_of(const struct change *x)
 {
@@ -171,6 +172,16 @@ static bool wide(const struct change_set *c, const struct kv *kv, struct arena *
     return keys > BATCH_INLINE_KEYS;
 }
 
+static void warn_of_flag_that_is_still_on(struct change_set *c, struct arena *arena)
+{
+    for (size_t i = 0; i < c->n && !c->n_warnings; i++) {
+        const struct change *x = &c->items[i];
+        if (!x->deletes && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
+            flagset_is_killed_but_on(x->value, arena))
+            change_set_warn(c, FLAG_STILL_ON_WARNING);
+    }
+}
+
 void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
                          struct http_answer *out, bool *writes)
 {
@@ -195,6 +206,8 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
     c->large = o.kind == OUTCOME_LARGE;
     if (c->large)
         return;
+    if (call->route == ROUTE_TXN && !c->n_faults)
+        warn_of_flag_that_is_still_on(c, arena);
     *writes = o.kind == OUTCOME_WRITES;
     if (!*writes) {
         rest_respond_unwritten_change(call, &o, kv, arena, out);
