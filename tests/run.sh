@@ -119,6 +119,16 @@ analyses() {
     step lint tools/lint.sh --quick
 }
 
+# The releases are built from the history, which a shallow clone or a tarball lacks.
+check_last_release() {
+    if [ "$(git rev-parse --is-shallow-repository 2>/dev/null)" = false ]; then
+        step compat env CONFMAN_BIN=build/quick/confman tests/py tests/compat/run.py --quick -n 2
+    else
+        echo "compat is SKIPPED: it needs a clone with the full history"
+        echo 0 0 1 >>"$logs/counts"
+    fi
+}
+
 stage_check() {
     export WERROR=-Werror
     step build_asan $make MODE=asan build/asan/confman build/asan/driver || return
@@ -140,8 +150,7 @@ stage_check() {
     } &
     step browser env CONFMAN_BIN=build/quick/confman tests/py -m pytest -q tests/web
     wait "$builds"
-    in_memory step compat env CONFMAN_BIN=build/quick/confman tests/py tests/compat/run.py \
-        --quick -n 2 &
+    in_memory check_last_release &
     step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest -n 2 tests/cluster/scenarios_test.py \
         tests/server/client_test.py
     in_memory step races tests/sanitized.sh tsan $pytest -n 2 -m races
