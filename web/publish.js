@@ -247,14 +247,8 @@ export async function switchOrReview(item, on, words) {
   const plan = await transact([item], { dry_run: "true" }).catch((e) =>
     e.status ? null : Promise.reject(e),
   );
-  const planned = (plan ?? (await transact([item], { dry_run: "draft" }).catch(() => null)))
-    ?.items[0];
-  // Switching on deletes a copy that switching off has made of an inherited flag.
-  if (planned?.change === "removed") item.to = undefined;
-  else {
-    const value = planned?.to.value ?? (await switched(item, item.to.value, on));
-    item.to = { ...item.to, value };
-  }
+  const value = plan?.items[0]?.to.value ?? (await switched(item, item.to.value, on));
+  item.to = { ...item.to, value };
   return plan && !affectsOthers(plan, item.environment)
     ? publishNow([item], words.said)
     : review({ items: [item], summary: plan && warningOf(plan), ...words });

@@ -97,31 +97,8 @@ def test_off_and_on_again_in_a_guarded_environment_that_inherits_the_flag(node, 
     http(node, "DELETE", "/v1/guards/" + name)
     cli(node, "flag", "enable", name, "-e", prod)
     assert stored(node, name, prod) == definition
+    cli(node, "flag", "delete", name, "-e", prod)
     assert is_inherited(node, name, prod)
-
-
-@pytest.mark.parametrize("name, parent", [
-    ("parent-edited", {"percentage": 5}), ("parent-off", {"percentage": 100, "kill": True}),
-    ("own-before", None)])
-def test_switching_on_keeps_a_definition_that_is_more_than_a_copy(node, name, parent):
-    prod = family(node, name, {"percentage": 100})
-    if not parent:
-        http(node, "PUT", f"/v1/flags/{name}?environment={prod}", {"percentage": 100})
-    cli(node, "flag", "disable", name, "-e", prod)
-    if parent:
-        http(node, "PUT", f"/v1/flags/{name}?environment={name}", parent)
-    cli(node, "flag", "enable", name, "-e", prod)
-    assert served(node, name, prod) is True and not is_inherited(node, name, prod)
-
-
-def test_the_copy_of_a_prerequisite_or_a_disabled_flag_is_removed(node):
-    prod = family(node, "needed", COLORS)
-    http(node, "PUT", "/v1/flags/needs?environment=" + prod,
-         {"percentage": 100, "prerequisites": [{"flag": "needed", "variant": "red"}]})
-    for verb in "disable", "enable":
-        cli(node, "flag", verb, "needed", "-e", prod, "--change-log", verb)
-    assert served(node, "needs", prod) is True and is_inherited(node, "needed", prod)
-    assert "enable" in cli(node, "flag", "history", "needed", "-e", prod).stdout
 
 
 def test_switching_off_names_the_environments_where_the_flag_stays_on(node):
@@ -158,7 +135,7 @@ def test_a_guarded_flag_is_switched_on_by_a_draft(node, name, own):
     assert served(node, name, prod) is False
     for verb in "approve", "publish":
         cli(node, "draft", verb, draft)
-    assert served(node, name, prod) is True and is_inherited(node, name, prod)
+    assert served(node, name, prod) is True
     assert stored(node, name, prod) == FLAGS["static"][0]
 
 

@@ -76,7 +76,6 @@ module.exports = {
       await page.getByRole("switch", { name: "back-a in back-prod", checked: false }).waitFor();
       await page.hit("back-a in back-prod", "switch");
       if (guarded) {
-        await page.see("inherits from back again");
         await page.confirm("Propose");
         await page.see("is proposed");
         const [{ id }] = (await api("GET", "drafts")).items;
@@ -84,7 +83,8 @@ module.exports = {
         await api("POST", `drafts/${id}:publish`, {});
         await api("DELETE", `drafts/${id}`);
       } else await page.see("back-a is on in back-prod.");
-      assert.strictEqual((await api("GET", "flags/back-a?environment=back-prod")).from, "back");
+      const stored = await api("GET", "flags/back-a?environment=back-prod");
+      assert.deepStrictEqual(stored.definition, ON);
     }
     await close(page);
     await remove("back", "back-");

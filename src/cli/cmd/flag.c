@@ -623,8 +623,7 @@ static int propose_switch(const struct options *o, json_t *change, bool *older)
         status = cli_error(EXIT_REFUSED, "flag enable %s: it is on already, so no draft is needed",
                            o->args[1]);
     if (status == EXIT_DONE) {
-        bool removes = span_is(jsonr_get_text(item, "change"), "removed");
-        json_object_set_new(change, "op", json_string(removes ? "delete" : "set"));
+        json_object_set_new(change, "op", json_string("set"));
         json_object_set(change, "value", value);
         status = send_change(o, json_incref(change), NULL, &unused);
     }

@@ -37,7 +37,7 @@ class Forks:
 
     def _forget_ended(self) -> None:
         if self._children:
-            with selectors.PollSelector() as selector:
+            with selectors.DefaultSelector() as selector:
                 for end in self._children:
                     selector.register(end, selectors.EVENT_READ)
                 for key, _ in selector.select(0):

@@ -5,7 +5,6 @@
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
 #include "core/flagset/switch.h"
-#include "core/rollout/rollout.h"
 
 static bool is_op(const struct jdoc *item, const char *op)
 {
@@ -17,20 +16,19 @@ static bool is_switch(const struct jdoc *item)
     return is_op(item, "switch_off") || is_op(item, "switch_on") || is_op(item, "disable");
 }
 
-/* Replaces the request's list of changes with one change of the flag. `field` is its "op" or its
- * "value", and `json` is the value of that field. */
-static enum err expand(struct rest_call *call, const char *field, struct span json,
-                       struct arena *arena, const char **detail)
+/* Replaces the request's list of changes with one write of the flag `definition`. */
+static enum err expand(struct rest_call *call, struct span definition, struct arena *arena,
+                       const char **detail)
 {
     const struct jdoc *item = call->flag_switch;
     struct jdoc *list;
     struct buf b;
-    if (!json.len)
+    if (!definition.len)
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "the flag's definition is damaged; write it again");
     buf_open(&b, arena->alloc);
-    buf_format(&b, "[{\"%s\":", field);
-    buf_span(&b, json);
+    buf_text(&b, "[{\"value\":");
+    buf_span(&b, definition);
     for (uint32_t i = 0; i < item->n; i++) {
         if (span_is(item->items[i].name, "op") || span_is(item->items[i].name, "value"))
             continue;
@@ -63,7 +61,7 @@ enum err flag_parse_kill_switch(struct rest_call *call, struct arena *arena, con
     call->flag_switch = item;
     /* Use a placeholder definition, so that the request can be routed and authorized.
      * flag_plan_kill_switch replaces it before anything is written. */
-    return expand(call, "value",
+    return expand(call,
                   is_op(item, "switch_on") ? SPAN("{\"percentage\":0}")
                                            : SPAN("{\"percentage\":0,\"kill\":true}"),
                   arena, detail);
@@ -166,70 +164,6 @@ static struct span switched_off(struct rest_call *call, const struct kv *kv, str
     return off.len ? off : flagset_disable(definition, arena);
 }
 
-/* True if a transaction would store `definition` as `stored`. */
-static bool is_stored_as(struct span definition, struct span stored, struct arena *arena)
-{
-    struct jdoc *tree;
-    struct jdoc_fault fault;
-    return jdoc_read(definition, arena, &tree, &fault) == ERR_OK &&
-           span_equal(jdoc_serialize(tree, arena), stored);
-}
-
-static bool is_rolling_out(const struct rest_call *call, struct span key)
-{
-    return call->world->rollouts &&
-           rollout_find_active_by_changed_key(
-               rollout_get_rollouts_still_in_effect(call->world->rollouts), key);
-}
-
-/* True if the flag at `key` is the unedited copy that switching off made of the inherited flag,
- * and that flag is still the same. Inheriting it again then equals switching the copy on. */
-static bool is_switched_off_copy(const struct rest_call *call, const struct kv *kv, struct span key,
-                                 struct arena *arena)
-{
-    struct span chain[ENVIRONMENT_LEVELS_MAX], environment, name;
-    const struct kv_version *own = kv_get(kv, key, 0), *inherited = NULL;
-    if (!own || !kv_is_creation(own) || !flagset_key_split(key, &environment, &name))
-        return false;
-    size_t levels = environment_load_current_ancestry(kv, environment, arena, chain);
-    for (size_t i = 1; i < levels && !inherited; i++)
-        inherited = kv_get(kv, flagset_key(arena, chain[i], name), 0);
-    if (!inherited || !config_caller_may_read(call->world, kv_key(inherited)) ||
-        is_rolling_out(call, kv_key(inherited)))
-        return false;
-    struct span on = kv_value(inherited);
-    return !flagset_is_flag_switched_off(on, arena) &&
-           (is_stored_as(flagset_switch_off(on, arena), kv_value(own), arena) ||
-            is_stored_as(flagset_disable(on, arena), kv_value(own), arena));
-}
-
-/* Switching on must not fail because it tidies up. So the copy stays if the caller may not delete
- * it, or if a guard requires a rollout, which cannot delete a flag. */
-static bool removes_copy(const struct rest_call *call, const struct kv *kv, struct arena *arena)
-{
-    struct span key = call->change->items[0].key;
-    if (jdoc_get(call->flag_switch, "value") || !is_switched_off_copy(call, kv, key, arena))
-        return false;
-    struct kv_op op = { .type = KV_OP_DELETE, .del = { .key = key } };
-    struct request r = { .type = REQUEST_TXN, .txn = { .success = &op, .n_success = 1 } };
-    struct change x = { .key = key, .deletes = true, .there = true, .before = kv_get(kv, key, 0) };
-    struct change_set removal = *call->change;
-    removal.items = &x;
-    removal.n = removal.cap = 1;
-    return (call->consent.as_draft || config_authorize(call->world, &r) == ERR_OK) &&
-           !guard_find_demands(&removal, kv, GUARD_ROLLOUT, arena).guarded;
-}
-
-static enum err plan_switch(struct rest_call *call, const struct kv *kv, struct span definition,
-                            struct arena *arena, const char **detail)
-{
-    if (!is_op(call->flag_switch, "switch_on"))
-        return expand(call, "value", switched_off(call, kv, definition, arena), arena, detail);
-    if (removes_copy(call, kv, arena))
-        return expand(call, "op", SPAN("\"delete\""), arena, detail);
-    return expand(call, "value", flagset_switch_on(definition, arena), arena, detail);
-}
-
 bool flag_plan_kill_switch(struct rest_call *call, const struct kv *kv, struct arena *arena,
                            struct http_answer *out)
 {
@@ -242,8 +176,12 @@ bool flag_plan_kill_switch(struct rest_call *call, const struct kv *kv, struct a
         return false;
     }
     enum err e = find_definition(call, kv, arena, &definition, &detail);
-    if (e == ERR_OK)
-        e = plan_switch(call, kv, definition, arena, &detail);
+    if (e == ERR_OK) {
+        definition = is_op(call->flag_switch, "switch_on")
+                         ? flagset_switch_on(definition, arena)
+                         : switched_off(call, kv, definition, arena);
+        e = expand(call, definition, arena, &detail);
+    }
     if (e != ERR_OK)
         http_build_error(e, detail, arena, out);
     return e == ERR_OK;
