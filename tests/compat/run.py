@@ -17,6 +17,7 @@ import fnmatch
 import glob
 import json
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -198,6 +199,8 @@ def parse_options():
 
 def main():
     options = parse_options()
+    # Under nohup, the programs that the tests reload would inherit an ignored SIGHUP.
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)
     only = options.release or (LAST.name if options.quick else None)
     patterns = read_differences()
     os.makedirs(LOGS, exist_ok=True)
