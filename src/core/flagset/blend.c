@@ -1,7 +1,6 @@
 /* Merges the old and new definitions of a flag into one flagd definition, so that confman and
  * third-party evaluators agree on whether a user gets the old or the new one. */
 #include "core/flagset/flagset_int.h"
-#include "core/flagset/switch.h"
 #include "base/format.h"
 #include <float.h>
 

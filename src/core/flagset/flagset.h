@@ -138,6 +138,15 @@ const char *flagset_build_conditional_flag_definition(struct span before, struct
                                                       struct buf *out);
 /* Whether the definition switches its flag off for everybody. */
 bool flagset_is_flag_switched_off(struct span definition, struct arena *arena);
+
+#define FLAG_STILL_ON_WARNING                                                                      \
+    "a flag with \"enabled\": false or \"kill\": true serves its default variant, which is on "    \
+    "here; to switch it off, use confman flag disable"
+
+/* True if the flag is killed, but serves a default variant that means "on" and is not its off
+ * variant. */
+bool flagset_is_killed_but_on(struct span definition, struct arena *arena);
+
 /* These return the definition switched, or an empty span if it is no object. Off, it serves its
  * off variant to everybody; the result is also empty if it has none. Disabled, it serves no value.
  * Switching on reverses both. */

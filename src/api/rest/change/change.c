@@ -2,7 +2,6 @@
 #include "api/rest/change/change.h"
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
-#include "core/flagset/switch.h"
 
 static const char *word_of(const struct change *x)
 {

@@ -4,7 +4,6 @@
 #include "api/rest/change/change.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
-#include "core/flagset/switch.h"
 
 static bool is_op(const struct jdoc *item, const char *op)
 {

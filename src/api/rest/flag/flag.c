@@ -8,7 +8,6 @@
 #include "base/hash.h"
 #include "core/flagset/flagset.h"
 #include "wire/protobuf/protobuf.h"
-#include "core/flagset/switch.h"
 
 enum flag_ask {
     FLAG_LIST,
