@@ -2,7 +2,6 @@
  * reads the flag's current definition and writes it back switched. A concurrent edit of the flag is
  * therefore kept, and causes no conflict. */
 #include "api/rest/change/change.h"
-#include "core/config/impact.h"
 #include "core/flagset/flagset.h"
 
 static bool is_op(const struct jdoc *item, const char *op)
