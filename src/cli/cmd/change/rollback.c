@@ -6,7 +6,7 @@
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/missing.h"
-#include "cli/moment.h"
+#include "cli/cmd/moment.h"
 #include "cli/options.h"
 #include "cli/output.h"
 

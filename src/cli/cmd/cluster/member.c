@@ -2,7 +2,7 @@
 #include <string.h>
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
-#include "cli/cmd/health.h"
+#include "cli/cmd/cluster/health.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"

@@ -1,5 +1,5 @@
 /* `confman auth`: turns authentication on and off. */
-#include "cli/cmd/auth_rpc.h"
+#include "cli/cmd/access/auth_rpc.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
 #include "cli/options.h"

@@ -8,7 +8,7 @@
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
-#include "cli/moment.h"
+#include "cli/cmd/moment.h"
 
 static const struct column columns[] = {
     { "TIME", .pipe = "%-19s" },

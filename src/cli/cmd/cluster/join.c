@@ -9,7 +9,7 @@
 #include "base/time.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
-#include "cli/cmd/setup.h"
+#include "cli/cmd/cluster/setup.h"
 #include "cli/door.h"
 #include "cli/endpoints.h"
 #include "cli/message.h"

@@ -1,5 +1,5 @@
 /* Converts relative times to Unix milliseconds, by this machine's clock. */
-#include "cli/moment.h"
+#include "cli/cmd/moment.h"
 #include <stdio.h>
 #include <time.h>
 #include "base/format.h"

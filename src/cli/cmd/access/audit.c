@@ -7,7 +7,7 @@
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
-#include "cli/moment.h"
+#include "cli/cmd/moment.h"
 
 static void path_of(const struct options *o, struct buf *path, struct arena *arena)
 {

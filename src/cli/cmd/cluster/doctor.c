@@ -1,7 +1,7 @@
 /* `confman doctor`: prints the findings that the server has computed, or those of cli/upgrade. */
 #include <string.h>
 #include "cli/cmd/cmd.h"
-#include "cli/cmd/health.h"
+#include "cli/cmd/cluster/health.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"

@@ -1,5 +1,5 @@
 /* `confman role`: roles and their permissions. */
-#include "cli/cmd/auth_rpc.h"
+#include "cli/cmd/access/auth_rpc.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
 #include "cli/missing.h"

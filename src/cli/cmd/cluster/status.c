@@ -2,7 +2,7 @@
  * also prints the status of all members. It fails if the cluster cannot accept writes. */
 #include "base/format.h"
 #include "cli/cmd/cmd.h"
-#include "cli/cmd/health.h"
+#include "cli/cmd/cluster/health.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"

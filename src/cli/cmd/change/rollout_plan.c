@@ -1,7 +1,7 @@
 /* Translates the arguments and options of `confman rollout start` into the request body. */
 #include <string.h>
 #include "cli/cmd/cmd.h"
-#include "cli/cmd/rollout.h"
+#include "cli/cmd/change/rollout.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"

@@ -3,7 +3,7 @@
 #include <sys/stat.h>
 #include "base/format.h"
 #include "cli/cmd/cmd.h"
-#include "cli/cmd/setup.h"
+#include "cli/cmd/cluster/setup.h"
 #include "cli/door.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"

@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
-#include "cli/cmd/lease_renewal.h"
+#include "cli/cmd/etcd/lease_renewal.h"
 #include "cli/connection.h"
 #include "cli/message.h"
 #include "cli/options.h"

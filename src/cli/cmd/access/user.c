@@ -1,7 +1,7 @@
 /* `confman user` and `passwd`: users and their passwords. */
 #include <string.h>
 #include "cli/client.h"
-#include "cli/cmd/auth_rpc.h"
+#include "cli/cmd/access/auth_rpc.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/dry_run.h"

@@ -1,5 +1,5 @@
 /* Prepares a member's directory and settings for `confman init` and `confman join`. */
-#include "cli/cmd/setup.h"
+#include "cli/cmd/cluster/setup.h"
 #include <errno.h>
 #include <ftw.h>
 #include <libgen.h>

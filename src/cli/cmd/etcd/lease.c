@@ -4,7 +4,7 @@
 #include "base/format.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
-#include "cli/cmd/lease_renewal.h"
+#include "cli/cmd/etcd/lease_renewal.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"

@@ -7,7 +7,7 @@
 #include <unistd.h>
 #include "base/format.h"
 #include "cli/cmd/cmd.h"
-#include "cli/cmd/setup.h"
+#include "cli/cmd/cluster/setup.h"
 #include "cli/message.h"
 #include "cli/user_file.h"
 #include "core/enroll/enroll.h"

@@ -10,7 +10,7 @@
 #include "base/format.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
-#include "cli/cmd/setup.h"
+#include "cli/cmd/cluster/setup.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "core/enroll/enroll.h"

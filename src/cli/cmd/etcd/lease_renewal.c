@@ -1,5 +1,5 @@
 /* Renews a lease over etcd's keep-alive stream; see lease_renewal.h. */
-#include "cli/cmd/lease_renewal.h"
+#include "cli/cmd/etcd/lease_renewal.h"
 #include <time.h>
 #include "cli/client.h"
 #include "cli/message.h"

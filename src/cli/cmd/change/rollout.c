@@ -1,6 +1,6 @@
 /* `confman rollout`: starts, shows and controls rollouts through the REST API. */
 #include "cli/changes.h"
-#include "cli/cmd/rollout.h"
+#include "cli/cmd/change/rollout.h"
 #include <string.h>
 #include <unistd.h>
 #include "base/text.h"

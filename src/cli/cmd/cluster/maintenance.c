@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
-#include "cli/cmd/health.h"
+#include "cli/cmd/cluster/health.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"

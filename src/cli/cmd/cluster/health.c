@@ -1,5 +1,5 @@
 /* Fetches the server's health report, and shows its members in tables. */
-#include "cli/cmd/health.h"
+#include "cli/cmd/cluster/health.h"
 #include <string.h>
 #include "base/format.h"
 #include "cli/door.h"

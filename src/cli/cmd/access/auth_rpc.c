@@ -1,7 +1,7 @@
 /* Sends requests of etcd's Auth service, and prints their results. */
 #include <string.h>
 #include "cli/client.h"
-#include "cli/cmd/auth_rpc.h"
+#include "cli/cmd/access/auth_rpc.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
