@@ -7,7 +7,7 @@
 # make tidy        the house rules: layers, purity, sizes, headers, complexity
 # make unit        the unit tests under AddressSanitizer and UBSan; T=kv_put runs those named so
 # make stories     rewrite what tests/story expects; review the diff before you commit it
-# make server      the black-box suite alone; T=etcdctl runs the tests named so
+# make server      the black-box suite alone; S=vault runs one subject, T=etcdctl the tests named so
 # make cluster     clusters of processes: faults, restarts, lost disks; T=chaos runs the tests named so
 # make fuzz        fuzz every decoder for SECONDS=60 each; T=http1 runs one
 # make sim         whole clusters in a false world for SECONDS=60; SEED=7 replays one, step by step
@@ -246,7 +246,7 @@ PYTEST = tests/py -m pytest -q -n $(shell echo $$(($$(nproc) + 2)))
 server cluster: all
 	@tools/deps.sh check
 	+@$(MAKE) --no-print-directory $(JOBS) build/release/linear build/release/subscribers
-	@$(PYTEST) tests/$@ -k '$(T)'
+	@$(PYTEST) -m '$(if $(filter server,$@),not )cluster and not soak' $(S:%=tests/%) -k '$(T)'
 fuzz:
 	@tools/deps.sh check
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=fuzz fuzzers
@@ -265,7 +265,7 @@ race: libconfman
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=tsan build/tsan/unit build/tsan/confman \
 		build/tsan/driver
 	@build/tsan/unit $(T)
-	@tests/sanitized.sh tsan $(PYTEST) tests/server
+	@tests/sanitized.sh tsan $(PYTEST) -m 'not cluster and not soak'
 conformance: all
 	@tools/deps.sh conformance
 	+@tests/run.sh conformance
@@ -296,10 +296,10 @@ soak: all
 		SEQUENCE_STEPS=$${SEQUENCE_STEPS:-5000} MIXED_ROUNDS=$${MIXED_ROUNDS:-20} \
 		GUARD_SEEDS=$${GUARD_SEEDS:-$$s-$$((s + 19))} GUARD_STEPS=$${GUARD_STEPS:-2000} \
 		tests/sanitized.sh asan tests/py -m pytest -q --timeout 3600 \
-		tests/server/sequence_test.py tests/server/guard_property_test.py tests/cluster/mixed_test.py
+		tests/pipeline/sequence_test.py tests/changes/guard_property_test.py tests/cluster/mixed_test.py
 	@tests/sanitized.sh asan tests/py tests/cluster/chaos.py --seconds $(or $(SECONDS),600)
 	@s=$$(date +%s); for seed in $$s $$((s + 1)); do tests/sanitized.sh asan tests/py \
-		tests/cluster/route_fuzz.py --seed $$seed --seconds $(or $(SECONDS),600) || exit 1; done
+		tests/pipeline/route_fuzz.py --seed $$seed --seconds $(or $(SECONDS),600) || exit 1; done
 	@tests/sink/peers.sh && tests/py tests/sink/chaos.py
 	+@$(MAKE) --no-print-directory fuzz SECONDS=60
 bench: all
@@ -308,7 +308,7 @@ bench: all
 		build/release/askers build/release/driver
 	@tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
 ifndef AGAINST
-	@tests/py tests/cluster/push.py --measure
+	@tests/py tests/delivery/push.py --measure
 	@tests/py tests/perf/fleet.py
 	@tests/py tests/perf/fleet.py --plain
 	@tests/py tests/perf/rollouts.py
@@ -332,7 +332,7 @@ cover:
 	@tools/deps.sh cover
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=cov build/cov/unit build/cov/confman
 	@find build/cov -name '*.gcda' -delete
-	@build/cov/unit && CONFMAN_BIN=build/cov/confman $(PYTEST) tests/server && gcovr -r . --object-directory build/cov -e '.*_test.c' -e tests -s
+	@build/cov/unit && CONFMAN_BIN=build/cov/confman $(PYTEST) -m 'not cluster and not soak' && gcovr -r . --object-directory build/cov -e '.*_test.c' -e tests -s
 # Every path may have spaces in it.
 ROOT = $(DESTDIR)$(PREFIX)
 INSTALLED = "$(ROOT)/bin/confman" "$(ROOT)/include/confman.h" "$(ROOT)/share/man/man1/confman.1" \

@@ -15,9 +15,10 @@ priority=0
 # These suites generate load or start hundreds of processes, which is slow under the sanitizers.
 # `make check` runs them without sanitizers, and `make soak` with them.
 heavy=$(
-    printf 'tests/cluster/%s_test.py ' consul_timeout full_disk init_join init_restore production \
-        recipes region_faults region_join region_standby runbooks setup_guards write_turns
-    printf 'tests/server/%s_test.py ' docs fairness log_growth password_cache
+    printf 'tests/%s_test.py ' access/password_cache cli/docs cluster/init_join cluster/production \
+        cluster/recipes cluster/runbooks cluster/setup_guards consul/consul_timeout \
+        pipeline/fairness pipeline/write_turns regions/region_faults regions/region_join \
+        regions/region_standby storage/full_disk storage/init_restore storage/log_growth
 )
 
 totals() {
@@ -152,7 +153,7 @@ stage_check() {
     wait "$builds"
     in_memory check_last_release &
     step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest -n 2 tests/cluster/scenarios_test.py \
-        tests/server/client_test.py
+        tests/delivery/client_test.py
     in_memory step races tests/sanitized.sh tsan $pytest -n 2 -m races
     in_memory step sdk tests/sdk/run.sh
     wait
@@ -166,18 +167,18 @@ stage_heavy() {
 # Third-party clients and servers, one after another. A failure does not stop the rest.
 stage_conformance() {
     serial="tests/py -m pytest -q"
-    step on_etcd env CONFMAN_TARGET=etcd $pytest tests/server
+    step on_etcd env CONFMAN_TARGET=etcd $pytest -m 'not cluster and not soak'
     step clients tools/clients.sh
     step sink_peers tests/sink/peers.sh
-    for script in server/packaged server/openfeature server/node_vault server/mcp_clients \
-        server/node_issuer server/patroni_consul server/failover_postgres server/vault_hvac \
-        server/nomad server/flag_suite cluster/kubernetes cluster/containers cluster/rollouts \
-        cluster/geo_learn server/dns_resolvers server/consul_differ server/consul_acl_differ; do
+    for script in etcd/packaged flags/openfeature vault/node_vault pipeline/mcp_clients \
+        access/node_issuer consul/patroni_consul services/failover_postgres vault/vault_hvac \
+        consul/nomad flags/flag_suite etcd/kubernetes cluster/containers rollouts/rollouts \
+        regions/geo_learn services/dns_resolvers consul/consul_differ consul/consul_acl_differ; do
         step "${script#*/}" tests/py "tests/$script.py"
     done
-    for suite in sink/real_peers cluster/geodns server/consul_clients server/vault_clients \
-        server/vault_terraform server/consul_terraform server/ansible_modules \
-        server/eureka_clients server/spring server/spring_differ sdk/spring_starter \
+    for suite in sink/real_peers regions/geodns consul/consul_clients vault/vault_clients \
+        vault/vault_terraform consul/consul_terraform vault/ansible_modules \
+        services/eureka_clients services/spring config/spring_differ sdk/spring_starter \
         cluster/release_differ; do
         step "${suite#*/}" $serial "tests/$suite.py"
     done

@@ -49,10 +49,10 @@ if [ ! -x "$to/bin/consul-template" ]; then
         echo "clients: no consul-template"
     fi
 fi
-if [ ! -x "$to/bin/viper" ] || [ -n "$(find tests/server/viper -newer "$to/bin/viper")" ]; then
+if [ ! -x "$to/bin/viper" ] || [ -n "$(find tests/consul/viper -newer "$to/bin/viper")" ]; then
     echo "clients: building a program that uses viper"
     if ! command -v go >/dev/null ||
-        ! go build -C tests/server/viper -o "$to/bin/viper" . >"$to/log" 2>&1; then
+        ! go build -C tests/consul/viper -o "$to/bin/viper" . >"$to/log" 2>&1; then
         echo "clients: no viper"
     fi
 fi

@@ -10,6 +10,8 @@ from lib.isolated import isolated
 from lib.node import Node, confman_bin, confman_only, free_port, wait_until
 from lib.web import curl
 
+pytestmark = pytest.mark.cluster
+
 
 def confman(*words):
     subprocess.run([confman_bin(), *words], capture_output=True, check=True)

@@ -2,9 +2,13 @@
 import subprocess
 import unittest
 
+import pytest
+
 from lib.cluster import Cluster
 from lib.node import confman_bin, confman_only, wait_until
 from lib.web import curl
+
+pytestmark = pytest.mark.cluster
 
 ROOT = "root:secret"
 

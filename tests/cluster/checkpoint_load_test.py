@@ -27,6 +27,8 @@ from lib.node import confman_bin, confman_only, free_port, wait_until
 from lib.route_client import substitute
 from lib.users import Users, proof
 
+pytestmark = pytest.mark.cluster
+
 SECONDS = 120
 KEEP_LITTLE = ("--raft-keep-bytes", str(1 << 20))
 RECEIVED = "confman_snapshots_received_total"

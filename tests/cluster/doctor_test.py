@@ -17,6 +17,8 @@ import pytest
 from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.seal import make_key
 
+pytestmark = pytest.mark.cluster
+
 SECONDS = 60
 
 

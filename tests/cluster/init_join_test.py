@@ -18,6 +18,8 @@ import pytest
 from lib.machines import PASSWORD, Site
 from lib.node import ROOT, confman_only, free_port, wait_until
 
+pytestmark = pytest.mark.cluster
+
 P256 = "-newkey ec -pkeyopt ec_paramgen_curve:P-256"
 NEW_CERTIFICATE = "openssl req -x509 %s -nodes -days 30" % P256
 

@@ -2,9 +2,13 @@
 import copy
 import unittest
 
+import pytest
+
 from lib import history
 from lib.etcd_api import pb
 from lib.history import Op
+
+pytestmark = pytest.mark.cluster
 
 
 def good():

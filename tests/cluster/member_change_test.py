@@ -11,7 +11,7 @@ from lib.etcd_api import pb
 from lib.node import confman_only, free_port, wait_until
 from lib.web import curl
 
-pytestmark = pytest.mark.check
+pytestmark = [pytest.mark.cluster, pytest.mark.check]
 
 
 def update(cluster, member, port, via=None):

@@ -25,7 +25,7 @@ from lib.mesh_kit import seal_options
 from lib.node import confman_only, wait_until
 from lib.protocols import Exchange, add_listeners, b64, resolve
 
-pytestmark = [pytest.mark.check, pytest.mark.races]
+pytestmark = [pytest.mark.cluster, pytest.mark.check, pytest.mark.races]
 
 ROUNDS = int(os.environ.get("MIXED_ROUNDS", "1"))
 PATIENCE_S = 240

@@ -22,6 +22,8 @@ from lib.hosts import Network, unit_command
 from lib.isolated import isolated
 from lib.node import confman_only, wait_until
 
+pytestmark = pytest.mark.cluster
+
 SETUP = ("start/production.md", "Set up a production cluster")
 TOKENS = ("start/production.md", "Join tokens")
 REPLACING = ("runbooks/lost-member.md", "Steps")

@@ -17,7 +17,7 @@ from lib.etcd_api import pb
 from lib.node import Node, confman_bin, free_port, wait_until
 from lib.seal import make_key
 
-pytestmark = pytest.mark.check
+pytestmark = [pytest.mark.cluster, pytest.mark.check]
 SECONDS = 60
 HEALTHY = {"/health/ready": 200, "/health": 200, "/readyz": 200, "sys/health": 200}
 UNHEALTHY = {"/health/ready": 503, "/health": 503, "/readyz": 503, "sys/health": 474}

@@ -23,6 +23,8 @@ from lib.hosts import Host, Network
 from lib.isolated import isolated
 from lib.node import ROOT, confman_only, wait_until
 
+pytestmark = pytest.mark.cluster
+
 SECONDS = 60
 POLL_SECONDS = 0.1  # Each poll starts a process.
 SETTINGS = ("bcrypt-cost=4", "listen-consul=0.0.0.0:8500", "vault-listen=0.0.0.0:8200",

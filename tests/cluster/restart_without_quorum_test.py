@@ -15,6 +15,8 @@ from lib.node import confman_only, wait_until
 from lib.users import PASSWORD, Users
 from lib.web import Answer, curl
 
+pytestmark = pytest.mark.cluster
+
 ACCOUNT = "service-accounts/app"
 ARGS = ["--bcrypt-cost", "4", "--election-timeout-ms", "1000"]
 

@@ -9,7 +9,7 @@ import pytest
 from lib.cluster import Cluster
 from lib.node import ROOT, confman_bin
 
-pytestmark = pytest.mark.check
+pytestmark = [pytest.mark.cluster, pytest.mark.check]
 SCRIPT = os.path.join(ROOT, "contrib", "rolling-upgrade")
 
 

@@ -12,6 +12,8 @@ import pytest
 from lib.machines import Site
 from lib.node import ROOT, confman_only, wait_until
 
+pytestmark = pytest.mark.cluster
+
 SECONDS = 120
 NEW_HOST = "127.0.12.9"
 

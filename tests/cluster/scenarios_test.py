@@ -1,5 +1,5 @@
-"""Runs the scenario programs of tests/cluster and tests/server as tests. Each has a command line
-of its own, so that a failure can be repeated by hand with its seed: tests/py PROGRAM ARGUMENTS."""
+"""Runs the scenario programs of all subjects as tests. Each has a command line of its own, so
+that a failure can be repeated by hand with its seed: tests/py PROGRAM ARGUMENTS."""
 import os
 import signal
 import subprocess
@@ -9,6 +9,8 @@ import pytest
 
 from lib.node import ROOT
 
+pytestmark = pytest.mark.cluster
+
 SOAK_SECONDS = int(os.environ.get("CONFMAN_SOAK_SECONDS", "600"))
 
 QUICK = [
@@ -17,15 +19,15 @@ QUICK = [
     "cluster/wiped.py --early",
     "cluster/grow.py",
     "cluster/leaderless.py",
-    "cluster/auth.py",
-    "server/kill.py --rounds 3",
+    "access/auth.py",
+    "storage/kill.py --rounds 3",
 ]
 CHECK = [
     "cluster/front.py",
-    "cluster/push.py --clients 300 --rate 40 --seconds 3 --kills 1",
-    "cluster/services.py --kills 2",
-    "server/differ.py --ops 3000 --seed 1",
-    "server/auth_differ.py --ops 1000 --seed 1",
+    "delivery/push.py --clients 300 --rate 40 --seconds 3 --kills 1",
+    "services/services.py --kills 2",
+    "etcd/differ.py --ops 3000 --seed 1",
+    "access/auth_differ.py --ops 1000 --seed 1",
 ]
 SOAK = [
     f"cluster/chaos.py --nodes 3 --seconds {SOAK_SECONDS}",
@@ -36,23 +38,23 @@ SOAK = [
     "cluster/grow.py --rounds 20",
     "cluster/datacenters.py",
     "cluster/datacenters.py --near",
-    f"cluster/region_shop.py --seconds {SOAK_SECONDS}",
-    "cluster/region_wan.py",
-    "cluster/json_door.py",
-    "cluster/library.py --rounds 5",
-    f"cluster/push.py --seconds {SOAK_SECONDS} --kills 20",
-    "cluster/push.py --storm",
-    "cluster/corrupt.py",
+    f"regions/region_shop.py --seconds {SOAK_SECONDS}",
+    "regions/region_wan.py",
+    "etcd/json_door.py",
+    "delivery/library.py --rounds 5",
+    f"delivery/push.py --seconds {SOAK_SECONDS} --kills 20",
+    "delivery/push.py --storm",
+    "storage/corrupt.py",
     "cluster/upgrade.py",
-    "cluster/vault_upgrade.py",
-    "cluster/services.py --kills 9",
-    "cluster/health.py",
+    "vault/vault_upgrade.py",
+    "services/services.py --kills 9",
+    "services/health.py",
     "cluster/failover.py --rounds 20",
     "cluster/failover.py --nodes 5 --rounds 20",
     "cluster/catchup.py",
-    "server/kill.py --rounds 50",
-    "server/differ.py --ops 100000",
-    "server/auth_differ.py --ops 100000",
+    "storage/kill.py --rounds 50",
+    "etcd/differ.py --ops 100000",
+    "access/auth_differ.py --ops 100000",
 ]
 SOAK_MARKS = [pytest.mark.soak, pytest.mark.timeout(SOAK_SECONDS + 3600)]
 

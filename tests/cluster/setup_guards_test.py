@@ -18,7 +18,7 @@ from lib.hung_disk import hung_disk
 from lib.machines import Site
 from lib.node import ROOT, Node, confman_bin, confman_only, free_port, wait_until
 
-pytestmark = pytest.mark.check
+pytestmark = [pytest.mark.cluster, pytest.mark.check]
 
 FORCE = "--force-new-cluster"
 

@@ -18,6 +18,8 @@ from lib.node import free_port, wait_until
 from lib.sink_targets import cli
 from lib.web import Answer, curl
 
+pytestmark = pytest.mark.cluster
+
 
 @pytest.fixture(name="cluster")
 def proxied_cluster() -> Iterator[Cluster]:

@@ -15,6 +15,8 @@ from lib.node import confman_only, wait_until
 from lib.protocols import Exchange, add_listeners
 from lib.seal import make_key
 
+pytestmark = pytest.mark.cluster
+
 DAY = 86400
 SECONDS = 60
 

@@ -30,7 +30,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 LOGS = os.path.join(ROOT, "build", "compat")
 PARTS = ("upgrade", "suite", "clients", "server", "sdks", "sdks-server")
 
-# The files of tests/server that mostly test the command line, `confman run` or libconfman.
+# The files of a release's tests/server that mostly test the command line or libconfman.
 CLIENT_FILES = """access agent audit batch cli client client_subscribe discovery draft flag
     flag_commands history import login rollout run schema secret snapshot timeline""".split()
 

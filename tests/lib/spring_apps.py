@@ -1,11 +1,11 @@
-"""Builds and starts the Spring applications in tests/server/spring."""
+"""Builds and starts the Spring applications in tests/services/spring."""
 import os
 import subprocess
 import sys
 
 from lib.node import ROOT
 
-FOLDER = os.path.join(ROOT, "tests", "server", "spring")
+FOLDER = os.path.join(ROOT, "tests", "services", "spring")
 TARGET = os.path.join(FOLDER, "target")
 # Of Netflix's server.
 SERVER = ("spring.cloud.consul.enabled=false", "eureka.client.register-with-eureka=false",

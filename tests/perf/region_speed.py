@@ -1,7 +1,7 @@
 """What regions cost, and how fast one catches up: region_speed.py [--keys N] [--rounds N].
 
 Two regions of one member on loopback; keys of 16 bytes with values of 100. CONFMAN_BIN names the
-server, and build/release/perf makes the load. tests/cluster/region_wan.py measures the lag.
+server, and build/release/perf makes the load. tests/regions/region_wan.py measures the lag.
 """
 import argparse
 import contextlib

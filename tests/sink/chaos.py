@@ -22,7 +22,7 @@ from lib.sink_targets import (SECONDS, Kafka, Postgres, Receiver, Redis, Runner,
                               files_with, private_file, put, status_of)
 from lib.vault import vault_node
 
-from server import failover_postgres
+from services import failover_postgres
 
 MARKER = "marker-0b6e41d9"
 KEYS = ["app/k%d" % i for i in range(100)]

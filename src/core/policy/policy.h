@@ -2,7 +2,7 @@
  *
  * Among all rules of a token's policies that match a path, the most specific pattern decides. Rules
  * with that same pattern are combined, and a "deny" among them wins. A pattern may end with "*",
- * and "+" matches one path segment. tests/server/vault_clients.py compares the decisions with
+ * and "+" matches one path segment. tests/vault/vault_clients.py compares the decisions with
  * Vault's. This module does no I/O. */
 #pragma once
 #include "base/arena.h"

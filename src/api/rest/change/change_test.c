@@ -1,4 +1,4 @@
-/* Several keys at once, with a machine behind the door: what curl shows is in tests/server. */
+/* Several keys at once, with a machine behind the door: what curl shows is in tests/config. */
 #include "api/rest/drive.h"
 #include "base/test.h"
 

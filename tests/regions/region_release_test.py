@@ -1,0 +1,105 @@
+"""Regions of release 0.2 are upgraded one at a time, under load."""
+import http.client
+import itertools
+import os
+import threading
+from unittest import mock
+
+import pytest
+
+from lib.region_secrets import Readable, encrypt, put, rotate_all, take_home, transit
+from lib.regions import PATIENCE, Federation, eventually
+from lib.release import RELEASES
+
+pytestmark = pytest.mark.cluster
+
+
+class Writer(threading.Thread):
+    """Writes through one region, and remembers what was acknowledged."""
+
+    def __init__(self, region):
+        super().__init__()
+        self.region, self.done = region, threading.Event()
+        self.keys, self.secrets, self.texts = [], [], []
+        self.start()
+
+    def run(self):
+        for i in itertools.count():
+            if self.done.wait(0.05):
+                return
+            name = "%s-%d" % (self.region.name, i)
+            try:
+                self.region.do("PUT", "keys/carts/" + name, name)
+                self.keys.append(name)
+                self.secrets.append(put(self.region, name))
+                self.texts.append(encrypt(self.region, "orders"))
+            except (AssertionError, OSError, http.client.HTTPException):
+                continue    # this region or the home is restarting
+
+    def wait_for_progress(self):
+        wanted = len(self.texts) + 5
+        eventually(lambda: len(self.texts) >= wanted, self.region.name + " accepts writes")
+
+    def stop(self):
+        self.done.set()
+        self.join()
+
+
+def conflicts(region):
+    return {c["id"]: (c["key"], c.get("value")) for c in region.get("conflicts")["items"]}
+
+
+@pytest.mark.soak
+class Upgrade(Readable):
+    def test_everything_stays_readable(self):
+        with mock.patch.dict(os.environ, CONFMAN_BIN=RELEASES["0.2"].binary()):
+            f = self.enterContext(Federation(eu=1, us=1, ap=1))
+            eu, us, ap = f.join()
+            eu.cli("region", "share", "carts/", "replicated")
+            secrets, texts = [put(eu, "first")], [encrypt(eu, "orders")]
+            transit(eu, "keys/orders/rotate")
+            rotate_all(eu)
+            f.settle()
+            with f.without(eu):
+                take_home(us)
+                # Each home makes its own key for the namespace. The release keeps only one.
+                hidden = [put(eu, "eu?namespace=team")]
+                secrets.append(put(us, "us?namespace=team"))
+                for r in eu, us:
+                    r.do("PUT", "keys/carts/both", r.name)
+                    r.do("PUT", "config/both", dict(value=r.name))
+        before = [conflicts(r) for r in f.regions]
+        self.assertEqual({key for key, _ in before[1].values()} - {"confman/fence"},
+                         {"carts/both", "confman/config/default/both", "confman/seal/team"})
+
+        writers = [Writer(r) for r in f.regions]
+        for w in writers:
+            self.addCleanup(w.stop)
+        for r in ap, eu, us:
+            self.assertFalse(r.get("regions").get("upgraded"))
+            r.door.stop()
+            r.door.start().wait_ready(PATIENCE)
+            for w in writers:
+                w.wait_for_progress()
+            r.cli("secret", "rotate")
+            transit(r, "keys/orders/rotate")
+            self.expect_readable(f.regions, secrets, texts)
+        eventually(lambda: all(r.get("regions")["upgraded"] for r in f.regions))
+        rotate_all(us)
+        for w in writers:
+            w.wait_for_progress()
+            w.stop()
+        f.settle()
+
+        self.assertEqual([conflicts(r) for r in f.regions], before)
+        self.assertIn("left: 0", ap.cli("region", "restore-all", "eu"))
+        self.expect_readable(f.regions, secrets + hidden, texts)
+        for w in writers:
+            self.expect_readable(f.regions, w.secrets, w.texts)
+            for r, name in itertools.product(f.regions, w.keys):
+                r.sees("carts/" + name, name)
+        for r in f.regions:
+            self.assertEqual(r.get("config/both")["value"], "eu")
+            r.cli("region", "repair")
+            self.assertFalse({"repaired", "differs", "lost"}
+                             & {a["kind"] for a in r.get("regions")["alarms"]})
