@@ -1,4 +1,4 @@
-"""A base class for tests that run client commands against a server with a seal."""
+"""The command line as a client (node.cli), and a base class for tests of commands."""
 import base64
 import json
 import os
@@ -14,6 +14,44 @@ def run(endpoint, folder, *words, text=""):
     return subprocess.run([confman_bin(), *words], input=text, text=True, capture_output=True,
                           cwd=folder, env=dict(os.environ, CONFMAN_ENDPOINT=endpoint),
                           timeout=60, check=False)
+
+
+class Done(subprocess.CompletedProcess):
+    @property
+    def output(self):
+        return self.stdout + self.stderr
+
+
+class Cli:
+    """Runs confman in the node's folder. Each command takes the options of using()."""
+
+    def __init__(self, node, flags=(), env=None):
+        self.node, self.flags, self.env = node, flags, env or {}
+
+    def using(self, token=None, user=None, env=None):
+        """A copy with a token, a "NAME:PASSWORD" or further environment variables."""
+        flags = (*(("--token", token) if token else ()), *(("--user", user) if user else ()))
+        return Cli(self.node, flags or self.flags, {**self.env, **(env or {})})
+
+    def run(self, *words, stdin="", **options):
+        """Returns the ended process, whatever its status."""
+        cli, node = self.using(**options), self.node
+        trust = ("--cacert", node.cert) if node.cert else ()
+        env = {**os.environ, "CONFMAN_ENDPOINT": node.url if node.cert else node.endpoint}
+        done = subprocess.run([confman_bin(), *trust, *cli.flags, *map(str, words)],
+                              input=stdin or "", text=True, capture_output=True, cwd=node.folder,
+                              env={**env, **cli.env}, timeout=120, check=False)
+        return Done(done.args, done.returncode, done.stdout, done.stderr)
+
+    def expect(self, status, *words, **options):
+        """Returns the ended process, which must have this exit status."""
+        done = self.run(*words, **options)
+        assert done.returncode == status, ("expected", status, done)
+        return done
+
+    def must(self, *words, **options):
+        """Returns the standard output of a command, which must succeed."""
+        return self.expect(0, *words, **options).stdout
 
 
 @confman_only

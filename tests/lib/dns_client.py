@@ -44,6 +44,19 @@ def addresses(answer):
                   if records.rdtype in (dns.rdatatype.A, dns.rdatatype.AAAA))
 
 
+class DnsClient:
+    """node.resolver"""
+
+    def __init__(self, port):
+        self.port = port
+
+    def ask(self, name, kind="A", **options):
+        return ask(self.port, name, kind, **options)
+
+    def addresses(self, name, kind="A", **options):
+        return addresses(self.ask(name, kind, **options))
+
+
 class Daemon:
     """Another server, in a folder of its own; {folder} and {port} in its configuration are told."""
 

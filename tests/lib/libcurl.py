@@ -13,14 +13,16 @@ AGENT = "curl/" + LIB.curl_version().decode().split()[0].split("/")[1]
 # CURLOPT_* of curl/curl.h
 URL, USERPWD, POSTFIELDS, USERAGENT, HTTPHEADER = 10002, 10005, 10015, 10018, 10023
 CUSTOMREQUEST, NOPROXY, WRITEFUNCTION, HEADERFUNCTION = 10036, 10177, 20011, 20079
-POSTFIELDSIZE, NOSIGNAL, TIMEOUT_MS = 60, 99, 155
-OPTIONS = {"-H": HTTPHEADER, "-X": CUSTOMREQUEST, "-u": USERPWD, "--user": USERPWD}
+POSTFIELDSIZE, HTTP_VERSION, NOSIGNAL, TIMEOUT_MS, CAINFO = 60, 84, 99, 155, 10065
+OPTIONS = {"-H": HTTPHEADER, "-X": CUSTOMREQUEST, "-u": USERPWD, "--user": USERPWD,
+           "--cacert": CAINFO}
+VERSIONS = {"--http1.1": 2, "--http2-prior-knowledge": 5}   # CURL_HTTP_VERSION_*
 
 
-def can_ask(url, args):
+def can_ask(args):
     """Whether these words of the program's command line are all known here."""
-    return (url.startswith("http://") and len(args) % 2 == 0
-            and all(word in OPTIONS for word in args[::2])
+    args = [word for word in args if word not in VERSIONS]
+    return (len(args) % 2 == 0 and all(word in OPTIONS for word in args[::2])
             and not any(value.startswith("@") for value in args[1::2]))
 
 
@@ -37,6 +39,8 @@ def ask(url, args, body, seconds):
     options = {URL: url.encode(), USERAGENT: AGENT.encode(), NOPROXY: b"*",
                NOSIGNAL: ctypes.c_long(1), TIMEOUT_MS: ctypes.c_long(int(seconds * 1000)),
                HEADERFUNCTION: taker(heads), WRITEFUNCTION: taker(content)}
+    options.update((HTTP_VERSION, ctypes.c_long(VERSIONS[w])) for w in args if w in VERSIONS)
+    args = [word for word in args if word not in VERSIONS]
     if body is not None:
         args = (*args, "-H", "Expect:")
         options.update({POSTFIELDSIZE: ctypes.c_long(len(body)), POSTFIELDS: bytes(body)})

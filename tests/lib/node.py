@@ -17,6 +17,8 @@ import time
 import unittest
 import urllib.request
 
+from lib.node_clients import NodeClients
+
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 READY_SECONDS = 60
 STOP_SECONDS = 30
@@ -87,7 +89,7 @@ def make_certificate(folder):
     return cert, key
 
 
-class Node:
+class Node(NodeClients):
     def __init__(self, kind=None, tls=False, args=()):
         self.kind = kind or target()
         self.args = list(args)

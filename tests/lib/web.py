@@ -1,22 +1,10 @@
-"""curl for tests: one request, one answer."""
-import json
+"""curl, for tests of what a real client sends: HTTP/2, client certificates, odd requests."""
 import pathlib
 import subprocess
 import tempfile
 
 from lib import libcurl
-
-
-class Answer:
-    def __init__(self, status, version, headers, body):
-        self.status, self.version, self.headers, self.body = status, version, headers, body
-
-    @property
-    def json(self):
-        return json.loads(self.body)
-
-    def __repr__(self):
-        return "HTTP/%s %d %s %r" % (self.version, self.status, self.headers, self.body[:300])
+from lib.http_client import Answer
 
 
 def by_program(url, args, body, seconds):
@@ -36,7 +24,7 @@ def curl(url, *args, body=None, seconds=180, partial=False):
     """Returns the Answer, or raises CalledProcessError when there is none. With `partial`, the
     answer may be cut off after `seconds`. The default only ends a hang: imports and backups run
     on low-priority threads, which get a tenth of a processor on a busy machine."""
-    ask = libcurl.ask if libcurl.can_ask(url, args) else by_program
+    ask = libcurl.ask if libcurl.can_ask(args) else by_program
     code, complaint, heads, content = ask(url, args, body, seconds)
     if code and not (partial and code == 28):
         raise subprocess.CalledProcessError(code, ["curl", *args, url], b"", complaint)
