@@ -17,10 +17,10 @@ import subprocess
 import urllib.request
 
 import grpc
-from delivery import cpu_us
 from google.protobuf import struct_pb2
 
 from lib.node import Node, free_port, wait_until
+from perf.delivery import cpu_us
 
 RULES = {"static": {}, "split": {"fractional": [["on", 25], ["off", 75]]},
          "rule": {"if": [{"ends_with": [{"var": "email"}, "@example.com"]}, "on", "off"]}}
