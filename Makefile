@@ -202,10 +202,10 @@ $O/gen/cli/commit.h: always
 $O/src/cli/version.o: $O/gen/cli/commit.h
 # The web UI and the manual are embedded in the binary. The reference pages are embedded as they are
 # committed: no rule here makes them, so the binary does not depend on its own output.
-$O/gen/node/call/page_files.h: tools/embed.py $(wildcard web/* docs/* docs/*/* docs/*/*/*) \
+$O/gen/node/call/rest/page_files.h: tools/embed.py $(wildcard web/* docs/* docs/*/* docs/*/*/*) \
 	$(wildcard sdk/*/README.md)
 	@python3 tools/embed.py web docs $@
-$O/src/node/call/page.o: $O/gen/node/call/page_files.h
+$O/src/node/call/rest/page.o: $O/gen/node/call/rest/page_files.h
 # So does the description of the REST API.
 $O/gen/node/rest/openapi_text.h: tools/openapi.py src/base/err.def src/base/version.h \
 		$(wildcard src/api/rest/*.def src/api/rest/spec/*)

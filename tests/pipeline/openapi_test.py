@@ -43,7 +43,7 @@ class DocumentTest(ServerTest):
 
     def test_the_routes_outside_the_table_are_described(self):
         paths = curl(self.node.url + "/v1/openapi.json").json["paths"]
-        for path in routes.table("src/node/call/status_pages.c", r'{ "(/[a-z/]+)", \w+ }'):
+        for path in routes.table("src/node/call/status/pages.c", r'{ "(/[a-z/]+)", \w+ }'):
             answer = curl(self.node.url + path)
             self.assertIn(answer.headers["content-type"].split(";")[0],
                           paths[path]["get"]["responses"][str(answer.status)]["content"])

@@ -528,7 +528,7 @@ class Tables(unittest.TestCase):
         return {(one.route, one.method) for one in ROWS if one.protocol == protocol}
 
     def test_every_protocol_has_rows(self):
-        sources = pathlib.Path(ROOT, "src", "node").glob("*/*.c")
+        sources = pathlib.Path(ROOT, "src", "node").rglob("*.c")
         names = {name for path in sources
                  for name in re.findall(r'\.protocol = "(\w+)"', path.read_text(encoding="utf-8"))}
         self.assertIn("consul", names)

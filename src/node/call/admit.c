@@ -4,9 +4,9 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
-#include "node/call/long_range.h"
+#include "node/call/etcd/long_range.h"
 #include "node/call/call_int.h"
-#include "node/call/txn_size.h"
+#include "node/call/etcd/txn_size.h"
 
 /* ---- rate limits ---- */
 

@@ -17,12 +17,12 @@
 #include "node/params/slog.h"
 #include "node/call/download.h"
 #include "node/call/encode.h"
-#include "node/call/evaluation.h"
-#include "node/call/export_stream.h"
-#include "node/call/hashing.h"
-#include "node/call/long_range.h"
+#include "node/call/flagd/evaluation.h"
+#include "node/call/rest/export_stream.h"
+#include "node/call/etcd/hashing.h"
+#include "node/call/etcd/long_range.h"
 #include "node/call/pipeline.h"
-#include "node/call/range_stream.h"
+#include "node/call/etcd/range_stream.h"
 #include "base/prng.h"
 #include "node/call/call.h"
 
@@ -159,7 +159,7 @@ struct serve {
 enum {
     SERVES_GRPC = 1,
     SERVES_HTTP = 2,
-    SERVES_STATUS = 4, /* metrics and health (status_pages.c) */
+    SERVES_STATUS = 4, /* metrics and health (status/pages.c) */
 };
 
 struct listener {
@@ -270,7 +270,7 @@ enum err value_copies_admit(struct call *call, const struct request *r) MUST_CHE
 /* Ends the reservation, if there is one, when the write has its outcome or the call is freed. */
 void value_copies_release(struct call *call);
 
-/* ---- conn_mesh.c ---- */
+/* ---- conn/mesh.c ---- */
 
 /* Sets the connection's user from the certificate that net_events.secured reports. Returns false if
  * it claims to be a mesh certificate but is not valid. */
@@ -278,7 +278,7 @@ bool conn_authenticate_cert(struct conn *c, bool mesh, struct span peer);
 void conn_close_all_with_invalid_mesh_certs(
     struct node *n); /* drops connections with an invalid mesh certificate */
 
-/* ---- call_grpc.c: HTTP/2 stream events ---- */
+/* ---- conn/http2.c: HTTP/2 stream events ---- */
 
 struct net_stream *call_on_h2_stream_open(struct net_conn *c);
 void call_on_h2_headers(struct net_stream *s, const struct net_head *head);
@@ -380,7 +380,7 @@ void call_save_forwarded_error_for_audit(struct call *call, enum err e);
  * proposal gets its own audit record. */
 void call_audit_canceled_write(struct call *call);
 
-/* ---- status_pages.c: /metrics, /health/..., /version ---- */
+/* ---- status/pages.c: /metrics, /health/..., /version ---- */
 
 /* Builds the response for a status page. Returns false if the path is not a status page. */
 bool status_page_respond(struct node *n, const struct http_request *r, struct arena *arena,
@@ -453,7 +453,7 @@ bool call_begin_websocket(struct call *call, const struct http_request *r,
                           void (*on_text)(struct call *call, struct span text));
 void call_refuse_http10_stream(struct call *call); /* responds with 426: streams need HTTP/1.1 */
 
-/* ---- call_loading.c: calls while a checkpoint replaces the state ---- */
+/* ---- loading.c: calls while a checkpoint replaces the state ---- */
 
 bool call_method_is_refused_during_snapshot_load(const struct grpc_method *method);
 /* Answers an HTTP request with "unavailable" if a checkpoint is being loaded. True if it did. */
@@ -487,7 +487,7 @@ struct span call_format_staleness_ms(struct node *n);
  * there is no leader. */
 enum err call_apply_read_consistency_level(struct call *call, struct request *r) MUST_CHECK;
 
-/* ---- call_validate.c: validation of REST writes ---- */
+/* ---- rest/validate.c: validation of REST writes ---- */
 
 /* Retries a write if the rules that it was validated against changed before it was applied. Returns
  * true if this function has handled the reply. */
@@ -497,7 +497,7 @@ bool call_retry_if_stale(struct call *call, const struct reply *reply);
  * proposes it again. Returns true if it handled the reply. */
 bool call_retry_raw_write(struct call *call, const struct reply *reply);
 
-/* ---- call_gateway.c: the JSON gateway ---- */
+/* ---- etcd/gateway.c: the JSON gateway ---- */
 
 void call_start_json_gateway(struct call *call, const struct http_request *r);
 /* Returns the buffer for the next protobuf response. */
@@ -512,7 +512,7 @@ void call_gateway_resume(struct call *call);
 void call_gateway_clear_cache(struct node *n);
 void call_gateway_free(struct call *call);
 
-/* ---- call_native.c ---- */
+/* ---- rest/native.c ---- */
 
 /* True if the call belongs to confman's native gRPC services. */
 bool call_is_native_grpc(const struct call *call);
@@ -523,13 +523,13 @@ void call_native_grpc_respond(struct call *call, const struct http_answer *a);
 /* sends one message of a stream */
 enum err call_native_grpc_send_json(struct call *call, struct span json) MUST_CHECK;
 
-/* ---- call_flagd.c ---- */
+/* ---- flagd/flagd.c ---- */
 
 /* Handles the call's single request message. */
 void call_flagd_on_request(struct call *call, struct span message);
 void call_flagd_respond(struct call *call); /* responds once the read is authorized */
 
-/* ---- call_local.c: requests answered from the node's runtime state ---- */
+/* ---- etcd/local.c: requests answered from the node's runtime state ---- */
 
 void call_answer_locally(struct call *call, const struct request *r);
 void call_answer_health(struct call *call, const struct request *r);

@@ -1,6 +1,6 @@
 /* The subsystem callbacks of the enroll module, and its helpers for store keys and files. */
 #include "io/file/file.h"
-#include "node/call/listen.h"
+#include "node/call/conn/listen.h"
 #include "node/enroll/enroll_int.h"
 #include "node/secrets/check.h"
 

@@ -1,5 +1,5 @@
 /* Submits the requests for the cluster CA and join tokens, and encodes their responses. */
-#include "node/call/listen.h"
+#include "node/call/conn/listen.h"
 #include "node/enroll/enroll_int.h"
 
 static const struct {

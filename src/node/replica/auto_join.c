@@ -12,7 +12,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "base/crc.h"
-#include "node/replica/peers_int.h"
+#include "node/replica/peer/peers_int.h"
 
 enum { QUERY_INTERVAL_MS = 500 };
 

@@ -7,7 +7,7 @@
 #include "core/keys/keys.h"
 #include "io/tcp/tcp.h"
 #include "node/replica/replica_int.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 #include "node/replica/reconfigure.h"
 #include "node/replica/cluster_events.h"
 #include "node/replica/transfer.h"

@@ -6,7 +6,7 @@
  * (peers_raise_min_version), and an older member that is already connected stops at that log
  * entry. */
 #include "node/replica/replica_int.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 #include "base/check.h"
 
 _Static_assert(MACHINE_LEVEL == PEER_VERSION, "a release has one number for both");

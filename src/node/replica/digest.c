@@ -2,7 +2,7 @@
  * differ. */
 #include "node/replica/digest.h"
 #include "node/replica/replica_int.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 
 _Static_assert((DIGESTS_KEPT & (DIGESTS_KEPT - 1)) == 0, "a power of two");
 

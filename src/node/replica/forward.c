@@ -2,7 +2,7 @@
  * linearizable reads. */
 #include "node/replica/replica_int.h"
 #include "base/check.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 
 /* ---- proposals that wait for their log index ---- */
 

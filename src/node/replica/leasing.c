@@ -5,7 +5,7 @@
  * never forwarded, because the next leader may have renewed the lease since. */
 #include "node/replica/replica_int.h"
 #include "base/check.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 
 _Static_assert((int)NODE_TICK_MS >= (int)LEASE_NOTE_MS_MIN, "notes are proposed by the sweep");
 

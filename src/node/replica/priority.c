@@ -1,7 +1,7 @@
 /* Moves leadership to the voter with the highest leader-priority. */
 #include "node/replica/priority.h"
 #include "node/replica/replica_int.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 
 /* Drops the priorities reported by silent, disconnected or removed members. Such a member must
  * report for PRIORITY_STEADY_MS again before it can be made leader. */

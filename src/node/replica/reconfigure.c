@@ -6,7 +6,7 @@
 #include "base/format.h"
 #include "io/tcp/tcp.h"
 #include "node/replica/replica_int.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 #include "node/replica/cluster_events.h"
 
 enum {

@@ -7,7 +7,7 @@
 #include "core/keys/keys.h"
 #include "core/region/table.h"
 #include "node/replica/flush.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 #include "node/replica/reconfigure.h"
 
 /* ---- accessors ---- */

@@ -7,9 +7,9 @@
 #include "core/clock/clock.h"
 #include "core/raft/raft.h"
 #include "node/replica/cluster.h"
-#include "node/replica/lines.h"
+#include "node/replica/peer/lines.h"
 #include "node/replica/on_commit.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 #include "node/replica/reconfigure.h"
 #include "node/replica/waiter.h"
 

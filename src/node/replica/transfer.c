@@ -1,7 +1,7 @@
 /* Sends a checkpoint to a member that needs entries which the leader no longer has. */
 #include "node/replica/transfer_int.h"
 #include "base/check.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 
 static void close_sending(struct node *n, struct sending *s)
 {

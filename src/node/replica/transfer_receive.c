@@ -1,6 +1,6 @@
 /* Receives a checkpoint from the leader, verifies it, and installs it on disk and in memory. */
 #include "base/check.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 #include "node/replica/transfer_int.h"
 #include <stdio.h>
 

@@ -1,7 +1,7 @@
 /* Background maintenance, done in small steps at the end of a loop iteration: compaction, lagging
  * watchers, checkpoints, spare segments, disk and memory checks, and timeouts. */
 #include "node/replica/replica_int.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 #include "node/replica/reconfigure.h"
 #include <stdlib.h>
 #include "base/check.h"

@@ -2,7 +2,7 @@
  * replies decide whether this member's clock is trusted, and whether the leader transfers
  * leadership. */
 #include "node/replica/replica_int.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 
 enum {
     /* Maximum round trip for comparing clocks; a slower reply is too imprecise. */

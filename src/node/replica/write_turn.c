@@ -3,7 +3,7 @@
  * protocol. */
 #include "base/check.h"
 #include "node/replica/replica_int.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 
 static void on_timer(void *context)
 {

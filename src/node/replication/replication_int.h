@@ -517,7 +517,7 @@ size_t replication_receivers_queued_bytes(const struct replication *r);
  * newest such timestamp, or 0 if no record is held back. */
 int64_t replication_get_newest_future_dated_record_ms(struct replication *r);
 
-/* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
+/* ---- clock_skew.c: refusing writes while the leader's clock is wrong ---- */
 
 void clock_skew_check_against_peer_majority(struct replication *r);
 /* True if this member is the leader and its wall clock differs too much from its peers' clocks to

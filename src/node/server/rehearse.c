@@ -6,7 +6,7 @@
 #include <unistd.h>
 #include "io/process/process.h"
 #include "io/tls/tls.h"
-#include "node/call/listen.h"
+#include "node/call/conn/listen.h"
 #include "node/params/slog.h"
 #include "node/secrets/check.h"
 #include "node/server/server_int.h"

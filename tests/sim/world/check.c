@@ -6,7 +6,7 @@
 #include "base/arena.h"
 #include "base/check.h"
 #include "base/map.h"
-#include "node/replica/peers_int.h"
+#include "node/replica/peer/peers_int.h"
 #include "node/replica/replica_int.h"
 #include "world.h"
 

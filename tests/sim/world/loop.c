@@ -36,9 +36,9 @@ struct loop {
 
 /* ---- time ---- */
 
-/* Simulated work takes no time, so node/call/share.c would never postpone a call. In every fourth
- * seed, the coarse clock therefore jumps ahead at random, as if a request had been costly.
- * Some jumps are long enough to start a cooldown, or to end a batch of applied entries. */
+/* Simulated work takes no time, so node/call/scheduler/share.c would never postpone a call. In
+ * every fourth seed, the coarse clock therefore jumps ahead at random, as if a request had been
+ * costly. Some jumps are long enough to start a cooldown, or to end a batch of applied entries. */
 static bool has_costly_requests(void)
 {
     return world_seed % 4 == 3;

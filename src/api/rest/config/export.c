@@ -1,6 +1,6 @@
 /* Export: the configs of an environment as a file of JSON, YAML or NAME="value"
  * lines, page by page: what does not fit the first one is sent as it is made
- * (node/call/export_stream.c). */
+ * (node/call/rest/export_stream.c). */
 #include "api/rest/change/change.h"
 #include "api/rest/config/export.h"
 #include "api/rest/config/export_int.h"

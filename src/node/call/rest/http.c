@@ -6,7 +6,7 @@
 #include "api/rest/push/watch.h"
 #include "api/rest/flag/values.h"
 #include "node/call/call_int.h"
-#include "node/call/page.h"
+#include "node/call/rest/page.h"
 #include "base/check.h"
 
 static const struct http_header sse_headers[] = {

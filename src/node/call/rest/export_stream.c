@@ -1,5 +1,5 @@
 /* Encodes a REST export page by page. A streamed one advances as fast as the client reads. */
-#include "node/call/export_stream.h"
+#include "node/call/rest/export_stream.h"
 #include "api/rest/config/export.h"
 #include "base/check.h"
 #include "core/config/share.h"

@@ -1,5 +1,5 @@
 /* Serves the embedded files of the web UI. */
-#include "node/call/page.h"
+#include "node/call/rest/page.h"
 #include "node/call/call_int.h"
 #include "base/check.h"
 
@@ -8,7 +8,7 @@ struct page_file {
     const uint8_t *plain, *gzip;
     size_t plain_len, gzip_len; /* gzip_len is 0 if the file is already compressed */
 };
-#include "node/call/page_files.h"
+#include "node/call/rest/page_files.h"
 
 #define ROOT "/ui/"
 /* Allows scripts, styles and requests from this server only, with nothing inline and no framing.

@@ -2,7 +2,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "node/replica/replica_int.h"
-#include "node/replica/peers_int.h"
+#include "node/replica/peer/peers_int.h"
 
 enum { ACCEPT_MAX = 16 }; /* per loop iteration */
 

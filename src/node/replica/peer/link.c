@@ -1,7 +1,7 @@
 /* One connection between members: TLS, framing and the send queues. */
 #include "base/check.h"
 #include "node/replica/replica_int.h"
-#include "node/replica/peers_int.h"
+#include "node/replica/peer/peers_int.h"
 
 /* ---- queues ---- */
 

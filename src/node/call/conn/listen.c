@@ -1,6 +1,6 @@
 /* Client listeners: their addresses, the protocols that each serves, and their TLS
  * configuration. */
-#include "node/call/listen.h"
+#include "node/call/conn/listen.h"
 #include <stdio.h>
 #include "base/check.h"
 #include "base/redact.h"

@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/test.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 #include "node/replica/replica_int.h"
 
 enum { TIMEOUT_MS = 30000, LARGE = 3 << 20 };

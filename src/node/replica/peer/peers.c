@@ -1,11 +1,11 @@
 /* The peer transport: listeners, TLS setup, the set of connections, and sending frames to
  * members. */
 #include "node/host/certificate.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 #include <stdio.h>
 #include "base/check.h"
 #include "node/replica/replica_int.h"
-#include "node/replica/peers_int.h"
+#include "node/replica/peer/peers_int.h"
 
 /* ---- the timer: closes failed connections, reconnects, and enforces timeouts ---- */
 

@@ -1,5 +1,5 @@
 /* Implements KV.RangeStream: sends a range page by page, as fast as the client reads. */
-#include "node/call/range_stream.h"
+#include "node/call/etcd/range_stream.h"
 #include "node/call/call_int.h"
 #include "base/check.h"
 

@@ -1,7 +1,7 @@
 /* Connections to members of other regions, built on the peer transport. */
-#include "node/replica/lines.h"
+#include "node/replica/peer/lines.h"
 #include "base/check.h"
-#include "node/replica/peers_int.h"
+#include "node/replica/peer/peers_int.h"
 
 void region_conn_set_callbacks(struct node *n, const struct region_conn_callbacks *events)
 {

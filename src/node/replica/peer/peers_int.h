@@ -9,7 +9,7 @@
 #include "io/thread/thread.h"
 #include "io/tls/tls.h"
 #include "node/replica/replica_int.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 
 enum {
     OUT_FOUND_MAX = 4,       /* resolved addresses tried per host name */
@@ -129,7 +129,7 @@ struct peers {
 void peers_schedule_tick(struct peers *p, int64_t at_ms); /* schedules a tick no later than at_ms */
 bool peers_was_removed(const struct peers *p, uint64_t id);
 
-/* ---- peers_link.c ---- */
+/* ---- peer/link.c ---- */
 
 void link_open(struct link *l, struct node *n, int fd, struct tls *tls, void *owner,
                void (*on_frame)(void *owner, const struct peer_frame *f));
@@ -143,7 +143,7 @@ void link_send(struct link *l, const struct peer_frame *f);
 void link_flush(struct link *l);
 size_t link_queued_bytes(const struct link *l);
 
-/* ---- peers_out.c ---- */
+/* ---- peer/outgoing.c ---- */
 
 /* Creates an outgoing connection. Returns NULL if url is not a valid address. */
 struct peer_out *peer_out_open(struct peers *p, uint64_t id, struct span url);
@@ -160,7 +160,7 @@ void peer_out_set_advertised(struct peer_out *o, struct span url);
 /* Called when the handshake with a member of another region has succeeded. */
 void peer_out_mark_up(struct peer_out *o);
 
-/* ---- peers_in.c ---- */
+/* ---- peer/incoming.c ---- */
 
 void peer_in_accept(void *context, int listener, int events);
 void peer_in_free(struct peer_in *i);

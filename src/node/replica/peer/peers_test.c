@@ -10,7 +10,7 @@
 #include "base/test.h"
 #include "io/tcp/tcp.h"
 #include "node/replica/replica_int.h"
-#include "node/replica/peers.h"
+#include "node/replica/peer/peers.h"
 
 enum { NODES = 3, CLUSTER = 77, TIMEOUT_MS = 30000, BIG = 3 << 20 };
 

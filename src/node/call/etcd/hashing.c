@@ -1,5 +1,5 @@
 /* Queues Hash and HashKV requests and computes them one at a time, in steps. */
-#include "node/call/hashing.h"
+#include "node/call/etcd/hashing.h"
 #include "node/call/call_int.h"
 
 struct hashing {

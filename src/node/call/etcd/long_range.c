@@ -1,6 +1,6 @@
 /* Executes large ranges and read-only transactions in steps, and sends their responses in
  * pieces. */
-#include "node/call/long_range.h"
+#include "node/call/etcd/long_range.h"
 #include "node/call/call_int.h"
 #include "base/check.h"
 

@@ -1,6 +1,6 @@
 /* Evaluates all flags of a large environment in steps, and shares the result among callers with the
  * same context. */
-#include "node/call/evaluation.h"
+#include "node/call/flagd/evaluation.h"
 #include "api/rest/flag/values.h"
 #include "node/call/call_int.h"
 #include "base/check.h"

@@ -1,6 +1,6 @@
 /* Limits the size of a transaction's response, by counting the bytes that overlapping ranges in it
  * return more than once. */
-#include "node/call/txn_size.h"
+#include "node/call/etcd/txn_size.h"
 #include "node/call/admit.h"
 
 struct tally {

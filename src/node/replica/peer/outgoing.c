@@ -5,7 +5,7 @@
 #include "base/crc.h"
 #include "node/host/certificate.h"
 #include "node/replica/replica_int.h"
-#include "node/replica/peers_int.h"
+#include "node/replica/peer/peers_int.h"
 
 /* A DNS lookup in progress. It may outlive the peer_out that started it. */
 struct naming {
