@@ -20,7 +20,7 @@
 #include "base/err.h"
 #include "base/span.h"
 #include "core/flagset/flagset.h"
-#include "core/config/batch.h"
+#include "core/config/change/batch.h"
 #include "core/config/config.h"
 #include "core/machine/machine.h"
 

@@ -5,7 +5,7 @@
 #include "base/text.h"
 #include "cli/directory/directory_int.h"
 #include "cli/dry_run.h"
-#include "core/config/guard_text.h"
+#include "core/config/guard/text.h"
 #include "core/policy/policy.h"
 #include "core/schema/schema.h"
 

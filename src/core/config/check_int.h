@@ -1,6 +1,6 @@
 /* check: the state of validating one transaction, which several files share. */
 #pragma once
-#include "core/config/impact.h"
+#include "core/config/guard/impact.h"
 
 struct validator {
     struct variant_checker *variants; /* NULL until a flag or shared rule is written */

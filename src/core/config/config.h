@@ -129,7 +129,8 @@ struct config_callbacks {
     /* True from cluster version 11 on, which adds:
      * - the guard fields "flags" and "refuse_raw";
      * - changes of the kind "environment";
-     * - compares on the fence key, which detect concurrently added references (fence.c). */
+     * - compares on the fence key, which detect concurrently added references
+     *   (guard/write_order.c). */
     bool guards_11;
     /* True if a draft's approval can store a digest of the values that the draft depends on. */
     bool approval_digests;
@@ -155,7 +156,7 @@ struct config_callbacks {
      * API reports for it then includes a hash of its value (api/rest/config/key.c). May be NULL. */
     bool (*has_many_writers)(void *context, struct span key);
     /* Returns this region's era: the number of the range from which it assigns config versions. It
-     * is 0 unless the home region was moved by force (core/region/era.h). May be NULL. */
+     * is 0 unless the home region was moved by force (core/region/table/era.h). May be NULL. */
     int64_t (*era)(void *context);
     /* Callbacks for references to external sources: Vault and environment variables. `provides`
      * returns true if this member has the source named in "${name:...}". It is NULL if no source is
@@ -587,14 +588,14 @@ bool import_key_is_protected_from_deletion(const struct import *import, struct s
  * store. */
 void import_convert_file_to_changes(struct change_set *c, struct arena *arena);
 
-/* Adds a compare on the fence key (fence.c) to the transaction. Imports, rollbacks and writes that
- * change dependencies between configs all put that key, so the transaction fails if one of them
- * commits first. */
+/* Adds a compare on the fence key (guard/write_order.c) to the transaction. Imports, rollbacks and
+ * writes that change dependencies between configs all put that key, so the transaction fails if one
+ * of them commits first. */
 void config_txn_require_fence_key_unchanged(const struct kv *kv, struct kv_txn *txn,
                                             struct arena *arena);
 /* Adds a put of the key "confman/fence" to the transaction of an import, rollback or undo.
  * Concurrent writes compare that key, and so notice that this transaction committed first
- * (fence.c). */
+ * (guard/write_order.c). */
 void config_txn_force_concurrent_writes_to_retry(struct kv_txn *txn, struct arena *arena);
 
 /* ---- validating a write ---- */
@@ -606,7 +607,7 @@ void config_txn_force_concurrent_writes_to_retry(struct kv_txn *txn, struct aren
  * It adds compares to `txn` that fail if the state that the validation has read changes. The
  * transaction gets at most KV_OPS_MAX compares in total. *compares is set to the added ones, which
  * live in the arena. Pass NULL for `compares` to add none. It may also append a put of the key
- * "confman/fence" (see fence.c).
+ * "confman/fence" (see guard/write_order.c).
  *
  * Errors: ERR_SCHEMA_VIOLATED, ERR_SCHEMA_STEPS, ERR_SCHEMA_INVALID, ERR_GUARD_INVALID,
  * ERR_RULES_TOO_MANY, ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_GUARD_SIZE, ERR_GUARD_DELETES,

@@ -1,7 +1,7 @@
 /* config_int: declarations shared by the files of core/config. */
 #pragma once
 #include "base/number.h"
-#include "core/config/batch.h"
+#include "core/config/change/batch.h"
 #include "core/config/config.h"
 #include "core/flag/flag.h"
 #include "core/secret/secret.h"
@@ -47,9 +47,9 @@ struct kv_compare config_build_prefix_unchanged_precondition(const struct kv *kv
  * Compares for referenced keys are not included. */
 enum { CONFIG_RULE_COMPARES = 2 };
 
-/* Imports, rollbacks and undos put the fence key (fence.c) with this value type, while other writes
- * use KV_BYTES. The key's history therefore shows which revisions were imports, rollbacks or
- * undos. */
+/* Imports, rollbacks and undos put the fence key (guard/write_order.c) with this value type, while
+ * other writes use KV_BYTES. The key's history therefore shows which revisions were imports,
+ * rollbacks or undos. */
 #define FENCE_IMPORT_TYPE KV_STRING
 
 /* Iterates over the names of the schemas or guards that can apply to a config key: the key itself,
@@ -374,7 +374,7 @@ bool batch_for_each_key_written_by_step(const struct kv_version *completed_step,
                                         void (*visit)(void *context, struct span key, bool deleted),
                                         void *context);
 
-/* ---- change_read.c ---- */
+/* ---- change/parse.c ---- */
 
 /* Validates the flag definition `value`, and stores it in change->value. Returns an error message,
  * or NULL. */
@@ -428,7 +428,7 @@ bool batch_key_changed_since_batch_was_planned(struct pending_writes *index, str
  *
  * If `reads` is given, the keys that configs refer to are added to it, so that concurrent writes to
  * them can be detected. If any schema or guard exists, the fence key detects such writes instead
- * (fence.c), and `reads` is not used. */
+ * (guard/write_order.c), and `reads` is not used. */
 struct config_validator;
 struct config_validator *config_validator_open(const struct config_callbacks *cb,
                                                const struct config_write_options *options,

@@ -2,7 +2,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
-#include "core/config/links.h"
+#include "core/config/guard/links.h"
 
 enum {
     CHILDREN_LISTED_MAX = 20,

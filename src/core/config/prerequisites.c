@@ -8,8 +8,8 @@
 #include "core/config/prerequisites.h"
 #include "base/check.h"
 #include "base/format.h"
-#include "core/config/impact.h"
-#include "core/config/links.h"
+#include "core/config/guard/impact.h"
+#include "core/config/guard/links.h"
 #include "core/flag/flag.h"
 #include "core/flagset/flagset.h"
 

@@ -14,8 +14,9 @@ bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
                                              const struct kv_put *put, struct arena *arena,
                                              struct config_error *out);
 /* True if the transaction must put the fence key, so that concurrent writes are validated again
- * (fence.c). That is needed if the write changes an environment's parent, and an environment whose
- * flags the caller may not read thereby gains an ancestor or a descendant. `c` may be NULL. */
+ * (guard/write_order.c). That is needed if the write changes an environment's parent, and an
+ * environment whose flags the caller may not read thereby gains an ancestor or a descendant. `c`
+ * may be NULL. */
 bool flag_prerequisite_acl_checker_needs_fence_key(const struct prerequisite_checker *c);
 enum { PARENT_COMPARES_MAX = 32 };
 /* Builds transaction compares that keep the permission check on a flag's prerequisites valid. That

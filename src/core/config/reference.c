@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/config/config_int.h"
-#include "core/config/links.h"
+#include "core/config/guard/links.h"
 #include "core/config/memo.h"
 #include "wire/protobuf/protobuf.h"
 

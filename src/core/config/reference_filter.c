@@ -2,7 +2,7 @@
 #include "core/config/reference_filter.h"
 #include "base/check.h"
 #include "base/hash.h"
-#include "core/config/links.h"
+#include "core/config/guard/links.h"
 #include "core/rollout/rollout.h"
 
 enum {

@@ -2,8 +2,8 @@
  * dangle if a parent environment still provides the target. */
 #include "base/check.h"
 #include "core/config/config_int.h"
-#include "core/config/links.h"
-#include "core/config/rollout.h"
+#include "core/config/guard/links.h"
+#include "core/config/change/rollout.h"
 #include "core/flag/flag.h"
 
 enum {

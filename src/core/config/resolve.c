@@ -9,7 +9,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/config/config_int.h"
-#include "core/config/links.h"
+#include "core/config/guard/links.h"
 #include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
 

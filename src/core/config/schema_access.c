@@ -1,7 +1,7 @@
 /* Prevents a user from learning a config's value through schema validation. A user who controls a
  * schema could infer the value from whether validation passes. So a write by such a user is refused
  * before validation, unless the user may read the value. */
-#include "core/config/impact.h"
+#include "core/config/guard/impact.h"
 
 bool schema_could_leak_values_to_caller(const struct impact *m, const struct kv_version *schema)
 {

@@ -1,8 +1,8 @@
 /* Checks the existing configs against a new schema. References in a value are resolved before it is
  * validated, just as they are when a config is written. */
 #include "base/check.h"
-#include "core/config/impact.h"
-#include "core/config/links.h"
+#include "core/config/guard/impact.h"
+#include "core/config/guard/links.h"
 
 enum {
     SURVEY_VALUES_MAX = 1000,

@@ -3,7 +3,7 @@
 #include "core/config/variants.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
-#include "core/config/links.h"
+#include "core/config/guard/links.h"
 #include "core/flag/flag.h"
 
 enum { PAGE_KEYS = 500 };

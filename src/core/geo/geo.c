@@ -7,7 +7,7 @@
 #include "base/text.h"
 #include "base/vec.h"
 #include "core/catalog/catalog.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 
 /* This bit marks a child link in the trie as a leaf. The link then holds the index of a geo map
  * rule instead of the index of a node. */

@@ -54,7 +54,8 @@ static inline struct span keys_prefix(enum keys_prefix_id name)
 /* The prefix of the keys that reserve the names of deleted Vault policies. */
 #define KEYS_DELETED_POLICIES "confman/vault/deleted-policy/"
 /* In a region, a transaction that disables a Vault mount writes the mount's storage name to this
- * key. Replication detects from that write that the mount was disabled (core/region/parent.h). */
+ * key. Replication detects from that write that the mount was disabled
+ * (core/region/access/parent.h). */
 #define KEYS_DISABLED_STORE "confman/vault/disabled-store"
 /* The prefix of the secret IDs of AppRoles. */
 #define KEYS_SECRET_IDS "confman/vault/secret-id/"

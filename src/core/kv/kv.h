@@ -348,7 +348,7 @@ struct kv_stamp {
 };
 bool kv_stamp_of(const struct kv_version *v, struct kv_stamp *out); /* false: it has none */
 /* Until kv_end, each put asks for the stamp of its key; NULL: it gets none. With a stamp, *era may
- * be set to move the key's versions into the range of that era (core/region/era.h). */
+ * be set to move the key's versions into the range of that era (core/region/table/era.h). */
 typedef const struct kv_stamp *kv_stamper(void *context, struct span key, int64_t *era);
 enum { KV_ERA_VERSIONS = 100000000 }; /* the size of each era's range */
 struct kv_counts {

@@ -4,7 +4,7 @@
 #include "core/machine/long.h"
 #include "core/machine/shared.h"
 #include "core/machine/journaling.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 
 /* One command at work. */
 struct apply {

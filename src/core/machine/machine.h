@@ -274,8 +274,9 @@ struct request_reserve {
     bool passes_quotas; /* neither do the quotas of prefixes */
 };
 
-/* Orders a raw write with the other writes that guards apply to (core/config/fence.c). It is kept
- * apart from the client's operations, so it does not show in the reply and needs no permission. */
+/* Orders a raw write with the other writes that guards apply to (core/config/guard/write_order.c).
+ * It is kept apart from the client's operations, so it does not show in the reply and needs no
+ * permission. */
 struct request_fence {
     /* Has only compares. If one fails, the write is not applied: ERR_PRECONDITION. */
     struct kv_txn condition;
@@ -414,7 +415,8 @@ bool machine_key_is_multi_writer(const struct machine *m, struct span key);
  * state. Only the door knows that it writes what the draft says, so what the verb publish lends is
  * refused where a client wrote the transaction itself (plain). */
 bool machine_publishes(const struct request *r);
-/* True if the last operation of the transaction puts the fence key (core/config/fence.c). */
+/* True if the last operation of the transaction puts the fence key
+ * (core/config/guard/write_order.c). */
 bool machine_puts_fence(const struct request *r);
 
 /* What etcd's quota counts for it (storage/quota.go): a put's bytes and something for each put and

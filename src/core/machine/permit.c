@@ -44,8 +44,8 @@ static bool of_seal(const struct kv_compare *c)
     return span_starts(c->key, keys_prefix(KEYS_SEAL));
 }
 
-/* The fence key (core/config/fence.c) is always empty, so any user can compare its revision,
- * and the server can put it for any user. */
+/* The fence key (core/config/guard/write_order.c) is always empty, so any user can compare its
+ * revision, and the server can put it for any user. */
 static bool is_fence_put(const struct kv_put *p)
 {
     return span_equal(p->key, keys_prefix(KEYS_FENCE)) && !p->value.len && !p->lease && !p->prev_kv;

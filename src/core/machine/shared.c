@@ -1,6 +1,6 @@
 /* Checks and replicates commands that write keys, users or roles shared between regions. */
 #include "core/machine/shared.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 
 static struct region_features features_of(unsigned level)
 {

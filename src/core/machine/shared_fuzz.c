@@ -3,8 +3,8 @@
  * message, an offset in it, and the bits to flip there. */
 #include "base/check.h"
 #include "core/machine/machine.h"
-#include "core/region/sync.h"
-#include "core/region/table.h"
+#include "core/region/repair/sync.h"
+#include "core/region/table/table.h"
 #include "wire/json/json.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

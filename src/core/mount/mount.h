@@ -5,7 +5,7 @@
  *
  * If two regions have both acted as the home region, their records can contradict each other,
  * because regions merge keys one by one. The record that the newer home wrote then wins
- * (core/region/era.h). Whatever keys are stored, the derived table has these invariants:
+ * (core/region/table/era.h). Whatever keys are stored, the derived table has these invariants:
  *
  * 1. A mount has at most one path. Its other records are duplicates, which have no effect.
  * 2. No live record's path is below that of another. Live auth methods do not share roles.

@@ -1,6 +1,6 @@
 /* Encodes, decodes and executes the log commands that drive cross-region replication. */
-#include "core/region/reshare.h"
-#include "core/region/typed.h"
+#include "core/region/repair/reshare.h"
+#include "core/region/typed/typed.h"
 
 void region_command_encode(const struct region_command *c, struct buf *out)
 {

@@ -137,6 +137,6 @@ struct region_features {
     bool crdt_puts_await_copy;
     /* Enables a rule for two competing moves of a prefix's home region. The losing move is
      * remembered until all regions have the winning one. If the replication record of the
-     * winning move is discarded, the losing move takes effect again (table_home.c). */
+     * winning move is discarded, the losing move takes effect again (table/home.c). */
     bool keeps_superseded_home_moves;
 };

@@ -4,7 +4,7 @@
  * Both rounds compare chain hashes as well as record numbers, because a region whose disk was
  * rolled back can have different records under the same numbers. */
 #include "core/region/quorum.h"
-#include "core/region/sync_int.h"
+#include "core/region/repair/sync_int.h"
 
 enum {
     SILENT_MS = 3000, /* a region that is silent for longer is not expected to vote */

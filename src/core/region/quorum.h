@@ -17,7 +17,7 @@
  * records before it runs a later put. */
 #pragma once
 #include "core/kv/kv.h"
-#include "core/region/sync.h"
+#include "core/region/repair/sync.h"
 
 enum {
     /* Timeout for each of a request's two rounds of votes: the catch-up round and the confirmation

@@ -4,9 +4,9 @@
 #include "base/map.h"
 #include "base/tree.h"
 #include "core/keys/keys.h"
-#include "core/region/era.h"
+#include "core/region/table/era.h"
 #include "core/region/state.h"
-#include "core/region/table_int.h"
+#include "core/region/table/table_int.h"
 
 enum {
     NUMBER_BITS = 48,

@@ -152,7 +152,7 @@ struct keyring_loss keyring_find_keys_lost_in_conflict(struct span ring_key, str
 
 /* Returns the next version number of a transit key. After a forced move, the new home region uses
  * its own range of numbers, so that two regions never use the same number. `failover_epoch` is the
- * index of that range (core/region/era.h).
+ * index of that range (core/region/table/era.h).
  *
  * Numbers should stay below 2^31, because some Vault clients store them in 32 bits. So the ranges
  * shrink:

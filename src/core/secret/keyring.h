@@ -48,7 +48,7 @@ struct keyring_entry keyring_encode_archive_entry(const char *root, struct span 
                                                   struct arena *arena);
 
 /* Returns the next version number of a transit key whose newest version is `last`. `failover_epoch`
- * selects the range of numbers reserved for the current home region (core/region/era.h). */
+ * selects the range of numbers reserved for the current home region (core/region/table/era.h). */
 int64_t keyring_next_version(int64_t last, int64_t failover_epoch);
 /* Returns a fingerprint of one version of a transit key. It stays the same if the version is
  * re-encrypted with another root key. */

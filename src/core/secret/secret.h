@@ -259,8 +259,8 @@ bool secret_shares_good(const struct secret_ask *a);
 /* Whether a put may be done now. ERR_SECRET_VERSION. */
 enum err secret_check(const struct secret *s, const struct secret_settings *all,
                       const struct secret_ask *a) MUST_CHECK;
-/* Returns the number of the next version. `era` is that of the secret's home (core/region/era.h),
- * and `writes` how often its record was written in that era. */
+/* Returns the number of the next version. `era` is that of the secret's home
+ * (core/region/table/era.h), and `writes` how often its record was written in that era. */
 int64_t secret_next_number(const struct secret *s, int64_t era, int64_t writes);
 /* Puts a new version at the end; what is too old goes. ERR_SECRET_FULL: all of it would be larger
  * than SECRET_RECORD_MAX. */

@@ -8,7 +8,7 @@
 #include <stddef.h>
 #include <stdio.h>
 #include "base/check.h"
-#include "core/config/batch_verify.h"
+#include "core/config/change/batch_verify.h"
 #include "node/config/config_int.h"
 
 enum {

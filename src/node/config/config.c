@@ -1,7 +1,7 @@
 /* The subsystem callbacks of the config module. */
 #include "base/check.h"
-#include "core/config/legacy.h"
-#include "core/region/table.h"
+#include "core/config/guard/legacy.h"
+#include "core/region/table/table.h"
 #include "core/rollout/rollout.h"
 #include "core/txn/txn.h"
 #include "node/config/config_int.h"

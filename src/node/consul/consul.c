@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/account/consul_token.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "io/cipher/cipher.h"
 #include "io/tcp/hangup.h"
 #include "node/config/config.h"

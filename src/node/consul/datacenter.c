@@ -1,7 +1,7 @@
 /* Selects the catalog for a request's ?dc parameter. A region's name is its datacenter, and other
  * regions are answered from local copies of their catalogs. */
 #include "node/consul/consul_int.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 
 struct span consul_get_query_datacenter(const struct consul_query *q)
 {

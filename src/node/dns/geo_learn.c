@@ -10,7 +10,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/geo/geo.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "io/tcp/tcp.h"
 #include "node/dns/geo_learn.h"
 

@@ -6,7 +6,7 @@
 #include "base/format.h"
 #include "core/enroll/enroll.h"
 #include "core/keys/keys.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "core/txn/txn.h"
 #include "io/password/password.h"
 #include "io/tls/tls.h"

@@ -1,6 +1,6 @@
 /* Explains whether guards would refuse an action that the user's roles allow. */
 #include "base/format.h"
-#include "core/config/explain.h"
+#include "core/config/guard/explain.h"
 #include "node/config/config.h"
 #include "node/explain/explain_int.h"
 

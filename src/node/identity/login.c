@@ -7,7 +7,7 @@
 #include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/region/region.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "node/identity/revoke.h"
 #include "node/identity/ticket.h"
 #include "wire/jwt/jwt.h"

@@ -5,7 +5,7 @@
  * Refresh tokens exist only in the memory of the member where the user logged in. If that member
  * restarts, the session expires at its current deadline and the user logs in again. */
 #include "base/check.h"
-#include "core/config/share.h"
+#include "core/config/change/share.h"
 #include "node/identity/oidc_int.h"
 #include "node/identity/revoke.h"
 

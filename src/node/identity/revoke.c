@@ -5,7 +5,7 @@
 #include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/region/region.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "core/txn/txn.h"
 #include "node/identity/login_int.h"
 

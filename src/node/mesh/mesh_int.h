@@ -6,7 +6,7 @@
 #include "base/map.h"
 #include "core/authority/authority.h"
 #include "core/keys/keys.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "io/x509/x509.h"
 #include "node/config/config.h"
 #include "node/registry/registry.h"

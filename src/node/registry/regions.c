@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/region/region.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "node/registry/registry_int.h"
 #include "node/replication/replication.h"
 

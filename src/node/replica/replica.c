@@ -5,7 +5,7 @@
 #include <unistd.h>
 #include "base/check.h"
 #include "core/keys/keys.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "node/replica/flush.h"
 #include "node/replica/peer/peers.h"
 #include "node/replica/reconfigure.h"

@@ -3,9 +3,9 @@
  *
  * A received record is queued here until the records that it depends on are in the log. Flow
  * control limits the queue. The state machine checks each record again; if it rejects one, all
- * streams restart after their last applied record. core/region/relay.h chooses the source of each
- * stream. */
-#include "core/region/relay.h"
+ * streams restart after their last applied record. core/region/log/relay.h chooses the source of
+ * each stream. */
+#include "core/region/log/relay.h"
 #include "core/reserve/reserve.h"
 #include "node/replication/replication_int.h"
 

@@ -1,5 +1,5 @@
 /* The region subsystem. It reacts to applied commands, runs the replication loop of
- * core/region/sync.h, and schedules the work of the other files in this folder. */
+ * core/region/repair/sync.h, and schedules the work of the other files in this folder. */
 #include "node/replication/replication_int.h"
 #include "core/region/state.h"
 #include "node/secrets/secrets.h"
@@ -61,7 +61,7 @@ void region_set_hooks(struct node *n, const struct region_hooks *hooks)
     n->state.region->hooks = hooks;
 }
 
-/* ---- callbacks for core/region/sync.h ---- */
+/* ---- callbacks for core/region/repair/sync.h ---- */
 
 static void sync_replied(struct waiter *t, const struct reply *reply)
 {

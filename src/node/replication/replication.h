@@ -13,7 +13,7 @@
 #include "base/arena.h"
 #include "core/region/quorum.h"
 #include "core/region/region.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "link/region/region.h"
 
 struct node;

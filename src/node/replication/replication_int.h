@@ -3,7 +3,7 @@
 #pragma once
 #include <stdio.h>
 #include "base/check.h"
-#include "core/region/sync.h"
+#include "core/region/repair/sync.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replication/outbox.h"

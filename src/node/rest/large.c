@@ -8,13 +8,13 @@
  * The planned changes become outdated if another import or rollback writes the same keys first. A
  * request therefore waits for overlapping batches to finish, and plans again if another request has
  * written first. It checks this one last time just before it proposes its write. A competing write
- * after that is detected by a compare on the fence key (core/config/fence.c). */
+ * after that is detected by a compare on the fence key (core/config/guard/write_order.c). */
 #include <stddef.h>
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"
 #include "api/rest/change/transaction.h"
-#include "core/config/share.h"
+#include "core/config/change/share.h"
 #include "node/rest/rest_int.h"
 
 enum {

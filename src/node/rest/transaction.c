@@ -71,7 +71,7 @@ enum err transaction_rate_limit_batch(struct call_request *request)
 }
 
 /* Validates and proposes the planned transaction. An import, rollback or undo also compares and
- * puts the fence key, which orders it among the others (core/config/fence.c). */
+ * puts the fence key, which orders it among the others (core/config/guard/write_order.c). */
 static void validate_and_commit(struct call_request *request)
 {
     struct call *call = request->call;

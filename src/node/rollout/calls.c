@@ -5,7 +5,7 @@
  * validates again, and writes the rollout. */
 #include "node/rollout/rollout_int.h"
 #include "api/rest/change/transaction.h"
-#include "core/config/share.h"
+#include "core/config/change/share.h"
 #include "node/call/pipeline.h"
 
 /* To start a rollout, the server counts the clients and tests the gates. If the rollout's plan

@@ -2,7 +2,7 @@
 #pragma once
 #include "api/rest/change/rollout.h"
 #include "base/check.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "node/config/config.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"

@@ -8,9 +8,9 @@
  * switches the flag off there. The override is deleted only when this region's replicated copy of
  * the flag is off or deleted, so the flag is never on in between. */
 #include "base/format.h"
-#include "core/config/kill_switch.h"
+#include "core/config/change/kill_switch.h"
 #include "core/flagset/flagset.h"
-#include "core/region/era.h"
+#include "core/region/table/era.h"
 #include "core/rollout/rollout.h"
 #include "core/txn/txn.h"
 #include "node/config/config.h"
@@ -236,7 +236,7 @@ static struct span with_off_variant(struct node *n, const struct kv_version *fla
 /* True if a flag override can be deleted. That is so in three cases:
  * - The replicated flag is deleted.
  * - The replicated flag is already off for everybody, and a request to switch it off in the home
- *   region would write nothing (core/config/kill_switch.h).
+ *   region would write nothing (core/config/change/kill_switch.h).
  * - After the override was written, the replicated flag was switched off, and someone then
  *   deliberately switched it on again. */
 static bool is_obsolete(struct node *n, struct kill_switch_check *check,

@@ -4,8 +4,8 @@
 #include <stdlib.h>
 #include "base/siphash.h"
 #include "core/keys/keys.h"
-#include "core/region/era.h"
-#include "core/region/table.h"
+#include "core/region/table/era.h"
+#include "core/region/table/table.h"
 #include "node/secrets/secret_int.h"
 #include "wire/json/json.h"
 

@@ -14,7 +14,7 @@
  * kept (core/secret/keyring.h). */
 #include "base/format.h"
 #include "core/region/region.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "node/secrets/secret_int.h"
 
 enum { REWRAP_BYTES = 4 << 20 }; /* bytes written per tick */

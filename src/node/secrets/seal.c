@@ -1,8 +1,8 @@
 /* The key hierarchy. The seal key encrypts the root keys ("confman/seal"), and a root key encrypts
  * the keys of each namespace. Only the seal key stays in memory as plaintext. */
-#include "core/region/era.h"
+#include "core/region/table/era.h"
 #include "core/region/region.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "node/secrets/check.h"
 #include "node/secrets/secret_int.h"
 

@@ -9,7 +9,7 @@
  * replicated one, because the region may use a different KMS. */
 #include "base/text.h"
 #include "core/region/region.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "node/secrets/secret_int.h"
 
 enum { SPREAD_POLL_MS = 100, SPREAD_POLLS_MAX = 50 };

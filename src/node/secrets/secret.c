@@ -1,11 +1,11 @@
 /* Executes requests on secrets, namespace settings and the seal, for both the REST API and the
  * Vault API. */
 #include "base/text.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "node/secrets/secret_int.h"
 #include "api/rest/secret/secret.h"
 #include "base/siphash.h"
-#include "core/region/era.h"
+#include "core/region/table/era.h"
 #include "wire/json/json.h"
 
 /* What the write under way stores: a missing key, or the change that was requested. */

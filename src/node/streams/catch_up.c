@@ -1,7 +1,7 @@
 /* Serves lagging watchers from history, within a time budget per event loop iteration. */
 #include "node/streams/catch_up.h"
 #include "core/keys/keys.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "node/host/host.h"
 
 enum {

@@ -4,7 +4,7 @@
 #include "node/streams/resolved.h"
 #include "node/streams/secret_rotation.h"
 #include "node/streams/streams_int.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 
 void stream_cancel_progress_notification(struct delayed_progress *d)
 {

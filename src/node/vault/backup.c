@@ -131,7 +131,7 @@ static bool has_gaps(const struct vault_key *k)
 }
 
 /* Encodes a transit key in Vault's backup format, whose archive is an array indexed by key version.
- * If the version numbers have gaps (core/region/era.h), the archive is written as an object
+ * If the version numbers have gaps (core/region/table/era.h), the archive is written as an object
  * instead. Vault cannot restore such a backup, and safely rejects it before storing anything. */
 static struct span encode_backup(struct vault_work *w, const struct vault_key *k)
 {
@@ -376,9 +376,9 @@ static bool restore_versions(struct vault_work *w, struct vault_key *k, json_t *
 /* Sets min_available_version and min_decryption_version of a restored transit key back to their
  * original values, given in `minimums`.
  *
- * A key's version numbers can start far above 1, as after a forced failover (core/region/era.h). To
- * fit such a key into Vault's backup format, the backup raises both settings. If they stayed
- * raised, lower versions from another region would be unusable. */
+ * A key's version numbers can start far above 1, as after a forced failover
+ * (core/region/table/era.h). To fit such a key into Vault's backup format, the backup raises both
+ * settings. If they stayed raised, lower versions from another region would be unusable. */
 static void restore_minimums(struct vault_key *k, json_t *minimums)
 {
     int64_t first = jsonr_get_integer(minimums, "min_available_version");

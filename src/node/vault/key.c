@@ -1,6 +1,6 @@
 /* Transit keys: creation, description, configuration, rotation and usage counting. */
 #include "base/number.h"
-#include "core/region/era.h"
+#include "core/region/table/era.h"
 #include "node/vault/key.h"
 
 /* NIST SP 800-38D 8.3 allows 2^32 encryptions with random nonces under one key. Each region counts
@@ -274,7 +274,7 @@ static void generate_pair(void *arguments, struct buf *out)
 }
 
 /* Returns the transit key's next version number. After a forced failover, two regions may both act
- * as its home, so each takes numbers from a range of its own (core/region/era.h). */
+ * as its home, so each takes numbers from a range of its own (core/region/table/era.h). */
 static int64_t next_version(struct vault_work *w, const struct vault_key *k)
 {
     if (w->node->machine.level < MACHINE_LEVEL_ERAS)

@@ -6,8 +6,8 @@
  *
  * A mount's data is kept under a storage name ("store") that does not change with its path, so a
  * remount rewrites only one record. If a mount uses the storage name of a built-in mount, the
- * built-in one is hidden. core/mount decides which records are in effect, and core/region/parent.c
- * lists the keys that belong to a mount. */
+ * built-in one is hidden. core/mount decides which records are in effect, and
+ * core/region/access/parent.c lists the keys that belong to a mount. */
 #include "base/version.h"
 #include "base/text.h"
 #include "core/keys/keys.h"

@@ -2,7 +2,7 @@
  * killed and connections reset at any moment, in the middle of the episodes. */
 #include <stdio.h>
 #include "core/region/region.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 #include "federation.h"
 #include "node/host/host.h"
 

@@ -6,9 +6,9 @@
 #include "base/vec.h"
 #include "core/machine/machine.h"
 #include "core/region/quorum.h"
-#include "core/region/relay.h"
-#include "core/region/sync.h"
-#include "core/region/table.h"
+#include "core/region/log/relay.h"
+#include "core/region/repair/sync.h"
+#include "core/region/table/table.h"
 
 enum { A, B, C, D, E, SITES = 8 }; /* a world without hubs has five */
 enum { CLIENTS_MAX = 160, QUORUM_KEYS = 3, STREAMS_MAX = 64 };

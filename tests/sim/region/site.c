@@ -1,7 +1,7 @@
 /* One region: its log, its outbox, its leader, and what can happen to its disk. */
 #include "sim.h"
 #include "core/region/state_int.h"
-#include "core/region/table_int.h"
+#include "core/region/table/table_int.h"
 
 struct span site_name(int i)
 {

@@ -5,7 +5,7 @@
 #include "api/rest/rest_int.h"
 #include "base/format.h"
 #include "core/enroll/enroll.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 
 #define VERB(name) (1U << ENROLL_##name)
 #define AT(field) #field, offsetof(struct enroll_request, field)

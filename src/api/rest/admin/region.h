@@ -4,7 +4,7 @@
 #pragma once
 #include "api/rest/rest.h"
 #include "core/region/region.h"
-#include "core/region/table.h"
+#include "core/region/table/table.h"
 
 /* ---- /v1/regions, /v1/conflicts ---- */
 

@@ -2,7 +2,7 @@
 #include "api/rest/change/change.h"
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
-#include "core/config/draft_conflicts.h"
+#include "core/config/change/draft_conflicts.h"
 
 /* What a list has of it too. */
 static void head_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,

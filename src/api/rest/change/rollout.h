@@ -2,7 +2,7 @@
 #pragma once
 #include "api/rest/rest.h"
 #include "core/delivery/delivery.h"
-#include "core/config/rollout.h"
+#include "core/config/change/rollout.h"
 
 struct rollout_rest_request {
     enum { ROLLOUTS_LIST, ROLLOUTS_GET, ROLLOUTS_CLIENTS, ROLLOUTS_START, ROLLOUTS_COMMAND } what;

@@ -12,7 +12,7 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "base/vec.h"
-#include "core/config/legacy.h"
+#include "core/config/guard/legacy.h"
 
 #define SHARED "application"
 #define BASE "default"

@@ -5,7 +5,7 @@
 #include "base/prng.h"
 #include "base/test.h"
 #include "core/config/reference_filter.h"
-#include "core/config/rollout.h"
+#include "core/config/change/rollout.h"
 #include "core/secret/secret.h"
 
 struct fixture {

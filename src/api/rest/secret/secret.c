@@ -3,7 +3,7 @@
 #include "api/rest/secret/secret.h"
 #include "base/check.h"
 #include "base/format.h"
-#include "core/config/rollout.h"
+#include "core/config/change/rollout.h"
 
 enum { SETTING_NAME_SHOWN_MAX = 100 };
 

@@ -2,7 +2,7 @@
 #include "node/call/rest/export_stream.h"
 #include "api/rest/config/export.h"
 #include "base/check.h"
-#include "core/config/share.h"
+#include "core/config/change/share.h"
 #include "node/call/call_int.h"
 
 struct export_stream {

@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/config/prerequisites.h"
-#include "core/region/era.h"
+#include "core/region/table/era.h"
 #include "node/call/admit.h"
 #include "node/call/call_int.h"
 #include "node/call/retry_queue.h"

@@ -1,0 +1,463 @@
+/* Change sets: plans a change of several keys and builds the transaction that applies it. */
+#include "base/check.h"
+#include "base/format.h"
+#include "core/config/config_int.h"
+#include "core/config/change/kill_switch.h"
+#include "core/flagset/flagset.h"
+#include "core/rollout/rollout.h"
+
+void change_set_init(struct change_set *c, struct arena *arena)
+{
+    c->ops = ARENA_ARRAY(arena, struct kv_op, CHANGE_EXTRA_MAX);
+    c->guards = ARENA_ARRAY(arena, struct kv_compare, CHANGE_GUARDS_MAX);
+}
+
+struct change *change_set_add_item(struct change_set *c, struct arena *arena)
+{
+    if (c->n == c->cap) {
+        size_t cap = c->cap ? 2 * c->cap : 16;
+        struct change *items = ARENA_ARRAY(arena, struct change, cap);
+        if (c->n)
+            memcpy(items, c->items, c->n * sizeof(*items));
+        c->items = items;
+        c->cap = cap;
+    }
+    /* Clear the slot. If the request is retried after a conflict, it still holds an old change. */
+    c->items[c->n] = (struct change){ 0 };
+    return &c->items[c->n++];
+}
+
+static struct change_error *add_error(struct change_set *c, enum err e, struct span pointer,
+                                      const char *detail)
+{
+    struct change_error *f = c->n_faults < CHANGE_ERRORS_MAX ? &c->faults[c->n_faults++] : NULL;
+    if (!f)
+        return NULL;
+    *f = (struct change_error){ e, pointer, detail, -1 };
+    return f;
+}
+
+void change_set_add_error(struct change_set *c, enum err e, struct span pointer, const char *detail)
+{
+    (void)add_error(c, e, pointer, detail);
+}
+
+void change_set_warn(struct change_set *c, const char *text)
+{
+    if (!text || c->n_warnings++)
+        return;
+    size_t len = strlen(text);
+    CHECK(len < sizeof(c->warning));
+    memcpy(c->warning, text, len + 1);
+}
+
+const char *change_set_warning(const struct change_set *c, struct arena *arena)
+{
+    if (c->n_warnings > 1)
+        return arena_format(arena, "%s (%zu configs have such a warning)", c->warning,
+                            c->n_warnings);
+    return c->n_warnings ? c->warning : NULL;
+}
+
+struct span change_set_format_json_pointer_to_field(const struct change_set *c, size_t index,
+                                                    const char *field, struct arena *arena)
+{
+    return arena_format_span(arena, "%s/%zu%s%s", c->list_at, index, field ? "/" : "",
+                             field ? field : "");
+}
+
+/* ---- change logs ---- */
+
+static struct span log_key(struct span key, struct arena *arena)
+{
+    struct span own = SPAN("confman/"), root = keys_prefix(KEYS_LOG);
+    if (!span_starts(key, own))
+        return SPAN_NONE;
+    size_t len = root.len + key.len - own.len;
+    uint8_t *p = arena_alloc(arena, len);
+    memcpy(p, root.data, root.len);
+    memcpy(p + root.len, key.data + own.len, key.len - own.len);
+    return span_of(p, len);
+}
+
+struct kv_op change_log_build_put_op(struct span key, struct span message, struct arena *arena)
+{
+    struct kv_put log = { .key = log_key(key, arena), .value = message, .type = KV_STRING };
+    CHECK(log.key.len > 0);
+    return (struct kv_op){ .type = KV_OP_PUT, .put = log };
+}
+
+/* Returns the change log message of the key version `v`, or an empty span. A key that is too long
+ * for `buffer` is treated as having no message. The keys of configs and flags always fit. */
+struct span change_log_get_message_for_key_version(const struct kv *kv, const struct kv_version *v)
+{
+    uint8_t buffer[KEYS_BUFFER_BYTES];
+    struct span key = kv_key(v), own = SPAN("confman/"), root = keys_prefix(KEYS_LOG);
+    const struct kv_version *log;
+    if (!span_starts(key, own) || root.len + key.len - own.len > sizeof(buffer))
+        return SPAN_NONE;
+    memcpy(buffer, root.data, root.len);
+    memcpy(buffer + root.len, key.data + own.len, key.len - own.len);
+    struct span name = span_of(buffer, root.len + key.len - own.len);
+    bool known = kv_get_from_retained_history(kv, name, v->mod_revision, &log) == ERR_OK;
+    return known && log && log->mod_revision == v->mod_revision ? kv_value(log) : SPAN_NONE;
+}
+
+/* ---- comparison with the current state ---- */
+
+static void merge(const struct change *from, size_t low, size_t mid, size_t high, struct change *to)
+{
+    for (size_t i = low, k = mid, at = low; at < high; at++) {
+        bool first = k == high || (i < mid && span_compare(from[i].key, from[k].key) <= 0);
+        to[at] = first ? from[i++] : from[k++];
+    }
+}
+
+/* Sorts the changes by key with a merge sort. They usually arrive sorted, so that case is checked
+ * first. */
+void change_set_sort_by_key(struct change_set *c, struct arena *arena)
+{
+    bool sorted = true;
+    for (size_t i = 1; i < c->n && sorted; i++)
+        sorted = span_compare(c->items[i - 1].key, c->items[i].key) <= 0;
+    if (sorted)
+        return;
+    struct change *from = c->items, *to = ARENA_ARRAY(arena, struct change, c->n);
+    c->cap = c->n;
+    for (size_t step = 1; step < c->n; step *= 2) {
+        for (size_t low = 0; low < c->n; low += 2 * step) {
+            size_t mid = low + step < c->n ? low + step : c->n;
+            size_t high = mid + step < c->n ? mid + step : c->n;
+            merge(from, low, mid, high, to);
+        }
+        struct change *other = from;
+        from = to;
+        to = other;
+    }
+    c->items = from;
+}
+
+static bool is_unchanged(const struct change *x)
+{
+    const struct kv_version *v = x->before;
+    if (x->deletes || !v)
+        return x->deletes && !v;
+    return v->type == x->type && span_equal(kv_value(v), x->value);
+}
+
+static void check_version(struct change_set *c, const struct change *x)
+{
+    int64_t version = x->before ? kv_get_cumulative_version_number(x->before) : 0;
+    if (!x->has_version && !(x->must_exist && !version))
+        return;
+    if (x->has_version && x->version == version)
+        return;
+    if (c->undoes) {
+        change_set_add_error(c, ERR_CONFLICT, SPAN_NONE,
+                             "a key was changed during the undo; force=true overwrites it");
+        return;
+    }
+    struct change_error *f =
+        add_error(c, ERR_PRECONDITION, x->pointer,
+                  x->has_version ? "it has another version than if_version"
+                                 : "it cannot be deleted, because it does not exist");
+    if (f)
+        f->version = version;
+}
+
+bool change_would_end_active_rollout(const struct change_set *c, struct span key, struct span value,
+                                     struct arena *arena)
+{
+    if (!c->world || !c->world->rollouts || !c->consent || c->consent->as_draft ||
+        !rollout_find_active_by_changed_key(
+            rollout_get_rollouts_still_in_effect(c->world->rollouts), key))
+        return false;
+    return c->consent->now || c->consent->accepted ||
+           (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_is_flag_switched_off(value, arena));
+}
+
+void change_set_record_unchanged_key(struct change_set *c, struct span key)
+{
+    c->unchanged++;
+    if (!c->world || !c->world->rollouts)
+        return;
+    const struct rollout *r = rollout_find_active_by_changed_key(
+        rollout_get_rollouts_still_in_effect(c->world->rollouts), key);
+    if (r)
+        c->unchanged_key_rollout = r->id;
+}
+
+/* True if `key` is in the scope of this rollback or import, which then determines whether the key
+ * exists afterwards. A rollback covers the keys and prefixes that it names. An import covers keys
+ * only in "replace" mode: those under its prefix that are not protected from deletion. */
+static bool covers_key(const struct change_set *c, struct span key, struct arena *arena)
+{
+    for (size_t i = 0; i < c->n_keys; i++)
+        if (span_equal(key, c->keys[i]))
+            return true;
+    for (size_t i = 0; i < c->n_scopes; i++)
+        if (span_starts(key, c->scopes[i]))
+            return true;
+    if (!c->import || !c->import->replace)
+        return false;
+    struct span prefix = import_get_target_key_prefix(c, arena);
+    return span_starts(key, prefix) &&
+           !import_key_is_protected_from_deletion(c->import, span_from(key, prefix.len));
+}
+
+int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, struct arena *arena)
+{
+    /* With now=true, a write ends the rollouts of the keys that it changes. A dry run leaves those
+     * rollouts active, so it would report a rollout that the real write would have ended. Report
+     * none in that case. */
+    if (!c->world || !c->world->rollouts || (c->dry_run && c->n && c->consent->now))
+        return 0;
+    const struct rollout_set *active = rollout_get_rollouts_still_in_effect(c->world->rollouts);
+    for (size_t i = 0; i < active->n; i++) {
+        const struct rollout *r = active->items[i];
+        bool found = r->id == c->unchanged_key_rollout;
+        /* While the changes were being computed, a rollout was noted in c->unchanged_key_rollout if
+         * one of its keys was read. Two kinds of key are missed that way, so check them here:
+         * - keys that the rollout creates, which are not stored yet;
+         * - keys that a rollback leaves unchanged, if the rollback is proposed as a draft. */
+        for (size_t k = 0; k < r->plan.n_changes && !found; k++)
+            found = (!r->plan.changes[k].version || c->consent->as_draft) &&
+                    covers_key(c, r->plan.changes[k].key, arena);
+        if (found)
+            return r->id;
+    }
+    return 0;
+}
+
+/* Selects the cases in which a key is written even though its value stays the same. Each mode
+ * includes the cases of the modes before it. */
+enum rewrite {
+    REWRITE_NEVER,
+    REWRITE_FOR_ROLLOUTS, /* write an unchanged value if doing so ends the key's rollout */
+    /* Also write a flag that is already off, if kill_switch_needs_write_even_if_flag_is_off
+     * requires it. A scheduled draft may be about to switch the flag on, and the write makes that
+     * draft fail with a conflict. Imports do not use this mode, because a periodic import would
+     * make such drafts fail by accident. */
+    REWRITE_FOR_KILL_SWITCHES,
+};
+
+struct rewriter {
+    enum rewrite when;
+    struct kill_switch_check kill_switch;
+};
+
+static bool must_rewrite(struct rewriter *r, const struct change_set *c, const struct change *x,
+                         struct arena *arena)
+{
+    if (c->consent && c->consent->keeps_unchanged)
+        return true;
+    if (x->deletes || r->when == REWRITE_NEVER)
+        return false;
+    return change_would_end_active_rollout(c, x->key, x->value, arena) ||
+           (r->when == REWRITE_FOR_KILL_SWITCHES && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
+            flagset_is_flag_switched_off(x->value, arena) &&
+            kill_switch_needs_write_even_if_flag_is_off(&r->kill_switch, x->before));
+}
+
+/* Removes the changes that have no effect from the change set. They stay in the array, from index
+ * c->n on, because the transaction still needs a compare for each of their keys. */
+static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewrite when,
+                           struct arena *arena)
+{
+    struct rewriter rewriter = { when, { .kv = kv, .arena = arena } };
+    if (when == REWRITE_FOR_KILL_SWITCHES && c->world)
+        rewriter.kill_switch.era = config_id_base(c->world, 1);
+    size_t kept = 0;
+    c->unchanged = c->so_before;
+    if (c->n_faults)
+        return;
+    change_set_sort_by_key(c, arena);
+    for (size_t i = 0; i < c->n; i++) {
+        struct change *x = &c->items[i];
+        x->before = kv_get(kv, x->key, 0);
+        x->there = x->before != NULL;
+        if (i && span_equal(c->items[i - 1].key, x->key))
+            change_set_add_error(c, ERR_KEY_DUPLICATE, x->pointer, "this key is changed twice");
+        check_version(c, x);
+    }
+    for (size_t i = 0; i < c->n && !c->n_faults; i++) {
+        struct change x = c->items[i];
+        if (is_unchanged(&x) && !must_rewrite(&rewriter, c, &x, arena)) {
+            change_set_record_unchanged_key(c, x.key);
+            continue;
+        }
+        c->items[i] = c->items[kept];
+        c->items[kept++] = x;
+    }
+    c->n = c->n_faults ? c->n : kept;
+}
+
+void change_set_check_versions_and_drop_noops(struct change_set *c, const struct kv *kv,
+                                              struct arena *arena)
+{
+    drop_unchanged(c, kv, REWRITE_NEVER, arena);
+}
+
+void change_set_drop_noops_unless_they_end_rollout(struct change_set *c, const struct kv *kv,
+                                                   struct arena *arena)
+{
+    drop_unchanged(c, kv, REWRITE_FOR_ROLLOUTS, arena);
+}
+
+/* ---- the transaction ---- */
+
+void change_outcome_set_error(struct change_outcome *out, enum err e, const char *detail)
+{
+    *out = (struct change_outcome){
+        .kind = OUTCOME_REFUSED, .err = e, .detail = detail, .version = -1
+    };
+}
+
+static const char *too_many_changes_message(const struct change_set *c, struct arena *arena)
+{
+    return arena_format(
+        arena,
+        "there are %zu changes; one transaction can have at most %d, or %d with a change_log", c->n,
+        CHANGES_MAX, CHANGES_MAX / 2);
+}
+
+size_t change_append_kv_ops(const struct change_set *c, const struct change *change,
+                            struct arena *arena, struct kv_op *ops)
+{
+    size_t n = 0;
+    ops[n++] = change->deletes
+                   ? (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = change->key } }
+                   : (struct kv_op){
+                         .type = KV_OP_PUT,
+                         .put = { .key = change->key, .value = change->value, .type = change->type }
+                     };
+    if (!c->log.len)
+        return n;
+    ops[n++] = change_log_build_put_op(change->key, c->log, arena);
+    return n;
+}
+
+static struct kv_compare compare_of(const struct change *x)
+{
+    return (struct kv_compare){ .key = x->key,
+                                .target = KV_IF_MOD,
+                                .result = KV_IF_EQUAL,
+                                .number = x->before ? x->before->mod_revision : 0 };
+}
+
+/* Returns how many compares to add for keys that already have the requested value. Such keys are
+ * not written, but must not change before the commit. Returns 0 if the compares would not all fit
+ * in the transaction. */
+static size_t count_compared_noops(const struct change_set *c)
+{
+    size_t dropped = c->unchanged - c->so_before;
+    return c->n + dropped + c->more.n_compares <= CHANGES_MAX ? dropped : 0;
+}
+
+/* A key that already has the requested value is not written. This builds a compare for each such
+ * key, so that the transaction fails if someone changes the key first. Returns the number of
+ * compares.
+ *
+ * A compare needs read permission, which a draft's publisher may lack. So keys that the caller
+ * cannot read get no compare. */
+static size_t compare_unchanged(const struct change_set *c, struct kv_compare *out)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < count_compared_noops(c); i++) {
+        const struct change *x = &c->items[c->n + i];
+        if (config_caller_may_read(c->world, x->key))
+            out[n++] = compare_of(x);
+    }
+    return n;
+}
+
+/* Builds a transaction that applies all changes if no key was modified since planning. */
+static void make_txn(struct change_set *c, struct arena *arena)
+{
+    size_t n = c->n;
+    const struct kv_txn *more = &c->more;
+    size_t n_compares = n + c->n_guards, n_ops = 0;
+    struct kv_compare *compares = ARENA_ARRAY(
+        arena, struct kv_compare, n_compares + count_compared_noops(c) + more->n_compares + 1);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * n + c->n_ops + more->n_success + 1);
+    CHECK(c->n_ops <= CHANGE_EXTRA_MAX && c->n_guards <= CHANGE_GUARDS_MAX);
+    for (size_t i = 0; i < n; i++) {
+        const struct change *x = &c->items[i];
+        compares[i] = compare_of(x);
+        n_ops += change_append_kv_ops(c, x, arena, ops + n_ops);
+    }
+    memcpy(compares + n, c->guards, c->n_guards * sizeof(*compares));
+    n_compares += compare_unchanged(c, compares + n_compares);
+    memcpy(ops + n_ops, c->ops, c->n_ops * sizeof(*ops));
+    n_ops += c->n_ops;
+    if (more->n_success) {
+        memcpy(compares + n_compares, more->compares, more->n_compares * sizeof(*compares));
+        memcpy(ops + n_ops, more->success, more->n_success * sizeof(*ops));
+    }
+    c->txn = (struct kv_txn){ .compares = compares,
+                              .success = ops,
+                              .n_compares = n_compares + more->n_compares,
+                              .n_success = n_ops + more->n_success };
+}
+
+/* True if the request's service registry changes (c->more) fit in one transaction together with its
+ * other changes. The count includes the compares that config_validate_txn will add for schemas and
+ * guards. */
+static bool fits_in_txn(const struct change_set *c)
+{
+    size_t ops = c->n * (c->log.len ? 2 : 1) + c->n_ops + c->more.n_success;
+    size_t compares = c->n + c->n_guards + c->more.n_compares + CONFIG_RULE_COMPARES;
+    return !c->more.n_success || (ops <= KV_OPS_MAX && compares <= KV_OPS_MAX);
+}
+
+bool change_set_exceeds_one_txn(const struct change_set *c)
+{
+    size_t bytes = 0;
+    for (size_t i = 0; i < c->n; i++)
+        bytes += c->items[i].value.len;
+    return c->n > (c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX) || bytes > CHANGE_BYTES_MAX;
+}
+
+/* Builds the change set's transaction. A dry run needs the transaction too: config_validate_request
+ * validates it, and then keeps it from being written. */
+void change_set_build_txn(struct change_set *c, struct arena *arena, struct change_outcome *out)
+{
+    size_t max = c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX;
+    *out = (struct change_outcome){ .kind = OUTCOME_WRITES, .version = -1, .set = c };
+    if (c->n_faults) {
+        out->kind = OUTCOME_INVALID;
+    } else if (!c->n && !c->n_ops && !c->more.n_success) {
+        out->kind = OUTCOME_PLANNED;
+    } else if (c->gathers && change_set_exceeds_one_txn(c)) {
+        out->kind = OUTCOME_LARGE;
+    } else if (c->n > max) {
+        change_outcome_set_error(out, ERR_CHANGES, too_many_changes_message(c, arena));
+    } else if (!fits_in_txn(c)) {
+        change_outcome_set_error(
+            out, ERR_CHANGES,
+            "there are too many changes for one transaction; changes of services count double");
+    } else {
+        make_txn(c, arena);
+    }
+}
+
+void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, struct arena *arena,
+                                   struct change_outcome *out)
+{
+    if (c->draft) {
+        draft_perform_action(c, kv, arena, out);
+        return;
+    }
+    enum err e = c->plan(c, kv, arena);
+    if (e == ERR_HISTORY_WIDE && c->gathers) {
+        *out = (struct change_outcome){ .kind = OUTCOME_LARGE, .version = -1, .set = c };
+        return;
+    }
+    if (e != ERR_OK) {
+        change_outcome_set_error(out, e, NULL);
+        return;
+    }
+    bool names_keys = c->plan == change_set_plan_from_request_items || c->services || c->n_keys;
+    drop_unchanged(c, kv, names_keys ? REWRITE_FOR_KILL_SWITCHES : REWRITE_FOR_ROLLOUTS, arena);
+    change_set_build_txn(c, arena, out);
+}

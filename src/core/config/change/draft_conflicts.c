@@ -1,0 +1,99 @@
+/* Finds the conflicts that keep a draft from being published. There are two kinds:
+ * - One of the draft's keys was written after the draft was proposed.
+ * - The draft would switch on an inherited flag that was switched off after the draft was
+ *   proposed. */
+#include "core/config/change/draft_conflicts.h"
+#include "base/number.h"
+#include "core/rollout/rollout.h"
+#include "core/config/guard/impact.h"
+#include "core/flagset/flagset.h"
+
+/* Computes the values affected by the change set's writes to flags and environment records, or
+ * returns NULL if it has no such writes. Only these writes can make an environment use a different
+ * definition of a flag. */
+static struct impact *impact_on_flags(const struct change_set *c, const struct kv *kv,
+                                      struct arena *arena)
+{
+    struct change_set *some = ARENA_NEW(arena, struct change_set);
+    some->world = c->world;
+    for (const struct change *x = c->items; x < c->items + c->n; x++)
+        if (span_starts(x->key, keys_prefix(KEYS_ENV)) ||
+            span_starts(x->key, keys_prefix(KEYS_FLAG)))
+            *change_set_add_item(some, arena) = *x;
+    return some->n ? impact_compute_for_change_set(some, kv, arena) : NULL;
+}
+
+/* True if the change replaces the flag `v` with a definition from another environment, and the new
+ * definition is not switched off. For example, deleting an environment's own definition makes it
+ * inherit its parent's. */
+static bool replaces_flag(struct impact *m, const struct impact_value *v)
+{
+    return v->kind == LINK_FLAG && v->source[IMPACT_BEFORE].len && v->source[IMPACT_AFTER].len &&
+           !span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
+           !value_memo_get_or_compute_predicate_result(&m->memo, flagset_is_flag_switched_off,
+                                                       v->stored[IMPACT_AFTER].value, m->arena);
+}
+
+static void add_replaced(struct draft_conflicts *all, struct span key, struct arena *arena)
+{
+    if (!all->first_replaced.len || span_compare(key, all->first_replaced) < 0)
+        all->first_replaced = arena_copy(arena, key);
+    if (span_compare(key, all->last_replaced) > 0)
+        all->last_replaced = arena_copy(arena, key);
+}
+
+struct draft_conflicts draft_find_conflicts(const struct change_set *c, const struct draft *d,
+                                            const struct kv *kv, struct arena *arena)
+{
+    struct draft_conflicts all = { .why = ARENA_ARRAY(arena, const char *, c->n + 1) };
+    struct arena scratch;
+    for (size_t i = 0; i < c->n && i < d->base->n; i++)
+        if (draft_base_key_was_modified(d, i, kv, &c->items[i]))
+            all.why[i] = "it was changed since this was proposed";
+    arena_open(&scratch, arena->alloc);
+    struct impact *m = impact_on_flags(c, kv, &scratch);
+    for (const struct impact_value *v = m ? m->values : NULL; v; v = v->next) {
+        if (!replaces_flag(m, v))
+            continue;
+        add_replaced(&all, v->source[IMPACT_BEFORE], arena);
+        const struct kv_version *old = kv_get(kv, v->source[IMPACT_BEFORE], 0);
+        if (!old || !draft_key_is_newer(old, d->record) ||
+            !value_memo_get_or_compute_predicate_result(&m->memo, flagset_is_flag_switched_off,
+                                                        kv_value(old), m->arena))
+            continue;
+        for (size_t i = 0; i < c->n; i++)
+            if (!all.why[i] && span_equal(c->items[i].key, v->cause))
+                all.why[i] = "it would switch on an inherited flag that was switched off since "
+                             "this was proposed";
+    }
+    arena_close(&scratch);
+    return all;
+}
+
+void draft_refresh_state_from_its_rollout(const struct kv *kv, struct draft *d, struct arena *arena)
+{
+    struct span prefix = SPAN("rollout "); /* as written by draft_mark_rolling */
+    if (d->state != DRAFT_ROLLING || !span_starts(d->why, prefix) ||
+        !number_read(span_from(d->why, prefix.len), &d->rollout))
+        return;
+    const struct rollout *r = rollout_load(kv, d->rollout, 0, arena);
+    if (r && r->overtaken.len) {
+        d->state = DRAFT_FAILED;
+        d->why = rollout_get_with_effective_state(r, 0, arena)->state.why;
+    }
+}
+
+bool draft_needs_state_update_after_rollout_end(const struct kv *kv, const struct draft *d,
+                                                const struct rollout *r, bool done,
+                                                struct arena *arena)
+{
+    if (d->rollout == r->id)
+        return true;
+    /* The draft no longer refers to this rollout, but its state may still be wrong. When the home
+     * region moves, two regions can end the same rollout differently: one aborts it and marks the
+     * draft as failed, while the other completes it. The draft must then be marked as published,
+     * unless it was edited after the rollout started. */
+    const struct kv_version *plan =
+        kv_get(kv, rollout_build_store_key(KEYS_ROLLOUT, r->id, "", arena), 0);
+    return done && d->state == DRAFT_FAILED && plan && !draft_key_is_newer(d->record, plan);
+}

@@ -1,0 +1,236 @@
+/* Checks permissions on drafts. They follow from the user's permissions on the keys that the draft
+ * would change. Nothing that is stored in a draft's own keys ever grants a permission, because
+ * clients can write those keys through any API. */
+#include "base/check.h"
+#include "base/format.h"
+#include "core/config/guard/impact.h"
+
+/* Authorizes r for user `as`, or for the caller if `as` is empty. */
+static enum err permits(const struct config_callbacks *w, struct span as, struct request *r)
+{
+    if (!w->permits)
+        return ERR_OK;
+    return as.len ? w->permits_user(w->context, as, r) : w->permits(w->context, r);
+}
+
+enum err draft_authorize_read_of_all_keys(const struct change_set *c, struct span as,
+                                          struct arena *arena)
+{
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + 1);
+    for (size_t i = 0; i < c->n; i++)
+        ops[i] = (struct kv_op){ .type = KV_OP_RANGE, .range = { .key = c->items[i].key } };
+    struct request r = { .type = REQUEST_TXN, .txn = { .success = ops, .n_success = c->n } };
+    return permits(c->world, as, &r);
+}
+
+static bool may_put(const struct change_set *c, struct span as, struct span key)
+{
+    struct request r = { .type = REQUEST_PUT, .put = { .key = key } };
+    return permits(c->world, as, &r) == ERR_OK;
+}
+
+static bool may_delete(const struct change_set *c, struct span as, struct span key)
+{
+    struct request r = { .type = REQUEST_DELETE, .del = { .key = key } };
+    return permits(c->world, as, &r) == ERR_OK;
+}
+
+static bool has_permission(const struct change_set *c, struct span as, struct span key,
+                           enum keys_prefix_id right)
+{
+    struct keys_buffer from, to;
+    return keys_get_acl_range_for_permission(right, key, SPAN_NONE, UINT32_MAX, &from, &to) &&
+           may_put(c, as, from.key);
+}
+
+bool draft_caller_may_approve_changes_to_key(const struct config_callbacks *callbacks,
+                                             struct span key)
+{
+    return has_permission(&(struct change_set){ .world = callbacks }, SPAN_NONE, key, KEYS_APPROVE);
+}
+
+static enum err authorize_all_keys(const struct change_set *c, struct span as,
+                                   enum keys_prefix_id right)
+{
+    bool may = true;
+    for (size_t i = 0; i < c->n && may; i++) {
+        struct span key = c->items[i].key;
+        may = (may_put(c, as, key) && may_delete(c, as, key)) || has_permission(c, as, key, right);
+    }
+    return may ? ERR_OK : ERR_PERMISSION_DENIED;
+}
+
+enum err draft_authorize_review_of_all_keys(const struct change_set *c, struct span as)
+{
+    return authorize_all_keys(c, as, KEYS_APPROVE);
+}
+
+enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *kv,
+                                  struct arena *arena)
+{
+    if (draft_authorize_review_of_all_keys(c, SPAN_NONE) == ERR_OK)
+        return ERR_OK;
+    struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
+    enum err e = draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE);
+    return e == ERR_OK ? draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) : e;
+}
+
+enum err draft_authorize_publish(const struct change_set *c)
+{
+    return authorize_all_keys(c, SPAN_NONE, KEYS_PUBLISH);
+}
+
+const char *draft_explain_missing_admin_permission(const struct change_set *c,
+                                                   const struct change_set *keys,
+                                                   const char *action, struct arena *arena)
+{
+    if (draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) != ERR_OK)
+        return NULL;
+    for (size_t i = 0; i < keys->n; i++) {
+        struct span key = keys->items[i].key;
+        bool parent = span_starts(key, keys_prefix(KEYS_ENV));
+        struct span root = keys_prefix(parent ? KEYS_ENV : KEYS_FLAGSET);
+        if (span_starts(key, root) && !may_put(c, SPAN_NONE, key))
+            return arena_format(arena,
+                                "permission denied: the draft changes the %s of environment %.*s, "
+                                "so %s it needs the verb admin there",
+                                parent ? "parent" : "shared rules",
+                                SPAN_ARG(span_from(key, root.len)), action);
+    }
+    return NULL;
+}
+
+const char *draft_explain_missing_publish_permission(const struct change_set *c,
+                                                     struct arena *arena)
+{
+    const char *why = draft_explain_missing_admin_permission(c, c, "publishing", arena);
+    if (why || draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) != ERR_OK)
+        return why;
+    struct change_set one = *c;
+    for (one.n = 1; one.items < c->items + c->n; one.items++) {
+        enum reference_kind kind;
+        struct span environment, name;
+        if (draft_authorize_publish(&one) != ERR_OK &&
+            link_parse_store_key(one.items->key, &kind, &environment, &name))
+            return arena_format(arena,
+                                "permission denied: publishing the draft needs the verb publish or "
+                                "write on %.*s in environment %.*s",
+                                SPAN_ARG(name), SPAN_ARG(environment));
+    }
+    return NULL;
+}
+
+enum err draft_check_permission_to_propose(const struct change_set *c, struct span as)
+{
+    static const enum keys_prefix_id permissions[] = { KEYS_PROPOSE, KEYS_APPROVE, KEYS_PUBLISH };
+    struct span drafts = keys_prefix(KEYS_DRAFT);
+    drafts.len--; /* drops the trailing slash */
+    bool may = true, any = may_put(c, as, drafts);
+    for (size_t i = 0; i < c->n && may && !any; i++) {
+        struct span key = c->items[i].key;
+        may = may_put(c, as, key) || may_delete(c, as, key);
+        for (size_t k = 0; k < sizeof(permissions) / sizeof(permissions[0]) && !may; k++)
+            may = has_permission(c, as, key, permissions[k]);
+    }
+    return may ? ERR_OK : ERR_PERMISSION_DENIED;
+}
+
+/* Returns a change set with the changes of the draft `d`, and with all other fields copied from
+ * `set`. */
+static struct change_set items_of(const struct change_set *set, const struct draft *d,
+                                  struct arena *arena)
+{
+    struct change_set c = *set;
+    c.items = NULL;
+    c.n = c.cap = 0;
+    draft_parse_changes(&c, d, arena);
+    return c;
+}
+
+enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
+                              struct arena *arena)
+{
+    struct change_set items = items_of(c, d, arena);
+    return draft_authorize_read_of_all_keys(&items, SPAN_NONE, arena);
+}
+
+enum err draft_get_error_for_missing_draft(const struct change_set *c, struct arena *arena)
+{
+    struct request r = { .type = REQUEST_RANGE };
+    r.range.key = draft_key(arena, c->draft->id, "");
+    enum err e = permits(c->world, SPAN_NONE, &r);
+    return e == ERR_OK ? ERR_DRAFT_NOT_FOUND : e;
+}
+
+enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
+                              const struct draft *d, struct arena *arena)
+{
+    struct request who = { .type = REQUEST_TXN };
+    enum err e = permits(c->world, SPAN_NONE, &who); /* also sets the caller's name in who.author */
+    if (e != ERR_OK)
+        return e;
+    struct change_set items = items_of(c, d, arena);
+    if (who.author.len && span_equal(who.author, kv_author(kv, d->record)))
+        return draft_check_permission_to_propose(&items, SPAN_NONE);
+    if (c->draft->verb == DRAFT_CANCEL)
+        return draft_authorize_reviewer(&items, kv, arena);
+    e = draft_authorize_review_of_all_keys(&items, SPAN_NONE);
+    if (e != ERR_OK)
+        return e;
+    /* Editing or deleting a draft discards its reviews. So the user must also be allowed to approve
+     * changes to the guarded values that the draft affects. */
+    struct guard_requirements demands = guard_find_demands(&items, kv, GUARD_APPROVALS, arena);
+    return draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE);
+}
+
+/* True if the approval is for the draft's current edit, the only one for which it can count.
+ * Comparing edit numbers is not enough, because they restart at 1 if the draft's key is deleted and
+ * recreated through another API. So the approval must also be newer than the draft's record. */
+static bool is_for_current_edit(const struct draft_event *v, const struct draft *d)
+{
+    return v->edit == kv_version(d->record) && draft_key_is_newer(v->stands, d->record);
+}
+
+void draft_write_earlier_authors_json(struct jsonw *w, const struct draft *d,
+                                      struct span extra_author)
+{
+    const struct jdoc *list = d->earlier_authors;
+    uint32_t n = jdoc_is(list, JDOC_ARRAY) ? list->n : 0;
+    if (!n && !extra_author.len)
+        return;
+    jsonw_put_array(w, "earlier_authors");
+    for (uint32_t i = 0; i < n; i++)
+        if (list->items[i].type == JDOC_STRING)
+            jsonw_text(w, list->items[i].text);
+    if (extra_author.len && !draft_json_array_contains(list, extra_author))
+        jsonw_text(w, extra_author);
+    jsonw_array_end(w);
+}
+
+/* True if `user` wrote any edit of the draft. Earlier authors count, because a later edit can keep
+ * any part of what they wrote. */
+static bool is_author(const struct kv *kv, const struct draft *d, struct span user)
+{
+    return span_equal(user, draft_author(kv, d->record)) ||
+           draft_json_array_contains(d->earlier_authors, user);
+}
+
+size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
+                               const struct draft *d, bool include_author,
+                               const struct draft_event **out, struct arena *arena)
+{
+    struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
+    size_t n = 0;
+    if (!demands.over)
+        (void)draft_mark_outdated_approvals(c, kv, d, arena);
+    for (size_t i = 0; i < d->n_events && !demands.over; i++) {
+        const struct draft_event *v = &d->events[i];
+        bool counts = span_is(v->type, "approve") && is_for_current_edit(v, d) && !v->outdated &&
+                      (include_author || !is_author(kv, d, v->by));
+        for (size_t k = 0; k < n && counts; k++)
+            counts = !span_equal(out[k]->by, v->by);
+        if (counts && draft_authorize_review_of_all_keys(&demands.keys, v->by) == ERR_OK)
+            out[n++] = v;
+    }
+    return n;
+}

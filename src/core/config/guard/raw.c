@@ -1,0 +1,265 @@
+/* Checks raw writes (etcd's API) against the guards that have "refuse_raw". Which branch of a
+ * transaction runs is known only when it is applied, so every put and delete in any branch counts
+ * as a change, whatever its value. */
+#include "base/check.h"
+#include "core/config/guard/impact.h"
+#include "core/flagset/flagset.h"
+
+/* The most keys of configs, flags and environments that are analyzed for one raw write. */
+enum { RAW_KEYS_MAX = 10000 };
+
+static const enum keys_prefix_id guarded_prefixes[] = { KEYS_CONFIG, KEYS_ENV, KEYS_FLAG,
+                                                        KEYS_FLAGSET };
+enum { GUARDED_PREFIXES = sizeof(guarded_prefixes) / sizeof(guarded_prefixes[0]) };
+
+struct raw_write {
+    const struct kv *kv;
+    /* The arena for the collected changes. If it is NULL, no changes are collected, and the only
+     * result is `touches`, which says whether the write touches a key that guards can cover. */
+    struct arena *arena;
+    struct change_set *changes;
+    struct span scanned; /* the prefix being scanned for keys that have a lease */
+    /* One key range that encloses all the ranges of configs, flags and environments that the write
+     * deletes. */
+    struct span deleted, deleted_end;
+    bool touches, over;
+    bool deletes;  /* the write deletes a key, or attaches a lease that will delete it later */
+    bool branches; /* the transaction has a nested transaction, or writes in its failure branch */
+};
+
+static void add_change(struct raw_write *w, struct change x)
+{
+    w->touches = true;
+    w->deletes |= x.deletes;
+    if (!w->arena)
+        return;
+    w->over = w->over || w->changes->n == RAW_KEYS_MAX;
+    if (!w->over)
+        *change_set_add_item(w->changes, w->arena) = x;
+}
+
+static void add_put(struct raw_write *w, const struct kv_put *p)
+{
+    if (!keys_is_reserved(p->key) || !impact_analysis_applies_to_key(p->key))
+        return;
+    /* Count a put with a lease as a deletion too, because the key is deleted when the lease
+     * expires. */
+    if (p->lease)
+        add_change(w, (struct change){ .key = p->key, .deletes = true });
+    const struct kv_version *now = p->ignore_value ? kv_get(w->kv, p->key, 0) : NULL;
+    add_change(w, (struct change){ .key = p->key, .value = now ? kv_value(now) : p->value });
+}
+
+static void add_range(struct raw_write *w, const struct kv_delete *d, enum keys_prefix_id prefix)
+{
+    bool unbounded = d->range_end.len == 1 && !d->range_end.data[0];
+    struct kv_range r = { .key = keys_prefix(prefix),
+                          .range_end = keys_prefix_end(prefix),
+                          .limit = RAW_KEYS_MAX + 1,
+                          .keys_only = true };
+    struct kv_range_result found;
+    if (span_compare(d->key, r.key) > 0)
+        r.key = d->key;
+    if (!unbounded && span_compare(d->range_end, r.range_end) < 0)
+        r.range_end = d->range_end;
+    if (span_compare(r.key, r.range_end) >= 0)
+        return;
+    w->touches = true;
+    if (!w->deleted.len || span_compare(r.key, w->deleted) < 0)
+        w->deleted = r.key;
+    if (span_compare(r.range_end, w->deleted_end) > 0)
+        w->deleted_end = r.range_end;
+    if (!w->arena || w->over)
+        return;
+    enum err e = kv_range(w->kv, &r, w->arena, &found);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < found.n; i++)
+        add_change(w, (struct change){ .key = kv_key(found.items[i]), .deletes = true });
+}
+
+static void add_delete(struct raw_write *w, const struct kv_delete *d)
+{
+    if (!d->range_end.len && keys_is_reserved(d->key) && impact_analysis_applies_to_key(d->key))
+        add_change(w, (struct change){ .key = d->key, .deletes = true });
+    for (size_t i = 0; d->range_end.len && i < GUARDED_PREFIXES; i++)
+        add_range(w, d, guarded_prefixes[i]);
+}
+
+static void add_txn(struct raw_write *w, const struct kv_txn *t)
+{
+    for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
+        const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
+        w->branches |= op->type == KV_OP_TXN || (op->type != KV_OP_RANGE && i >= t->n_success);
+        if (op->type == KV_OP_PUT)
+            add_put(w, &op->put);
+        else if (op->type == KV_OP_DELETE)
+            add_delete(w, &op->del);
+        else if (op->type == KV_OP_TXN)
+            add_txn(w, op->txn);
+    }
+}
+
+static void add_request(struct raw_write *w, const struct request *r)
+{
+    if (r->type == REQUEST_PUT)
+        add_put(w, &r->put);
+    else if (r->type == REQUEST_DELETE)
+        add_delete(w, &r->del);
+    else if (r->type == REQUEST_TXN)
+        add_txn(w, &r->txn);
+}
+
+bool raw_kv_write_touches_configs_flags_or_envs(const struct kv *kv, const struct request *r)
+{
+    struct raw_write w = { .kv = kv };
+    add_request(&w, r);
+    return w.touches;
+}
+
+bool guards_must_check_raw_kv_write(const struct links *references, const struct kv *kv,
+                                    const struct request *r)
+{
+    return raw_kv_write_touches_configs_flags_or_envs(kv, r) &&
+           links_guard_may_refuse_raw(references);
+}
+
+/* Combines the writes from all branches of an etcd transaction into one sorted list, with one
+ * operation per key. In two cases, one list cannot represent all outcomes, and this sets w->over
+ * (too complex to analyze):
+ * - An environment's record or shared rules are written twice.
+ * - A transaction with branches writes an environment's record and another key.
+ *
+ * As an example of the second case, one branch gives an environment a new parent, and the other
+ * branch overrides a value of that parent. In the combined list, the environment never inherits the
+ * value, so guards would not check it. But it does inherit the value if only the first branch
+ * runs. */
+static struct kv_txn flatten(struct raw_write *w)
+{
+    const struct change_set *c = w->changes;
+    struct kv_op *ops = ARENA_ARRAY(w->arena, struct kv_op, c->n + 1);
+    size_t n = 0;
+    change_set_sort_by_key(w->changes, w->arena);
+    for (size_t i = 0; i < c->n; i++) {
+        struct span key = c->items[i].key;
+        w->over |= w->branches && c->n > 1 && span_starts(key, keys_prefix(KEYS_ENV));
+        if (!i || !span_equal(key, c->items[i - 1].key))
+            n += change_append_kv_ops(c, &c->items[i], w->arena, &ops[n]);
+        else if (span_starts(key, keys_prefix(KEYS_ENV)) ||
+                 span_starts(key, keys_prefix(KEYS_FLAGSET)))
+            w->over = true;
+        /* If a config or flag is both put and deleted, check the put and ignore the deletion.
+         * Checking the deletion instead would be unsafe: deleting a key that does not exist yet
+         * changes nothing, so the put would escape the guards. */
+        else if (!c->items[i].deletes)
+            (void)change_append_kv_ops(c, &c->items[i], w->arena, &ops[n - 1]);
+    }
+    return (struct kv_txn){ .success = ops, .n_success = n };
+}
+
+static bool may_override(const struct config_callbacks *callbacks, struct span key, struct span end)
+{
+    struct request r = { .type = REQUEST_DELETE, .del = { .key = key, .range_end = end } };
+    return callbacks->permits && callbacks->permits(callbacks->context, &r) == ERR_OK;
+}
+
+static enum guard_raw_verdict check_value(struct impact *m, const struct impact_value *v)
+{
+    struct guard_iterator w = { .impact = m, .value = v, .arena = m->arena };
+    struct keys_buffer from, to;
+    while (guard_walk_next(&w)) {
+        if (!w.guard.refuse_raw)
+            continue;
+        bool may = keys_get_acl_range_for_permission(
+                       KEYS_OVERRIDE, impact_get_store_key_of_affected_value(v, m->arena),
+                       SPAN_NONE, UINT32_MAX, &from, &to) &&
+                   may_override(m->world, from.key, SPAN_NONE);
+        return may ? GUARD_RAW_OVERRIDDEN : GUARD_RAW_REFUSED;
+    }
+    return GUARD_RAW_ALLOWED;
+}
+
+static void on_staged_reader(void *context, const struct rollout *r, struct impact *staged,
+                             const struct impact_value *v)
+{
+    enum guard_raw_verdict *verdict = context;
+    enum guard_raw_verdict one = *verdict == GUARD_RAW_REFUSED ? *verdict : check_value(staged, v);
+    (void)r;
+    *verdict = one > *verdict ? one : *verdict;
+}
+
+enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *callbacks,
+                                             const struct kv *kv, const struct request *r,
+                                             struct request_fence *fence, struct arena *arena)
+{
+    struct raw_write w = { .kv = kv, .arena = arena };
+    struct read_set seen = { .arena = arena };
+    enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
+    w.changes = ARENA_NEW(arena, struct change_set);
+    add_request(&w, r);
+    struct kv_txn txn = flatten(&w);
+    struct impact m = {
+        .world = callbacks, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
+    };
+    m.seen = fence ? &seen : NULL;
+    m.rollouts =
+        callbacks->rollouts ? rollout_get_rollouts_still_in_effect(callbacks->rollouts) : NULL;
+    if (!w.over)
+        impact_find_values_affected_by_txn(&m, 0, txn.n_success);
+    for (const struct impact_value *v = m.values; v && !m.over && verdict != GUARD_RAW_REFUSED;
+         v = v->next) {
+        enum guard_raw_verdict one = check_value(&m, v);
+        verdict = one > verdict ? one : verdict;
+    }
+    if (verdict != GUARD_RAW_REFUSED)
+        impact_visit_changes_specific_to_rollout_clients(&m, on_staged_reader, &verdict);
+    /* If the write is too complex to analyze, allow it only if the caller may override all guards.
+     * This decision does not depend on stored values, so it needs no compares. */
+    if (w.over || m.over)
+        return may_override(callbacks, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
+                   ? GUARD_RAW_OVERRIDDEN
+                   : GUARD_RAW_REFUSED;
+    /* The analysis above can miss affected values. It does not model lease expiry. And if several
+     * branches of the transaction write a key, it sees only one of the values. To be safe, make the
+     * write conflict with concurrent writes (guard/write_order.c) if it deletes keys, attaches a
+     * lease or has several branches. */
+    m.structural |= w.deletes || w.branches;
+    if (fence)
+        impact_build_preconditions_for_raw_write(&m, w.deleted, w.deleted_end, fence, arena);
+    return verdict;
+}
+
+/* ---- leases ---- */
+
+static bool add_if_leased(void *context, struct span key, const struct kv_version *v)
+{
+    struct raw_write *w = context;
+    if (!span_starts(key, w->scanned))
+        return false;
+    if (kv_lease(v))
+        add_change(w, (struct change){ .key = kv_key(v), .deletes = true });
+    return !w->over;
+}
+
+struct span guard_find_dependency_on_leased_key(const struct config_callbacks *callbacks,
+                                                const struct kv *kv, const struct guard *g,
+                                                struct span name, struct arena *arena)
+{
+    struct raw_write w = { .kv = kv, .arena = arena };
+    w.changes = ARENA_NEW(arena, struct change_set);
+    for (size_t i = 0; i < GUARDED_PREFIXES; i++) {
+        w.scanned = keys_prefix(guarded_prefixes[i]);
+        kv_scan(kv, w.scanned, 0, add_if_leased, &w);
+    }
+    if (!w.changes->n)
+        return SPAN_NONE;
+    struct kv_txn txn = flatten(&w);
+    struct impact m = {
+        .world = callbacks, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
+    };
+    m.new_guard = g;
+    impact_find_values_affected_by_txn(&m, 0, txn.n_success);
+    for (const struct impact_value *v = m.values; v; v = v->next)
+        if (v->change && guard_covers(&m, g, name, v, arena))
+            return v->cause;
+    return w.over || m.over ? w.changes->items[0].key : SPAN_NONE;
+}

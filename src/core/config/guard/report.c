@@ -1,0 +1,239 @@
+/* Reports the environments and guards that a change affects, for dry runs and error responses.
+ * Names of configs and flags appear only if the caller can read them. */
+#include "base/check.h"
+#include "core/config/guard/impact.h"
+
+enum {
+    DEPENDENTS_LISTED_MAX = 100,  /* most dependent values listed per environment */
+    INHERITED_LISTED_MAX = 100,   /* most inherited values listed per environment */
+    INHERITED_BYTES_MAX = 1 << 20 /* once a report reaches this size, no more values are listed */
+};
+
+struct reached_guard {
+    struct span name;
+    struct guard guard;
+    bool visible;
+    struct reached_guard *next;
+};
+
+struct reached_environment {
+    bool reached, visible;
+    struct reached_guard *guards, *waived;
+    const struct impact_value *dependents[DEPENDENTS_LISTED_MAX];
+    size_t n_dependents;
+    bool more_dependents;
+    const struct impact_value *inherited[INHERITED_LISTED_MAX];
+    size_t n_inherited;
+    bool more_inherited;
+};
+
+bool guard_is_visible_to_caller(const struct impact *m, const struct guard_iterator *iterator)
+{
+    enum reference_kind kind;
+    struct span environment, written = SPAN_NONE;
+    (void)link_parse_store_key(iterator->value->cause, &kind, &environment, &written);
+    if (span_starts(written, iterator->name))
+        return true;
+    return span_starts(iterator->value->name, iterator->name)
+               ? impact_caller_may_read_key(
+                     m, impact_get_store_key_of_affected_value(iterator->value, iterator->arena))
+               : impact_caller_may_read_key(
+                     m, config_build_store_key(iterator->arena, iterator->value->environment->name,
+                                               iterator->name));
+}
+
+static void add_guard(struct reached_environment *e, const struct guard_iterator *w, bool visible,
+                      struct arena *arena)
+{
+    struct reached_guard **at = w->waived ? &e->waived : &e->guards;
+    while (*at && !span_equal((*at)->name, w->name)) {
+        impact_analysis_consume_cpu_budget(w->impact, 8);
+        at = &(*at)->next;
+    }
+    if (!*at) {
+        *at = ARENA_NEW(arena, struct reached_guard);
+        **at = (struct reached_guard){ .name = w->name, .guard = w->guard };
+    }
+    (*at)->visible = (*at)->visible || visible;
+}
+
+/* True if the environment now inherits the value from a different key than before, for example
+ * because an override is deleted or the environment gets a new parent. */
+static bool inherits_anew(const struct impact_value *v)
+{
+    struct span after = v->source[IMPACT_AFTER];
+    if (span_equal(v->source[IMPACT_BEFORE], after) || span_equal(after, v->cause))
+        return false;
+    return after.len || !v->direct;
+}
+
+static void add_inherited(const struct impact *m, struct reached_environment *e,
+                          const struct impact_value *v, bool readable)
+{
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
+        readable =
+            readable && (!v->source[side].len || impact_caller_may_read_key(m, v->source[side]));
+    if (readable && e->n_inherited < INHERITED_LISTED_MAX)
+        e->inherited[e->n_inherited++] = v;
+    else
+        e->more_inherited = true;
+}
+
+static void add_value(struct impact *m, struct reached_environment *e, const struct impact_value *v,
+                      struct arena *arena, struct arena *scratch)
+{
+    bool readable = impact_caller_may_read_value(m, v, scratch), guarded = false;
+    e->reached = true;
+    e->visible = e->visible || v->direct ||
+                 impact_caller_may_read_key(m, impact_get_store_key_of_affected_value(v, scratch));
+    for (int waived = 0; waived < 2; waived++) {
+        struct guard_iterator w = { .impact = m, .value = v, .arena = scratch, .waived = waived };
+        while (guard_walk_next(&w)) {
+            add_guard(e, &w, guard_is_visible_to_caller(m, &w), arena);
+            guarded = true;
+        }
+    }
+    if (guarded && inherits_anew(v))
+        add_inherited(m, e, v, readable);
+    if (!v->dependent || !readable)
+        return;
+    if (e->n_dependents < DEPENDENTS_LISTED_MAX)
+        e->dependents[e->n_dependents++] = v;
+    else
+        e->more_dependents = true;
+}
+
+static void write_guard(struct jsonw *w, const struct reached_guard *g)
+{
+    jsonw_object(w);
+    if (g->visible)
+        jsonw_put_text(w, "name", g->name);
+    jsonw_put_number(w, "approvals", g->guard.approvals);
+    jsonw_put_bool(w, "rollout", g->guard.rollout != NULL);
+    jsonw_object_end(w);
+}
+
+static void write_guards(struct jsonw *w, const char *field, const struct reached_guard *g)
+{
+    jsonw_put_array(w, field);
+    for (; g; g = g->next)
+        write_guard(w, g);
+    jsonw_array_end(w);
+}
+
+static void write_name(struct jsonw *w, const struct impact_value *v)
+{
+    jsonw_put_string(w, "kind", v->kind == LINK_FLAG ? "flag" : "config");
+    jsonw_put_text(w, "key", v->name);
+}
+
+static void write_side(struct jsonw *w, const struct impact_value *v, enum impact_side side)
+{
+    enum reference_kind kind;
+    struct span environment, name;
+    if (!link_parse_store_key(v->source[side], &kind, &environment, &name))
+        return;
+    jsonw_put_object(w, side == IMPACT_BEFORE ? "from" : "to");
+    jsonw_put_text(w, "environment", environment);
+    config_write_value_and_type_json(w, v->stored[side].value, v->stored[side].type);
+    jsonw_object_end(w);
+}
+
+static void write_inherited(struct jsonw *w, const struct reached_environment *e)
+{
+    size_t i = 0;
+    jsonw_put_array(w, "inherited");
+    for (; i < e->n_inherited && w->out->len < INHERITED_BYTES_MAX; i++) {
+        jsonw_object(w);
+        write_name(w, e->inherited[i]);
+        write_side(w, e->inherited[i], IMPACT_BEFORE);
+        write_side(w, e->inherited[i], IMPACT_AFTER);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+    if (e->more_inherited || i < e->n_inherited)
+        jsonw_put_bool(w, "more_inherited", true);
+}
+
+static void write_environment(struct jsonw *w, struct span name,
+                              const struct reached_environment *e)
+{
+    jsonw_object(w);
+    jsonw_put_text(w, "environment", name);
+    write_guards(w, "guards", e->guards);
+    if (e->waived)
+        write_guards(w, "waived_guards", e->waived);
+    jsonw_put_array(w, "dependents");
+    for (size_t i = 0; i < e->n_dependents; i++) {
+        jsonw_object(w);
+        write_name(w, e->dependents[i]);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+    jsonw_put_bool_if_set(w, "more_dependents", e->more_dependents);
+    if (e->n_inherited || e->more_inherited)
+        write_inherited(w, e);
+    jsonw_object_end(w);
+}
+
+struct span impact_list_environments_and_guards_as_json(struct impact *m, struct arena *arena)
+{
+    struct arena kept, scratch;
+    struct map reached;
+    struct buf b;
+    struct jsonw w;
+    arena_open(&kept, arena->alloc);
+    arena_open(&scratch, arena->alloc);
+    map_open(&reached, arena->alloc);
+    for (const struct impact_environment *e = m->environments; e; e = e->next)
+        map_set(&reached, (uintptr_t)e, ARENA_NEW(&kept, struct reached_environment));
+    for (const struct impact_value *v = m->values; v; v = v->next) {
+        if (v->kind != LINK_RULE && (v->change || v->direct))
+            add_value(m, map_get(&reached, (uintptr_t)v->environment), v, &kept, &scratch);
+        arena_reset(&scratch);
+    }
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_array(&w);
+    for (const struct impact_environment *e = m->environments; e; e = e->next) {
+        const struct reached_environment *r = map_get(&reached, (uintptr_t)e);
+        if (r->reached &&
+            (r->guards || r->visible ||
+             impact_caller_may_read_key(m, environment_record_key(&scratch, e->name))))
+            write_environment(&w, e->name, r);
+    }
+    jsonw_array_end(&w);
+    map_close(&reached);
+    arena_close(&scratch);
+    arena_close(&kept);
+    return arena_take(arena, &b);
+}
+
+static void write_reach(struct jsonw *w, struct impact *m)
+{
+    jsonw_put_raw(w, "reaches", impact_list_environments_and_guards_as_json(m, m->arena));
+    jsonw_put_bool_if_set(w, "reaches_truncated", m->over);
+}
+
+void config_write_txn_impact_json(struct jsonw *w, const struct config_callbacks *callbacks,
+                                  const struct kv *kv, const struct kv_txn *txn,
+                                  struct arena *arena)
+{
+    struct impact m = { .world = callbacks, .kv = kv, .txn = txn, .arena = arena };
+    impact_find_values_affected_by_txn(&m, 0, txn->n_success);
+    write_reach(w, &m);
+}
+
+void change_set_write_impact_json(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                                  struct arena *arena)
+{
+    struct arena scratch;
+    /* Skip the analysis for a large batch, because it would block the event loop for too long. */
+    if (c->n > BATCH_INLINE_KEYS) {
+        jsonw_put_bool(w, "reaches_truncated", true);
+        return;
+    }
+    arena_open(&scratch, arena->alloc);
+    write_reach(w, impact_compute_for_change_set(c, kv, &scratch));
+    arena_close(&scratch);
+}
