@@ -42,7 +42,6 @@ struct read_point {
 };
 
 extern const struct subsystem connections_subsystem, calls_subsystem;
-extern const struct subsystem backups_subsystem; /* must be listed after connections_subsystem */
 
 enum {
     /* As in etcd, a gRPC message may exceed the request size limit by this many bytes. */

@@ -7,6 +7,7 @@
 #include "base/vec.h"
 #include "io/tcp/tcp.h"
 #include "io/tls/tls.h"
+#include "node/audit/audit.h"
 #include "node/config/config.h"
 #include "api/etcd/etcd.h"
 #include "base/version.h"
@@ -114,7 +115,6 @@ struct serve {
     VEC(struct call *) standing;
     bool health_told; /* the readiness last sent to health watchers */
     VEC(struct download *) downloads;
-    struct backups *backups;               /* NULL if --backup-dir is not set */
     size_t answer_bytes, answer_bytes_max; /* memory of unsent large responses, and its limit */
     size_t copied_bytes;                   /* the sum of copied_bytes of all calls */
     /* Set when memory for responses runs out. Until this loop time, a large response is aborted if

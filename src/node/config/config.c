@@ -22,8 +22,6 @@ static bool open(struct node *n)
     c->list_tags.key = (struct siphash_key){ loop_random(), loop_random() };
     for (size_t i = 0; i < CONFIG_LIST_BODIES; i++)
         buf_open(&c->list_tags.bodies[i].text, &n->alloc);
-    buf_open(&c->scheduler.cursor, &n->alloc);
-    buf_open(&c->scheduler.failure, &n->alloc);
     alloc_heap(&c->flag_alloc);
     c->flags = flagsets_open(&c->flag_alloc, (size_t)n->params.flag_cache_bytes, counts,
                              environment_load_current_ancestry);
@@ -39,17 +37,14 @@ static bool begin(struct node *n)
     links_rebuild(n->state.config->links, n->machine.kv);
     rollout_index_rebuild_from_store(n->state.config->rollouts, n->machine.kv,
                                      regions_local_name(n->machine.regions));
-    return audit_open(n);
+    return true;
 }
 
 static void close(struct node *n)
 {
     struct config *c = n->state.config;
-    audit_close(n);
     for (size_t i = 0; i < CONFIG_LIST_BODIES; i++)
         buf_close(&c->list_tags.bodies[i].text);
-    buf_close(&c->scheduler.cursor);
-    buf_close(&c->scheduler.failure);
     flagsets_close(c->flags);
     CHECK(c->flag_alloc.used == 0);
     schema_cache_close(c->schemas);
@@ -123,15 +118,7 @@ static void record_legacy_environments(struct node *n)
 static bool on_iteration(struct node *n)
 {
     record_legacy_environments(n);
-    schedule_publish_next_draft(n);
-    audit_submit_pending_lines(n);
     return false;
-}
-
-static void on_tick(struct node *n)
-{
-    schedule_publish_due_drafts(n);
-    schedule_remove_old_drafts(n);
 }
 
 static void measure(struct node *n, struct gauges *g)
@@ -157,11 +144,8 @@ const struct subsystem config_subsystem = { .name = "config",
                                             .ours_alone = true,
                                             .dropped = on_state_dropped,
                                             .installed = on_state_installed,
-                                            /* Keep writing the audit log while a received
-                                             * checkpoint is being loaded. */
                                             .runs_while_loading = true,
                                             .iteration = on_iteration,
-                                            .tick = on_tick,
                                             .measure = measure };
 
 struct flagsets *config_get_flag_cache(const struct node *n)

@@ -1,19 +1,14 @@
-/* config: the caches and indexes that a node needs to serve configs and flags, scheduled drafts,
- * and the audit log.
+/* config: the caches and indexes that a node needs to serve configs and flags, and batches.
  *
  * Compiled flags, schemas and the index of references are notified of each change before any other
- * subsystem, so that no response is older than the state. The leader publishes each scheduled draft
- * as one transaction, on behalf of the user who scheduled it. */
+ * subsystem, so that no response is older than the state. */
 #pragma once
 #include <stddef.h>
 #include "base/err.h"
 #include "core/machine/machine.h"
-#include "core/secret/secret.h"
 
-struct call;
 struct loop_timer;
 struct node;
-struct proposal_observer;
 struct subsystem;
 
 extern const struct subsystem config_subsystem, batches_subsystem;
@@ -31,6 +26,21 @@ uint64_t config_compute_cache_key_for_list_etag(const struct node *n, struct spa
 const struct config_callbacks *
 config_make_validation_context_for_user(struct node *n, struct span user, struct arena *arena);
 
+/* ---- writes on a user's behalf ---- */
+
+struct change_author {
+    struct node *node;
+    struct span author;
+};
+
+/* Both functions check that a user is allowed to make the request, and set r->author to that user.
+ * The first checks the author in `context`, and the second checks `user`. In both, `context` points
+ * to a struct change_author. */
+enum err authorize_request_as_change_author(void *context, struct request *r);
+enum err authorize_request_as_user(void *context, struct span user, struct request *r);
+/* Returns the callbacks that validate a write on the author's behalf. They point to `author`. */
+struct config_callbacks config_make_callbacks_to_validate_as_author(struct change_author *author);
+
 /* ---- throttling of imports and rollbacks ---- */
 
 /* True if a bulk write should pause, because other clients may be active on any member. */
@@ -40,84 +50,3 @@ void throttle_exclude_request_from_client_load(struct node *n);
 /* Call this after each step of a bulk write. If other clients are active, it sets the timer to ms,
  * and the next step must wait until the timer fires. */
 void throttle_pause_bulk_write_if_busy(struct node *n, struct loop_timer *timer, int64_t ms);
-
-/* ---- the audit log ---- */
-
-/* The audit log (--audit-log) records who changed what, as lines of JSON. Each write that this node
- * received gets a line once its outcome is known here: the source address, API, user, request,
- * revision and changed keys. Values, passwords and tokens are never logged.
- *
- * The event loop collects the lines and a dedicated thread writes them. If the thread falls behind
- * or the disk fails, lines are dropped and counted. */
-
-enum {
-    /* Limit for log lines that wait to be written; further lines are dropped. */
-    AUDIT_WAITING_BYTES_MAX = 8 << 20,
-    AUDIT_KEYS_MAX = 100,       /* keys listed in one line */
-    AUDIT_KEY_BYTES_MAX = 1024, /* longer keys are truncated */
-    /* Most failed requests of unauthenticated callers that are logged per second. */
-    AUDIT_NOBODY_MAX = 100,
-};
-
-/* Reopens the file, for log rotation. If that fails, the old file stays in use. */
-void audit_reopen_file(struct node *n);
-/* Starts the record of a write that is about to be proposed. Returns NULL if the audit log is
- * off. */
-struct proposal_observer *audit_begin_write_record(struct call *call, const struct request *r);
-/* Logs that the merge has refused a provisional write of `user` to `key`, for the reason e. */
-void audit_log_refused_merge(struct node *n, struct span user, struct span key, enum err e);
-/* Logs a write that the node itself has just proposed, without a client request. api_name is logged
- * as the API that the write came from. */
-void audit_log_internal_write(struct node *n, const struct request *r, const char *api_name);
-/* Logs a write that the node itself has just proposed, and adds count fields, given by names and
- * values, to the log line. */
-void audit_log_internal_write_with_fields(struct node *n, const struct request *r,
-                                          const char *api_name, const char *const *names,
-                                          const struct span *values, size_t count);
-/* Logs an attempt to read a secret, with the result e. */
-void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_t version,
-                           enum err e);
-/* Logs a request that reads data in bulk or in plaintext, such as a snapshot, an export or a
- * decryption. names and values are n additional fields, at most 4, that identify the data. */
-void audit_log_sensitive_read(struct call *call, const char *request, const char *const *names,
-                              const struct span *values, size_t n, enum err e);
-/* Logs a request to seal or unseal this member, with the result e. */
-void audit_log_seal_action(struct call *call, bool unseals, enum err e);
-/* Logs an attempt to read a value of an external provider for a reference. */
-void audit_log_provider_read(struct call *call, struct span provider, struct span path, enum err e);
-void audit_log_if_export(struct call *call, enum err e); /* logs the call if it is an export */
-/* Logs a wrong password for this user. */
-void audit_log_failed_login(struct call *call, struct span user, enum err e);
-/* Logs a call that is rejected with the error e, but only if it tried to read a secret without
- * permission. */
-void audit_log_if_secret_denied(struct call *call, enum err e);
-
-/* The result of an audit log search, valid only during the completion callback. If `more` is set,
- * further matching lines exist that are older than the timestamp in the field `last`. */
-struct audit_found {
-    struct span lines;
-    bool more;
-    struct span last;
-};
-typedef void audit_done(void *context, const struct audit_found *f);
-struct audit_query;
-/* audit_start_search searches the audit log on the thread that writes it. The query must stay valid
- * until the done callback is called. Fails with ERR_AUDIT_OFF or ERR_OVERLOADED. */
-enum err audit_start_search(struct node *n, const struct audit_query *query, audit_done *done,
-                            void *context) MUST_CHECK;
-/* Logs a write that has not been proposed: as rejected with e, or as "asked" if e is ERR_OK. */
-void audit_log_request_outcome(struct call *call, const struct request *r, enum err e);
-struct call_resource;
-/* These save the keys of a write, in case it is refused when its request is no longer at hand. */
-void audit_save_request_keys(struct call *call, const struct request *r);
-void audit_save_resource_keys(struct call *call, const struct call_resource *resources,
-                              size_t count);
-/* audit_log_rejected_write logs a write to these resources that was refused before it was proposed.
- * It does nothing if the call has already been logged (call->audited). */
-void audit_log_rejected_write(struct call *call, const struct call_resource *resources,
-                              size_t count, enum err e);
-/* Logs a write that succeeded without a proposal, because it had nothing to change. */
-void audit_log_write_without_change(struct call *call, const struct call_resource *resources,
-                                    size_t count);
-/* Logs a request that is refused for its size. It may be a write that was never decoded. */
-void audit_log_oversized(struct call *call, enum err e);

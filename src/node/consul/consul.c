@@ -9,7 +9,7 @@
 #include "core/region/table/table.h"
 #include "io/cipher/cipher.h"
 #include "io/tcp/hangup.h"
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 
 static void add_agent_headers(struct call *call, struct http_answer *a)
 {

@@ -12,7 +12,7 @@
 #include "io/tls/tls.h"
 #include "io/x509/x509.h"
 #include "node/call/pipeline.h"
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 #include "node/enroll/enroll.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"

@@ -177,6 +177,9 @@ struct states {
     struct serve *serve;
     struct streams *streams;
     struct config *config;
+    struct draft_scheduler *scheduler;
+    struct audit *audit;     /* NULL if the audit log is off */
+    struct backups *backups; /* NULL if --backup-dir is not set */
     struct larges *larges;
     struct looks *looks;
     struct rollouts *rollouts;

@@ -8,7 +8,7 @@
 #include "core/keys/keys.h"
 #include "core/region/table/table.h"
 #include "io/x509/x509.h"
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 #include "node/registry/registry.h"
 #include "node/host/host.h"
 #include "node/mesh/mesh.h"

@@ -5,7 +5,7 @@
 #include "core/keys/keys.h"
 #include "io/cipher/cipher.h"
 #include "link/transit/transit.h"
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 #include "node/params/slog.h"
 #include "node/provider/provider_int.h"
 #include "node/call/pipeline.h"

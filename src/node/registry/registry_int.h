@@ -4,7 +4,7 @@
 #include "node/registry/registry.h"
 #include "api/rest/rest.h"
 #include "base/vec.h"
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"

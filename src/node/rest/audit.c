@@ -1,6 +1,6 @@
 /* Searches the audit log for /v1/audit. */
 #include <stdio.h>
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 #include "api/rest/access/audit.h"
 #include "node/rest/rest_int.h"
 

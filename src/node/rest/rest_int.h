@@ -4,6 +4,7 @@
 #include "node/rest/rest.h"
 #include "api/rest/rest.h"
 #include "base/vec.h"
+#include "node/audit/audit.h"
 #include "node/config/config.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"

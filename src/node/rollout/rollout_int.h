@@ -3,6 +3,7 @@
 #include "api/rest/change/rollout.h"
 #include "base/check.h"
 #include "core/region/table/table.h"
+#include "node/audit/audit.h"
 #include "node/config/config.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"

@@ -1,7 +1,7 @@
 /* /v1/regions: authorizes the caller, forwards the request to the leader of the region that must
  * act on it, and runs it there. */
 #include "io/tcp/tcp.h"
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 #include "node/routing/routing_int.h"
 #include "base/redact.h"
 

@@ -14,7 +14,7 @@
 #include "base/hash.h"
 #include "base/number.h"
 #include "core/keys/keys.h"
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 #include "node/routing/routing_int.h"
 
 /* Request headers that name the user and the token owner whose rate limits apply to a write. */

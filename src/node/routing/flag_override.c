@@ -13,6 +13,7 @@
 #include "core/region/table/era.h"
 #include "core/rollout/rollout.h"
 #include "core/txn/txn.h"
+#include "node/audit/audit.h"
 #include "node/config/config.h"
 #include "node/params/slog.h"
 #include "node/routing/routing_int.h"

@@ -4,7 +4,7 @@
 #include "base/format.h"
 #include "base/number.h"
 #include "core/secret/secret.h"
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 #include "node/consul/consul.h"
 #include "node/routing/routing_int.h"
 #include "node/secrets/secrets.h"

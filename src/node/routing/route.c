@@ -2,7 +2,7 @@
  * keys, or is rejected. */
 #include "base/number.h"
 #include "core/secret/keyring.h"
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 #include "node/routing/routing_int.h"
 
 static struct region_key_placement place_of(const struct routing_call_state *x)

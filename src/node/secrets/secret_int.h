@@ -10,7 +10,7 @@
 #include "node/secrets/secrets.h"
 #include "api/rest/rest.h"
 #include "base/vec.h"
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"

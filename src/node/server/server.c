@@ -11,7 +11,7 @@
 #include "io/file/file.h"
 #include "io/process/process.h"
 #include "io/tls/tls.h"
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 #include "node/offline/offline.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"

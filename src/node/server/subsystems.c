@@ -9,6 +9,8 @@
 #include "node/server/server_int.h"
 #include "base/check.h"
 #include "io/process/process.h"
+#include "node/audit/audit.h"
+#include "node/backup/backup.h"
 #include "node/consul/consul.h"
 #include "node/registry/registry.h"
 #include "node/dns/dns.h"
@@ -28,6 +30,7 @@
 #include "node/replica/flush.h"
 #include "node/replica/replica.h"
 #include "node/rollout/rollout.h"
+#include "node/schedule/schedule.h"
 #include "node/secrets/secrets.h"
 #include "node/call/call.h"
 #include "node/sink/sink.h"
@@ -90,6 +93,8 @@ static const struct subsystem server_subsystem = { .name = "server",
 static const struct subsystem *const subsystems[] = {
     &replica_subsystem,
     &config_subsystem,
+    &schedule_subsystem,
+    &audit_subsystem,
     &batches_subsystem,
     &large_subsystem,
     &timeline_subsystem,

@@ -19,7 +19,7 @@
 #include "core/mount/mount.h"
 #include "core/txn/txn.h"
 #include "node/call/pipeline.h"
-#include "node/config/config.h"
+#include "node/audit/audit.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"

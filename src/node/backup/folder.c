@@ -1,5 +1,5 @@
 /* Lists, writes, verifies and prunes the backup files in one folder. */
-#include "node/call/backup_folder.h"
+#include "node/backup/folder.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <time.h>

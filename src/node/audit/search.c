@@ -5,7 +5,7 @@
 #include "api/rest/access/audit.h"
 #include "core/secret/secret.h"
 #include "io/file/file.h"
-#include "node/config/config_int.h"
+#include "node/audit/audit_int.h"
 #include "wire/jdoc/jdoc.h"
 
 enum { BLOCK_BYTES = 256 << 10 };
@@ -207,7 +207,7 @@ static void run_search(struct job *job)
 static void search_free(struct audit_search *s)
 {
     struct node *n = s->node;
-    n->state.config->audit->searches--;
+    n->state.audit->searches--;
     buf_close(&s->lines);
     buf_close(&s->block);
     buf_close(&s->tail);
@@ -226,7 +226,7 @@ static void done(struct job *job)
 enum err audit_start_search(struct node *n, const struct audit_query *ask, audit_done *found,
                             void *context)
 {
-    struct audit *a = n->state.config->audit;
+    struct audit *a = n->state.audit;
     if (!a || a->searches >= AUDIT_SEARCHES_MAX)
         return a ? ERR_OVERLOADED : ERR_AUDIT_OFF;
     struct audit_search *s = mem_zero(&n->alloc, sizeof(*s));

@@ -1,4 +1,4 @@
-/* backup_folder: the backups of one cluster in one folder. Every function may block.
+/* folder: the backups of one cluster in one folder. Every function may block.
  *
  * A backup is called confman-CLUSTER-YYYYMMDDTHHMMSSZ.snap. Other files are never touched, so a new
  * or restored cluster cannot delete the backups of the one before it. */

@@ -5,8 +5,14 @@
  * A new leader needs no state from the previous one. Each scheduled draft has a key that the
  * publishing transaction deletes, so the next leader finds the remaining drafts, and two leaders
  * cannot publish the same draft twice. */
+#include "node/schedule/schedule.h"
 #include "base/check.h"
-#include "node/config/config_int.h"
+#include "core/config/config.h"
+#include "node/audit/audit.h"
+#include "node/config/config.h"
+#include "node/host/host.h"
+#include "node/params/slog.h"
+#include "node/replica/replica.h"
 
 enum {
     DUE_RETRY_MS = 2000, /* delay before a draft whose proposal has failed is proposed again */
@@ -14,6 +20,19 @@ enum {
     OLD_SCAN_MS = 2000,  /* interval between scans for old drafts */
     /* Interval between scans for old drafts if the store has not changed since the last scan. */
     OLD_IDLE_SCAN_MS = 60000,
+};
+
+struct draft_scheduler {
+    struct waiter waiter; /* Must be first, because it is cast to this struct. */
+    struct node *node;
+    /* The key at which the scan for due drafts continues; empty between scans. */
+    struct buf cursor;
+    int64_t retry_ms; /* Earliest time of the next scan. */
+    /* If the pending proposal marks its draft as failed, the fields of the warning to log once it
+     * commits. Otherwise empty. */
+    struct buf failure;
+    /* Time and store revision of the last scan for drafts that are past their retention. */
+    int64_t tidied_ms, tidied;
 };
 
 /* Builds and authorizes the publishing request in r. Returns NULL on success, or the reason for
@@ -84,7 +103,7 @@ static void on_replied(struct waiter *waiter, const struct reply *reply)
 static bool propose_draft(struct node *n, const struct kv_version *due)
 {
     static const struct waiter_ops ops = { .replied = on_replied };
-    struct draft_scheduler *s = &n->state.config->scheduler;
+    struct draft_scheduler *s = n->state.scheduler;
     struct change_author asker = { .node = n };
     struct config_callbacks world = config_make_callbacks_to_validate_as_author(&asker);
     struct config_write_options consent = { 0 };
@@ -126,9 +145,10 @@ static const struct kv_version *find_due(struct node *n, struct span from)
                : NULL;
 }
 
-void schedule_publish_next_draft(struct node *n)
+/* Proposes the next due draft, if a scan for due drafts is running. */
+static void publish_next_draft(struct node *n)
 {
-    struct draft_scheduler *s = &n->state.config->scheduler;
+    struct draft_scheduler *s = n->state.scheduler;
     if (!s->cursor.len || s->waiter.waiting)
         return;
     const struct kv_version *due = find_due(n, buf_all(&s->cursor));
@@ -140,26 +160,27 @@ void schedule_publish_next_draft(struct node *n)
     }
 }
 
-void schedule_publish_due_drafts(struct node *n)
+/* On the leader, starts a scan for due drafts. */
+static void publish_due_drafts(struct node *n)
 {
-    struct draft_scheduler *s = &n->state.config->scheduler;
+    struct draft_scheduler *s = n->state.scheduler;
     if (!s->cursor.len && loop_now_ms(n->loop) >= s->retry_ms)
         buf_span(&s->cursor, keys_prefix(KEYS_DRAFT_DUE));
-    schedule_publish_next_draft(n);
+    publish_next_draft(n);
 }
 
 /* Removes finished drafts that are past their retention. Runs only on the leader. */
-void schedule_remove_old_drafts(struct node *n)
+static void remove_old_drafts(struct node *n)
 {
+    struct draft_scheduler *s = n->state.scheduler;
     int64_t now = loop_now_ms(n->loop), revision = kv_revision(n->machine.kv);
     int64_t days = n->params.drafts_keep_days;
     if (!replica_is_home_region_leader(n) || transfer_is_loading_snapshot(n) ||
         !cluster_can_serve_reads(n) || !replica_clock_is_trusted(n) ||
-        now < n->state.config->tidied_ms +
-                  (revision == n->state.config->tidied ? OLD_IDLE_SCAN_MS : OLD_SCAN_MS))
+        now < s->tidied_ms + (revision == s->tidied ? OLD_IDLE_SCAN_MS : OLD_SCAN_MS))
         return;
-    n->state.config->tidied_ms = now;
-    n->state.config->tidied = revision;
+    s->tidied_ms = now;
+    s->tidied = revision;
     struct request *old = ARENA_ARRAY(&n->turn, struct request, OLD_MAX);
     int64_t before_ms = days ? loop_wall_ms(n->loop) - days * 86400000 : INT64_MIN;
     size_t count = draft_build_retention_txns(
@@ -173,3 +194,40 @@ void schedule_remove_old_drafts(struct node *n)
         replica_add_to_metric_on_commit(n, &n->metrics.drafts_put_away, 1);
     }
 }
+
+static bool open_scheduler(struct node *n)
+{
+    struct draft_scheduler *s = n->state.scheduler = mem_zero(&n->alloc, sizeof(*s));
+    buf_open(&s->cursor, &n->alloc);
+    buf_open(&s->failure, &n->alloc);
+    return true;
+}
+
+static void close_scheduler(struct node *n)
+{
+    struct draft_scheduler *s = n->state.scheduler;
+    buf_close(&s->cursor);
+    buf_close(&s->failure);
+    mem_free(&n->alloc, s, sizeof(*s));
+}
+
+static bool on_iteration(struct node *n)
+{
+    publish_next_draft(n);
+    return false;
+}
+
+static void on_tick(struct node *n)
+{
+    publish_due_drafts(n);
+    remove_old_drafts(n);
+}
+
+const struct subsystem schedule_subsystem = {
+    .name = "schedule",
+    .open = open_scheduler,
+    .close = close_scheduler,
+    .runs_while_loading = true,
+    .iteration = on_iteration,
+    .tick = on_tick,
+};

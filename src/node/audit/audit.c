@@ -1,6 +1,7 @@
 /* The audit log: formats one JSON line per audited request, and writes and rotates the file on a
  * worker thread. */
-#include "node/config/config_int.h"
+#include "node/audit/audit_int.h"
+#include "api/rest/rest.h"
 #include "api/rest/change/rollout.h"
 #include "api/rest/config/export.h"
 #include <stdio.h>
@@ -135,7 +136,7 @@ static struct audit_note *note_open(struct node *n, const char *protocol, const 
                                     struct span user)
 {
     struct jsonw w;
-    if (!n->state.config->audit)
+    if (!n->state.audit)
         return NULL;
     struct audit_note *note = mem_zero(&n->alloc, sizeof(*note));
     note->nobody = !user.len;
@@ -169,7 +170,7 @@ static const char *protocol_of(const struct call *call)
 /* Starts a record with the caller, the API and the source address. */
 static struct audit_note *note_begin(struct call *call, const struct request *r)
 {
-    if (!call->node->state.config->audit)
+    if (!call->node->state.audit)
         return NULL;
     const char *from = call->from ? call->from->peer : "";
     /* A write that the node makes on a user's behalf, such as revoking a token, is attributed to
@@ -244,7 +245,7 @@ void audit_log_internal_write_with_fields(struct node *n, const struct request *
     note->is_attempt = r->type == REQUEST_TXN;
     if (r->type == REQUEST_TXN)
         write_requested_keys(&(struct jsonw){ .out = &note->asked, .comma = true }, &r->txn);
-    replica_observe_last_proposal(n, await_outcome(n->state.config->audit, note));
+    replica_observe_last_proposal(n, await_outcome(n->state.audit, note));
 }
 
 static void write_secret_reason(struct jsonw *w, const struct call *call)
@@ -338,7 +339,7 @@ static bool is_rate_limited(struct audit *a, const struct audit_note *note, enum
 static void write_line(struct node *n, const struct audit_note *note, enum err e,
                        const struct reply *reply, const struct machine_done *done)
 {
-    struct audit *a = n->state.config->audit;
+    struct audit *a = n->state.audit;
     struct jsonw w;
     CHECK(a != NULL);
     e = reply ? reply->err : e;
@@ -519,7 +520,7 @@ static void on_outcome(struct node *n, struct proposal_observer *observer, enum 
                        const struct reply *reply, const struct machine_done *done)
 {
     struct audit_note *note = (struct audit_note *)observer;
-    remove_from_pending(n->state.config->audit, note);
+    remove_from_pending(n->state.audit, note);
     if (reply && is_lost_attempt(note, reply, done)) {
         if (!note->call)
             audit_end(n, note, ERR_CONFLICT, NULL, NULL);
@@ -573,7 +574,7 @@ struct proposal_observer *audit_begin_write_record(struct call *call, const stru
     note->is_attempt = r->type == REQUEST_TXN && !r->goal && (call->rest || !r->plain);
     note->is_fenced = r->fence || (r->goal && r->goal->role_fingerprint);
     note->call = call;
-    return await_outcome(call->node->state.config->audit, note);
+    return await_outcome(call->node->state.audit, note);
 }
 
 void audit_log_request_outcome(struct call *call, const struct request *r, enum err e)
@@ -595,7 +596,7 @@ void audit_save_resource_keys(struct call *call, const struct call_resource *res
                               size_t count)
 {
     struct buf b;
-    if (!call->node->state.config->audit)
+    if (!call->node->state.audit)
         return;
     buf_open(&b, &call->node->alloc);
     write_resources(&(struct jsonw){ .out = &b, .comma = true }, resources, count);
@@ -605,7 +606,7 @@ void audit_save_resource_keys(struct call *call, const struct call_resource *res
 void audit_save_request_keys(struct call *call, const struct request *r)
 {
     struct buf b;
-    if (!call->node->state.config->audit || !request_writes(r))
+    if (!call->node->state.audit || !request_writes(r))
         return;
     buf_open(&b, &call->node->alloc);
     struct jsonw w = { .out = &b, .comma = true };
@@ -674,7 +675,7 @@ static struct span without_consul_token(struct span path)
 static void log_unproposed(struct call *call, const char *request,
                            const struct call_resource *resources, size_t count, enum err e)
 {
-    if (call->audited || !call->conn || !call->node->state.config->audit)
+    if (call->audited || !call->conn || !call->node->state.audit)
         return;
     struct audit_note *note = note_begin_for_caller(call);
     struct jsonw w = { .out = &note->text, .comma = true };
@@ -809,13 +810,13 @@ static void on_reopened(struct job *job)
 
 void audit_reopen_file(struct node *n)
 {
-    if (n->state.config->audit)
-        n->state.config->audit->reopen_wanted = true;
+    if (n->state.audit)
+        n->state.audit->reopen_wanted = true;
 }
 
-void audit_submit_pending_lines(struct node *n)
+static void submit_lines(struct node *n)
 {
-    struct audit *a = n->state.config->audit;
+    struct audit *a = n->state.audit;
     if (!a || a->busy)
         return;
     if (a->reopen_wanted) {
@@ -836,7 +837,13 @@ void audit_submit_pending_lines(struct node *n)
     audit_submit_searches(a);
 }
 
-bool audit_open(struct node *n)
+static bool on_iteration(struct node *n)
+{
+    submit_lines(n);
+    return false;
+}
+
+static bool audit_open(struct node *n)
 {
     if (!n->params.audit_log[0])
         return true;
@@ -859,25 +866,33 @@ bool audit_open(struct node *n)
     /* Not background priority: mq-deadline lets such I/O wait up to 10 s, which is too long for
      * audit lines. */
     a->worker = thread_open(&n->alloc, n->loop, "confman-audit", THREAD_NORMAL);
-    n->state.config->audit = a;
+    n->state.audit = a;
     return true;
 }
 
-void audit_close(struct node *n)
+static void audit_close(struct node *n)
 {
-    struct audit *a = n->state.config->audit;
+    struct audit *a = n->state.audit;
     if (!a)
         return;
     loop_timer_clear(n->loop, &a->slow_timer);
     thread_drain(a->worker);
     a->reopen_wanted = false;
-    audit_submit_pending_lines(n);
+    submit_lines(n);
     thread_drain(a->worker);
     thread_close(a->worker);
     if (a->file)
         file_close(a->file);
     buf_close(&a->lines);
     buf_close(&a->writing);
-    n->state.config->audit = NULL;
+    n->state.audit = NULL;
     mem_free(&n->alloc, a, sizeof(*a));
 }
+
+const struct subsystem audit_subsystem = {
+    .name = "audit",
+    .begin = audit_open,
+    .close = audit_close,
+    .runs_while_loading = true,
+    .iteration = on_iteration,
+};

@@ -5,12 +5,16 @@
  * Backups run on their own thread, so that a hanging network mount cannot delay checkpoints. If the
  * folder shares a disk with the data directory and space is short, old backups are deleted early.
  * If that is not enough, the new backup is skipped. */
+#include "node/backup/backup.h"
 #include <stdio.h>
 #include "base/check.h"
 #include "io/file/file.h"
-#include "node/call/backup_folder.h"
+#include "node/backup/folder.h"
 #include "node/call/download.h"
-#include "node/call/call_int.h"
+#include "io/thread/thread.h"
+#include "node/host/host.h"
+#include "node/params/slog.h"
+#include "node/replica/replica.h"
 
 enum {
     BACKUP_SCAN_S = 60, /* maximum time between folder scans; also the retry delay */
@@ -81,7 +85,7 @@ static void write_done(struct job *job)
 
 static void on_checkpoint(struct node *n, struct storage_source *source)
 {
-    struct backups *b = n->state.serve->backups;
+    struct backups *b = n->state.backups;
     if (source && b->worker) {
         b->source = *source;
         submit(b, write_run, write_done);
@@ -131,7 +135,7 @@ static void scan_done(struct job *job)
  * backup. */
 static bool begin_when_current(struct node *n)
 {
-    struct backups *b = n->state.serve->backups;
+    struct backups *b = n->state.backups;
     if (!b || !b->barrier || n->state.stopping)
         return false;
     CHECK(b->busy);
@@ -168,7 +172,7 @@ static void trim_done(struct job *job)
  * than the store in memory. */
 static void backups_tick(struct node *n)
 {
-    struct backups *b = n->state.serve->backups;
+    struct backups *b = n->state.backups;
     if (!b || b->busy || n->state.stopping)
         return;
     uint64_t size = n->mem.store->used, member_bytes = size + BACKUP_LEAVES_BYTES;
@@ -212,14 +216,14 @@ static bool is_overdue(const struct backups *b)
 
 static void measure(struct node *n, struct gauges *g)
 {
-    const struct backups *b = n->state.serve->backups;
+    const struct backups *b = n->state.backups;
     g->backup_newest_seconds = b ? (double)b->newest_s : 0;
     g->backup_overdue = b && is_overdue(b);
 }
 
 static void health(struct node *n, struct buf *out)
 {
-    const struct backups *b = n->state.serve->backups;
+    const struct backups *b = n->state.backups;
     if (b && is_overdue(b))
         buf_text(out, "backup: overdue; check backup-dir and this member's log\n");
 }
@@ -230,7 +234,7 @@ static bool start_backups(struct node *n)
 {
     if (!n->params.backup_dir[0] || node_is_copy(n))
         return true;
-    struct backups *b = n->state.serve->backups = mem_zero(&n->alloc, sizeof(*b));
+    struct backups *b = n->state.backups = mem_zero(&n->alloc, sizeof(*b));
     b->node = n;
     b->folder.dir = n->params.backup_dir;
     b->folder.data_dir = n->params.data_dir;
@@ -241,7 +245,7 @@ static bool start_backups(struct node *n)
 
 static void end_backups(struct node *n)
 {
-    struct backups *b = n->state.serve->backups;
+    struct backups *b = n->state.backups;
     if (!b || !b->worker)
         return;
     b->folder.cancelled = true;
@@ -251,8 +255,8 @@ static void end_backups(struct node *n)
 
 static void close_backups(struct node *n)
 {
-    if (n->state.serve->backups)
-        mem_free(&n->alloc, n->state.serve->backups, sizeof(struct backups));
+    if (n->state.backups)
+        mem_free(&n->alloc, n->state.backups, sizeof(struct backups));
 }
 
 const struct subsystem backups_subsystem = { .name = "backups",

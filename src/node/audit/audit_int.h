@@ -1,0 +1,49 @@
+/* audit_int: the state of the audit log's file and of its searches. */
+#pragma once
+#include "base/buf.h"
+#include "base/vec.h"
+#include "io/thread/thread.h"
+#include "node/audit/audit.h"
+#include "node/host/host.h"
+#include "node/params/slog.h"
+
+enum {
+    AUDIT_LOOK_BYTES_MAX = 64 << 20, /* bytes scanned by one search */
+    AUDIT_SEARCHES_MAX = 8,          /* concurrent searches */
+};
+
+struct audit_search;
+
+struct audit {
+    struct job job;
+    struct node *node;
+    struct worker *worker;
+    struct buf lines; /* Log lines not yet handed to the writer thread; owned by the event loop. */
+    /* Log lines being written; owned by the writer thread while `busy` is set. */
+    struct buf writing;
+    struct file *file; /* owned by the worker; NULL if it must be opened */
+    uint64_t size;
+    uint64_t bytes_max;
+    int files;
+    enum err err;
+    /* Rate-limits the log lines about unauthenticated callers. `nobody_lines` counts them in the
+     * one-second window that began at `nobody_ms`. */
+    int64_t nobody_ms;
+    int nobody_lines;
+    /* Audit records of proposed writes, oldest first. Their outcome is not known yet, and they have
+     * not been written to the audit log. */
+    struct audit_note *pending, **pending_end;
+    struct loop_timer slow_timer; /* logs the proposals that have been pending for too long */
+    bool busy, failed;
+    /* True if the log file should be reopened. Only the event loop accesses this field. */
+    bool reopen_wanted;
+    bool reopening;             /* the pending job reopens the file instead of writing */
+    struct audit_search *asked; /* searches not yet submitted to the worker */
+    size_t searches;            /* queued and running searches */
+    char why[256];
+    char path[PARAM_TEXT_MAX];
+};
+
+/* Hands the queued audit log searches to the writer thread. Call it after all pending log lines
+ * have been handed over, so that the searches see them. */
+void audit_submit_searches(struct audit *a);
