@@ -24,6 +24,7 @@ READY_SECONDS = 60
 STOP_SECONDS = 30
 WAIT_MIN_SECONDS = 60
 SEGMENT_BYTES = 64 << 20    # LOG_SEGMENT_BYTES; a spare of another size is thrown away
+SPARE_OF_DISK_THREAD = 1 << 63
 PORTS = range(10000, 32000)  # below what Linux takes for outgoing connections
 
 _ports = (PORTS[i % len(PORTS)] for i in itertools.count(os.getpid() * 100))
@@ -124,16 +125,17 @@ class Node(NodeClients):
         return command + self.args
 
     def give_spare(self):
-        """A server without a data directory writes a segment of zeros before it answers. A sparse
-        file reads the same and costs nothing, but its syncs are slower, so only pytest asks for it.
-        The server makes every later segment itself."""
+        """A server without a data directory fills two segments with zeros: its first and a spare.
+        A sparse file reads the same and costs nothing, but its syncs are slower, so only pytest
+        asks for it. The server makes every later segment itself."""
         sparse = self.kind == "confman" and os.environ.get("CONFMAN_SPARSE_LOG")
         if sparse and not os.path.exists(self.data):
             os.mkdir(self.data, 0o700)
-            spare = os.open(os.path.join(self.data, "spare-%016x" % 1),
-                            os.O_WRONLY | os.O_CREAT, 0o600)
-            os.ftruncate(spare, SEGMENT_BYTES)
-            os.close(spare)
+            for number in (1, SPARE_OF_DISK_THREAD | 1):
+                spare = os.open(os.path.join(self.data, "spare-%016x" % number),
+                                os.O_WRONLY | os.O_CREAT, 0o600)
+                os.ftruncate(spare, SEGMENT_BYTES)
+                os.close(spare)
 
     def start(self):
         assert self.process is None

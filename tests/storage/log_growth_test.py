@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import tempfile
 import unittest
+from unittest import mock
 
 import pytest
 
@@ -76,6 +77,16 @@ class LogGrowth(unittest.TestCase):
             node.start()
             wait_until(lambda: any(map(is_large, glob.glob(node.data + "/checkpoint-*"))), SECONDS,
                        "a checkpoint has the large value")
+
+    def test_a_new_directory_uses_the_spares_that_it_finds(self):
+        node = NewNode()
+        with mock.patch.dict(os.environ, CONFMAN_SPARSE_LOG="1"):
+            Node.give_spare(node)
+        given = {entry.inode() for entry in os.scandir(node.data)}
+        with node:
+            self.assertEqual(node.put("k", 1), 201)
+            self.assertEqual(node.sizes(), [64, 64])
+            self.assertLessEqual(given, {entry.inode() for entry in os.scandir(node.data)})
 
     def test_a_batch_that_is_larger_than_the_spare(self):
         with NewNode(args=["--request-bytes-max", str(12 * MIB)]) as node:

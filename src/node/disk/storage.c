@@ -195,7 +195,7 @@ static enum err read_segment_size(const struct storage *s, const char *path, uin
 }
 
 /* Keeps one spare and renames it to number 1, so that the numbers that the threads assign next are
- * unused. */
+ * unused. A directory without a log also keeps a spare of the disk thread, for its first segment. */
 static enum err tidy_spares(struct storage *s)
 {
     char path[PATH_BYTES], first[PATH_BYTES];
@@ -203,11 +203,15 @@ static enum err tidy_spares(struct storage *s)
     enum err e = ERR_OK;
     for (size_t i = 0; i < s->spares.n && e == ERR_OK; i++) {
         uint32_t bytes = 0;
-        storage_build_path(s, path, "spare-", s->spares.items[i]);
-        if (!kept)
+        uint64_t number = s->spares.items[i];
+        bool is_first_segment = !s->segments.n && !s->recycled.n && number & SPARE_OF_DISK_THREAD;
+        storage_build_path(s, path, "spare-", number);
+        if (!kept || is_first_segment)
             e = read_segment_size(s, path, &bytes);
-        if (e == ERR_OK && bytes) {
-            kept = s->spares.items[i];
+        if (is_first_segment && bytes == s->segment_bytes) {
+            VEC_PUSH(&s->recycled, s->alloc, number);
+        } else if (e == ERR_OK && bytes && !kept) {
+            kept = number;
             s->spare_found_bytes = bytes;
         } else if (e == ERR_OK) {
             e = file_remove(path);
