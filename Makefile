@@ -1,5 +1,5 @@
-# make             build ./confman; V=1 shows the commands, CC=clang selects the compiler
-# make run         install what is missing, build, and run one node with its data in ./data
+# make             build ./confman, fully optimized; V=1 shows the commands, CC=clang selects the compiler
+# make run         install what is missing, build quickly, and run one node with its data in ./data
 # make demo        the same, but three members with sample data and three small applications
 # make test        install what is missing, and run the unit, black-box and short cluster tests
 # make check       the rest of CI: linters, most suites under sanitizers, regions, the browser
@@ -47,7 +47,9 @@ FLAGS_lto     = $(FLAGS_release) -flto=auto -g1 -ffunction-sections
 # Places frequently used functions together, if the linker supports such a script.
 LAYOUT_lto    = $(shell f=-Wl,-T,tools/hot.ld; echo 'int main(void) { return 0; }' | \
                         $(CC) $(LDFLAGS) $$f -x c - -o $@.probe 2>/dev/null && echo $$f; rm -f $@.probe)
-FLAGS_quick   = -Og -g1 -D_FORTIFY_SOURCE=2 -fstack-protector-strong
+# For `make run` and `make test`. Only the layers that loop over bytes and keys are optimized at all.
+FLAGS_quick   = -g1 -fstack-protector-strong $(if $(filter $(INNER),$@),-Og -D_FORTIFY_SOURCE=2,-O0)
+INNER         = $(if $(filter %_test.o,$@),,$(foreach layer,base wire io core,$O/src/$(layer)/%))
 # The tests start thousands of processes. A position-independent build would relocate sanitizer data
 # at every start, and the leak check would scan 16 MB of data for UBSan's messages at every exit. So
 # undefined behaviour traps, which is reported as ILL with a backtrace; UBSAN= brings the messages back.
@@ -221,9 +223,10 @@ $O/replay/run: $(FUZZ:%.c=$O/replay/%.o) $O/tests/replay.o $(PURE) ; $(LINK) $(L
 objects: $(OBJ)
 fuzzers: $(FUZZ:%.c=$O/%)
 
+run demo: BUILD = quick
 run demo:
 	@tools/deps.sh run
-	+@$(MAKE) --no-print-directory all
+	+@$(MAKE) --no-print-directory BUILD=$(BUILD) all
 	@contrib/$@
 
 test check:
