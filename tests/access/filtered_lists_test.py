@@ -1,4 +1,5 @@
-"""Lists for a caller that may read only a part of them, and rate limits of multi-key changes."""
+"""Lists for a caller that may read only a part of them, and the rates and permissions that apply to
+requests for many keys."""
 import json
 import os
 import subprocess
@@ -8,13 +9,20 @@ import unittest
 import grpc
 import pytest
 
-from lib.node import Node, confman_bin, confman_only
-from lib.protocols import Exchange, add_listeners, b64
+from lib.discovery import DiscoveryTest, Request
+from lib.http_client import b64
+from lib.node import Node, confman_bin, confman_only, wait_until
+from lib.protocols import Exchange, add_listeners
 from lib.seal import make_key
+from lib.vault import vault_node
+from lib.web import curl
 
 FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
 NAMES = ["a-hidden", "cart.1", "cart.2", "m-hidden", "shop.1", "shop.2", "z-hidden"]
 VISIBLE = [name for name in NAMES if "hidden" not in name]
+
+
+# Lists for a caller that may read only a part of them, and rate limits of multi-key changes.
 
 
 @confman_only
@@ -338,3 +346,43 @@ class LargeLists(unittest.TestCase):
             self.assertIn(b"big8", output.lower())
         put_nine("x" * 1000000)
         self.assertIn(b"big8", list_configs(b"", timeout=60))
+
+
+# The rates and permissions that apply to requests for many keys.
+
+SLOW = {"rate": 1, "burst": 1}
+
+
+class ListScopeTest(DiscoveryTest):
+    def test_spring_counts_for_prefixes_inside_an_application(self):
+        self.must("PUT", "/v1/quotas/prefix/confman/config/default/shop/db/", SLOW)
+        wait_until(lambda: self.call("GET", "/spring/shop/default")[0] == 429, 60, "a refusal")
+        self.must("GET", "/spring/other/default")
+        self.must("GET", "/v1/config")
+
+    def test_spring_takes_four_applications_and_four_profiles(self):
+        self.assertEqual(len(self.must("GET", "/spring/a,b,c,d/p,q,r,s")["propertySources"]), 25)
+
+    def test_a_blocking_query_ends_when_its_user_may_see_other_services(self):
+        for name in ("db", "web"):
+            self.must("PUT", "agent/service/register", {"Name": name})
+        self.enable_auth()
+        prefix = "confman/service/default/"
+        reader, other = (self.add_reader(name, prefix + "db/") for name in ("reader", "other"))
+        changed, = self.block(["catalog/services"], reader)
+        unchanged, = self.block(["catalog/services"], other)
+        self.must("PUT", "/v1/roles/reader",
+                  {"permissions": [{"right": "read", "prefix": prefix + "web/"}]})
+        self.assertEqual(changed.result(), (200, {"web": []}))
+        self.must("PUT", "agent/service/register", {"Name": "db", "Tags": ["new"]})
+        self.assertEqual(unchanged.result(), (200, {"db": ["new"]}))
+
+
+@confman_only
+class VaultListTest(unittest.TestCase):
+    def test_a_list_counts_for_its_folder(self):
+        with vault_node() as node:
+            quota = "/v1/quotas/prefix/confman/secret/secret/team/"
+            self.assertEqual(Request(node.port, "PUT", quota, SLOW).result()[0], 200)
+            folder = node.vault + "/v1/secret/metadata/team?list=true"
+            wait_until(lambda: curl(folder).status == 429, 60, "a refusal")

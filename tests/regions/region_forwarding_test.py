@@ -1,10 +1,13 @@
-"""A request is forwarded only if the other region can serve all of it, and that region's refusals
-reach the client and the audit log unchanged."""
+"""Requests that are forwarded to another region: which ones, to which member, within which limits,
+and in every API."""
 import base64
 import contextlib
 import http.client
 import json
+import os
 import pathlib
+import resource
+import socket
 import subprocess
 import tempfile
 import unittest
@@ -13,10 +16,15 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
-from lib.discovery import b64
+from lib import http2
+from lib.cluster import Member
 from lib.etcd_api import pb
+from lib.grpc_client import Service
+from lib.http_client import b64
 from lib.node import confman_bin, confman_only
-from lib.regions import Federation, eventually, request
+from lib.region_secrets import put, reads, take_home, vault
+from lib.regions import PATIENCE, Federation, Region, eventually, request
+from lib.vault_servers import Client
 
 pytestmark = [pytest.mark.cluster, pytest.mark.check]
 
@@ -24,7 +32,11 @@ HOME = [("consistency", "home")]
 GLOBAL = [("consistency", "GLOBAL_QUORUM")]
 
 
-def put(key):
+# A request is forwarded only if the other region can serve all of it, and that region's refusals
+# reach the client and the audit log unchanged.
+
+
+def put_op(key):
     return pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"v"))
 
 
@@ -75,17 +87,17 @@ class Placement(unittest.TestCase):
     def test_compares_and_reads_count(self):
         shared = b"app/eu/mixed"
         nested = pb.RequestOp(request_txn=pb.TxnRequest(failure=[get(b"local")]))
-        cases = [(HOME, [shared], [put(key)]) for key in (b"local", b"r/a", b"us/a")]
-        cases += [(HOME, [b"us/a"], [put(shared)]), (HOME, [], [get(b"local"), get(shared)])]
+        cases = [(HOME, [shared], [put_op(key)]) for key in (b"local", b"r/a", b"us/a")]
+        cases += [(HOME, [b"us/a"], [put_op(shared)]), (HOME, [], [get(b"local"), get(shared)])]
         for level in HOME, GLOBAL:
-            cases += [(level, [b"local"], [put(shared)]), (level, [], [put(shared), nested])]
+            cases += [(level, [b"local"], [put_op(shared)]), (level, [], [put_op(shared), nested])]
         for level, compared, ops in cases:
             txn = pb.TxnRequest(compare=[modified_at(k, 0) for k in compared], success=ops)
             with self.assertRaisesRegex(grpc.RpcError, "has its home in eu", msg=(level, txn)):
                 self.kv.Txn(txn, metadata=level)
         for level, compared, written in (([], shared, b"local"), (GLOBAL, shared, b"local"),
                                          (HOME, b"us/a", b"local"), (HOME, b"r/a", shared)):
-            txn = pb.TxnRequest(compare=[modified_at(compared, 0)], success=[put(written)])
+            txn = pb.TxnRequest(compare=[modified_at(compared, 0)], success=[put_op(written)])
             self.assertTrue(self.kv.Txn(txn, metadata=level).succeeded)
 
     def test_a_transaction_does_not_read_keys_that_this_region_must_not_have(self):
@@ -97,7 +109,7 @@ class Placement(unittest.TestCase):
         key = b"app/eu/swap"
 
         def swap(revision, level):
-            txn = pb.TxnRequest(compare=[modified_at(key, revision)], success=[put(key)])
+            txn = pb.TxnRequest(compare=[modified_at(key, revision)], success=[put_op(key)])
             return self.kv.Txn(txn, metadata=level).succeeded
         self.assertTrue(swap(0, GLOBAL))
         for level in HOME, GLOBAL:
@@ -421,7 +433,7 @@ class Refusals(unittest.TestCase):
         self.vault("sys/policy/named", policy='path "a" {capabilities = ["read"]}')
         with contextlib.closing(self.us.door.api()) as kv:
             for method, message in ((kv.Put, pb.PutRequest(key=b"h/put")),
-                                    (kv.Txn, pb.TxnRequest(success=[put(b"h/txn")]))):
+                                    (kv.Txn, pb.TxnRequest(success=[put_op(b"h/txn")]))):
                 with self.assertRaises(grpc.RpcError):
                     method(message, metadata=HOME + [("token", self.key)])
         for log in self.logs:
@@ -445,3 +457,290 @@ class Refusals(unittest.TestCase):
         self.assert_audited(write(), "quota_exceeded")
         self.assertEqual([results(log) for log in self.logs],
                          [{"ok", "quota_exceeded"}, {"permission_denied", "quota_exceeded"}])
+
+
+def unseal_only(region: Region, chosen: Member | None) -> None:
+    for m in region.members:
+        request(m.port, "POST", "/v1/seal/" + ("unseal" if m is chosen else "seal"), {})
+        assert request(m.port, "GET", "/v1/seal").json["sealed"] == (m is not chosen)
+
+
+def connected_member(caller: Region, home: Region) -> Member:
+    last = [line for line in caller.door.log().splitlines() if "connected to a region" in line][-1]
+    return next(m for m in home.members if ":%d" % m.known_port in last)
+
+
+class FallbackTest(unittest.TestCase):
+    """A request from another region succeeds if some member of the home region can serve it."""
+
+    def test_one_unsealed_member_is_enough(self) -> None:
+        eu, us = self.enterContext(Federation(eu=3, us=1)).join()
+        write = "PUT", "secrets/db?consistency=GLOBAL_QUORUM", dict(data=dict(k="v"))
+        put(us, "db")
+        for m in eu.members:
+            unseal_only(eu, m)
+            put(us, "db")
+            us.do(*write, Idempotency_Key=m.name)
+            self.assertEqual(us.ask(*write, Idempotency_Key=m.name).status, 409)
+            version = us.get("secrets/db?consistency=home")["version"]
+        self.assertEqual(version, 7)
+
+        unseal_only(eu, None)
+        refused = us.ask(*write)
+        self.assertRegex(refused.json["detail"], "sealed on member .* of region eu")
+        self.assertNotIn("x-confman-declined", refused.headers)
+
+    def test_a_relay_tries_the_other_members(self) -> None:
+        f = self.enterContext(Federation(eu=2, us=1, ap=1))
+        eu, us, _ = f.join()
+        put(us, "db")
+        for m in eu.members:
+            f.proxy.tell("cut", m.number, us.door.number)
+            f.proxy.tell("cut", us.door.number, m.number)
+        eventually(lambda: any("through ap" in a["text"] for a in us.get("regions")["alarms"]))
+        for m in eu.members:
+            unseal_only(eu, m)
+            put(us, "db")
+
+    def test_keys_are_merged_and_conflicts_restored_with_sealed_members(self) -> None:
+        f = self.enterContext(Federation(us=1, eu=2))
+        us, eu = f.join()
+        with f.without(us):
+            take_home(eu)
+            for m in eu.members:
+                put(us, m.name)
+                eu.do("PUT", "secrets/" + m.name, dict(data=dict(k="v")))
+            put(us, "merged")
+            unseal_only(eu, None)
+        eventually(lambda: eu.count("confman/keyring/"), "the sealed leader keeps the lost keys")
+        for m in eu.members:
+            unseal_only(eu, m)
+            eventually(lambda: us.ask("GET", "secrets/merged?consistency=home").status == 200)
+            found = [c for c in us.get("conflicts")["items"] if c["key"].endswith("/" + m.name)]
+            us.do("POST", "conflicts/%s:restore?force=true" % found[0]["id"])
+            eventually(lambda: reads(us, m.name))
+
+    def test_a_member_that_stops_or_loses_its_cluster(self) -> None:
+        f = self.enterContext(Federation(eu=3, us=1))
+        eu, us = f.join()
+        put(us, "db")
+        stopped = connected_member(us, eu)
+        stopped.stop()
+        put(us, "db")
+        stopped.start().wait_ready(PATIENCE)
+        f.settle()
+
+        lost = connected_member(us, eu)
+        for m in set(eu.members) - {lost}:
+            f.proxy.tell("cut", m.number, lost.number)
+            f.proxy.tell("cut", lost.number, m.number)
+        us.get("secrets/db?consistency=home")
+        eventually(lambda: put(us, "db") and connected_member(us, eu) is not lost)
+
+
+# Limits on the requests that a member forwards to another region, and on their responses.
+
+LOGIN_CALLS_MAX = 1000
+
+
+def test_a_forwarded_grpc_response_reserves_memory() -> None:
+    size, read = 800_000, pb.RangeRequest(key=b"h/a")
+    with Federation(["--answer-bytes-max", str(size * 2)], eu=1, us=1) as federation:
+        eu, us = federation.join()
+        eu.cli("region", "share", "h/", "home")
+        federation.settle()
+        kv = federation.enter_context(contextlib.closing(us.door.api()))
+        kv.Put(pb.PutRequest(key=b"h/a", value=bytes(size)), metadata=HOME)
+        headers = http2.call_headers() + http2.literal(b"consistency", b"home")
+        with socket.create_connection(("127.0.0.1", us.door.port)) as unread:
+            unread.sendall(http2.PREFACE + http2.frame(http2.SETTINGS, 0, 0) +
+                           http2.frame(http2.HEADERS, http2.END_HEADERS, 1, headers) +
+                           http2.frame(http2.DATA, http2.END_STREAM, 1,
+                                       http2.grpc_message(read.SerializeToString())))
+            with unread.makefile("rb") as response:
+                response.read(10_000)
+            with pytest.raises(grpc.RpcError, match="too many"):
+                kv.Range(read, metadata=HOME)
+            with pytest.raises(grpc.RpcError, match="was executed"):
+                kv.Put(pb.PutRequest(key=b"h/a", value=b"x" * size, prev_kv=True), metadata=HOME)
+        eventually(lambda: not us.door.metrics()["confman_answer_bytes"])
+        assert kv.Range(read, metadata=HOME).kvs[0].value == b"x" * size
+
+
+def test_logins_do_not_ask_the_home_region_while_many_requests_are_forwarded() -> None:
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    with Federation(eu=1, us=1) as federation:
+        eu, us = federation.join()
+        vault(eu, "auth/approle/role/app", role_id="app")
+        known = vault(eu, "auth/approle/role/app/secret-id").json["data"]["secret_id"]
+        federation.settle()
+        index = int(request(us.consul, "GET", "/v1/kv/a?dc=eu").headers["x-consul-index"])
+
+        def forwarded() -> float:
+            return float(us.door.metrics()["confman_region_requests_sent_total"])
+
+        def start_blocking_queries(count: int) -> None:
+            before = forwarded()
+            for _ in range(count):
+                s = federation.enter_context(socket.create_connection(("127.0.0.1", us.consul)))
+                s.sendall(b"GET /v1/kv/a?dc=eu&index=%d HTTP/1.1\r\nHost: localhost\r\n\r\n"
+                          % index)
+            eventually(lambda: forwarded() >= before + count)
+
+        def login_asks_home() -> bool:
+            before = forwarded()
+            assert vault(us, "auth/approle/login", role_id="app", secret_id="new").status == 400
+            return forwarded() > before
+
+        start_blocking_queries(LOGIN_CALLS_MAX - 1)
+        assert login_asks_home()
+        start_blocking_queries(1)
+        assert not login_asks_home()
+        assert vault(us, "auth/approle/login", role_id="app", secret_id=known).status == 200
+
+
+class Forwarding(unittest.TestCase):
+    """A request that is forwarded to the home region keeps its ID, and its list is paged only
+    once."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.federation = federation = cls.enterClassContext(Federation(eu=1, us=1))
+        home = federation.ready()[0].door
+        home.stop()
+        home.args += ["--audit-log", os.path.join(federation.folder, "audit.log")]
+        home.start()
+        cls.eu, cls.us = federation.join()
+
+    def test_the_home_region_logs_the_generated_id(self):
+        mine = self.us.do("PUT", "config/a", dict(value=1)).headers["x-request-id"]
+        eventually(lambda: mine in [one.get("request_id") for one in self.eu.get("audit")["items"]],
+                   "the home region logs the ID")
+
+    def test_a_write_whose_response_cannot_be_forwarded(self):
+        self.eu.cli("region", "share", "big/", "home")
+        self.federation.settle()
+        for i in range(8):
+            self.eu.do("PUT", "keys/big/%d" % i, bytes(1000000))
+        self.federation.settle()
+        write = pb.RequestOp(request_put=pb.PutRequest(key=b"big/written", value=b"yes"))
+        read = pb.RequestOp(request_range=pb.RangeRequest(key=b"big/", range_end=b"big0"))
+        with contextlib.closing(self.us.door.api()) as api, \
+                self.assertRaises(grpc.RpcError) as refused:
+            api.Txn(pb.TxnRequest(success=[write] + [read] * 10), timeout=PATIENCE,
+                    metadata=[("consistency", "home")])
+        self.assertIn("was executed", refused.exception.details())
+        self.eu.sees("big/written", "yes")
+
+    def test_a_list_from_the_home_region(self):
+        for name in "abc":
+            self.eu.do("PUT", "flags/" + name, dict(enabled=True))
+        path = "flags?consistency=home&page_size=2"
+        first = self.us.get(path)
+        second = self.us.get(path + "&page_token=" + first["next_page_token"])
+        self.assertEqual([[flag["name"] for flag in page["items"]] for page in (first, second)],
+                         [["a", "b"], ["c"]])
+        self.assertNotIn("next_page_token", second)
+
+
+# Vault's API, Consul's API and etcd's JSON gateway outside the home region.
+
+SELF = "auth/token/lookup-self"
+
+
+class OutsideTheHome(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.all = cls.enterClassContext(Federation(eu=1, us=1))
+        cls.eu, cls.us = cls.all.join()
+        cls.eu.cli("region", "share", "carts/", "replicated")
+        cls.eu.do("PUT", "roles/app", dict(permissions=[
+            dict(right="readwrite", prefix="confman/secret/secret/app/")]))
+        for user, role in (("root", "root"), ("ann", "app")):
+            cls.eu.do("PUT", "users/" + user, dict(roles=[role]))
+            cls.eu.do("POST", f"users/{user}?action=password", dict(password="pw"))
+        cls.all.settle()
+        for r in (cls.us, cls.eu):
+            r.cli("auth", "enable")
+            session = r.do("POST", "login", dict(user="root", password="pw")).json
+            r.headers["authorization"] = "Bearer " + session["token"]
+
+    def login(self, user):
+        return Client(self.us.vault).login("userpass/login/" + user, password="pw")
+
+    def test_a_user_writes_secrets(self):
+        ann = self.login("ann")
+        for n in range(2):
+            ann.write("secret/data/app/db", data=dict(n=n))
+            self.assertEqual(self.eu.get("secrets/app/db")["data"], dict(n=n))
+            self.eu.do("POST", "secrets?action=rotate")
+        self.assertEqual(ann.ask("PUT", "secret/data/other", dict(data=dict(n=1)))[0], 403)
+
+    def test_revoked_tokens_stay_revoked(self):
+        root = self.login("root")
+        self.eu.do("PUT", "users/billing", dict(roles=["app"]))
+        self.eu.do("PUT", "service-accounts/ci", dict(roles=["app"]))
+        key = self.eu.do("POST", "service-accounts/ci?action=key", {}).json["key"]
+        self.all.settle()
+        of_user = root.login("approle/login", **root.approle("billing"))
+        of_mount = root.login("approle/login", **root.approle("shop", token_policies="app"))
+        of_account = Client(self.us.vault, key).login("token/create")
+        with self.all.without(self.us):
+            for disabled in (True, False):
+                self.eu.do("PUT", "service-accounts/ci", dict(roles=["app"], disabled=disabled))
+        self.us.do("DELETE", "users/billing")
+        self.us.do("PUT", "users/billing", dict(roles=["app"]))
+        self.assertEqual([t.status(SELF) for t in (of_user, of_account, of_mount)], [403, 403, 200])
+        root.must("DELETE", "sys/auth/approle")
+        self.assertEqual(of_mount.status(SELF), 403)
+
+    def test_guarantees_fail_without_the_home(self):
+        def put():
+            return request(self.us.door.port, "POST", "/v3/kv/put?consistency=GLOBAL_QUORUM",
+                           dict(key="Y2FydHMvNA==", value="MQ=="), self.us.headers)
+
+        def services(query):
+            return request(self.us.consul, "GET", "/v1/catalog/services?dc=eu" + query, None,
+                           self.us.headers)
+        eventually(lambda: put().status == 200)
+        eventually(lambda: services("&consistent").headers.get(
+            "x-consul-effective-consistency") == "consistent")
+        for name in "first", "second":
+            registered = request(self.eu.consul, "PUT", "/v1/agent/service/register",
+                                 dict(Name=name, Port=80), self.eu.headers)
+            self.assertEqual(registered.status, 200)
+            self.assertIn(name, services("&consistent").json)
+            for path in "health/service/", "catalog/service/":
+                found = request(self.us.consul, "GET", f"/v1/{path}{name}?dc=eu&consistent", None,
+                                self.us.headers)
+                self.assertEqual(len(found.json), 1)
+        eventually(lambda: services("&leader").status == services("&max_stale=1s").status == 200)
+        with self.all.without(self.eu):
+            self.assertEqual(services("&consistent").status, 500)
+            self.assertEqual(services("").status, 200)
+            self.assertEqual(services("&max_stale=1ms").status, 500)
+            self.assertIn(put().status, (503, 504))
+
+    def test_consul_forwards_the_namespace_header(self):
+        headers = {**self.us.headers, "X-Consul-Namespace": "staging"}
+        self.assertEqual(request(self.eu.consul, "PUT", "/v1/agent/service/register?ns=staging",
+                                 dict(Name="staged"), self.eu.headers).status, 200)
+        path = "/v1/catalog/service/staged?dc=eu&consistent"
+        eventually(lambda: request(self.us.consul, "GET", path, None, headers).status == 200)
+        self.assertEqual(len(request(self.us.consul, "GET", path, None, headers).json), 1)
+
+
+def test_a_forwarded_grpc_write_keeps_its_consistency_level():
+    with Federation(eu=1, us=1, ap=1, sa=1) as federation:
+        _, us, ap, sa = federation.join()
+        with grpc.insecure_channel(us.door.endpoint) as channel:
+            configs, quorum = Service(channel, "Configs"), [("consistency", "GLOBAL_QUORUM")]
+            configs.Set(key="a", value=b"1", headers=quorum)
+            for headers in quorum, [("consistency", "home")]:
+                assert configs.Get(key="a", linearizable=True, headers=headers).value == b"1"
+            for region in ap, sa:
+                region.door.kill()
+            configs.Set(key="a", value=b"2")
+            with pytest.raises(grpc.RpcError, match="majority"):
+                configs.Set(key="a", value=b"3", headers=quorum)

@@ -1,13 +1,19 @@
-"""Writes of secrets and transactions: concurrent ones, and those with options that do not exist."""
+"""Writes of secrets: concurrency, options, the audited reason, and which versions are kept."""
 import contextlib
+import json
 import unittest
+from pathlib import Path
+from typing import Any
 
 import grpc
+import pytest
 
-from lib.grpc_client import pb
+from lib.grpc_client import Service, pb
 from lib.node import confman_only
 from lib.protocols import Exchange
 from lib.vault import vault_node
+from lib.vault_servers import Confman
+from lib.web import curl
 
 SECONDS = 60
 WRITERS = 40
@@ -15,6 +21,9 @@ WRITERS = 40
 
 @confman_only
 class SecretWrites(unittest.TestCase):
+    """Writes of secrets and transactions: concurrent ones, and those with options that do not
+    exist."""
+
     @classmethod
     def setUpClass(cls):
         cls.node = cls.enterClassContext(vault_node())
@@ -109,3 +118,98 @@ class SecretWrites(unittest.TestCase):
             channel.unary_unary("/confman.v1.Secrets/Set")(request, timeout=SECONDS,
                                                            metadata=[("dry_run", "true")])
         self.assertEqual(refusal.exception.code(), grpc.StatusCode.INVALID_ARGUMENT)
+
+
+# The audit log has the reason for a change to a secret, in every protocol.
+
+
+@confman_only
+def test_reasons_of_writes(tmp_path: Path) -> None:
+    log = tmp_path / "audit.log"
+    with (vault_node(args=["--audit-log", str(log)]) as node,
+          grpc.insecure_channel(node.endpoint) as channel):
+        secrets: Any = Service(channel, "Secrets")
+        secrets.Set(path="a", data="{}")
+        secrets.Set(path="a", data="{}", reason="set")
+        with pytest.raises(grpc.RpcError):
+            secrets.Set(path="a", data="{}", if_version=7, reason="refused")
+        for reason, url in (("rest", node.url + "/v1/secrets/a"),
+                            ("vault", node.vault + "/v1/secret/data/a")):
+            curl(url, "-X", "PUT", "-H", "content-type: application/json",
+                 "-H", "X-Confman-Reason: " + reason, body=b'{"data": {"a": "b"}}')
+        secrets.Delete(path="a", reason="delete")
+        secrets.Delete(path="a", all=True, reason="remove")
+        node.stop()
+    records = [json.loads(line) for line in log.read_text().splitlines()]
+    assert [r["namespace"] for r in records if r.get("reason") == "refused"] == ["secret"]
+    assert {r["reason"]: r["result"] == "ok" for r in records if "reason" in r} == dict(
+        set=True, refused=False, rest=True, vault=True, delete=True, remove=True)
+
+
+def logged_reasons(log: Path) -> list[str]:
+    return [r["reason"] for r in map(json.loads, log.read_text().splitlines()) if "reason" in r]
+
+
+@confman_only
+def test_a_reason_in_grpc_metadata(tmp_path: Path) -> None:
+    log = tmp_path / "audit.log"
+    with (vault_node(args=["--audit-log", str(log)]) as node,
+          grpc.insecure_channel(node.endpoint) as channel):
+        secrets: Any = Service(channel, "Secrets")
+        secrets.Set(path="a", data="{}", headers=[("x-confman-reason", "ticket 7")])
+    assert set(logged_reasons(log)) == {"ticket 7"}
+
+
+@confman_only
+@pytest.mark.parametrize("api", ["rest", "vault"])
+def test_a_long_reason_is_cut_between_characters(tmp_path: Path, api: str) -> None:
+    log, kept = tmp_path / "audit.log", "a" * 1023
+    with vault_node(args=["--audit-log", str(log)]) as node:
+        curl(node.url + "/v1/secrets/a" if api == "rest" else node.vault + "/v1/secret/data/a",
+             "-X", "PUT", "-H", "content-type: application/json",
+             "-H", "X-Confman-Reason: %s\u00e4" % kept, body=b'{"data": {"a": "b"}}')
+    assert logged_reasons(log)[-1] == kept
+
+
+@confman_only
+class RetentionTest(unittest.TestCase):
+    """Which versions of a secret are kept when it and its mount both have max_versions."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.root = Confman()
+        cls.addClassCleanup(cls.root.close)
+        cls.root.write("secret/config", max_versions=20)
+
+    def kept(self, path):
+        return sorted(map(int, self.root.read("secret/metadata/" + path)["versions"]))
+
+    def write(self, path, own_max, times, value="x"):
+        self.root.write("secret/metadata/" + path, max_versions=own_max)
+        for _ in range(times):
+            self.root.write("secret/data/" + path, data=dict(a=value))
+
+    def test_the_larger_maximum_applies(self):
+        self.write("smaller", 2, 22)
+        self.assertEqual(self.kept("smaller"), list(range(3, 23)))
+        self.write("larger", 21, 22)
+        self.assertEqual(self.kept("larger"), list(range(2, 23)))
+
+    def test_metadata_removes_no_version(self):
+        self.write("meta", 0, 3)
+        self.root.write("secret/metadata/meta", max_versions=1)
+        self.root.native("POST", "secrets/meta?action=configure", custom=dict(owner="red"))
+        self.assertEqual(self.kept("meta"), [1, 2, 3])
+
+    def test_further_versions_give_way_to_a_write(self):
+        self.write("large", 2, 19, "x" * 60000)
+        self.assertEqual(self.kept("large"), list(range(3, 20)))
+
+    def test_the_native_api_follows_vault_for_imported_secrets_only(self):
+        versions = {str(i): dict(data=dict(a=i)) for i in (1, 2, 3)}
+        self.root.write("sys/import/secret", secrets=dict(
+            imported=dict(max_versions=2, current_version=3, versions=versions)))
+        self.write("native", 2, 3)
+        for path, kept in (("imported", [1, 2, 3, 4]), ("native", [3, 4])):
+            self.root.native("PUT", "secrets/" + path, data=dict(a=4))
+            self.assertEqual(self.kept(path), kept)

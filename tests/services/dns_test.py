@@ -17,6 +17,7 @@ import dns.rcode
 import dns.rdatatype
 import pytest
 
+from lib.cluster import Cluster
 from lib.dns_client import (HOST, SECONDS, SLOW_SECONDS, Daemon, addresses, answers, ask, connects,
                             free_both)
 from lib.dns_recursor import Recursor, reply_to
@@ -505,7 +506,6 @@ remote-control:
   name: "consul"
   %(kind)s-addr: 127.0.0.1@%(dns_port)d
 """
-
 # Beside the set-up of docs/services/proxies.md: where it tells how it is, and where it may write.
 HAPROXY = "global\n  stats socket %(folder)s/stats level admin\n"
 NGINX = """daemon off;
@@ -619,3 +619,18 @@ class Balancer(DnsTest):
             again.put("shop", "10.4.0.99")
             wait_until(lambda: len(up()) == 2, SLOW_SECONDS, "it goes on after a restart")
             again.close()
+
+
+@pytest.mark.cluster
+class WithoutStateTest(unittest.TestCase):
+    """DNS at a member that has not received any state yet."""
+
+    def test_it_does_not_deny_a_service(self):
+        cluster, port = Cluster(3), free_both()
+        for member in cluster.members.values():
+            self.addCleanup(member.close)
+        alone = cluster.members[1]
+        alone.args = ["--listen-dns", "127.0.0.1:%d" % port]
+        alone.start()
+        wait_until(lambda: connects(port) and alone.status(), 60, "the member runs")
+        self.assertEqual(ask(port, "web.service.consul").rcode(), dns.rcode.SERVFAIL)

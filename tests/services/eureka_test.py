@@ -1,16 +1,22 @@
-"""Clients of Netflix's Eureka: what they register, renew, override and read, in JSON and XML, and
-that the other doors speak of the same instances."""
+"""Eureka's API: what clients register, renew, override and read in JSON and XML, instances with
+several copies, large lists, and the same instances in the other APIs."""
 import base64
+import concurrent.futures
 import gzip
+import http.client
 import json
+import socket
+import struct
 import unittest
 import xml.etree.ElementTree as tree
 
 import consul
+import pytest
 
 from lib.dns_client import addresses, ask, free_both
 from lib.eureka import info
 from lib.node import Node, confman_only, free_port, wait_until
+from lib.threads import thread_names
 from lib.web import curl
 
 SECONDS = 60
@@ -19,6 +25,9 @@ JSON = ("-H", "accept: application/json")
 
 @confman_only
 class EurekaTest(unittest.TestCase):
+    """Clients of Netflix's Eureka: what they register, renew, override and read, in JSON and XML,
+    and that the other doors speak of the same instances."""
+
     @classmethod
     def setUpClass(cls):
         cls.dns, cls.consul_port = free_both(), free_port()
@@ -321,3 +330,217 @@ class EurekaTest(unittest.TestCase):
         allow = self.ask("PATCH", "apps/BAD", None, 405).headers["allow"]
         self.assertEqual(allow, "GET, HEAD, POST")
         self.ask("GET", "apps/BAD", None, 404)
+
+
+PREFIX = "confman/service/default/shop/"
+
+
+def encode(text):
+    return base64.b64encode(text.encode()).decode()
+
+
+def address(host):
+    return "10.1.%d.%d" % divmod(host, 256)
+
+
+@confman_only
+class EurekaCopiesTest(unittest.TestCase):
+    """Eureka writes to an instance that is registered from several hosts, as after a partition."""
+
+    def setUp(self):
+        self.node = Node(args=["--trusted-proxies", "127.0.0.1"])
+        self.addCleanup(self.node.close)
+        self.node.start()
+        self.headers = {"content-type": "application/json", "accept": "application/json"}
+
+    def send(self, method, path, body=None, host=0, status=200):
+        connection = http.client.HTTPConnection(self.node.url.removeprefix("http://"), timeout=60)
+        self.addCleanup(connection.close)
+        connection.request(method, path, json.dumps(body) if body is not None else None,
+                           {**self.headers, "x-forwarded-for": address(host)})
+        response = connection.getresponse()
+        data = response.read()
+        self.assertEqual(response.status, status, data)
+        return data and json.loads(data)
+
+    def register(self, host, **more):
+        self.send("POST", "/eureka/apps/SHOP",
+                  {"instance": info("shop", "h", instanceId="shop", **more)}, host, 204)
+
+    def copy_to(self, hosts):
+        """Copies the record of host 0."""
+        keys = [encode(PREFIX + address(host) + "/shop") for host in (0, *hosts)]
+        value = self.send("POST", "/v3/kv/range", {"key": keys[0]})["kvs"][0]["value"]
+        for at in range(1, len(keys), 100):
+            self.send("POST", "/v3/kv/txn", {"success": [
+                {"request_put": {"key": key, "value": value}} for key in keys[at:at + 100]]})
+
+    def statuses(self):
+        apps = self.send("GET", "/eureka/apps")["applications"]["application"]
+        return [i["status"] for app in apps for i in app["instance"]]
+
+    def test_concurrent_registrations_keep_a_copy(self):
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            for attempt in range(30):
+                self.register(0)
+                self.copy_to([1])
+                list(pool.map(lambda host: self.register(host, metadata={"a": "b"}), (0, 1)))
+                self.assertIn("UP", self.statuses(), attempt)
+
+    @pytest.mark.check
+    def test_an_override_survives_a_concurrent_change_of_host(self):
+        steps = [("PUT", "?value=OUT_OF_SERVICE", "OUT_OF_SERVICE"), ("DELETE", "", "UP")]
+        self.register(0)
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            for host, (method, query, expected) in enumerate(steps * 40, 1):
+                calls = [(self.register, host),
+                         (self.send, method, "/eureka/apps/SHOP/shop/status" + query)]
+                for future in [pool.submit(*call) for call in calls[::1 if host & 2 else -1]]:
+                    future.result()
+                self.assertEqual(self.statuses(), [expected], host)
+
+    def test_many_unchanged_copies_do_not_exhaust_the_stack(self):
+        self.register(0)
+        self.copy_to(range(1, 3000))
+        self.send("DELETE", "/eureka/apps/SHOP/shop/status")
+
+    def test_an_override_does_not_revive_an_expired_copy(self):
+        self.register(0, status="DOWN", leaseInfo={"durationInSecs": 1})
+        wait_until(lambda: not self.statuses(), 60, "the lease expires")
+        self.send("PUT", "/eureka/apps/SHOP/shop/status?value=UP")
+        self.assertEqual(self.statuses(), [])
+
+    def test_a_caller_limited_to_its_host_can_register(self):
+        self.register(0)
+        self.copy_to([1])
+        for name in ("root", "shop"):
+            self.send("POST", "/v3/auth/user/add", {"name": name, "password": "secret"})
+            self.send("POST", "/v3/auth/role/add", {"name": name})
+            self.send("POST", "/v3/auth/user/grant", {"user": name, "role": name})
+        for kind in ("service", "health", "maintenance"):
+            own = PREFIX.replace("service", kind) + address(0)
+            self.send("POST", "/v3/auth/role/grant", {"name": "shop", "perm": {
+                "permType": "READWRITE", "key": encode(own + "/"), "range_end": encode(own + "0")}})
+        self.send("POST", "/v3/auth/enable", {})
+        self.headers["authorization"] = "Basic " + encode("shop:secret")
+        self.register(0)
+        self.send("DELETE", "/eureka/apps/SHOP/shop", status=403)
+        self.headers["authorization"] = "Basic " + encode("root:secret")
+        self.assertEqual(self.statuses(), ["UP"])
+        # Move from host 1, first without and then with permission to read its record.
+        for _ in range(2):
+            self.headers["authorization"] = "Basic " + encode("shop:secret")
+            self.register(0)
+            self.headers["authorization"] = "Basic " + encode("root:secret")
+            self.register(1)
+            self.send("POST", "/v3/auth/role/grant", {"name": "shop", "perm": {
+                "permType": "READ", "key": encode(PREFIX + address(1) + "/shop")}})
+
+
+INSTANCES = 200
+METADATA = {f"k{i}": "v" * 1000 for i in range(40)}
+
+
+def request(node: Node, method: str, path: str, body: object = None,
+            accept: str = "application/json", encoding: str = "identity") -> tuple[int, bytes]:
+    link = http.client.HTTPConnection(node.endpoint, timeout=120)
+    link.request(method, "/eureka/" + path, None if body is None else json.dumps(body),
+                 {"Content-Type": "application/json", "Accept": accept,
+                  "Accept-Encoding": encoding})
+    response = link.getresponse()
+    data = response.read()
+    link.close()
+    return response.status, data
+
+
+def register(node: Node, number: int) -> None:
+    app = f"app{number % 7}"
+    body = dict(instance=info(app, f"h{number}", metadata=METADATA,
+                              leaseInfo=dict(durationInSecs=3600)))
+    assert request(node, "POST", "apps/" + app, body)[0] == 204
+
+
+def fill(node: Node) -> None:
+    for number in range(INSTANCES):
+        register(node, number)
+
+
+def request_list_and_leave(node: Node) -> None:
+    host, port = node.endpoint.split(":")
+    with socket.create_connection((host, int(port))) as link:
+        # Close with a reset, since a client that has only closed its sending side may still read.
+        link.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        link.sendall(b"GET /eureka/apps HTTP/1.1\r\nHost: localhost\r\n"
+                     b"Accept: application/json\r\n\r\n")
+        assert request(node, "GET", "instances/h0:app0:8080")[0] == 200
+
+
+def count_instances(body: bytes) -> int:
+    """Also checks that the hash code describes the listed instances."""
+    apps = json.loads(body)["applications"]
+    count = sum(len(app["instance"]) for app in apps["application"])
+    assert apps["apps__hashcode"] == f"UP_{count}_"
+    return count
+
+
+@confman_only
+@pytest.mark.check
+@pytest.mark.races
+class EurekaLargeListTest(unittest.TestCase):
+    """Eureka lists above 4 MB, which a worker thread finishes from a copy of the instances."""
+
+    def test_a_worker_thread_writes_the_same_instances_as_the_core_thread(self) -> None:
+        with Node() as node:
+            fill(node)
+            apps = [json.loads(request(node, "GET", f"apps/APP{i}")[1])["application"]
+                    for i in range(7)]
+            for path in "apps", "apps/delta":
+                plain = request(node, "GET", path)[1]
+                self.assertEqual(json.loads(plain)["applications"]["application"], apps)
+                self.assertEqual(count_instances(plain), INSTANCES)
+                self.assertEqual(gzip.decompress(request(node, "GET", path, encoding="gzip")[1]),
+                                 plain)
+            self.assertIn("confman-encode", thread_names(node))
+
+    def test_concurrent_requests_get_consistent_lists_while_instances_register(self) -> None:
+        with Node() as node, concurrent.futures.ThreadPoolExecutor(12) as pool:
+            fill(node)
+            lists = [pool.submit(request, node, "GET", path, encoding="gzip")
+                     for path in ("apps", "apps/delta") * 6]
+            for number in range(INSTANCES, INSTANCES + 30):
+                register(node, number)
+            for future in lists:
+                status, body = future.result()
+                self.assertEqual(status, 200)
+                self.assertGreaterEqual(count_instances(gzip.decompress(body)), INSTANCES)
+            wait_until(lambda: count_instances(request(node, "GET", "apps")[1]) == INSTANCES + 30,
+                       60, "the list has the new instances")
+
+    def test_a_client_that_disconnects_does_not_hold_up_the_others(self) -> None:
+        with Node() as node:
+            fill(node)
+            request_list_and_leave(node)
+            self.assertEqual(count_instances(request(node, "GET", "apps")[1]), INSTANCES)
+
+    def test_a_retry_gets_the_list_that_was_written_for_a_client_that_left(self) -> None:
+        def retry_gets_the_first_list() -> bool:
+            with Node() as node:
+                fill(node)
+                request_list_and_leave(node)
+                register(node, INSTANCES)
+                return count_instances(request(node, "GET", "apps")[1]) == INSTANCES
+
+        # On a stalled machine the cached list can expire before the retry.
+        self.assertTrue(any(retry_gets_the_first_list() for _ in range(3)))
+
+    def test_a_list_above_the_response_limit_is_refused(self) -> None:
+        with Node(args=["--answer-bytes-max", str(12 << 20)]) as node:
+            fill(node)
+            # XML needs five bytes for "&", so the copies fit into the limit but the list does not.
+            for number in range(40):
+                body = dict(instance=info("z", f"h{number}", metadata=dict(k="&" * 40000)))
+                self.assertEqual(request(node, "POST", "apps/z", body)[0], 204)
+            status, text = request(node, "GET", "apps", accept="application/xml")
+            self.assertEqual((status, json.loads(text)["code"]), (413, "answer_too_large"))
+            self.assertIn("request one application", json.loads(text)["detail"])
+            self.assertEqual(count_instances(request(node, "GET", "apps")[1]), INSTANCES + 40)

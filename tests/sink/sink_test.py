@@ -1,9 +1,11 @@
-"""Sinks to PostgreSQL, Redis, Kafka's mock and a webhook. tests/sink/chaos.py kills them."""
+"""Sinks to PostgreSQL, Redis, Kafka's mock and a webhook, their logins, and a full store.
+tests/sink/chaos.py kills real targets."""
 import json
 import os
 import shutil
 import threading
 import unittest
+from pathlib import Path
 
 import pytest
 
@@ -13,6 +15,9 @@ from lib.sink_case import FLAG, MARKER, SinkCase, raw_put, values
 from lib.sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli,
                               files_with, private_file, put, status_of)
 from lib.web import curl
+
+
+# Sinks to PostgreSQL, Redis, Kafka's mock and a webhook. tests/sink/chaos.py kills them.
 
 
 @confman_only
@@ -277,3 +282,76 @@ class RedisTest(SinkCase):
         self.arrives("a", 40)
         os.remove(folder + "/cache.yaml")
         wait_until(lambda: "stopped" in cli(node, "sink", "list", *root), SECONDS, "it stops")
+
+
+class SinkLoginTest(SinkCase):
+    """A sink logs in again when the server no longer accepts its token."""
+
+    def setUp(self):
+        self.node = self.enterContext(Node(args=["--bcrypt-cost", "4"]))
+        self.target = self.enterContext(Receiver(keeps_position=False))
+        put(self.node, "a", 1)
+        for words in ("user add root:p", "role add root", "user grant-role root root",
+                      "user add ann:p", "user grant-role ann root", "auth enable"):
+            cli(self.node, *words.split())
+        self.user = ("--user", "ann", "--password-file", private_file(self.target.folder, "p", "p"))
+
+    def revoke_tokens_at_each_delivery(self, password):
+        """The next request uses gRPC after snapshot.end, and HTTP after the other messages."""
+        def answer(request, body):
+            cli(self.node, "user", "passwd", "ann:" + password, "--user", "root:p")
+            return Receiver.answer(self.target, request, body)
+        self.target.answer = answer
+
+    def test_rejected_token_is_replaced(self):
+        self.revoke_tokens_at_each_delivery("p")
+        self.assertNotIn("confman:", self.sync(*self.user))
+        self.assertEqual(values(self.target), dict(a=1))
+
+    def test_changed_password_ends_the_run(self):
+        self.revoke_tokens_at_each_delivery("other")
+        self.sync(*self.user, status=1)
+        self.assertEqual(values(self.target), {})
+
+
+# A member's sink can take over in a full store, so that a kill switch reaches the target.
+
+
+@confman_only
+@pytest.mark.check
+@pytest.mark.parametrize("limit", ["--store-bytes-max", "--quota-backend-bytes", None])
+def test_takeover(limit: str | None, tmp_path: Path) -> None:
+    args = ["--sinks", str(tmp_path), *((limit, "8000000") if limit else ())]
+    with Redis() as target, Node(args=args) as node:
+        def switch(enabled: bool) -> None:
+            ask(node, "/v1/flags/f", dict(enabled=enabled), "PUT")
+            wait_until(lambda: values(target).get("f") == dict(enabled=enabled), SECONDS,
+                       "the flag arrives")
+
+        def is_full() -> bool:
+            return Exchange(node.port, "PUT", "/v1/keys/fill", bytes(500000), {},
+                            SECONDS).read().status == 507
+
+        (tmp_path / "one.yaml").write_text(f"to: {target.url}\nlease_s: 2\n")
+        switch(True)
+        if limit:
+            wait_until(is_full, SECONDS, "the store is full")
+        else:
+            cli(node, "quota", "set", "prefix", "confman/", "--max-bytes", "1")
+        node.stop()
+        node.start()
+        switch(False)
+        assert "differences: 0" in cli(node, "sink", "verify", "one", "--to", target.url,
+                                       "--set", "timeout_s=1")
+        if limit:
+            cli(node, "lease", "grant", "10", status=1)
+        if limit == "--quota-backend-bytes":
+            def refusals() -> int:
+                page = Exchange(node.port, "GET", "/metrics", None, {}, SECONDS).read().body
+                return int(page.split(b"\nconfman_quota_refused_total ")[1].split()[0])
+
+            node.stop()
+            node.args[-1] = "4000000"  # Now even a small write exceeds the quota, and is counted.
+            node.start()
+            wait_until(lambda: refusals() > 3, SECONDS, "several status reports are refused")
+            assert node.log_tail().count("space exceeded") <= 2  # once after each restart
