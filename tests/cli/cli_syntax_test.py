@@ -1,17 +1,33 @@
-"""The syntax that all commands share, and a run of every verb against a server."""
+"""The syntax that commands share: global options, the options of verbs that run until they are
+stopped, and durations, dates and numbers."""
+import contextlib
+import json
+import os
 import re
+import subprocess
+import sys
+import unittest
 
 import pytest
 
 from lib.command import CommandTest, run
+from lib.mesh_kit import Api
+from lib.node import confman_bin, confman_only, free_port, wait_until
+from lib.seal import sealed_node, write_private
+from lib.sink_targets import SECONDS, Receiver, Runner
+from lib.verbs import Fixture
 
 # These run until they are interrupted, start servers, or would lock the other tests out.
 NOT_RUN = {"watch", "lock", "elect", "cluster up", "service watch", "service sidecar",
            "service certificate", "sink run", "mirror", "auth enable", "seal seal", "login",
            "passwd", "user add", "user passwd", "region add", "member add"}
+LISTEN = "import socket, sys; s = socket.create_server(('127.0.0.1', %d)); sys.stdin.read()"
+FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 
 
 class Syntax(CommandTest):
+    """The syntax that all commands share, and a run of every verb against a server."""
+
     def run_words(self, *words):
         return run(self.node.endpoint, self.node.folder, *words)
 
@@ -46,3 +62,169 @@ class Syntax(CommandTest):
                 with self.subTest(usage):
                     done = self.run_words(*words)
                     self.assertIn(done.returncode, (0, 1, 2, 3, 4), done)
+
+
+class GlobalOptions(CommandTest):
+    """Global options of the commands that have their own output format or their own parser."""
+
+    def test_command_lines_that_0_2_accepted_only_cause_a_warning(self):
+        for line, warning in (("rollout list --environment prod", "has no effect"),
+                              ("seal status --shares 5 --threshold 3", "has no effect"),
+                              ("config set k v --environment a --environment b", "last value"),
+                              ("put -x7Qa v", "is an argument here"),
+                              ("version --short", "--short")):
+            with self.subTest(line):
+                self.assertIn(warning, self.attempt(*line.split(), status=0).stderr)
+        self.assertEqual(self.cli("config", "get", "k", "--environment", "b"), "v\n")
+        self.assertEqual(self.cli("get", "-x7Qa", "--print-value-only"), "v\n")
+        self.assertEqual(self.cli("version", "--short"), self.cli("version"))
+        self.assertIn("with commas", self.attempt(
+            "service-account", "set", "a", "--roles", "r", "--roles", "s", status=2).stderr)
+
+    def test_version_and_export_as_json(self):
+        version = json.loads(self.cli("-o", "json", "version"))
+        self.assertEqual(self.cli("--version"),
+                         "confman %(version)s (commit %(commit)s)\n" % version)
+        self.cli("config", "set", "k", "v")
+        self.assertEqual(self.cli("export", "--json"), self.cli("export", "--format", "json"))
+        self.attempt("export", "--json", "--format", "env", status=2)
+
+    def test_verbs_that_work_on_files(self):
+        self.cli("snapshot", "save", "b")
+        status = self.cli("snapshot", "status", "b", "--json")
+        self.assertEqual(json.loads(status)["form"], "confman")
+        self.assertEqual(self.cli("-o", "json", "snapshot", "status", "b"), status)
+        self.assertEqual(self.cli("snapshot", "status", "--json", "b"), status)
+        self.assertEqual(self.cli("snapshot", "status", "b", "-o", "table"),
+                         self.cli("snapshot", "status", "b"))
+        self.attempt("snapshot", "status", "b", "-o", "xml", status=2)
+
+        restore = ("snapshot", "restore", "b", "--data-dir", "restored")
+        self.assertIn("no JSON output", self.attempt("--json", *restore, status=2).stderr)
+        self.assertFalse(os.path.exists(self.node.folder + "/restored"))
+        done = self.attempt("--endpoint", self.node.endpoint, *restore, status=0)
+        self.assertIn("--endpoint has no effect", done.stderr)
+
+        self.cli("snapshot", "save", "db", "--etcd")
+        self.cli("--timeout", "1m", "import", "etcd", "--from-snapshot", "db", "--data-dir", "new")
+        done = self.attempt("--cacert", "ca.pem", "import", "etcd", "--from-endpoint",
+                            self.node.endpoint, "--data-dir", "live", status=2)
+        self.assertIn("use --source-cacert", done.stderr)
+
+
+@confman_only
+@pytest.mark.check
+class LastingOptions(unittest.TestCase):
+    """Options of the verbs that run until they are stopped."""
+
+    @classmethod
+    def setUpClass(cls):
+        node = sealed_node(args=["--watch-progress-interval-ms", "100"])
+        cls.fixture = Fixture(cls.enterClassContext(node))
+        cls.output = staticmethod(cls.fixture.output)
+
+    @contextlib.contextmanager
+    def running(self, line, *more):
+        env = dict(os.environ, CONFMAN_ENDPOINT=self.fixture.node.endpoint)
+        with subprocess.Popen([confman_bin(), *line.split(), *more], env=env, text=True,
+                              cwd=self.fixture.folder, stdin=subprocess.PIPE,
+                              stdout=subprocess.PIPE) as process:
+            try:
+                yield process
+            finally:
+                process.terminate()
+
+    def read_json(self, *path):
+        with open(os.path.join(self.fixture.folder, *path), encoding="utf-8") as f:
+            return json.load(f)
+
+    def test_watch(self):
+        for key in "w/a", "w/c", "w/b":
+            self.output("put %s 1" % key)
+        with self.running("watch w/a --range-end w/c --revision 1 --progress") as watch:
+            lines = []
+            while "PROGRESS" not in (line := watch.stdout.readline()):
+                self.assertTrue(line)
+                lines.append(line)
+        self.assertEqual([word for word in "".join(lines).split() if word.startswith("w/")],
+                         ["w/a", "w/b"])
+
+    def test_run_and_service_watch(self):
+        port = free_port()
+        self.output("service register web 127.0.0.1:1")
+        with contextlib.ExitStack() as stack:
+            watch = stack.enter_context(self.running("service watch web --ns shop"))
+            self.assertEqual(watch.stdout.readline(), "none\n")
+            run = stack.enter_context(self.running(
+                "run --service web --ns shop --drain 1h --port %d --" % port,
+                sys.executable, "-c", LISTEN % port))
+            self.assertIn(str(port), watch.stdout.readline())
+            run.terminate()
+            self.assertIn(str(port), watch.stdout.readline())
+            # The lease outlasts the default drain of one second.
+            self.output("put outlasts 1 --lease " + self.output("lease grant 2").split()[1])
+            wait_until(lambda: self.fixture.run(["get", "outlasts"]).returncode, SECONDS, "expiry")
+            self.assertIsNone(run.poll())
+
+    def test_sink_run(self):
+        with Receiver() as target, Runner(self.fixture.node, "hook", target, "--runner", "first"):
+            wait_until(lambda: "first" in self.output("sink list"), SECONDS, "the runner's name")
+
+    def test_service_sidecar(self):
+        self.fixture.run("service sidecar --service web --ns shop --id web-7 --upstream b "
+                         "--dir sidecar --envoy ./none".split())
+        node = self.read_json("sidecar", "envoy.json")["node"]
+        self.assertEqual((node["id"].split("@")[0], node["cluster"]), ("web-7", "shop/web"))
+
+    def test_service_certificate(self):
+        server = self.enterContext(sealed_node(tls=True))
+        api = Api(server)
+        api.enable_auth()
+        api.post("/v1/mesh/init", domain="test.confman")
+        write_private(os.path.join(self.fixture.folder, "token"),
+                      api.post("/v1/mesh/admit", service="web", ns="shop")["token"])
+        with self.running("service certificate --service web --ns shop --zone z1 --dir files "
+                          "--join-file token", "--exec", "echo renewed", "--endpoint", server.url,
+                          "--cacert", server.cert) as renewer:
+            self.assertEqual(renewer.stdout.readline(), "renewed\n")
+        node = self.read_json("files", "grpc.json")["node"]
+        self.assertEqual((node["locality"], node["cluster"]), ({"zone": "z1"}, "shop/web"))
+
+
+class InputFormats(CommandTest):
+    """Durations, dates and numbers that users write: what is accepted, and what it means."""
+
+    def test_rollout_durations(self):
+        self.cli("flag", "set", "f", json.dumps(FLAG))
+        start = ("rollout", "start", "f", json.dumps(dict(FLAG, defaultVariant="on")), "--flag",
+                 "--dry-run", "--output", "json", "--bake")
+        for text, seconds in (("1h30m", 5400), ("90", 90), ("5M", 300), ("1d", 86400)):
+            self.assertEqual(json.loads(self.cli(*start, text))["bake_s"], seconds, text)
+        for text in ("1h30", "1500ms", "1x"):
+            self.assertIn("requires a duration", self.attempt(*start, text, status=2).stderr)
+
+    def test_a_schedule_needs_dates_that_exist(self):
+        for day, status in (("2027-02-29", 422), ("2027-04-31", 422), ("2028-02-29", 201)):
+            flag = dict(FLAG, schedule={"until": day + "T00:00:00Z"})
+            change = {"kind": "flag", "key": "g", "value": flag}
+            answer = self.http("PUT", "/v1/flags/f", flag)
+            self.assertEqual(answer.status, status, answer.body)
+            answer = self.http("POST", "/v1/txn", {"changes": [change]})
+            self.assertEqual(b"not a date" in answer.body, status == 422, answer.body)
+
+    def test_imported_percentages_out_of_range(self):
+        features = [{"name": name, "enabled": True, "strategies": [
+            {"name": "flexibleRollout", "parameters": {"rollout": share, "stickiness": "userId"},
+             "constraints": constraints}]} for name, share, constraints in (
+                ("huge", 1e300, []), ("negative", -1e300, []), ("nan", "nan", []),
+                ("unlisted", 100, [{"contextName": "plan", "operator": "NOT_IN"}]))]
+        self.cli("flag", "import", "-", "--format", "unleash",
+                 text=json.dumps({"features": features}))
+        values = self.http("POST", "/ofrep/v1/evaluate/flags", {"context": {"targetingKey": "u"}})
+        self.assertEqual({f["key"]: f["value"] for f in values.json["flags"]},
+                         {"huge": True, "negative": False, "nan": False, "unlisted": True})
+        split = {"variations": {"a": 1, "b": 2, "c": 3},
+                 "defaultRule": {"percentage": {"a": 1e300, "b": -1e300, "c": 100}}}
+        done = self.attempt("flag", "import", "-", "--format", "goff", status=1,
+                            text=json.dumps({"split": split}))
+        self.assertIn("do not add up to 100", done.stderr)

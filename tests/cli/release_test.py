@@ -1,5 +1,5 @@
-"""The table of releases agrees with the manual, the packages and the server, and the tools that use
-it work without tags or history."""
+"""The table of releases, the tools that use it, and how `make compat` applies its list of
+differences."""
 import pathlib
 import re
 import shutil
@@ -7,11 +7,19 @@ import subprocess
 
 import pytest
 
+from compat.run import PARTS, judge, read_differences
 from lib.node import ROOT, Node, confman_bin, target, wait_until
 from lib.release import TABLE
 from lib.web import curl
 
-pytestmark = pytest.mark.skipif(target() != "confman", reason="only for confman")
+OUTCOMES = {"0.2/suite/a_test.py::A::test_listed": {"outcome": "failed"},
+            "0.3/suite/a_test.py::A::test_listed": {"outcome": "failed"},
+            "0.2/suite/a_test.py::A::test_fixed": {"outcome": "passed"}}
+PATTERNS = ["0.2/*::test_listed", "*::test_fixed", "*::test_not_run", "~*::test_fixed"]
+
+
+# The table of releases agrees with the manual, the packages and the server, and the tools that use
+# it work without tags or history.
 
 
 def read(path, folder=ROOT):
@@ -28,6 +36,7 @@ def copy(folder, *paths):
         shutil.copy(pathlib.Path(ROOT, path), folder / path)
 
 
+@pytest.mark.skipif(target() != "confman", reason="only for confman")
 def test_the_manual_shows_the_table():
     shown = re.findall(r"^\| (\d+\.\d+) \| (.+) \| (\d+) \| (\d+) \|$",
                        read("docs/operate/clusters.md"), re.M)
@@ -35,6 +44,7 @@ def test_the_manual_shows_the_table():
                       str(r.checkpoint_format)) for r in TABLE]
 
 
+@pytest.mark.skipif(target() != "confman", reason="only for confman")
 def test_the_last_row_describes_this_build():
     with Node() as node:
         wait_until(lambda: curl(node.url + "/v1/cluster").json["level"] == TABLE[-1].level, 10,
@@ -42,6 +52,7 @@ def test_the_last_row_describes_this_build():
     assert f" FORMAT = {TABLE[-1].checkpoint_format}," in read("src/core/machine/save.c")
 
 
+@pytest.mark.skipif(target() != "confman", reason="only for confman")
 def test_everything_has_one_version():
     version = run(ROOT, confman_bin(), "version").stdout.split()[1]
     assert version.rpartition(".")[0] == TABLE[-1].name
@@ -53,6 +64,7 @@ def test_everything_has_one_version():
         assert text.format(version) in read(path), path
 
 
+@pytest.mark.skipif(target() != "confman", reason="only for confman")
 @pytest.mark.skipif(not shutil.which("git"), reason="needs git")
 def test_a_release_is_recorded_once(tmp_path):
     copy(tmp_path, "tools/release.sh", "src/base/release.def", "docs/operate/clusters.md")
@@ -67,6 +79,7 @@ def test_a_release_is_recorded_once(tmp_path):
     assert "add a row for the next one" in run(tmp_path, "tools/release.sh", "true").stderr
 
 
+@pytest.mark.skipif(target() != "confman", reason="only for confman")
 @pytest.mark.check
 def test_lint_checks_a_tree_without_history(tmp_path):
     copy(tmp_path, "tools/lint.sh", "tools/lint_c.sh")
@@ -79,3 +92,19 @@ def test_lint_checks_a_tree_without_history(tmp_path):
         done = run(tmp_path, "tools/lint.sh", "--quick")
         assert done.returncode == status, done.stdout
     assert "In new.sh" in done.stdout and "moved.sh is gone" in done.stdout
+
+
+# How `make compat` applies its list of differences.
+
+
+def test_an_unlisted_failure_and_a_needless_line_are_reported():
+    unlisted = ["0.3/suite/a_test.py::A::test_listed"]
+    assert judge(OUTCOMES, PATTERNS, True) == (unlisted, ["*::test_fixed", "*::test_not_run"])
+    assert judge(OUTCOMES, PATTERNS, False) == (unlisted, ["*::test_fixed"])
+
+
+def test_each_line_names_a_part_and_a_test():
+    patterns = read_differences()
+    assert patterns
+    for pattern in patterns:
+        assert re.fullmatch(rf"[^/]+/(\*|{'|'.join(PARTS)})/\w+\.py::\S*test_\w\S*", pattern)

@@ -19,8 +19,8 @@ REFUSE = {"lock", "elect", "lease keep-alive", "service sidecar", "service certi
           "init", "join", "reset-root",
           "mirror", "cluster up"}
 # These need another system. The file named tests their dry run.
-ELSEWHERE = {"secret import": "vault_access_test.py", "snapshot restore": "restore_copy_test.py",
-             "import etcd": "verify_test.py",
+ELSEWHERE = {"secret import": "vault_access_test.py", "snapshot restore": "backup_test.py",
+             "import etcd": "backup_test.py",
              **{"import " + kind: "sources_test.py"
                 for kind in ("postgres", "redis", "consul", "apollo", "nacos")}}
 DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "secret remove",

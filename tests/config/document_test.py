@@ -1,18 +1,21 @@
-"""Resolved configs as one document, and below a prefix of Consul's KV."""
+"""Resolved configs as one document, and below a prefix of Consul's KV, at one member and at
+several."""
 import base64
 import concurrent.futures
 import json
 import os
 import re
 import subprocess
+import tempfile
 import unittest
 
 import pytest
 import yaml
 
+from lib.cluster import Cluster
 from lib.consul import consul_node
 from lib.fleet import ask
-from lib.node import confman_only, wait_until
+from lib.node import confman_only, free_port, wait_until
 from lib.seal import make_key
 from lib.sink_targets import Web, cli, private_file
 from lib.web import curl
@@ -20,6 +23,10 @@ from lib.web import curl
 SECONDS = 60
 TEXTS = ["no", "1e3", "0x10", "null", "", " a ", "a\nb=c", "#x: [y", "it's \"$HOME\" `id` \\n",
          "é\u2028\x85😀"]
+ROOT = ("-u", "root:pw")
+
+
+# Resolved configs as one document, and below a prefix of Consul's KV.
 
 
 def start_node(*args):
@@ -380,3 +387,57 @@ class OwnServerTest(Case):
         future = self.poll(first)
         vault.password = "second"
         self.assertEqual(future.result().json, {"password": "second"})
+
+
+@pytest.mark.cluster
+@confman_only
+@pytest.mark.soak
+class MembersTest(unittest.TestCase):
+    """Documents and Consul's view of configs agree across the members of a cluster."""
+
+    def test_a_client_moves_between_members(self):
+        key = make_key(self.enterContext(tempfile.TemporaryDirectory()))
+        cluster = Cluster(3, args=["--seal-key-file", key, "--consul-config-prefix", "configs"])
+        members = list(cluster.members.values())
+        for m in members:
+            m.consul = f"127.0.0.1:{free_port()}"
+            m.args += ["--listen-consul", m.consul]
+        self.enterContext(cluster)
+        pool = self.enterContext(concurrent.futures.ThreadPoolExecutor())
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        for words in "user add root:pw", "user grant-role root root", "auth enable":
+            cli(leader, *words.split())
+
+        def write(method, path, body=None):
+            self.assertLess(ask(leader.endpoint, method, "/v1/" + path, body, user="root")[0], 300)
+
+        def document(m, query="", *args):
+            return curl(f"{m.url}/v1/document?prefix=app&{query}", *ROOT, *args, seconds=90)
+
+        def index(m, query=""):
+            answer = curl(f"http://{m.consul}/v1/kv/configs/default/app/?recurse{query}", *ROOT)
+            return int(answer.headers["x-consul-index"])
+
+        write("PUT", "secrets/db", {"data": {"password": "first"}})
+        write("PUT", "config/app/password", {"value": "${secret:secret/db#password}"})
+        write("PUT", "config/app/gone", {"value": 1})
+        before = index(follower)
+        write("DELETE", "config/app/gone")
+        write("PUT", "config/other", {"value": 1})
+        self.assertEqual({index(m) for m in members}, {before + 1})
+        tag, = {document(m).headers["etag"] for m in members}
+        poll = pool.submit(document, follower, "wait_ms=60000", "-H", "If-None-Match: " + tag)
+        wait_until(lambda: follower.metrics()["confman_config_polls_waiting"], 60, "it waits")
+        write("PUT", "secrets/db", {"data": {"password": "second"}})
+        self.assertEqual(poll.result().json, {"password": "second"})
+
+        cli(leader, "--user", "root:pw", "compact", str(before + 2))
+        follower.stop()
+        follower.start()
+        follower.wait_ready()
+        self.assertEqual({index(m) for m in members}, {before + 1})
+        for m in members:
+            if m is not follower:
+                m.kill()
+        self.assertEqual(index(follower, "&stale"), before + 1)
+        self.assertGreaterEqual(document(follower).status, 500)  # no secret without a quorum

@@ -1,12 +1,25 @@
-"""Environments, guards and drafts of releases 0.1 and 0.2 keep their meaning after an upgrade."""
+"""Configs, environments, guards and drafts of releases 0.1 and 0.2 keep their meaning after an
+upgrade."""
+import json
+import subprocess
+from contextlib import closing
+
+import grpc
 import pytest
 
 from lib.command import run
 from lib.fleet import SECONDS, ask
-from lib.node import Node, target, wait_until
+from lib.grpc_client import Service
+from lib.libconfman import OK, Driver
+from lib.node import Node, confman_bin, target, wait_until
+from lib.seal import sealed_node
+from lib.web import curl
 
-pytestmark = pytest.mark.skipif(target() != "confman", reason="only confman has this API")
 APPROVAL = {"approvals": 1, "environments": ["prod"]}
+TEXTS = {"greeting": "Hello ${user}", "open": "${x", "pattern": "${a b}"}
+
+
+# Environments, guards and drafts of releases 0.1 and 0.2 keep their meaning after an upgrade.
 
 
 class Server:
@@ -46,6 +59,7 @@ def old_fixture():
         yield server
 
 
+@pytest.mark.skipif(target() != "confman", reason="only confman has this API")
 def test_an_environment_gains_nothing_from_default(old):
     own = [("confman:prod/shop", {"host": "prod.db"})]
     assert old.sources("prod") == own
@@ -64,6 +78,7 @@ def test_an_environment_gains_nothing_from_default(old):
                                                          "confman:shop (inherited)"]
 
 
+@pytest.mark.skipif(target() != "confman", reason="only confman has this API")
 def test_a_cluster_that_ran_0_3_keeps_its_rules(old):
     old.call("PUT", "/v1/guards/shop/", APPROVAL)
     old.upgrade(31)
@@ -73,6 +88,7 @@ def test_a_cluster_that_ran_0_3_keeps_its_rules(old):
     old.set("default", "shop/debug", False, status=(409,))
 
 
+@pytest.mark.skipif(target() != "confman", reason="only confman has this API")
 def test_sources_keep_their_names_and_order(old):
     for environment in "eu", "metrics":
         old.call("PUT", "/v1/environments/" + environment, {"parent": "default"})
@@ -88,6 +104,7 @@ def test_sources_keep_their_names_and_order(old):
     assert old.call("GET", "/spring/shop-eu.json")["debug"] is True
 
 
+@pytest.mark.skipif(target() != "confman", reason="only confman has this API")
 def test_a_guard_covers_only_what_it_names(old):
     old.set("prod", "other/host", "h")
     old.set("prod", "shop/url", "${other/host}")
@@ -106,6 +123,7 @@ def test_a_guard_covers_only_what_it_names(old):
     old.set("default", "shop/debug", "not inherited")
 
 
+@pytest.mark.skipif(target() != "confman", reason="only confman has this API")
 def test_a_guard_covers_what_spring_clients_of_newer_environments_get(old):
     old.call("PUT", "/v1/guards/shop/", APPROVAL)
     old.upgrade()
@@ -117,6 +135,7 @@ def test_a_guard_covers_what_spring_clients_of_newer_environments_get(old):
     old.set("default", "shop/debug", True, status=(409,))
 
 
+@pytest.mark.skipif(target() != "confman", reason="only confman has this API")
 def test_a_size_limit_applies_only_to_direct_writes(old):
     old.call("PUT", "/v1/environments/prod", {"parent": "default"})
     old.call("PUT", "/v1/guards/shop/", {"max_value_bytes": 8, "environments": ["prod"]})
@@ -127,6 +146,7 @@ def test_a_size_limit_applies_only_to_direct_writes(old):
     old.set("prod", "shop/host", "a long host name", status=(413,))
 
 
+@pytest.mark.skipif(target() != "confman", reason="only confman has this API")
 def test_authors_delete_reviewed_drafts(old):
     old.call("PUT", "/v1/guards/shop/", APPROVAL)
     old.upgrade()
@@ -153,3 +173,84 @@ def test_authors_delete_reviewed_drafts(old):
     delete_after("comment", "approve", status=(409,))
     delete_after("reject", status=(409,))
     delete_after("approve", "publish", status=(409,))
+
+
+# Configs from before release 0.3 keep the meaning of text that looks like a reference.
+
+
+def cli(node, *words):
+    subprocess.run([confman_bin(), *words, "--endpoint", node.endpoint], input="", text=True,
+                   capture_output=True, check=True, timeout=120)
+
+
+def put(node, key, value):
+    cli(node, "put", "confman/config/default/" + key, value)
+
+
+@pytest.fixture(scope="module")
+def node():
+    server = sealed_node()
+    server.args += ["--hold-level", "9"]
+    with server:
+        for key, value in TEXTS.items():
+            put(server, "shop/" + key, value)
+        put(server, "vault/key", "${user}:${secret:secret/db#password}")
+        curl(server.url + "/v1/secrets/db", "-X", "PUT", "-H", "Content-Type: application/json",
+             body=json.dumps({"data": {"password": "p", "unset": None}}).encode())
+        cli(server, "config", "set", "db", '{"a": "${secret:secret/db#unset}"}', "--type", "json")
+        server.stop()
+        del server.args[-2:]
+        server.start()
+        yield server
+
+
+def spring(node, application, *more):
+    return curl(f"{node.url}/spring/{application}/default", *more)
+
+
+@pytest.mark.skipif(target() != "confman", reason="etcd has no references")
+def test_every_reader_gets_the_text(node):
+    put(node, "shop/greeting", TEXTS["greeting"])  # The old program still writes its key.
+    assert spring(node, "shop").json["propertySources"][0]["source"] == TEXTS
+    assert b"Hello ${user}" in curl(node.url + "/v1/export?format=env&prefix=shop/").body
+    with grpc.insecure_channel(node.endpoint) as channel:
+        items = Service(channel, "Configs").List(prefix="shop/", resolve=True).items
+    assert [x.value.decode() for x in items] == list(TEXTS.values())
+    items = curl(node.url + "/v1/config?resolve=true&prefix=shop/").json["items"]
+    assert [x["as_text"] and bool(x["unresolved"]) for x in items] == [True] * len(TEXTS)
+
+
+@pytest.mark.skipif(target() != "confman", reason="etcd has no references")
+@pytest.mark.check
+def test_libconfman_gets_the_text(node):
+    with closing(Driver(node.endpoint, DRIVER_RESOLVE="1")) as driver:
+        driver.ask("copy", "default", "shop/", 0)
+        assert driver.ask("wait", 2, 60000) == OK
+        answer = driver.ask("cget", "shop/greeting")
+    assert answer.startswith(OK) and answer.endswith(TEXTS["greeting"])
+
+
+@pytest.mark.skipif(target() != "confman", reason="etcd has no references")
+def test_a_value_that_leads_to_a_secret_is_never_text(node):
+    assert spring(node, "vault").json["code"] == "reference_unknown"
+
+
+@pytest.mark.skipif(target() != "confman", reason="etcd has no references")
+def test_a_json_config_gets_a_null_field(node):
+    assert curl(node.url + "/v1/config/db?resolve=true").json["value"] == {"a": None}
+
+
+@pytest.mark.skipif(target() != "confman", reason="etcd has no references")
+def test_a_reader_with_a_narrow_grant_gets_only_text_that_names_nothing(node):
+    for line in ("role grant app shop/ --environment default --verbs read",
+                 "role grant app application/ --environment default --verbs read",
+                 "user add app:pw", "user grant-role app app", "user add root:pw",
+                 "user grant-role root root", "auth enable"):
+        cli(node, *line.split())
+    try:
+        assert spring(node, "shop", "-u", "app:pw").json["propertySources"][0]["source"] == TEXTS
+        cli(node, "config", "set", "user", "ann", "--user", "root:pw")
+        assert spring(node, "shop", "-u", "app:pw").status == 403
+    finally:
+        cli(node, "auth", "disable", "--user", "root:pw")
+    cli(node, "config", "delete", "user", "--force")

@@ -1,24 +1,53 @@
-"""A subscription with resolve always has what a resolved list returns."""
+"""What clients get of resolved configs: in subscriptions, when a reference is broken, on lagging
+members, in a second region, and after a restore."""
 import asyncio
 import base64
+import concurrent.futures
 import json
 import os
 import re
+import shutil
+import subprocess
 import threading
 import unittest
 
+import grpc
 import pytest
 import websockets
 
+from lib.backups import confman, save
+from lib.cluster import Cluster
 from lib.events import Events, read_until
 from lib.fleet import ask
-from lib.libconfman import Driver
-from lib.node import Node, confman_only, wait_until
+from lib.grpc_client import Service
+from lib.libconfman import OK, Driver
+from lib.node import Node, confman_bin, confman_only, wait_until
+from lib.regions import Federation
+from lib.rest import Rest
+from lib.sdk import Relay
 from lib.seal import sealed_node
 from lib.sink_targets import Web, cli, private_file
 from lib.web import curl
 
 SECONDS = 60
+# Name of the application: its broken value.
+BROKEN = {
+    "no-secret": "${secret:secret/team/absent#value}",
+    "no-field": "${secret:secret/team/db#absent}",
+    "no-config": "${absent}",
+    "not-allowed": "${env:HOME}",
+    "indirect": "${no-secret/broken}",
+    "behind-another": "${absent}:${secret:secret/team/db#password}",
+    "cycle": "${cycle/broken}",
+    "indirect-behind-another": "${absent}:${password}",
+    "indirect-before-another": "${password}:${absent}",
+    "indirect-behind-cycle": "${cycle/broken}:${password}",
+}
+WITHOUT_SECRET = ("no-config", "cycle")
+WAIT = "&wait_ms=600000"
+
+
+# A subscription with resolve always has what a resolved list returns.
 
 
 class Subscriber:
@@ -459,3 +488,268 @@ class OwnServerTest(Case):
         vault.may_answer.set()
         self.await_copy(driver, "password", "first")
         self.assertEqual(flag(), "three")
+
+
+class UnresolvedReferenceTest(Rest):
+    """A reference that cannot be resolved never reaches a client as an ordinary value."""
+    flags = ()
+
+    @classmethod
+    def setUpClass(cls):
+        cls.node = sealed_node().__enter__()
+
+    def setUp(self):
+        self.call("PUT", "/v1/secrets/team/db", body={"data": {"password": "hunter2"}})
+        self.store("password", "${secret:secret/team/db#password}")
+        for application, value in BROKEN.items():
+            self.store(application + "/port", "80")
+            self.store(application + "/broken", value)
+
+    def store(self, key, value):
+        """Writes through etcd's API, which accepts cycles and unknown targets."""
+        self.etcdctl("put", "confman/config/default/" + key, value)
+
+    def test_no_reader_gets_the_reference_as_a_value(self):
+        with grpc.insecure_channel(self.node.endpoint) as channel:
+            configs = Service(channel, "Configs")
+            for application, value in BROKEN.items():
+                with self.subTest(application):
+                    self.check_spring(application)
+                    self.check_list(application, value)
+                    self.check_run(application, value)
+                    with self.assertRaises(grpc.RpcError) as refused:
+                        configs.List(prefix=application + "/", resolve=True)
+                    self.assertIn(application + "/broken", refused.exception.details())
+        for application in WITHOUT_SECRET:
+            answer = self.call("GET", "/v1/export?format=env&prefix=%s/" % application)
+            self.assertIn(application + "/broken", self.problem(answer, answer.status)["detail"])
+
+    def check_spring(self, application):
+        answer = self.call("GET", "/spring/%s/default" % application)
+        # Spring's client takes 404 for an application without configs, and starts.
+        self.assertNotIn(answer.status, (200, 404), answer)
+        self.assertIn(application + "/broken", answer.json["detail"])
+
+    def check_list(self, application, value):
+        answer = self.call("GET", "/v1/config?resolve=true&prefix=%s/" % application)
+        broken, port = answer.json["items"]
+        self.assertTrue(broken["unresolved"])
+        self.assertEqual((broken["value"], port["value"]), (value, "80"))
+
+    def run_command(self, application, *words):
+        return [confman_bin(), "run", "--endpoint", self.node.url, "--prefix", application + "/",
+                *words]
+
+    def run_once(self, application, *words):
+        return subprocess.run(self.run_command(application, *words), capture_output=True,
+                              text=True, timeout=60, check=False)
+
+    def check_run(self, application, value):
+        done = self.run_once(application, "--", "printenv", "BROKEN")
+        expected = (0, value + "\n") if application in WITHOUT_SECRET else (1, "")
+        self.assertEqual((done.returncode, done.stdout), expected, done.stderr)
+        self.assertIn(application + "/broken", done.stderr)
+
+    def test_run_ignores_a_broken_config_that_is_left_out(self):
+        done = self.run_once("no-secret", "--map", "no-secret/broken=", "--", "printenv", "PORT")
+        self.assertEqual((done.returncode, done.stdout), (0, "80\n"), done.stderr)
+
+    def test_run_reports_a_secret_that_breaks_and_follows_its_repair(self):
+        self.store("live/key", "first")
+        command = self.run_command("live", "--", "sh", "-c", "printenv KEY; exec sleep 600")
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+                              text=True) as run:
+            try:
+                self.assertEqual(run.stdout.readline(), "first\n")
+                self.store("live/key", BROKEN["no-secret"])
+                self.assertIn("live/key refers to a secret", run.stderr.readline())
+                self.store("live/key", "${secret:secret/team/db#password}")
+                self.assertEqual(run.stdout.readline(), "hunter2\n")
+            finally:
+                run.terminate()
+
+    def test_run_keeps_a_secret_when_the_config_that_leads_to_it_is_deleted(self):
+        self.store("link", "${secret:secret/team/db#password}")
+        self.store("linked/key", "${link}")
+        command = self.run_command("linked", "--", "sh", "-c", "printenv KEY; exec sleep 600")
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+                              text=True) as run:
+            try:
+                self.assertEqual(run.stdout.readline(), "hunter2\n")
+                self.etcdctl("del", "confman/config/default/link")
+                self.assertIn("linked/key may refer to a secret", run.stderr.readline())
+                self.store("link", "repaired")
+                self.assertEqual(run.stdout.readline(), "repaired\n")
+            finally:
+                run.terminate()
+
+    def test_run_refuses_a_reference_to_an_unreadable_config(self):
+        with sealed_node() as node:
+            def confman(line):
+                return subprocess.run([confman_bin(), "--endpoint", node.url, *line.split()],
+                                      capture_output=True, text=True, timeout=60, check=False)
+
+            for line in ("config set lib/key ${secret:secret/team/db#password}",
+                         "config set app/key ${lib/key}",
+                         "put confman/config/default/app/dir ${HOME}/cache",
+                         "role grant app app/ --environment default --verbs read",
+                         "user add app:app-password", "user grant-role app app",
+                         "user add root:root-password", "user grant-role root root",
+                         "auth enable"):
+                confman(line).check_returncode()
+            done = confman("run --user app:app-password --prefix app/ -- printenv KEY")
+            self.assertEqual((done.returncode, done.stdout), (1, ""), done.stderr)
+            self.assertIn("app/key may refer to a secret", done.stderr)
+            done = confman("run --user app:app-password --prefix app/ --map app/key= "
+                           "-- printenv DIR")
+            self.assertEqual((done.returncode, done.stdout), (0, "${HOME}/cache\n"), done.stderr)
+
+    def test_a_list_resolves_more_references_than_one_config_may_have(self):
+        values = {"c%03d" % i: "${many-base}" * 3 for i in range(400)}
+        self.store("many-base", "x")
+        self.call("POST", "/v1/import?format=json&prefix=many/", body=json.dumps(values).encode())
+        found, token = [], ""
+        while token is not None:
+            page = self.call("GET", "/v1/config?resolve=true&prefix=many/&limit=1000"
+                             + (token and "&page_token=" + token)).json
+            found += [item["value"] for item in page["items"]]
+            token = page.get("next_page_token")
+        self.assertEqual(found, ["xxx"] * 400)
+        source = self.call("GET", "/spring/many/default").json["propertySources"][0]["source"]
+        self.assertEqual(list(source.values()), ["xxx"] * 400)
+
+
+@pytest.mark.cluster
+@confman_only
+class ResolvedMembersTest(unittest.TestCase):
+    """Views and documents on lagging members, in a second region, and after a restore."""
+
+    def setUp(self):
+        self.pool = concurrent.futures.ThreadPoolExecutor()
+        self.addCleanup(self.pool.shutdown)
+
+    def put(self, member, value, key="app/a"):
+        wait_until(lambda: ask(member.endpoint, "PUT", "/v1/config/" + key,
+                               {"value": value})[0] < 300, SECONDS, "the write succeeds")
+
+    def copy(self, member, endpoints, **env):
+        driver = Driver(endpoints, DRIVER_RESOLVE="1", **env)
+        self.addCleanup(driver.close)
+        driver.ask("copy", "default", "app/", 1, os.path.join(member.folder, "copy"))
+        self.assertEqual(driver.ask("wait", 2, SECONDS * 1000), OK)
+        return driver
+
+    def await_copy(self, driver, text):
+        wait_until(lambda: text in driver.ask("cget", "app/a"), SECONDS, text)
+
+    def subscribe(self, member, runs=0):
+        events = Events(member.port, f"/v1/subscribe?prefix=app/&resolve=true&runs={runs}")
+        self.addCleanup(events.close)
+        return events
+
+    def next_message(self, events):
+        event = events.next()
+        while event.get("event") not in ("view", "error"):
+            event = events.next()
+        return json.loads(event["data"])
+
+    def next_values(self, events):
+        return [config["value"] for config in self.next_message(events)["configs"]]
+
+    def document(self, member, query="", *args):
+        return curl(f"{member.url}/v1/document?prefix=app{query}", *args, seconds=SECONDS)
+
+    def poll(self, member):
+        tag = self.document(member).headers["etag"]
+        poll = self.pool.submit(self.document, member, WAIT, "-H", "If-None-Match: " + tag)
+        wait_until(lambda: member.metrics()["confman_config_polls_waiting"], SECONDS, "it waits")
+        return poll
+
+    def test_clients_leave_a_member_that_is_cut_off(self):
+        cluster = self.enterContext(Cluster(3, proxied=True))
+        leader = cluster.leader()   # asked once, so that the three differ even after an election
+        alone, other = (member for member in cluster.running() if member is not leader)
+        self.put(leader, "before")
+        relay = Relay(leader)   # closed, so that the copy begins at the other endpoint
+        self.addCleanup(relay.close)
+        driver = self.copy(alone, f"{alone.endpoint},127.0.0.1:{relay.port}")
+        self.await_copy(driver, "before")
+        events = self.subscribe(alone)
+        self.assertEqual(self.next_values(events), ["before"])
+        relay.open()
+        cluster.separate([alone.number], [leader.number, other.number])
+        self.put(leader, "after")
+        self.assertEqual(self.next_message(events)["code"], "no_leader")
+        self.await_copy(driver, "after")
+        # A client that finds no other member is still served.
+        self.assertEqual(self.next_values(self.subscribe(alone)), ["before"])
+
+    @pytest.mark.soak
+    def test_no_client_goes_back_on_a_member_without_a_quorum(self):
+        cluster = self.enterContext(Cluster(3))
+        leader, (lagging, other) = cluster.leader(), cluster.followers()
+        self.put(leader, "older")
+        self.assertEqual(self.document(lagging).json, {"a": "older"})
+        lagging.stop()
+        self.put(leader, "newer")
+        driver = self.copy(leader, f"{leader.endpoint},{lagging.endpoint}", DRIVER_REPORTS="1")
+        revision = leader.revision()
+        for member in leader, other:
+            member.kill()
+        lagging.start()
+        wait_until(lagging.status, SECONDS, "it has started")
+        wait_until(lambda: lagging.metrics()["confman_push_resolved_views_total"], SECONDS,
+                   "the copy is sent the older view")
+        self.assertEqual(self.next_message(self.subscribe(lagging, revision))["code"], "no_leader")
+        self.assertIn("newer", driver.ask("cget", "app/a"))
+        other.start().wait_ready()
+        self.put(other, "newest")
+        self.await_copy(driver, "newest")
+
+    @pytest.mark.soak
+    def test_a_second_region(self):
+        federation = self.enterContext(Federation(eu=1, us=1))
+        eu, us = federation.join()
+        eu.do("PUT", "secrets/db", {"data": {"password": "first"}})
+        self.put(eu.door, "db1", "host")
+        self.put(eu.door, "${secret:secret/db#password}@${host}")
+        wait_until(lambda: self.document(us.door).json == {"a": "first@db1"}, SECONDS, "it arrives")
+        events, driver = self.subscribe(us.door), self.copy(us.door, us.door.endpoint)
+        self.assertEqual(self.next_values(events), ["first@db1"])
+        poll = self.poll(us.door)
+        eu.do("PUT", "secrets/db", {"data": {"password": "second"}})
+        self.assertEqual(self.next_values(events), ["second@db1"])
+        self.assertEqual(poll.result().json, {"a": "second@db1"})
+        poll = self.poll(us.door)
+        with federation.without(us):
+            self.put(eu.door, "db2", "host")
+            self.assertEqual(self.next_values(self.subscribe(us.door)), ["second@db1"])
+        self.assertEqual(self.next_values(events), ["second@db2"])
+        self.assertEqual(poll.result().json, {"a": "second@db2"})
+        self.await_copy(driver, "second@db2")
+
+    @pytest.mark.soak
+    def test_a_restore(self):
+        node = self.enterContext(Node())
+        self.put(node, "saved")
+        backup = save(node, "backup")
+        driver = self.copy(node, node.endpoint)
+        for value in "one", "two", "lost":
+            self.put(node, value)
+        self.await_copy(driver, "lost")
+        tag = self.document(node).headers["etag"]
+        node.stop()
+        shutil.rmtree(node.data)
+        confman("snapshot", "restore", backup, "--data-dir", node.data)
+        node.start()
+        self.await_copy(driver, "saved")
+        self.assertEqual(self.document(node, WAIT, "-H", "If-None-Match: " + tag).json,
+                         {"a": "saved"})
+        self.assertEqual(self.next_values(self.subscribe(node, runs=5)), ["saved"])
+        self.put(node, "later")
+        self.await_copy(driver, "later")
+
+        def states():
+            clients = ask(node.endpoint, "GET", "/v1/deliveries?prefix=app/")[1]["clients"]
+            return {s["state"] for c in clients for s in c["subscriptions"]}
+        wait_until(lambda: states() == {"running"}, SECONDS, "the copy is acknowledged")

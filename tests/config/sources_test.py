@@ -1,6 +1,11 @@
-"""confman import from other systems. Apollo and Nacos are mocks of their documented answers;
-tests/sink/real_peers.py reads a real Consul, and compares with Spring Cloud Config's server."""
+"""`confman import` from other systems, and the options with which it and `mirror` reach them.
+
+Apollo and Nacos are mocks of their documented answers."""
 import json
+import os
+import re
+import socket
+import ssl
 import subprocess
 import unittest
 import urllib.parse
@@ -8,9 +13,12 @@ import urllib.parse
 import pytest
 
 from lib.consul import consul_node
-from lib.node import confman_bin, confman_only, wait_until
+from lib.node import (Node, ServerTest, confman_bin, confman_only, free_port, make_certificate,
+                      wait_until)
+from lib.seal import write_private
 from lib.sink_targets import SECONDS, Postgres, Redis, Web, ask, cli, put
 from lib.spring_repository import REPOSITORY, configs, properties, write_repository
+from lib.verbs import Fixture
 from lib.web import curl
 
 
@@ -56,6 +64,9 @@ class Nacos(Web):
 
 @confman_only
 class SourceTest(unittest.TestCase):
+    """confman import from other systems. Apollo and Nacos are mocks of their documented answers;
+    tests/sink/real_peers.py reads a real Consul, and compares with Spring Cloud Config's server."""
+
     def setUp(self):
         self.node = self.enterContext(consul_node())
 
@@ -194,3 +205,166 @@ class SourceTest(unittest.TestCase):
         self.assertIn("secret put default/shop/key", self.bring("spring", folder))
         write_repository(folder, {"a.yml": "a: 1\n---\nspring: {profiles: '!prod'}"})
         self.assertIn("a.yml: document 2: conditions", self.bring("spring", folder, status=1))
+
+
+class NodeForCertificates(Node):
+    """Accepts only clients that show its own certificate."""
+
+    def __init__(self):
+        super().__init__(tls=True)
+        self.args += ["--trusted-ca-file", self.cert]
+
+    def cli(self, *words):
+        return subprocess.run([confman_bin(), *words, "--endpoint", self.endpoint, "--cacert",
+                               self.cert, "--cert", self.cert, "--key", self.key],
+                              capture_output=True, text=True, timeout=SECONDS, check=False)
+
+    def ready(self):
+        return self.cli("status").returncode == 0
+
+
+class RefusingWeb(Web):
+    """Serves HTTPS, and records each request before it refuses it."""
+
+    def __init__(self, cert, key):
+        super().__init__()
+        self.requests = []
+        self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self.context.load_cert_chain(cert, key)
+
+    def start(self):
+        super().start()
+        accept = self.process.get_request
+
+        def accept_tls():
+            connection, address = accept()
+            return self.context.wrap_socket(connection, server_side=True), address
+        self.process.get_request = accept_tls
+
+    def answer(self, request, body):
+        self.requests.append(str(request.headers) + body.decode())
+        return 403, {}
+
+
+@confman_only
+@pytest.mark.check
+class SourceOptions(unittest.TestCase):
+    """The options with which `mirror` and `import` reach their source: each of them is needed."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.fixture = Fixture(cls.enterClassContext(Node()))
+        cls.cert, cls.key = make_certificate(cls.fixture.folder)
+        cls.password = os.path.join(cls.fixture.folder, "source-password")
+        write_private(cls.password, "hunter2")
+
+    def attempt(self, *words):
+        return self.fixture.run(words, start_new_session=True)  # no terminal to prompt on
+
+    def test_mirror_and_import_etcd(self):
+        source = self.enterContext(NodeForCertificates())
+        for line in ("put k v", "user add root:hunter2", "user grant-role root root",
+                     "service-account set copy --roles root", "service-account key add copy"):
+            key = source.cli(*line.split()).stdout.strip()
+        source.cli("auth", "enable").check_returncode()
+        ca, cert, private = (["--source-cacert", source.cert], ["--source-cert", source.cert],
+                             ["--source-key", source.key])
+        user, password = ["--source-user", "root"], ["--source-password-file", self.password]
+        needed = [ca, cert, private, user, password]
+        others = [["--source-insecure-skip-tls-verify"], cert, private, ["--source-token", key]]
+        cases = [(needed, True), (others, True)]
+        cases += [([x for x in needed if x is not missing], False) for missing in needed]
+        for i, (options, works) in enumerate(cases):
+            for verb in (["mirror", source.endpoint, "--until-caught-up"],
+                         ["import", "etcd", "--from-endpoint", source.endpoint,
+                          "--data-dir", "imported%d" % i]):
+                with self.subTest(verb[0], options=options):
+                    done = self.attempt(*verb, *sum(options, []))
+                    self.assertEqual(done.returncode == 0, works, done)
+        self.assertEqual(self.fixture.output("get k"), "k\nv\n")
+
+    def test_consul_apollo_and_nacos(self):
+        source = self.enterContext(RefusingWeb(self.cert, self.key))
+        for kind, more in ("consul", []), ("apollo", []), ("nacos", ["--source-user", "ann"]):
+            with self.subTest(kind):
+                source.requests.clear()
+                words = ["import", kind, "https://127.0.0.1:%d" % source.port, *more,
+                         "--source-password-file", self.password]
+                self.assertIn("certificate", self.attempt(*words).stderr)
+                self.assertEqual(source.requests, [])
+                self.assertIn("403", self.attempt(*words, "--source-cacert", self.cert).stderr)
+                self.assertIn("hunter2", source.requests[0])
+
+    def test_redis(self):
+        port = free_port()
+        source = self.enterContext(Redis("--tls-port", str(port), "--tls-cert-file", self.cert,
+                                         "--tls-key-file", self.key, "--tls-auth-clients", "no"))
+        source.client.set("from-redis", "1")
+        source.client.config_set("requirepass", "hunter2")
+        words = ["import", "redis", "rediss://127.0.0.1:%d" % port]
+        ca, password = ["--source-cacert", self.cert], ["--source-password-file", self.password]
+        self.assertNotEqual(self.attempt(*words, *ca).returncode, 0)
+        self.assertNotEqual(self.attempt(*words, *password).returncode, 0)
+        self.attempt(*words, *ca, *password).check_returncode()
+        self.assertEqual(json.loads(self.fixture.output("export --json")), {"from-redis": "1"})
+
+    def test_postgres(self):
+        listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        listener.settimeout(SECONDS)
+        url = "postgres://ann@127.0.0.1:%d/db?sslmode=disable" % listener.getsockname()[1]
+        with subprocess.Popen([confman_bin(), "import", "postgres", url, "--source-password-file",
+                               self.password, "--endpoint", self.fixture.node.endpoint],
+                              stderr=subprocess.DEVNULL), \
+                listener.accept()[0] as connection, connection.makefile("rb") as stream:
+            stream.read(int.from_bytes(stream.read(4), "big") - 4)
+            connection.sendall(b"R\0\0\0\x08\0\0\0\x03")  # AuthenticationCleartextPassword
+            self.assertEqual(stream.read(13), b"p\0\0\0\x0chunter2\0")
+
+
+class Portal(Web):
+    """The first request hits a rate limit. The token has no role for the application "hr"."""
+    clusters = {"shop": ["default", "SH"], "web": ["default"], "pay": ["default", "sh"],
+                "hr": ["default"]}
+    authorized = ["shop", "web", "pay"]
+    limited = True
+    reads_of_web = 0
+
+    def answer(self, request, body):
+        path = request.path[len("/openapi/v1/"):]
+        if self.limited:
+            self.limited = False
+            return 429, {}
+        if path in ("apps", "apps/authorized"):
+            return 200, [dict(appId=app)
+                         for app in (self.clusters if path == "apps" else self.authorized)]
+        app = re.search(r"apps/(\w+)", path)[1]
+        if path.endswith("envclusters"):
+            return 200, [dict(env="PRO", clusters=self.clusters[app])]
+        if path.endswith("namespaces"):
+            return 200, [dict(namespaceName=name, format="properties")
+                         for name in ("application", "db")]
+        cluster, namespace = re.search(r"clusters/(\w+)/namespaces/(\w+)", path).groups()
+        self.reads_of_web += app == "web"
+        return 403 if app == "hr" else 200, dict(configurations={namespace + ".in": cluster})
+
+
+@confman_only
+class ApolloTest(ServerTest):
+    """`confman import apollo` against a mock of the portal's Open API."""
+
+    def test_import(self):
+        portal = self.enterContext(Portal())
+        words = ("import", "apollo", portal.url, "--source-token", "t")
+        said = cli(self.node, *words)
+        self.assertIn("hr: is left out", said)
+        self.assertEqual(configs(self.node, "pro.sh"), {
+            "shop/application.in": "SH", "shop/db/db.in": "SH",
+            "pay/application.in": "sh", "pay/db/db.in": "sh",
+            "web/application.in": "default", "web/db/db.in": "default"})
+        self.assertEqual(portal.reads_of_web, 2, "one for each namespace")
+        names = re.search(r"spring.cloud.config.name=(shop\S+)", said)[1]
+        self.assertEqual(properties("%s/spring/%s/pro.sh" % (self.node.url, names))["db.in"], "SH")
+        self.assertIn("hr: the token is not authorized",
+                      cli(self.node, *words, "--replace", status=1))
+        portal.authorized = list(portal.clusters)
+        self.assertIn("HTTP 403", cli(self.node, *words, status=1))

@@ -1,27 +1,31 @@
-"""Input at and just past the limits in docs/reference/limits.md, and malformed records.
-
-The sanitized server checks the buffers; closing the node checks that it is alive and exits cleanly.
-"""
+"""Input at and just past the limits, and malformed records. Input is handled whole or refused, and
+never cut silently."""
 import base64
 import json
 import os
 import re
+import subprocess
 from urllib.parse import quote
 
-from lib.node import ROOT
+from lib.command import run
+from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.node import ROOT, Node
 from lib.rest import Rest
-from lib.seal import sealed_node
+from lib.seal import make_key, sealed_node
 
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
 LONGEST_ENVIRONMENT = "e" * 50
 # Characters that grow when they are written as JSON, YAML, a URL or a shell word.
 ESCAPED = "\"\\'\x01\x7f\n$%"
-
 LISTS = ("/v1/config", "/v1/config?resolve=true", "/v1/keys", "/v1/environments", "/v1/schemas",
          "/v1/guards", "/v1/diff?from=1", "/v1/batches", "/v1/drafts", "/v1/rollouts", "/v1/flags",
          "/v1/secrets", "/v1/timeline", "/v1/quotas", "/v1/sinks", "/v1/services", "/v1/mesh",
          "/v1/service-accounts", "/v1/status", "/v1/export?format=json", "/v1/export?format=yaml",
          "/v1/export?format=env")
+
+
+# Input at and just past the limits in docs/reference/limits.md, and malformed records. The
+# sanitized server checks the buffers; closing the node checks that it is alive and exits cleanly.
 
 
 class BoundaryCase(Rest):
@@ -200,3 +204,47 @@ class MalformedRecordsTest(BoundaryCase):
             self.answered("POST", "/v1/rollback?dry_run=true", {"revision": 2, "everything": True})
         self.answered("POST", "/v1/import?format=json&prefix=many/",
                       {"k%d" % i: i for i in range(200)})
+
+
+class SilentLimitsTest(DiscoveryTest):
+    """Input that exceeds an internal limit is handled whole or refused, and never cut silently."""
+
+    def test_both_lists_of_checks_count_toward_the_limit(self):
+        def register(count):
+            own = [{"CheckID": "own%d" % i, "TTL": "1h"} for i in range(16)]
+            more = [{"Name": "more%d" % i, "ServiceID": "web"} for i in range(count - 16)]
+            return self.call("PUT", "catalog/register", {
+                "Node": "a", "Address": "10.0.0.1", "Checks": more,
+                "Service": {"Service": "web", "Checks": own}})[0]
+
+        self.assertEqual((register(33), register(32)), (400, 200))
+        self.assertEqual(len(self.must("GET", "health/checks/web")), 32)
+
+    def test_a_lookup_by_a_long_tag(self):
+        tag = "t" * 300
+        self.must("POST", "/v1/register", dict(service="web", port=8123, tags=[tag]))
+        done = run(self.node.endpoint, self.node.folder, "service", "list", "web", "--tags", tag)
+        self.assertIn("8123", done.stdout, done.stderr)
+
+    def test_the_newest_draft_is_listed_after_many_older_keys(self):
+        draft = self.must("POST", "/v1/drafts", {"changes": [{"key": "a", "value": 1}]})["id"]
+        self.put_raw({"confman/draft/%016d/%016d" % (draft - 1, i): {} for i in range(10000)})
+        self.assertEqual([d["id"] for d in self.must("GET", "/v1/drafts")["items"]], [draft])
+
+    def test_a_missing_keyring_is_noticed_after_many_unreadable_secrets(self):
+        self.node.stop()
+        self.node.args += ["--seal-key-file", make_key(self.node.folder)]
+        self.node.start()
+        self.must("PUT", "/v1/secrets/last?namespace=team", {"data": {}})
+        self.put_raw({"confman/secret/team/%d" % i: b"" for i in range(10000)})
+        self.must("POST", "/v3/kv/deleterange", {"key": b64("confman/seal/team")})
+        _, answer = self.call("PUT", "/v1/secrets/new?namespace=team", {"data": {}})
+        self.assertEqual(answer.get("code"), "corrupt")
+
+    def test_too_many_log_outputs(self):
+        files = ",".join("%s/%d" % (self.node.folder, i) for i in range(17))
+        node = Node(args=["--log-outputs", files])
+        self.addCleanup(node.close)
+        done = subprocess.run(node.command(), capture_output=True, text=True, timeout=SECONDS,
+                              check=False)
+        self.assertIn("at most 16 destinations", done.stderr)

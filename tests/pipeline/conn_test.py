@@ -1,18 +1,30 @@
-"""Connections as clients really have them: reset, half closed, silent, vanished."""
+"""Connections as clients really have them: reset, half closed, silent, vanished, many at once, or
+with bodies and TLS keys that are not supported."""
+import contextlib
 import email.utils
+import gzip
 import os
+import signal
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
 import time
+import unittest
+
+import pytest
 
 from lib.connections import ConnTest, frames_of
+from lib.discovery import DiscoveryTest
 from lib.etcd_api import pb
 from lib.http2 import (DATA, END_HEADERS, GOAWAY, HEADERS, PING, PREFACE, SETTINGS, call_headers,
                        frame, grpc_message)
-from lib.node import confman_bin, confman_only, free_port
+from lib.node import Node, confman_bin, confman_only, free_port
 from lib.web import curl
+
+
+# Connections as clients really have them: reset, half closed, silent, vanished.
 
 
 @confman_only
@@ -161,3 +173,79 @@ class VanishTest(ConnTest):
                          confman_bin(), folder, str(free_port())],
                 capture_output=True, text=True, timeout=90, check=False)
         self.assertIn("noticed", done.stdout, done.stderr[-2000:])
+
+
+@pytest.mark.check
+class BusyMemberTest(DiscoveryTest):
+    """Many clients that connect at once are all served, however long they keep the member busy."""
+    args = ("--head-timeout-ms", "100")
+
+    def send_together(self, count, *request):
+        with contextlib.ExitStack() as stack:
+            self.node.process.send_signal(signal.SIGSTOP)
+            stack.callback(self.node.process.send_signal, signal.SIGCONT)
+            return [self.send(*request) for _ in range(count)]
+
+    def test_an_unread_request_does_not_time_out(self):
+        costly = dict(schema=dict(pattern="^(x+)+$"), value="x" * 40 + "!")
+        requests = self.send_together(150, "POST", "/v1/schemas/x", costly)
+        self.assertEqual(len({request.result()[0] for request in requests}), 1)
+
+
+# A partial body is refused, and so is a compressed one that the server would have to parse.
+
+
+@confman_only
+def test_content_range_is_refused():
+    with Node() as node:
+        url = node.url + "/v1/keys/a"
+        curl(url, "-X", "PUT", body=b"abc")
+        assert curl(url, "-X", "PUT", "-H", "Content-Range: bytes 1-1/3", body=b"x").status == 400
+        assert curl(url).body == b"abc"
+
+
+@confman_only
+def test_a_compressed_body_is_refused():
+    with Node() as node:
+        put = node.url + "/v1/config/b", "-X", "PUT", "-H", "Content-Type: application/json", "-H"
+        answer = curl(*put, "Content-Encoding: GZIP", body=gzip.compress(b'{"value": 1}'))
+        assert answer.status == 415 and b"Content-Encoding" in answer.body
+        assert curl(*put, "Content-Encoding: UTF-8", body=b'{"value": 1}').status == 201
+        assert curl(*put, "Content-Encoding: gzip", body=b'{"value": 2}').status == 200
+
+
+@confman_only
+def test_a_plain_key_stores_compressed_bytes_as_they_are():
+    with Node() as node:
+        url, value = node.url + "/v1/keys/a", gzip.compress(b"abc")
+        assert curl(url, "-X", "PUT", "-H", "Content-Encoding: gzip", body=value).status == 201
+        assert curl(url).body == value
+
+
+@confman_only
+class KeyTypesTest(unittest.TestCase):
+    """Types of TLS keys and cipher suites that clients or the server do not support."""
+
+    def test_a_key_on_an_unusual_curve_is_refused_at_the_start(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory(prefix="confman-test-"))
+        cert, key, data = (os.path.join(folder, name) for name in ("cert", "key", "data"))
+        for curve, prefix in (("secp256k1", "--"), ("secp224r1", "--peer-")):
+            subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
+                            "ec_paramgen_curve:" + curve, "-nodes", "-subj", "/CN=a", "-keyout",
+                            key, "-out", cert], check=True, capture_output=True)
+            done = subprocess.run(
+                [confman_bin(), "server", "--data-dir", data, "--listen", "127.0.0.1:0",
+                 "--listen-peers", "127.0.0.1:0", "--peer-trusted-ca-file" if "peer" in prefix
+                 else "--trusted-ca-file", cert, prefix + "cert-file", cert, prefix + "key-file",
+                 key], capture_output=True, text=True, timeout=60)
+            self.assertEqual(done.returncode, 1, done.stderr)
+            self.assertIn("do not support its type or curve", done.stderr)
+
+    def test_retired_cipher_suites_are_left_out_of_the_list(self):
+        suites = "TLS_RSA_WITH_3DES_EDE_CBC_SHA,TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
+        with Node(tls=True, args=["--cipher-suites", suites]) as node:
+            context = ssl.create_default_context(cafile=node.cert)
+            context.maximum_version = ssl.TLSVersion.TLSv1_2
+            with context.wrap_socket(socket.create_connection(("127.0.0.1", node.port), 60),
+                                     server_hostname="localhost") as s:
+                self.assertEqual(s.cipher()[0], "ECDHE-ECDSA-AES128-GCM-SHA256")

@@ -1,16 +1,18 @@
 """A full store refuses ordinary writes, but keeps a reserve for emergencies in every protocol."""
 import datetime
 import json
+import resource
 import shutil
 import subprocess
 import tempfile
 
 import pytest
 
+from lib.cluster import Cluster
 from lib.command import CommandTest
 from lib.eureka import info
 from lib.isolated import isolated
-from lib.node import wait_until
+from lib.node import confman_only, wait_until
 from lib.protocols import Exchange, add_listeners, b64
 from lib.seal import sealed_node
 
@@ -18,10 +20,14 @@ FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVari
 ACCOUNT = "/v1/service-accounts/ci"
 EUREKA = "/eureka/apps/SHOP"
 SECONDS = 30
+SEGMENT_BYTES = 64 << 20
 
 
 @pytest.mark.check
 class Reserve(CommandTest):
+    """A full store refuses ordinary writes, but keeps a reserve for emergencies in every
+    protocol."""
+
     def setUp(self):
         self.headers = {}
 
@@ -360,3 +366,32 @@ class Reserve(CommandTest):
         revision = self.metric("etcd_debugging_mvcc_current_revision")
         self.cli("compact", "%d" % revision)
         wait_until(lambda: switch_off("last") == 201, SECONDS, "the reserve has room again")
+
+
+# The reserve also exists if the log cannot grow although the file system reports free space.
+
+
+@pytest.mark.cluster
+@confman_only
+@pytest.mark.check
+def test_emergency_writes_when_no_segment_can_be_allocated() -> None:
+    with Cluster(2) as cluster:
+        def put(path: str, body: object) -> int:
+            return Exchange(cluster.leader().port, "PUT", path, body, {}, SECONDS).read().status
+
+        def limit_files(size: int) -> None:
+            for member in cluster.running():
+                resource.prlimit(member.process.pid, resource.RLIMIT_FSIZE,
+                                 (size, resource.RLIM_INFINITY))
+
+        assert put("/v1/flags/f", dict(enabled=True)) == 201
+        limit_files(SEGMENT_BYTES - 1)
+        for _ in range(70):  # a little more than one segment, so that the spare is in use
+            if put("/v1/keys/fill", bytes(1 << 20)) == 507:
+                break
+        wait_until(lambda: all(m.metrics()["confman_nospace"] for m in cluster.running()),
+                   SECONDS, "the disks count as full")
+        assert put("/v1/keys/a", b"a") == 507
+        assert put("/v1/flags/f", dict(enabled=False)) == 200
+        limit_files(resource.RLIM_INFINITY)
+        wait_until(lambda: put("/v1/keys/a", b"a") < 300, SECONDS, "writes resume")

@@ -1,4 +1,4 @@
-/* The read-only fields of each route. tests/config/put_back_test.py sends back every field that
+/* The read-only fields of each route. tests/config/updates_test.py sends back every field that
  * the API's description declares. */
 #include "api/rest/read_only.h"
 #include "api/rest/rest_int.h"
