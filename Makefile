@@ -14,6 +14,7 @@
 # make mutants     puts known bugs into the code, one at a time: a simulator has to find each
 # make race        unit tests and the black-box suite under ThreadSanitizer
 # make compat      each release's suite and clients against this tree; R=0.2, P=clients, T=name select
+# make compare AGAINST=COMMIT   every route and verb must behave as in that commit or binary; T=vault selects
 # make page        the page at /ui/ in Chromium: main paths, accessibility; PICTURES=docs/ui makes new ones
 # make conformance the black-box suite, and those of packaged clients, on Debian's etcd and ./confman
 # make formal      spin checks the model of Raft: minutes; T=ask_early runs one search
@@ -275,6 +276,10 @@ conformance: all
 compat:
 	@tools/deps.sh check
 	@tests/run.sh compat $(if $(R),--release '$(R)') $(if $(P),--part '$(P)') -k '$(T)'
+compare:
+	@tools/deps.sh check
+	+@$(MAKE) --no-print-directory $(JOBS) MODE=quick build/quick/confman
+	@CONFMAN_BIN=build/quick/confman tests/py tests/compat/compare.py --against '$(AGAINST)' -k '$(T)'
 page: all
 	@tools/deps.sh check
 	@PICTURES='$(PICTURES)' PAGE_TESTS='$(T)' tests/py -m pytest -q -s tests/web
@@ -386,7 +391,7 @@ format:
 	clang-format-14 -i $$(git ls-files '*.c' '*.h')
 help: ; @sed -n 's/^# make/make/p' Makefile
 clean: ; rm -rf build confman
-.PHONY: all binary libconfman objects fuzzers run demo test check tidy lint unit stories server cluster fuzz mutants race compat page conformance formal soak bench cover install uninstall deb \
+.PHONY: all binary libconfman objects fuzzers run demo test check tidy lint unit stories server cluster fuzz mutants race compat compare page conformance formal soak bench cover install uninstall deb \
         dist release docs format help clean always
 # What is generated is kept, also when a build stops half-way.
 .SECONDARY:

@@ -11,7 +11,7 @@ import pytest
 
 from lib.node import Node, confman_only
 from lib.seal import sealed_node
-from lib.verbs import FLAG, Fixture, verbs
+from lib.verbs import FAILURES, FLAG, Fixture, verbs
 from lib.web import curl
 
 # These run until they are stopped, or work on a server's files.
@@ -30,33 +30,6 @@ DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "
            "ca finish",
            "seal migrate", "sink delete", "secret configure", "region share", "region rejoin",
            "secret import", "txn", "auth disable", "snapshot save", "ca export"}
-FAILURES = """
-put k v --lease 1
-put none --ignore-value
-put q/2 1
-compact 999999
-lease revoke 1
-config set typed text
-config set guarded 1
-config delete none
-flag set bad '{{"variants": 1}}'
-flag delete none
-sink delete none
-secret put s a=1 --version 1
-secret put none a=1 --version 1 --namespace new
-secret destroy none --versions 1
-user add ann:p
-user delete none
-user grant-role ann none
-role add r
-role revoke-permission r none
-quota delete prefix none
-service deregister none
-service-account key revoke robot 00000000
-draft approve 999
-member remove 1
-member promote {member}
-"""
 
 
 def keys(node):

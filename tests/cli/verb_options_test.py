@@ -5,95 +5,15 @@ here. src/cli/cmd/commands_test.c shows that a verb refuses, or warns of, all ot
 import glob
 import os
 import re
-import select
-import socket
-import threading
 import unittest
 
 import pytest
 
 from lib.node import ROOT, confman_only
+from lib.recorder import Recorder
 from lib.seal import sealed_node
-from lib.verbs import Fixture, verbs
+from lib.verbs import VALUES, Fixture, verbs
 
-# What follows an option's name. A flag needs no entry, unless other words must come with it.
-VALUES = dict(line.split(" ", 1) for line in """
-approvals 2
-around 03:12
-away 7
-bake 7
-below p/
-burst 7
-by ann
-change-log why
-client c
-commit 7
-configs p/
-domain example.test
-draft 1
-environment child
-errors-max 7
-field a
-format json
-from 2
-grace 7
-hook h
-hours 'mon-fri 08:00-15:00'
-id i7
-key-ttl 7
-kind flag
-lease {lease}
-limit 1
-max 7
-max-bytes 7
-max-keys 7
-metadata a=b
-min 7
-minutes 7
-namespace n
-new-password-file flag.json
-ns n
-order descend
-parent child
-peer 127.0.0.1:7
-preview siblings
-query up
-range-end z
-rate 7
-reason why
-region eu
-reporters ann
-restarts-percent 7
-revision 2
-roles r
-root-key password
-root-key-out root.key
-search zz
-select 1
-secrets n/p/
-services n
-shares 7
-since 2020-01-01T00:00:00Z
-sort-by value
-source-prefix p
-source-profiles other
-state failed
-tags t
-threshold 2
-to 2
-to-environment child
-ttl 700
-type json
-unhealthy 7
-until 2020-01-01T00:00:00Z
-uses 7
-verbs put
-version 1
-versions 2
-waves 1,all
-webhook https://example.test/merge
-zone z
-""".strip().splitlines())
 # Where the sample or the value above does not fit: (verb, option): (both runs, the second only).
 CASES = {
     ("config document", "format"): (None, "--format yaml"),
@@ -132,66 +52,6 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
               ("seal unseal", "share-file")}
 # One function reads these for all imports of other systems, and `import spring` shows their effect.
 LIKE_SPRING = {"replace", "partial", "change-log", "confirm", "force", "now"}
-
-
-class Recorder:
-    """Relays connections to a server, and keeps the HEADERS and DATA frames that clients send."""
-
-    def __init__(self, port):
-        self.port = port
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.endpoint = "127.0.0.1:%d" % self.listener.getsockname()[1]
-        self.streams = []
-        self.stop, self.stopped = socket.socketpair()
-        self.thread = threading.Thread(target=self.relay)
-
-    def __enter__(self):
-        self.thread.start()
-        return self
-
-    def __exit__(self, *unused):
-        self.stop.close()
-        self.thread.join()
-        self.stopped.close()
-        self.listener.close()
-
-    def relay(self):
-        peers = {}
-        while (ready := select.select([self.stopped, self.listener, *peers], [], [])[0][0]) \
-                is not self.stopped:
-            if ready is self.listener:
-                client = self.listener.accept()[0]
-                server = socket.create_connection(("127.0.0.1", self.port))
-                for end in (client, server):
-                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                self.streams.append(bytearray())
-                peers.update({client: (server, self.streams[-1]), server: (client, bytearray())})
-                continue
-            other, kept = peers[ready]
-            try:
-                data = ready.recv(65536)
-                kept += data
-                other.sendall(data)
-            except ConnectionError:
-                data = b""
-            if not data:
-                for end in (ready, other):
-                    del peers[end]
-                    end.close()
-        for end in peers:
-            end.close()
-
-    def take(self):
-        frames = []
-        for stream in self.streams:
-            at = len(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
-            while at + 9 <= len(stream):
-                end = at + 9 + int.from_bytes(stream[at:at + 3], "big")
-                if stream[at + 3] in (0, 1):
-                    frames.append(bytes(stream[at + 9:end]))
-                at = end
-        self.streams = []
-        return frames
 
 
 @confman_only

@@ -50,6 +50,9 @@ def decode_body(one, answer):
         return dict(re.findall(r"(?m)^(\w+): (.*)", answer.text.split("\n\n")[0]))
     if answer.status == 200 and one.route in ("SESSION_LIST", "SESSION_NODE"):  # by random ID
         return sorted(json.loads(answer.text), key=lambda session: session["CreateIndex"])
+    if answer.status == 200 and (one.route, one.method) == ("FIGURES", "GET") \
+            and "series" in (figures := json.loads(answer.text)):
+        return dict(figures, series=list(figures["series"]))    # Their samples grow with time.
     return answer.text
 
 

@@ -162,11 +162,14 @@ class Client:
             return self.http(user, one.method, path,
                              substitute(one.body, words), one.protocol,
                              one in routes.STREAMS or one in routes.DOWNLOADS, words.get("etag"))
+        return GrpcCall(self.channel, one.path, self.message(one, words), self.keys.get(user),
+                        freshness)
+
+    @staticmethod
+    def message(one, words):
         if one.protocol == "etcd":
-            message = etcd_message(one.path, substitute(one.body, words))
-        else:
-            message = one.body(words["t"]) if callable(one.body) else one.body
-        return GrpcCall(self.channel, one.path, message, self.keys.get(user), freshness)
+            return etcd_message(one.path, substitute(one.body, words))
+        return one.body(words["t"]) if callable(one.body) else one.body
 
     def request(self, one, user, words):
         call = self.send(one, user, words)

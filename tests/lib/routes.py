@@ -648,7 +648,7 @@ MCP = [
     of_mcp("find_flags", READ, environment="prod"),
     of_mcp("explain_flag", READ, FLAG_PUT, name="{t}", environment="prod"),
     of_mcp("who_runs", READ, key="{t}", environment="prod"),
-    of_mcp("who_changed", ROOT_ONLY, limit=1),
+    of_mcp("who_changed", ROOT_ONLY, prefix="confman/kv/hid.", limit=2),
     of_mcp("list_services", KNOWN),
     of_mcp("explain_service", SHOW, name="{t}"),
     of_mcp("list_secrets", SHOW, prefix="{p}", namespace="team"),

@@ -263,6 +263,112 @@ passwd --user root:p --new-password-file password
 login --user root:p
 logout
 """
+# Writes that fail after SETUP.
+FAILURES = """
+put k v --lease 1
+put none --ignore-value
+put q/2 1
+compact 999999
+lease revoke 1
+config set typed text
+config set guarded 1
+config delete none
+flag set bad '{{"variants": 1}}'
+flag delete none
+sink delete none
+secret put s a=1 --version 1
+secret put none a=1 --version 1 --namespace new
+secret destroy none --versions 1
+user add ann:p
+user delete none
+user grant-role ann none
+role add r
+role revoke-permission r none
+quota delete prefix none
+service deregister none
+service-account key revoke robot 00000000
+draft approve 999
+member remove 1
+member promote {member}
+"""
+# What follows an option's name. A flag needs no entry, unless other words must come with it.
+VALUES = dict(line.split(" ", 1) for line in """
+approvals 2
+around 03:12
+away 7
+bake 7
+below p/
+burst 7
+by ann
+change-log why
+client c
+commit 7
+configs p/
+domain example.test
+draft 1
+environment child
+errors-max 7
+field a
+format json
+from 2
+grace 7
+hook h
+hours 'mon-fri 08:00-15:00'
+id i7
+key-ttl 7
+kind flag
+lease {lease}
+limit 1
+max 7
+max-bytes 7
+max-keys 7
+metadata a=b
+min 7
+minutes 7
+namespace n
+new-password-file flag.json
+ns n
+order descend
+parent child
+peer 127.0.0.1:7
+preview siblings
+query up
+range-end z
+rate 7
+reason why
+region eu
+reporters ann
+restarts-percent 7
+revision 2
+roles r
+root-key password
+root-key-out root.key
+search zz
+select 1
+secrets n/p/
+services n
+shares 7
+since 2020-01-01T00:00:00Z
+sort-by value
+source-prefix p
+source-profiles other
+state failed
+tags t
+threshold 2
+to 2
+to-environment child
+ttl 700
+type json
+unhealthy 7
+until 2020-01-01T00:00:00Z
+uses 7
+verbs put
+version 1
+versions 2
+waves 1,all
+webhook https://example.test/merge
+zone z
+""".strip().splitlines())
 
 
 def verbs():
@@ -301,17 +407,18 @@ class Fixture:
         assert done.returncode == 0, done
         return done.stdout
 
-    def populate(self):
+    def populate(self, service=True):
         for line in SETUP.strip().splitlines():
             self.output(line)
         self.names.update(
             draft=json.loads(self.output("draft list --json"))["items"][0]["id"],
             lease=json.loads(self.output("lease grant 600 --json"))["id"],
-            instance=json.loads(self.output("service register web 127.0.0.1:1 --ttl 600 --json"))[
-                "instance_id"],
             key=re.search(r"_robot_([0-9a-f]{8})_",
                           self.output("service-account key add robot")).group(1),
             member=json.loads(self.output("member list --json"))["members"][0]["id"])
+        if service:
+            self.names["instance"] = json.loads(
+                self.output("service register web 127.0.0.1:1 --ttl 600 --json"))["instance_id"]
         return self
 
     def words(self, line):
