@@ -30,11 +30,45 @@ struct audit_note {
     bool is_attempt;     /* if a compare fails, the write is retried or refused */
     bool is_fenced;      /* the call retries the write if its fence or fingerprint is outdated */
     /* The call that made the proposal, or NULL. It is not freed while the proposal is pending. */
-    const struct call *call;
+    struct call *call;
     int64_t proposed_ms;
     /* Links in the list audit.pending; `link` is NULL if the note is not in that list. */
     struct audit_note *next, **link;
 };
+
+/* What the audit log knows about a call. It is in the call's arena, and made at its first use. */
+struct call_audit {
+    bool logged; /* the current attempt has a record */
+    /* The keys that the call writes, as JSON fields; may be NULL. If the write is refused, for
+     * example by another region, the record falls back on these keys. */
+    const char *keys;
+};
+
+/* ---- attempts ---- */
+
+static struct call_audit *audit_of(struct call *call)
+{
+    if (!call->audit)
+        call->audit = ARENA_NEW(&call->arena, struct call_audit);
+    return call->audit;
+}
+
+void audit_begin_attempt(struct call *call)
+{
+    if (call->audit)
+        call->audit->logged = false;
+}
+
+void audit_end_attempt(struct call *call)
+{
+    if (call->node->state.audit)
+        audit_of(call)->logged = true;
+}
+
+bool audit_awaits_outcome(const struct call *call)
+{
+    return call->node->state.audit && !(call->audit && call->audit->logged);
+}
 
 /* ---- lines ---- */
 
@@ -262,7 +296,7 @@ static struct audit_note *begin_record(struct call *call, const struct request *
     if (!note)
         return NULL;
     struct jsonw w = { .out = &note->text, .comma = true };
-    call->audited = true;
+    audit_end_attempt(call);
     jsonw_put_string(&w, "request", name_of(r));
     write_secret_reason(&w, call);
     write_subject(&w, r);
@@ -412,14 +446,15 @@ void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_
     audit_end(n, note, e, &reply, NULL);
 }
 
-void audit_log_sensitive_read(struct call *call, const char *request, const char *const *names,
-                              const struct span *values, size_t n, enum err e)
+void audit_event(struct call *call, const char *request, const char *const *names,
+                 const struct span *values, size_t n, enum err e)
 {
     struct audit_note *note = note_begin_for_caller(call);
     if (!note)
         return;
     struct jsonw w = { .out = &note->text, .comma = true };
-    call->audited |= e != ERR_OK;
+    if (e != ERR_OK)
+        audit_end_attempt(call);
     jsonw_put_string(&w, "request", request);
     for (size_t i = 0; i < n; i++)
         write_named(&w, names[i], values[i]);
@@ -432,7 +467,7 @@ void audit_log_seal_action(struct call *call, bool unseals, enum err e)
     struct audit_note *note = note_begin_for_caller(call);
     if (!note)
         return;
-    call->audited = true;
+    audit_end_attempt(call);
     note->is_public = unseals;
     jsonw_put_string(&(struct jsonw){ .out = &note->text, .comma = true }, "request",
                      unseals ? "unseal" : "seal");
@@ -443,8 +478,7 @@ void audit_log_seal_action(struct call *call, bool unseals, enum err e)
 void audit_log_provider_read(struct call *call, struct span provider, struct span path, enum err e)
 {
     static const char *const names[] = { "provider", "path" };
-    audit_log_sensitive_read(call, "reference_read", names, (const struct span[]){ provider, path },
-                             2, e);
+    audit_event(call, "reference_read", names, (const struct span[]){ provider, path }, 2, e);
 }
 
 void audit_log_if_export(struct call *call, enum err e)
@@ -452,7 +486,7 @@ void audit_log_if_export(struct call *call, enum err e)
     static const char *const names[] = { "environment", "prefix" };
     struct span of[2];
     if (rest_is_export_request(call->rest, &of[0], &of[1]))
-        audit_log_sensitive_read(call, "export", names, of, 2, e);
+        audit_event(call, "export", names, of, 2, e);
 }
 
 void audit_log_failed_login(struct call *call, struct span user, enum err e)
@@ -462,7 +496,7 @@ void audit_log_failed_login(struct call *call, struct span user, enum err e)
     if (!note)
         return;
     struct jsonw w = { .out = &note->text, .comma = true };
-    call->audited = true;
+    audit_end_attempt(call);
     jsonw_put_string(&w, "request", request_name(REQUEST_AUTHENTICATE));
     write_named(&w, "about_user", user);
     audit_end(call->node, note, e, NULL, NULL);
@@ -474,7 +508,7 @@ void audit_log_if_secret_denied(struct call *call, enum err e)
     if (a && a->verb == SECRET_GET &&
         (e == ERR_PERMISSION_DENIED || e == ERR_USER_EMPTY || e == ERR_AUTH_TOKEN ||
          e == ERR_AUTH_FAILED || e == ERR_AUTH_OLD_REVISION || e == ERR_REGION_DISTRUST)) {
-        call->audited = true;
+        audit_end_attempt(call);
         audit_log_secret_read(call, a, a->version, e);
     }
 }
@@ -504,6 +538,15 @@ static bool is_lost_attempt(const struct audit_note *note, const struct reply *r
     return note->is_attempt && !reply->txn.succeeded && !done->n_changes;
 }
 
+/* True if the proposal's record does not say how the call ends: the write is retried, or its failed
+ * compare, which is logged as ok, becomes the refusal of a REST request. */
+static bool leaves_outcome_open(const struct audit_note *note, const struct reply *reply)
+{
+    if (reply->err != ERR_OK)
+        return note->is_fenced && reply->err == ERR_PRECONDITION;
+    return note->call->rest && reply->type == REQUEST_TXN && !reply->txn.succeeded;
+}
+
 static void remove_from_pending(struct audit *a, struct audit_note *note)
 {
     if (!note->link)
@@ -521,6 +564,8 @@ static void on_outcome(struct node *n, struct proposal_observer *observer, enum 
 {
     struct audit_note *note = (struct audit_note *)observer;
     remove_from_pending(n->state.audit, note);
+    if (reply && note->call && leaves_outcome_open(note, reply))
+        audit_begin_attempt(note->call);
     if (reply && is_lost_attempt(note, reply, done)) {
         if (!note->call)
             audit_end(n, note, ERR_CONFLICT, NULL, NULL);
@@ -600,7 +645,7 @@ void audit_save_resource_keys(struct call *call, const struct call_resource *res
         return;
     buf_open(&b, &call->node->alloc);
     write_resources(&(struct jsonw){ .out = &b, .comma = true }, resources, count);
-    call->audit_keys = arena_take_text(&call->arena, &b);
+    audit_of(call)->keys = arena_take_text(&call->arena, &b);
 }
 
 void audit_save_request_keys(struct call *call, const struct request *r)
@@ -614,7 +659,7 @@ void audit_save_request_keys(struct call *call, const struct request *r)
         write_requested_keys(&w, &r->txn);
     else if (r->type == REQUEST_PUT || r->type == REQUEST_DELETE)
         write_subject(&w, r);
-    call->audit_keys = arena_take_text(&call->arena, &b);
+    audit_of(call)->keys = arena_take_text(&call->arena, &b);
 }
 
 /* True if the call is a REST write whose request is still the read from which the write will be
@@ -650,16 +695,17 @@ static void write_unproposed_keys(struct jsonw *w, const struct call *call,
                                   const struct call_resource *resources, size_t count)
 {
     const struct rest_call *rest = call->rest;
+    const char *saved = call->audit->keys;
     if (rest && rest->rollout && rest->rollout->start.set)
         write_change_keys(w, rest->rollout->start.set);
-    else if (count > 1 || (count && (resources->key.len || !call->audit_keys)))
+    else if (count > 1 || (count && (resources->key.len || !saved)))
         write_resources(w, resources, count);
     else if (rest && is_at_initial_read(rest))
         write_read_keys(w, &rest->request);
     else if (rest && rest->request.type == REQUEST_TXN)
         write_requested_keys(w, &rest->request.txn);
-    else if (call->audit_keys)
-        buf_text(w->out, call->audit_keys);
+    else if (saved)
+        buf_text(w->out, saved);
 }
 
 /* Consul's legacy ACL routes, such as /v1/acl/destroy/TOKEN, end with a token's secret. */
@@ -675,11 +721,11 @@ static struct span without_consul_token(struct span path)
 static void log_unproposed(struct call *call, const char *request,
                            const struct call_resource *resources, size_t count, enum err e)
 {
-    if (call->audited || !call->conn || !call->node->state.audit)
+    if (!audit_awaits_outcome(call) || !call->conn)
         return;
     struct audit_note *note = note_begin_for_caller(call);
     struct jsonw w = { .out = &note->text, .comma = true };
-    call->audited = true;
+    audit_end_attempt(call);
     jsonw_put_string(&w, "request", request);
     write_secret_reason(&w, call);
     if (call->rest && call->rest->secret && call->rest->secret->name_space.len)

@@ -28,6 +28,25 @@ enum {
     AUDIT_NOBODY_MAX = 100,
 };
 
+/* ---- one record for each attempt ----
+ *
+ * An attempt of a write gets one record, from whichever function learns its outcome first. An
+ * attempt that loses a conflict gets none, because its retry or its refusal is logged instead. */
+
+/* The pipeline calls this when a request runs again or goes on to another write. */
+void audit_begin_attempt(struct call *call);
+/* The attempt needs no further record, even if the call is refused or canceled later. */
+void audit_end_attempt(struct call *call);
+/* True if the audit log is on and the call's current attempt has no record yet. */
+bool audit_awaits_outcome(const struct call *call);
+struct call_request;
+/* These log a call that is answered with the error e, or that loses its connection before it is
+ * answered, if it is a write. `running` is the call's running request, or NULL. */
+void audit_refusal(struct call *call, const struct call_request *running, enum err e);
+void audit_cancellation(struct call *call, const struct call_request *running);
+
+/* ---- records ---- */
+
 /* Reopens the file, for log rotation. If that fails, the old file stays in use. */
 void audit_reopen_file(struct node *n);
 /* Starts the record of a write that is about to be proposed. Returns NULL if the audit log is
@@ -46,10 +65,10 @@ void audit_log_internal_write_with_fields(struct node *n, const struct request *
 /* Logs an attempt to read a secret, with the result e. */
 void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_t version,
                            enum err e);
-/* Logs a request that reads data in bulk or in plaintext, such as a snapshot, an export or a
- * decryption. names and values are n additional fields, at most 4, that identify the data. */
-void audit_log_sensitive_read(struct call *call, const char *request, const char *const *names,
-                              const struct span *values, size_t n, enum err e);
+/* Logs an event that is not a proposed write, such as a snapshot, a decryption or a join. names and
+ * values are n additional fields, at most 4, that identify its subject. */
+void audit_event(struct call *call, const char *request, const char *const *names,
+                 const struct span *values, size_t n, enum err e);
 /* Logs a request to seal or unseal this member, with the result e. */
 void audit_log_seal_action(struct call *call, bool unseals, enum err e);
 /* Logs an attempt to read a value of an external provider for a reference. */
@@ -82,7 +101,7 @@ void audit_save_request_keys(struct call *call, const struct request *r);
 void audit_save_resource_keys(struct call *call, const struct call_resource *resources,
                               size_t count);
 /* audit_log_rejected_write logs a write to these resources that was refused before it was proposed.
- * It does nothing if the call has already been logged (call->audited). */
+ * It does nothing if the call has a record of its current attempt. */
 void audit_log_rejected_write(struct call *call, const struct call_resource *resources,
                               size_t count, enum err e);
 /* Logs a write that succeeded without a proposal, because it had nothing to change. */

@@ -114,7 +114,7 @@ void call_free_ended(struct node *n)
 void call_on_disconnect(struct call *call)
 {
     if (!call->ended)
-        call_audit_canceled_write(call);
+        audit_cancellation(call, call_get_running_request(call));
     if (call->conn && !call->stream)
         call->conn->call = NULL;
     if (call->method && !call->ended)
@@ -211,9 +211,8 @@ static size_t add_detail_header(const struct call *call, struct http_header *out
 
 void call_finish(struct call *call, int code, const char *text)
 {
-    struct node *n = call->node;
     CHECK(!call->ended && call->method);
-    if (code && !call->audited && n->params.audit_log[0]) {
+    if (code && audit_awaits_outcome(call)) {
         enum err e = err_from_text(text);
         call_audit_refusal(call, e != ERR_OK ? e : ERR_BAD_REQUEST);
     }
@@ -748,9 +747,6 @@ static void on_replied(struct waiter *t, const struct reply *reply)
      * may itself have revoked the credential. */
     call->caller.confirmed |= reply->err == ERR_OK;
     call->current |= reply->err == ERR_OK;
-    /* A transaction whose compares failed is logged as ok, so a refusal needs its own record. */
-    if (call->audited && call->rest && reply->err == ERR_OK && reply->type == REQUEST_TXN)
-        call->audited = reply->txn.succeeded;
     if (call->reach)
         auth_reconcile_on_reply(call, reply);
     else if (reply->err && call->node->subsystems.hooks->regions->moved(call, reply->err))

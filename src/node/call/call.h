@@ -118,10 +118,7 @@ struct call {
     const struct span *token_owner;
     /* The reason that the caller gave for a Vault request, for the audit log; may be NULL. */
     const struct span *vault_reason;
-    /* The keys that the call writes, as JSON fields; may be NULL. If the write is refused, for
-     * example by another region, the audit record falls back on these keys. */
-    const char *audit_keys;
-    bool audited; /* True once the outcome of the current attempt is in the audit log. */
+    struct call_audit *audit; /* private to node/audit; in the arena, and may be NULL */
     /* True if the call keeps the service registry up to date. When a rate limit refuses such a
      * call, the limiter sets capacity aside for the retry. Otherwise an application's other traffic
      * could keep the limit exhausted, and its failed health checks would never be reported. */

@@ -375,10 +375,6 @@ void call_audit_refusal(struct call *call, enum err e);
 /* If the call was forwarded by another region, saves the call's first error, so that the forwarding
  * region can write it to its audit log. */
 void call_save_forwarded_error_for_audit(struct call *call, enum err e);
-/* Called when a call loses its connection before it is answered. If the call is a write, records
- * the cancellation in the audit log. A write that was already proposed is skipped, because the
- * proposal gets its own audit record. */
-void call_audit_canceled_write(struct call *call);
 
 /* ---- status/pages.c: /metrics, /health/..., /version ---- */
 

@@ -250,7 +250,7 @@ bool download_begin(struct node *n, struct call *call)
         slog(SLOG_WARN, "a client takes a backup in etcd's format", "problem=%s",
              slog_quote("it " DATABASE_LACKS));
     n->metrics.downloads++;
-    audit_log_sensitive_read(call, "snapshot", NULL, NULL, 0, ERR_OK);
+    audit_event(call, "snapshot", NULL, NULL, 0, ERR_OK);
     open_source(d);
     return true;
 }

@@ -261,7 +261,7 @@ static void advance(struct call_request *request)
      * stream closes. */
     if (request->call->ended)
         return;
-    request->call->audited = false;
+    audit_begin_attempt(request->call);
     enum err e = authenticate(request);
     /* Authorize an anonymous caller before the read barrier, so that a refusal need not wait. A
      * newer state could not give such a caller more permissions. */
@@ -313,9 +313,7 @@ static bool raise_quota_alarm(struct call *call)
     n->metrics.quota_refused++;
     bool proposed = !alarm_is(&n->machine.alarms, which) &&
                     replica_propose(n, &raise, &call->waiter, 0) == ERR_OK;
-    /* Proposing the alarm may have marked the call as audited, but that audit record does not cover
-     * the refused write. Clear the flag, so that the write gets its own record. */
-    call->audited = false;
+    audit_begin_attempt(call); /* The alarm's record does not cover the refused write. */
     return proposed;
 }
 
@@ -448,7 +446,7 @@ enum err call_propose_txn_without_waiting(struct call_request *request, const st
 {
     struct call *call = request->call;
     CHECK(call->work != &request->work);
-    call->audited = false;
+    audit_begin_attempt(call);
     enum err e = authenticate(request);
     if (e != ERR_OK)
         return e;
@@ -486,12 +484,13 @@ static void on_reply(struct call *call, const struct reply *reply)
     request->stage = CALL_RUNNING;
     if (reply->err != ERR_OK) {
         call_refuse(request, reply->err);
-    } else if (reply->type == REQUEST_TXN && !reply->txn.succeeded &&
-               (!request->ops->is_conflict || request->ops->is_conflict(request, reply))) {
-        call->audited = false;
+        return;
+    }
+    audit_begin_attempt(call);
+    if (reply->type == REQUEST_TXN && !reply->txn.succeeded &&
+        (!request->ops->is_conflict || request->ops->is_conflict(request, reply))) {
         call_retry_conflicting_write(request);
     } else {
-        call->audited = false;
         retry_queue_record_progress(request);
         leave_retry_queue(request);
         request->ops->committed(request, reply);
@@ -499,6 +498,17 @@ static void on_reply(struct call *call, const struct reply *reply)
 }
 
 /* ---- audit ---- */
+
+void call_audit_refusal(struct call *call, enum err e)
+{
+    call_save_forwarded_error_for_audit(call, e);
+    audit_refusal(call, call_get_running_request(call), e);
+}
+
+void call_audit_no_op_write(const struct call_request *request)
+{
+    audit_log_write_without_change(request->call, request->resources, request->n_resources);
+}
 
 /* Refuses the request. A refused write gets an audit record here, unless it was already proposed. A
  * proposed write already has a record from audit_begin_write_record. */

@@ -2,6 +2,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "base/text.h"
+#include "node/audit/audit.h"
 #include "node/call/encode.h"
 #include "node/call/filtered_list.h"
 #include "node/consul/consul_int.h"
@@ -334,7 +335,7 @@ static void respond_with_large_txn(struct consul_query *q, int64_t revision)
     if (q->plan.n_ops)
         /* The write has already committed. If the client disconnects now, the audit log must not
          * record the write as canceled. */
-        call->audited = true;
+        audit_end_attempt(call);
     else
         consul_kv_copy_plan_results_to_arena(&q->plan, &call->arena);
     consul_build_json_response(SPAN_NONE, &x->head);
@@ -623,7 +624,7 @@ static void session_renewed(struct consul_query *q, const struct reply *reply)
         return;
     }
     /* As with etcd's leases, renewing an expired session is routine and gets no audit record. */
-    q->owner->audited = true;
+    audit_end_attempt(q->owner);
     consul_build_formatted_text_response(&q->owner->arena, 404, &a, "Session id '%.*s' not found",
                                          (int)q->call.name.len, (const char *)q->call.name.data);
     consul_respond(q->owner, &a);

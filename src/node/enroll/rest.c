@@ -33,7 +33,7 @@ static void record_join(struct enroll_call *c, enum err e)
     const struct span values[] = { c->token_id, c->args->name, c->args->host };
     c->node->metrics.joins += e == ERR_OK;
     c->node->metrics.joins_refused += e != ERR_OK;
-    audit_log_sensitive_read(c->request.call, "join", names, values, 3, e);
+    audit_event(c->request.call, "join", names, values, 3, e);
 }
 
 static void respond(struct enroll_call *c, enum err e)

@@ -14,7 +14,7 @@ static void finish(struct mesh_call *c, enum err e)
                                  c->serial };
         c->node->metrics.mesh_issued += e == ERR_OK;
         c->node->metrics.mesh_refused += e != ERR_OK;
-        audit_log_sensitive_read(call, "certificate", names, values, e == ERR_OK ? 2 : 1, e);
+        audit_event(call, "certificate", names, values, e == ERR_OK ? 2 : 1, e);
     }
     if (e == ERR_SEALED)
         c->detail = "the CA's keys require this member to be unsealed: see `confman seal status`";

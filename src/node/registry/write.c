@@ -198,7 +198,7 @@ static void add_to_journal(struct registry_work *w)
         return;
     }
     registry_notify_watchers_of_provisional_writes(n);
-    audit_log_sensitive_read(w->call, "provisional", names, &w->instance.key, 1, e);
+    audit_event(w->call, "provisional", names, &w->instance.key, 1, e);
     w->stored.stored = stored;
     if (e != ERR_OK) {
         stored(&w->stored, e);

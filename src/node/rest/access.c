@@ -95,7 +95,6 @@ static void on_goal_reached(struct call *call, enum err e)
 {
     if (e == ERR_PRECONDITION && call->rest->access->goal.role_fingerprint) {
         /* The role has changed, so the revocation is validated and planned again. */
-        call->audited = false;
         access_on_rest_reply(call, &(struct reply){ .type = REQUEST_ROLE_LIST });
         return;
     }

@@ -26,7 +26,7 @@ static void audit(struct call *call, enum err e)
     const char *const names[] = { "method", "path", "query", a->webhook.len ? "prefix" : "body" };
     const struct span values[] = { r->method, r->path, r->query,
                                    a->webhook.len ? a->prefix : body };
-    audit_log_sensitive_read(call, "region", names, values, sizeof(names) / sizeof(*names), e);
+    audit_event(call, "region", names, values, sizeof(names) / sizeof(*names), e);
 }
 
 bool routing_reject_if_own_region_was_removed(struct call *call, enum err e)

@@ -503,7 +503,7 @@ static void copy_seal(struct call *call, struct secret_work *w)
         e = a->verb == SECRET_IMPORT ? seal_import_settings(call, a->data, &detail)
                                      : seal_export_settings(call->node, &out.data, &detail);
     if (a->verb == SECRET_EXPORT)
-        audit_log_sensitive_read(call, "seal_export", NULL, NULL, 0, e);
+        audit_event(call, "seal_export", NULL, NULL, 0, e);
     if (e != ERR_OK)
         secrets_refuse(call, e, detail);
     else if (a->verb == SECRET_EXPORT)

@@ -747,6 +747,7 @@ static void free_request_memory(struct call *call)
     arena_close(&call->arena);
     call->arena = small;
     call->regional = NULL;
+    call->audit = NULL;
     call->n_cors = 0; /* the response headers are already sent */
     call->rest = &call->node->state.streams->subscriptions->rest;
 }

@@ -171,13 +171,12 @@ static bool deny(struct vault_work *w, enum err e)
         static const char *const names[] = { "key" };
         struct span key = span_text(w->names.name);
         bool backup = w->route->op == VAULT_TRANSIT_BACKUP;
-        audit_log_sensitive_read(w->call, backup ? "transit_backup" : "transit_export", names, &key,
-                                 1, e);
+        audit_event(w->call, backup ? "transit_backup" : "transit_export", names, &key, 1, e);
     }
     if (w->route && w->route->op == VAULT_CUBBYHOLE && w->request.method == VAULT_GET) {
         static const char *const names[] = { "path" };
         struct span path = span_text(w->names.name);
-        audit_log_sensitive_read(w->call, "cubbyhole_read", names, &path, 1, e);
+        audit_event(w->call, "cubbyhole_read", names, &path, 1, e);
     }
     w->node->metrics.vault_denied += e == ERR_PERMISSION_DENIED;
     if ((e == ERR_AUTH_TOKEN || e == ERR_AUTH_FAILED) && !w->call->caller.token_refusal_counted) {

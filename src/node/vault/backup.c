@@ -12,7 +12,7 @@ enum { KDF_HKDF = 1, CONVERGENT_VERSION = 3, NS_PER_S = 1000000000 };
 static void audit(struct vault_work *w, const char *request, const struct vault_key *k)
 {
     static const char *const names[] = { "key" };
-    audit_log_sensitive_read(w->call, request, names, &k->ring.name, 1, w->err);
+    audit_event(w->call, request, names, &k->ring.name, 1, w->err);
 }
 
 /* ---- export ---- */

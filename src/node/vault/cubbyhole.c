@@ -83,7 +83,7 @@ bool vault_handle_cubbyhole_request(struct vault_work *w)
     static const char *const names[] = { "path" };
     struct span path = span_text(w->names.name);
     w->out.data_text = read_entry(w, h, place);
-    audit_log_sensitive_read(w->call, "cubbyhole_read", names, &path, 1, w->err);
+    audit_event(w->call, "cubbyhole_read", names, &path, 1, w->err);
     return true;
 }
 

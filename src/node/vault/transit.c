@@ -480,14 +480,12 @@ static void audit(struct vault_work *w, const struct operation *b, size_t failed
                              span_text(VAULT_TEXT(w, "%zu", b->n)) };
     w->node->metrics.vault_transit += b->n - failed;
     if (b->op == VAULT_TRANSIT_DECRYPT)
-        audit_log_sensitive_read(w->call, "transit_decrypt", names, values, 2,
-                                 failed ? ERR_CIPHERTEXT : ERR_OK);
+        audit_event(w->call, "transit_decrypt", names, values, 2, failed ? ERR_CIPHERTEXT : ERR_OK);
     if (b->op == VAULT_TRANSIT_DATAKEY)
-        audit_log_sensitive_read(w->call, "transit_datakey", names, values, 1,
-                                 failed ? ERR_BAD_REQUEST : ERR_OK);
+        audit_event(w->call, "transit_datakey", names, values, 1,
+                    failed ? ERR_BAD_REQUEST : ERR_OK);
     if (b->op == VAULT_TRANSIT_SIGN)
-        audit_log_sensitive_read(w->call, "transit_sign", names, values, 2,
-                                 failed ? ERR_BAD_REQUEST : ERR_OK);
+        audit_event(w->call, "transit_sign", names, values, 2, failed ? ERR_BAD_REQUEST : ERR_OK);
 }
 
 static bool respond_results(struct vault_work *w, const struct operation *b, struct span results)

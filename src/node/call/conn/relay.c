@@ -64,3 +64,9 @@ void call_send_grpc_status_to_forwarding_region(struct call *call, int code, con
     call_send_http_response_to_forwarding_region(
         call, &(struct http_answer){ .status = RELAY_GRPC_OK + code, .body = body });
 }
+
+void call_save_forwarded_error_for_audit(struct call *call, enum err e)
+{
+    if (call->conn && call->conn->relay && !call->ended && call->conn->relay->refusal == ERR_OK)
+        call->conn->relay->refusal = e;
+}

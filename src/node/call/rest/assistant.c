@@ -29,9 +29,8 @@ const struct http_answer *call_wrap_as_mcp_result(struct call *call,
     static const char *const names[] = { "tool" };
     struct span tool = span_text(call_mcp(call)->tool);
     struct http_answer *out = ARENA_NEW(&call->arena, struct http_answer);
-    audit_log_sensitive_read(call, "tool", names, &tool, 1,
-                             response->problem != ERR_OK ? response->problem
-                                                         : status_to_err(response->status));
+    audit_event(call, "tool", names, &tool, 1,
+                response->problem != ERR_OK ? response->problem : status_to_err(response->status));
     mcp_encode_tool_result(call_mcp(call), response, &call->arena, out);
     call->api = CALL_API_OTHER;
     return out;

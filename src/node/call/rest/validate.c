@@ -207,7 +207,6 @@ bool call_retry_raw_write(struct call *call, const struct reply *reply)
         return false;
     }
     call->node->metrics.checks_again++;
-    call->audited = false;
     if (!w->retry) {
         /* The write keeps the author that it was first proposed with. */
         w->retry = ARENA_NEW(&call->arena, struct call_request);

@@ -1,6 +1,9 @@
 /* Decides whether a refused or canceled call needs an audit record. */
+#include "api/etcd/etcd.h"
 #include "api/rest/admin/region.h"
-#include "node/call/call_int.h"
+#include "api/rest/rest.h"
+#include "node/audit/audit.h"
+#include "node/call/pipeline.h"
 
 /* True if the REST call counts as a write for the audit log. Logins and a subscriber's
  * acknowledgements of pushed changes do not count, although they use POST. */
@@ -25,33 +28,25 @@ static bool has_write_method(const struct call *call)
     return etcd_method_always_writes(m) || (!call->asked && strcmp(m->name, "Txn") == 0);
 }
 
-void call_save_forwarded_error_for_audit(struct call *call, enum err e)
-{
-    if (call->conn && call->conn->relay && !call->ended && call->conn->relay->refusal == ERR_OK)
-        call->conn->relay->refusal = e;
-}
-
 /* Writes the audit record of a refused write. The record includes the running request's keys, if it
  * has any. */
-static void log_refused_write(struct call *call, enum err e)
+static void log_refused_write(struct call *call, const struct call_request *r, enum err e)
 {
-    const struct call_request *r = call_get_running_request(call);
     if (r && r->n_resources && (r->n_resources > 1 || r->resources->key.len))
         audit_log_rejected_write(call, r->resources, r->n_resources, e);
     else
         audit_log_rejected_write(call, NULL, 0, e);
 }
 
-void call_audit_refusal(struct call *call, enum err e)
+void audit_refusal(struct call *call, const struct call_request *running, enum err e)
 {
-    call_save_forwarded_error_for_audit(call, e);
-    if (call->audited || !call->node->params.audit_log[0])
+    if (!audit_awaits_outcome(call))
         return;
     /* If the refused call reads a secret, audit the denial. A gRPC call that fails authentication
      * would otherwise get no such audit record. */
     audit_log_if_secret_denied(call, e);
     if (call->writes || is_rest_write(call)) {
-        log_refused_write(call, e);
+        log_refused_write(call, running, e);
     } else if (e == ERR_BODY_TOO_LARGE || e == ERR_MESSAGE_TOO_LARGE ||
                e == ERR_REQUEST_TOO_LARGE) {
         audit_log_oversized(call, e);
@@ -60,17 +55,12 @@ void call_audit_refusal(struct call *call, enum err e)
     }
 }
 
-void call_audit_canceled_write(struct call *call)
+void audit_cancellation(struct call *call, const struct call_request *running)
 {
     /* Write no audit record if the response has begun, because disconnecting is the normal way for
      * a client to end a stream. */
-    if (call->audited || call->begun || !call->node->params.audit_log[0])
+    if (!audit_awaits_outcome(call) || call->begun)
         return;
     if (call->writes || is_rest_write(call) || (login_is_pending(call) && has_write_method(call)))
-        log_refused_write(call, ERR_REQUEST_CANCELED);
-}
-
-void call_audit_no_op_write(const struct call_request *request)
-{
-    audit_log_write_without_change(request->call, request->resources, request->n_resources);
+        log_refused_write(call, running, ERR_REQUEST_CANCELED);
 }
