@@ -576,16 +576,17 @@ static size_t bytes_held_by(const struct serve *s, uint64_t owner)
 }
 
 /* Sets the size of a call's or a connection's reservation, and updates the totals. */
-static void resize_reservation(struct serve *s, uint64_t owner, size_t *reserved, size_t bytes)
+static void resize_reservation(struct serve *s, struct reservation *r, size_t bytes)
 {
+    uint64_t owner = r->owner;
     struct answer_shares *shares = &s->answer_shares;
-    if (*reserved == bytes)
+    if (r->bytes == bytes)
         return;
     size_t held = bytes_held_by(s, owner);
-    CHECK(s->answer_bytes >= held && held >= *reserved);
-    held = held - *reserved + bytes;
-    s->answer_bytes = s->answer_bytes - *reserved + bytes;
-    *reserved = bytes;
+    CHECK(s->answer_bytes >= held && held >= r->bytes);
+    held = held - r->bytes + bytes;
+    s->answer_bytes = s->answer_bytes - r->bytes + bytes;
+    r->bytes = bytes;
     if (held)
         map_set(&shares->bytes, owner, (void *)(uintptr_t)held);
     else
@@ -604,12 +605,12 @@ static void resize_reservation(struct serve *s, uint64_t owner, size_t *reserved
 static bool exceeds_share(const struct call *call, size_t bytes)
 {
     const struct serve *s = call->node->state.serve;
-    if (call->answer_owner != s->answer_shares.limited ||
-        call->answer_bytes + bytes <= ANSWER_MODEST_BYTES ||
+    if (call->reserved.owner != s->answer_shares.limited ||
+        call->reserved.bytes + bytes <= ANSWER_MODEST_BYTES ||
         loop_now_ms(call->node->loop) >= s->answer_shares.limited_until_ms)
         return false;
-    size_t held = bytes_held_by(s, call->answer_owner);
-    return held > call->answer_bytes && held + bytes > s->answer_bytes_max / 2;
+    size_t held = bytes_held_by(s, call->reserved.owner);
+    return held > call->reserved.bytes && held + bytes > s->answer_bytes_max / 2;
 }
 
 /* Starts to take memory back, because the call's response did not fit. */
@@ -619,7 +620,7 @@ static void begin_eviction(const struct call *call)
     struct answer_shares *shares = &s->answer_shares;
     int64_t now_ms = loop_now_ms(call->node->loop);
     s->evict_until_ms = now_ms + NET_STALL_S * 1000;
-    if (!shares->heavy || shares->heavy == call->answer_owner)
+    if (!shares->heavy || shares->heavy == call->reserved.owner)
         return;
     shares->limited = shares->heavy;
     shares->limited_until_ms = now_ms + ANSWER_SHARE_MS;
@@ -630,19 +631,19 @@ static void begin_eviction(const struct call *call)
 enum err admit_reserve_memory(struct call *call, size_t bytes)
 {
     struct serve *s = call->node->state.serve;
-    size_t all = call->answer_bytes + bytes;
+    size_t all = call->reserved.bytes + bytes;
     if (all > INT32_MAX || all > s->answer_bytes_max) { /* etcd sends no more than MaxInt32 */
         admit_count_refusal(call);
         return ERR_ANSWER_TOO_LARGE;
     }
-    if (!call->answer_bytes)
-        call->answer_owner = call_hash_user_or_host(call);
+    if (!call->reserved.bytes)
+        call->reserved.owner = call_hash_user_or_host(call);
     if (s->answer_bytes + bytes > s->answer_bytes_max || exceeds_share(call, bytes)) {
         admit_count_refusal(call);
         begin_eviction(call);
         return ERR_ANSWERS_FULL;
     }
-    resize_reservation(s, call->answer_owner, &call->answer_bytes, all);
+    resize_reservation(s, &call->reserved, all);
     return ERR_OK;
 }
 
@@ -669,17 +670,17 @@ void admit_check_unread_responses(struct node *n)
     if (!s->answer_bytes)
         return;
     for (struct conn *c = s->conns; c; c = c->next) {
-        size_t open = c->call ? c->call->answer_bytes : 0;
-        uint64_t owner = open ? c->call->answer_owner : c->answer_owner;
-        if (c->answer_bytes || open)
+        size_t open = c->call ? c->call->reserved.bytes : 0;
+        uint64_t owner = open ? c->call->reserved.owner : c->reserved.owner;
+        if (c->reserved.bytes || open)
             net_conn_evict_if_slow_reader(&c->net,
-                                          eviction_of(n, owner, c->answer_bytes + open, &kept));
+                                          eviction_of(n, owner, c->reserved.bytes + open, &kept));
     }
     for (size_t i = 0; i < s->calls.n; i++) {
         const struct call *call = s->calls.items[i];
-        if (call->answer_bytes && call->stream)
+        if (call->reserved.bytes && call->stream)
             net_stream_evict_if_slow_reader(
-                call->stream, eviction_of(n, call->answer_owner, call->answer_bytes, &kept));
+                call->stream, eviction_of(n, call->reserved.owner, call->reserved.bytes, &kept));
     }
 }
 
@@ -697,22 +698,22 @@ size_t admit_safe_response_size(const struct call *call)
 
 void admit_cancel_reservation(struct call *call)
 {
-    resize_reservation(call->node->state.serve, call->answer_owner, &call->answer_bytes, 0);
+    resize_reservation(call->node->state.serve, &call->reserved, 0);
 }
 
 void admit_release_call(struct call *call)
 {
     struct conn *c = call->conn;
-    if (call->answer_bytes && c && !call->stream) {
+    if (call->reserved.bytes && c && !call->stream) {
         /* If requests of several users are pipelined, the last user takes over the reservation. */
-        if (c->answer_owner != call->answer_owner) {
-            size_t all = call->answer_bytes + c->answer_bytes;
+        if (c->reserved.owner != call->reserved.owner) {
+            size_t all = call->reserved.bytes + c->reserved.bytes;
             admit_release_conn(c);
-            c->answer_owner = call->answer_owner;
-            resize_reservation(c->node->state.serve, c->answer_owner, &call->answer_bytes, all);
+            c->reserved.owner = call->reserved.owner;
+            resize_reservation(c->node->state.serve, &call->reserved, all);
         }
-        c->answer_bytes += call->answer_bytes;
-        call->answer_bytes = 0;
+        c->reserved.bytes += call->reserved.bytes;
+        call->reserved.bytes = 0;
         net_notify_when_output_drained(&c->net);
     }
     admit_cancel_reservation(call);
@@ -720,5 +721,5 @@ void admit_release_call(struct call *call)
 
 void admit_release_conn(struct conn *c)
 {
-    resize_reservation(c->node->state.serve, c->answer_owner, &c->answer_bytes, 0);
+    resize_reservation(c->node->state.serve, &c->reserved, 0);
 }

@@ -26,6 +26,12 @@ struct answer_shares {
     int64_t limited_until_ms;
 };
 
+/* The memory that a call or a connection holds for responses until they are sent. */
+struct reservation {
+    size_t bytes;
+    uint64_t owner; /* the caller that it counts against */
+};
+
 /* Returns ERR_RATE_LIMITED, with the delay before a retry in call->retry_ms, or
  * ERR_TOO_MANY_REQUESTS if the node is overloaded. */
 enum err admit_request(struct call *call, const struct request *r) MUST_CHECK;

@@ -61,14 +61,14 @@ inline bool admit_stream_has_space(struct call *call)
 inline void admit_count_stream_bytes_toward_iteration_limit(struct call *call, size_t bytes)
 {
     struct serve *s = call->node->state.serve;
-    *(call->watch ? &s->watch_change_bytes : &s->subscription_change_bytes) += bytes;
+    *(call_watch(call) ? &s->watch_change_bytes : &s->subscription_change_bytes) += bytes;
 }
 
 inline bool admit_stream_is_within_iteration_budget(const struct call *call)
 {
     const struct serve *s = call->node->state.serve;
-    return call->watch ? s->watch_change_bytes < WATCH_ITERATION_BYTES
-                       : s->subscription_change_bytes < SUBSCRIPTION_ITERATION_BYTES;
+    return call_watch(call) ? s->watch_change_bytes < WATCH_ITERATION_BYTES
+                            : s->subscription_change_bytes < SUBSCRIPTION_ITERATION_BYTES;
 }
 
 bool admit_reset_stream_iteration_budget(struct node *n)

@@ -96,16 +96,16 @@ inline void call_cleanup(struct call *call)
 /* Freeing is deferred because callers may still use the call in this event loop iteration. */
 static void free_later(struct call *call)
 {
-    call->next_free = call->node->state.serve->calls_gone;
-    call->node->state.serve->calls_gone = call;
+    VEC_PUSH(&call->node->state.serve->calls_gone, &call->node->alloc, call);
 }
 
 void call_free_ended(struct node *n)
 {
-    while (n->state.serve->calls_gone) {
-        struct call *call = n->state.serve->calls_gone;
-        n->state.serve->calls_gone = call->next_free;
-        __builtin_prefetch(call->next_free);
+    struct serve *s = n->state.serve;
+    while (s->calls_gone.n) {
+        struct call *call = s->calls_gone.items[--s->calls_gone.n];
+        if (s->calls_gone.n)
+            __builtin_prefetch(s->calls_gone.items[s->calls_gone.n - 1]);
         value_copies_release(call);
         call_free(call);
     }
@@ -187,8 +187,9 @@ void call_abort_response(struct call *call)
 }
 
 /* etcd's clients recognize an error by its exact text. Returns that text if the message adds
- * details to it, and moves the details to a trailer. */
-static const char *split_etcd_error(struct call *call, const char *message)
+ * details to it, and puts the details into the header *detail. */
+static const char *split_etcd_error(struct call *call, const char *message,
+                                    struct http_header *detail)
 {
     if (call->method->api != GRPC_ETCD || !span_starts(span_text(message), SPAN("etcdserver: ")))
         return message;
@@ -198,15 +199,8 @@ static const char *split_etcd_error(struct call *call, const char *message)
     struct buf b;
     buf_open(&b, &call->node->alloc);
     grpc_encode_detail(span_text(message + strlen(text)), &b);
-    call->detail = arena_take_text(&call->arena, &b);
+    *detail = (struct http_header){ SPAN(GRPC_DETAIL_HEADER), arena_take(&call->arena, &b) };
     return text;
-}
-
-static size_t add_detail_header(const struct call *call, struct http_header *out)
-{
-    if (call->detail)
-        *out = (struct http_header){ SPAN(GRPC_DETAIL_HEADER), span_text(call->detail) };
-    return call->detail != NULL;
 }
 
 void call_finish(struct call *call, int code, const char *text)
@@ -232,14 +226,16 @@ void call_finish(struct call *call, int code, const char *text)
         call_send_grpc_status_to_forwarding_region(call, code, text);
         return;
     }
-    text = code ? split_etcd_error(call, text) : text;
+    struct http_header detail = { .name = SPAN_NONE };
+    text = code ? split_etcd_error(call, text, &detail) : text;
     if (call_gateway(call)) {
-        call_gateway_finish(call, code, text);
+        call_gateway_finish(call, code, text, detail);
         return;
     }
     struct http_header more[REGIONAL_HEADERS_MAX + 1];
     size_t n_more = call_build_consistency_headers(call, more);
-    n_more += add_detail_header(call, more + n_more);
+    if (detail.name.len)
+        more[n_more++] = detail;
     call->ended = true;
     const struct net_status status = { .begun = call->begun,
                                        .code = code,
@@ -281,14 +277,13 @@ static bool has_cache_control(const struct http_header *own, size_t n)
 size_t call_build_headers(struct call *call, const struct http_header *own, size_t n,
                           struct http_header *out)
 {
-    CHECK(n + 5 + REGIONAL_HEADERS_MAX + call->n_cors < CALL_HEADERS_MAX);
+    CHECK(n + 5 + REGIONAL_HEADERS_MAX + (call->cors ? call->cors->n : 0) < CALL_HEADERS_MAX);
     bool told = has_cache_control(own, n);
     memcpy(out, own, n * sizeof(*out));
     memcpy(out + n, browser_security_headers, sizeof(browser_security_headers));
     n += 2;
-    if (call->n_cors)
-        memcpy(out + n, call->cors, call->n_cors * sizeof(*out));
-    n += call->n_cors;
+    for (size_t i = 0; call->cors && i < call->cors->n; i++)
+        out[n++] = call->cors->headers[i];
     out[n++] = net_date_header(&call->node->state.serve->date, loop_wall_ms(call->node->loop));
     out[n++] = (struct http_header){ SPAN(REQUEST_ID_HEADER), call_request_id(call) };
     if (!told) /* caches must revalidate, using the ETag if there is one */
@@ -299,7 +294,6 @@ size_t call_build_headers(struct call *call, const struct http_header *own, size
         out[n++] = (struct http_header){ SPAN("x-confman-dry-run"), SPAN("true") };
     if (call->retry_ms)
         out[n++] = call_retry_header(call);
-    n += add_detail_header(call, out + n);
     return n + call_build_consistency_headers(call, out + n);
 }
 
@@ -332,9 +326,9 @@ static const struct http_answer *reserve_or_refuse(struct call *call, const stru
                                                    bool succeeded, struct http_answer *refusal)
 {
     size_t bytes = a->deferred ? a->deferred->bytes : a->body.len;
-    if (call_gateway(call) || bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
+    if (call_gateway(call) || bytes <= call->reserved.bytes + ANSWER_SMALL_BYTES)
         return NULL;
-    enum err e = admit_reserve_memory(call, bytes - call->answer_bytes);
+    enum err e = admit_reserve_memory(call, bytes - call->reserved.bytes);
     if (e == ERR_OK)
         return NULL;
     call_count_refusal(call, e);
@@ -707,9 +701,6 @@ static void read_now(struct call *call, const struct request *r, struct span mes
         arena_reset(&n->apply);
         return;
     }
-    if (r->type == REQUEST_LEASE_LOOK && reply.err == ERR_OK && !replica_is_leader(n))
-        reply.look.info.remaining_ms =
-            call->looked_ms >= 0 ? call->looked_ms : reply.look.info.ttl_s * 1000;
     deliver_reply(call, &reply);
     arena_reset(&n->apply);
 }
@@ -724,6 +715,17 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
     read_now(call, r, message);
     if (timed)
         call_event_loop_budget_is_spent(call->node);
+}
+
+void call_read_lease(struct call *call, const struct request *r, int64_t ttl_ms)
+{
+    struct reply reply;
+    struct node *n = call->node;
+    replica_read_local(n, r, &n->apply, &reply);
+    if (reply.err == ERR_OK && !replica_is_leader(n))
+        reply.look.info.remaining_ms = ttl_ms >= 0 ? ttl_ms : reply.look.info.ttl_s * 1000;
+    deliver_reply(call, &reply);
+    arena_reset(&n->apply);
 }
 
 /* ---- callbacks from the replica ---- */
@@ -978,6 +980,6 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
     if (call->method->kind == GRPC_KEEP_ALIVE || call->method->kind == GRPC_HEALTH_WATCH)
         call_mark_long_lived(call);
     if (call->method->kind == GRPC_WATCH)
-        call->watch = n->subsystems.hooks->watch_open(call);
+        n->subsystems.hooks->watch_open(call);
     return ERR_OK;
 }

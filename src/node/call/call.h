@@ -63,7 +63,6 @@ struct call {
     struct node *node;
     struct work handler, *work; /* bottom (protocol handler) and top of the work stack */
     struct waiter waiter;
-    struct call *next_free;           /* links the calls to free after this loop iteration */
     struct conn *conn;                /* NULL after a disconnect; a proposal may be pending */
     struct origin *from;              /* the peer of conn; NULL if conn is NULL */
     struct net_stream *stream;        /* points to own_stream; NULL over HTTP/1.1 */
@@ -89,15 +88,13 @@ struct call {
      * collected in `body`. */
     struct http_request http;
     struct buf body; /* the REST request body, or buffered gRPC messages */
-    struct watch_stream *watch;
-    bool begun;  /* the response headers have been sent */
-    bool ended;  /* the response is complete */
-    bool pushes; /* the call is a push stream; admit_stream.c limits its send queue */
+    bool begun;      /* the response headers have been sent */
+    bool ended;      /* the response is complete */
+    bool pushes;     /* the call is a push stream; admit_stream.c limits its send queue */
     /* Seconds that this push stream has had unsent data while the member was short of memory. Reset
      * when its send queue is empty. */
     uint8_t undrained_s;
     bool input_over;
-    bool watches_health;
     bool asked; /* a request message has been received */
     /* True if the call's write to the service registry was accepted provisionally: on this member
      * only, without a Raft commit. */
@@ -144,22 +141,16 @@ struct call {
     /* The revision and headers that call_save_revision_and_consistency_headers has saved for a
      * delayed response, or NULL. */
     const struct read_point *read_point;
-    uint32_t place;             /* index in the node's list of all calls */
-    uint32_t standing_place;    /* 1-based index in the list of long-lived calls; 0 if absent */
-    size_t answer_bytes;        /* bytes reserved for a large response until it is sent */
-    size_t copied_bytes;        /* bytes of stored values that the pending write copies */
-    uint64_t answer_owner;      /* the caller that answer_bytes counts against */
-    size_t queue_peak_bytes;    /* most bytes in a push stream's queue since it was empty */
-    int64_t retry_ms;           /* delay to suggest before a retry; 0 for none */
-    int64_t began_ms;           /* start time of a gRPC call, for metrics */
-    int64_t first_conflict_ms;  /* when the limit CALL_RETRY_MS began; 0 before a conflict */
-    struct loop_timer deadline; /* fires at the gRPC client's timeout */
-    struct http_header *cors;   /* in the arena; added to every HTTP response */
-    size_t n_cors;
-    /* The lease's remaining TTL as reported by the leader, or -1 if the leader did not find the
-     * lease. */
-    int64_t looked_ms;
-    const char *detail; /* The encoded details of an etcd error, in the arena; NULL if none. */
+    uint32_t place;              /* index in the node's list of all calls */
+    uint32_t standing_place;     /* 1-based index in the list of long-lived calls; 0 if absent */
+    struct reservation reserved; /* for a large response */
+    size_t copied_bytes;         /* bytes of stored values that the pending write copies */
+    size_t queue_peak_bytes;     /* most bytes in a push stream's queue since it was empty */
+    int64_t retry_ms;            /* delay to suggest before a retry; 0 for none */
+    int64_t began_ms;            /* start time of a gRPC call, for metrics */
+    int64_t first_conflict_ms;   /* when the limit CALL_RETRY_MS began; 0 before a conflict */
+    struct loop_timer deadline;  /* fires at the gRPC client's timeout */
+    const struct cors *cors;     /* in the arena; NULL if the responses need no CORS headers */
     struct caller caller;
     struct slow_trace slow;
     struct span request_id; /* In the arena. Read it with call_request_id. */
@@ -184,6 +175,15 @@ static inline struct mcp_call *call_mcp(const struct call *call)
 static inline struct vault_work *call_vault(const struct call *call)
 {
     return call->api == CALL_API_VAULT ? call->protocol : NULL;
+}
+
+/* Returns the call's stream of watches, or NULL if it has none or has ended. */
+static inline struct watch_stream *call_watch(const struct call *call)
+{
+    struct work *w = call->work;
+    while (w && !w->ops->watches)
+        w = w->below;
+    return (struct watch_stream *)w;
 }
 
 /* Marks a call that waits on purpose, such as a blocking query. It stays out of the log of slow

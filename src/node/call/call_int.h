@@ -36,6 +36,12 @@ enum {
     DESCRIPTORS_KEPT = 128, /* reserved for files, peers and other non-client use */
 };
 
+/* The CORS headers, which are added to every HTTP response of a call. */
+struct cors {
+    size_t n;
+    struct http_header headers[GATEWAY_CORS_HEADERS];
+};
+
 enum { SHARE_QUEUES = 61 };
 
 /* The state for limiting how long one event loop iteration spends on requests (share.c). */
@@ -93,8 +99,8 @@ struct serve {
     struct net *net;
     struct conn *conns; /* all connections, newest first */
     int64_t conn_count;
-    VEC(struct call *) calls; /* all calls that are not freed yet */
-    struct call *calls_gone;  /* calls to free at the end of this iteration */
+    VEC(struct call *) calls;      /* all calls that are not freed yet */
+    VEC(struct call *) calls_gone; /* calls to free at the end of this iteration */
     /* Requests suspended in call_suspend, such as blocking queries. */
     VEC(struct call_request *) waiting;
     struct map retry_queues;
@@ -201,10 +207,9 @@ struct conn {
     struct call *call;  /* the open call of an HTTP/1.1 or WebSocket connection */
     /* Handles WebSocket messages. If NULL, they are ignored. */
     void (*on_text)(struct call *call, struct span text);
-    uint8_t client_version; /* 1-based index in metrics.clients; 0 if not reported */
-    bool pushes;            /* True once the connection has carried a push stream. */
-    size_t answer_bytes;    /* HTTP/1.1: memory reserved for responses that are not sent yet */
-    uint64_t answer_owner;  /* the caller that answer_bytes counts against */
+    uint8_t client_version;      /* 1-based index in metrics.clients; 0 if not reported */
+    bool pushes;                 /* True once the connection has carried a push stream. */
+    struct reservation reserved; /* HTTP/1.1: for the responses of ended calls */
     /* queue of this connection's calls that are postponed to a later event loop iteration */
     struct postponed *postponed, *last_postponed;
     /* next in the round-robin queue of connections with postponed calls */
@@ -315,6 +320,9 @@ void call_stop_all(struct node *n); /* ends all long-lived calls */
 void call_await_physical_compaction(struct call *call);
 /* Answers an authorized read of the store from the current state. */
 void call_read_now(struct call *call, const struct request *r, struct span message);
+/* Answers REQUEST_LEASE_LOOK with the remaining time that the leader has reported, or with the
+ * lease's full TTL if ttl_ms is -1. */
+void call_read_lease(struct call *call, const struct request *r, int64_t ttl_ms);
 
 /* ---- admit.c ---- */
 
@@ -502,7 +510,8 @@ struct buf *call_gateway_message_begin(struct call *call);
 void call_gateway_message_end(struct call *call);
 /* Converts one piece of a large Range response to JSON, and sends or buffers it. */
 void call_gateway_send_piece(struct call *call, enum gateway_part part);
-void call_gateway_finish(struct call *call, int code, const char *text);
+/* Ends the call with a gRPC status. `detail` is a further header, unless its name is empty. */
+void call_gateway_finish(struct call *call, int code, const char *text, struct http_header detail);
 /* Continues after a wait: dispatches the next message or ends the call. */
 void call_gateway_resume(struct call *call);
 void call_gateway_clear_cache(struct node *n);

@@ -30,7 +30,7 @@ bool call_try_encode_reply_on_network_thread(struct call *call, const struct rep
     struct arena *outbound = call_get_arena_for_deferred_encoding(call);
     if (!outbound)
         return false;
-    size_t bytes = call->answer_bytes ? call->answer_bytes : admit_estimate_reply_size(reply);
+    size_t bytes = call->reserved.bytes ? call->reserved.bytes : admit_estimate_reply_size(reply);
     const struct deferred *d =
         etcd_defer_reply_encoding(call->method, &call->node->header, reply, bytes, outbound);
     if (d)

@@ -65,7 +65,7 @@ static void run_held_messages(struct call_request *request)
     uint32_t len;
     while (!call->ended && span_u32(&rest, &len) && span_take(&rest, len, &message))
         (call_flagd(call) ? call_flagd_on_request : call_decode_and_dispatch)(call, message);
-    if (call->watch && call_gateway(call) && !call->ended)
+    if (call_watch(call) && call_gateway(call) && !call->ended)
         /* Resume etcd's JSON gateway, which stopped parsing the request body during the wait. */
         call_gateway_resume(call);
 }
@@ -347,7 +347,7 @@ void call_execute_after_read_index(struct call *call, enum err e)
         change_members(call, &r, SPAN_NONE);
     else if (request_writes(&r))
         call_propose(call, &r);
-    else if (r.type != REQUEST_LEASE_LOOK || replica_is_leader(n) || call->looked_ms < 0)
+    else if (r.type != REQUEST_LEASE_LOOK || replica_is_leader(n))
         call_read_now(call, &r, buf_all(&call->body));
     else if (forward_can_reach_leader(n))
         forward_get_lease_ttl(n, &call->waiter, r.lease.id);
@@ -355,27 +355,36 @@ void call_execute_after_read_index(struct call *call, enum err e)
         call_fail(call, ERR_NO_LEADER);
 }
 
-void call_on_lease_ttl_reply_from_leader(struct call *call, enum err e, int64_t ttl_ms)
+static void answer_lease_look(struct call *call, enum err e, int64_t ttl_ms)
 {
     struct request r;
-    if (e != ERR_OK && e != ERR_LEASE_NOT_FOUND) {
+    if (e == ERR_OK)
+        e = call_rebuild_request_after_wait(call, &r);
+    if (e == ERR_OK)
+        call_read_lease(call, &r, ttl_ms);
+    else
         call_fail(call, e);
+}
+
+static void look_at_new_lease(struct call *call, enum err e)
+{
+    call_pop_work_item(call, call->work);
+    answer_lease_look(call, e, -1);
+}
+
+void call_on_lease_ttl_reply_from_leader(struct call *call, enum err e, int64_t ttl_ms)
+{
+    static const struct work_ops new_lease = { .read = look_at_new_lease };
+    if (e != ERR_LEASE_NOT_FOUND) {
+        answer_lease_look(call, e, ttl_ms);
         return;
     }
-    call->looked_ms = e == ERR_OK ? ttl_ms : -1;
     /* The leader did not find the lease, but the lease may be new rather than expired: a leader
      * with a slow disk can apply a lease grant later than its followers. So wait for another read
      * index. If this member still has the lease after that, the lease was only just granted and has
      * its full TTL. */
-    if (e == ERR_LEASE_NOT_FOUND) {
-        forward_await_read_index(call->node, &call->waiter, 0);
-        return;
-    }
-    e = call_rebuild_request_after_wait(call, &r);
-    if (e == ERR_OK)
-        call_read_now(call, &r, buf_all(&call->body));
-    else
-        call_fail(call, e);
+    call_push_work_item(call, ARENA_NEW(&call->arena, struct work), &new_lease);
+    forward_await_read_index(call->node, &call->waiter, 0);
 }
 
 /* Responds to a renewal of lease ID 0. No lease has that ID, so the response has the TTL 0, as for
@@ -478,7 +487,7 @@ static void dispatch(struct call *call, struct request *r, struct span message, 
         /* A permanent error cancels only this watch. A temporary error (429 or 5xx) is handled
          * further down, where it ends the whole stream. That makes clients retry, which they would
          * not do for a canceled watch. */
-        n->subsystems.hooks->watch_request(call->watch, r, e);
+        n->subsystems.hooks->watch_request(call_watch(call), r, e);
         return;
     }
     if (e == ERR_OK) {

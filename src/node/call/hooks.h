@@ -81,7 +81,7 @@ struct hooks {
     enum err (*provided)(struct call *call, struct span name, struct span path, struct span *data,
                          const char **why);
 
-    struct watch_stream *(*watch_open)(struct call *call);
+    void (*watch_open)(struct call *call);
     void (*watch_request)(struct watch_stream *s, const struct request *r, enum err e);
     bool (*watch_asked)(const struct watch_stream *s);
     int64_t (*watchers)(const struct node *n, struct span key);

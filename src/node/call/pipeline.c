@@ -247,9 +247,9 @@ enum err call_rate_limit_forwarded_request(struct call *call)
 
 enum err call_reserve_response_memory(struct call *call, size_t bytes)
 {
-    if (bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
+    if (bytes <= call->reserved.bytes + ANSWER_SMALL_BYTES)
         return ERR_OK;
-    return admit_reserve_memory(call, bytes - call->answer_bytes);
+    return admit_reserve_memory(call, bytes - call->reserved.bytes);
 }
 
 /* ---- the stages of a request, in the order in which they run ---- */

@@ -173,6 +173,7 @@ static void connections_close(struct node *n)
     map_close(&s->answer_shares.bytes);
     VEC_CLOSE(&s->waiting, &n->alloc);
     VEC_CLOSE(&s->calls, &n->alloc);
+    VEC_CLOSE(&s->calls_gone, &n->alloc);
     VEC_CLOSE(&s->standing, &n->alloc);
     VEC_CLOSE(&s->listeners, &n->alloc);
     mem_free(&n->alloc, s, sizeof(*s));

@@ -42,6 +42,7 @@ struct work_ops {
     bool uses_reserved_keys;
     bool delegated; /* the work proposes a write that another region has planned */
     bool endless;   /* the work ends only when the client disconnects */
+    bool watches;   /* the item is the first field of a struct watch_stream */
     bool stateless; /* the work does not read the store, so it survives a checkpoint load */
 };
 

@@ -514,7 +514,7 @@ bool login_is_pending(const struct call *call)
 static void reauthenticate(struct call *call)
 {
     struct caller *c = &call->caller;
-    bool stream = call->watch || (call->method && !grpc_method_is_unary(call->method));
+    bool stream = call_watch(call) || (call->method && !grpc_method_is_unary(call->method));
     if (!c->said.len || c->waits || !(stream || (!c->who && c->err == ERR_OK)))
         return;
     /* This check cannot wait, so it cannot repeat a step that failed, such as a role update. */

@@ -555,8 +555,8 @@ static bool route_message(struct call *call, struct request *r, struct span byte
 
 static bool on_message(struct call *call, struct request *r, struct span bytes)
 {
-    return call->watch ? routing_defer_watch_if_stale(call, r, bytes)
-                       : route_message(call, r, bytes);
+    return call_watch(call) ? routing_defer_watch_if_stale(call, r, bytes)
+                            : route_message(call, r, bytes);
 }
 
 /* Handles a call that began to run here, but failed because the key's home is another region or is

@@ -22,7 +22,7 @@ extern const struct subsystem streams_subsystem;
 /* ---- watch_stream.c: the watchers of one call, in any API ---- */
 
 struct watch_stream;
-struct watch_stream *watch_stream_open(struct call *call);
+void watch_stream_open(struct call *call);
 /* Handles a watch request. auth_result is the result of authenticating the caller. A refused watch
  * gets an error response, and the stream's other watches continue. */
 void watch_stream_handle_request(struct watch_stream *s, const struct request *r,

@@ -748,7 +748,7 @@ static void free_request_memory(struct call *call)
     call->arena = small;
     call->regional = NULL;
     call->audit = NULL;
-    call->n_cors = 0; /* the response headers are already sent */
+    call->cors = NULL; /* the response headers are already sent */
     call->rest = &call->node->state.streams->subscriptions->rest;
 }
 

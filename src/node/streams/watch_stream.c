@@ -48,9 +48,11 @@ struct watch_stream {
 
 static void on_call_ended(struct call *call);
 static void send_due_progress(void *context);
-static const struct work_ops watch_work = { .gone = on_call_ended, .endless = true };
+static const struct work_ops watch_work = { .gone = on_call_ended,
+                                            .endless = true,
+                                            .watches = true };
 
-struct watch_stream *watch_stream_open(struct call *call)
+void watch_stream_open(struct call *call)
 {
     struct node *n = call->node;
     struct watch_stream *s = mem_zero(&n->alloc, sizeof(*s));
@@ -66,7 +68,6 @@ struct watch_stream *watch_stream_open(struct call *call)
     n->state.streams->watches = s;
     n->state.streams->n_watches++;
     call_push_work_item(call, &s->work, &watch_work);
-    return s;
 }
 
 static void remove_watcher(struct watch_stream *s, struct watcher *w)
@@ -84,9 +85,8 @@ static void remove_watcher(struct watch_stream *s, struct watcher *w)
 
 static void on_call_ended(struct call *call)
 {
-    struct watch_stream *s = call->watch;
+    struct watch_stream *s = call_watch(call);
     struct node *n = s->node;
-    call->watch = NULL;
     stream_cancel_progress_notification(&s->progress);
     while (s->first)
         remove_watcher(s, s->first);
@@ -941,12 +941,12 @@ void watch_handle_rest(struct call *call)
         call_end(call, ERR_OK);
         return;
     }
-    call->watch = watch_stream_open(call);
+    watch_stream_open(call);
     call_send_rest_to_store(call);
-    for (size_t i = 0; call->watch && i < call->rest->n_also; i++) {
+    for (size_t i = 0; call_watch(call) && i < call->rest->n_also; i++) {
         struct request *r = &call->rest->also[i];
         /* Events on a WebSocket contain keys and values, so it watches only what is readable. */
-        if (is_ofrep(call->watch) || call_authorize_kv_request(call, r) == ERR_OK)
+        if (is_ofrep(call_watch(call)) || call_authorize_kv_request(call, r) == ERR_OK)
             call_dispatch(call, r, SPAN_NONE);
     }
 }

@@ -191,7 +191,7 @@ static void open_grpc(struct call *call, const struct http_request *head,
         call_end(call, e);
     } else if (call->method->api == GRPC_ETCD && http_wants_dry_run(head, &call->arena)) {
         call_finish(call, err_grpc(ERR_BAD_REQUEST), "etcd's API has no dry_run; REST has one");
-    } else if (call->watch) {
+    } else if (call_watch(call)) {
         /* Clients wait for the headers before they use the stream. */
         net_grpc_send_headers(call->stream);
         call->begun = true;

@@ -15,9 +15,9 @@ enum { LARGE_RESPONSE_BYTES = 1 << 20 };
 
 struct gate {
     struct span converted; /* JSON from a worker thread, which is sent instead of `text` */
-    struct buf message; /* the protobuf response being encoded */
-    struct buf text;    /* JSON of the whole response, or of the current line */
-    struct span rest;   /* unread remainder of the request body */
+    struct buf message;    /* the protobuf response being encoded */
+    struct buf text;       /* JSON of the whole response, or of the current line */
+    struct span rest;      /* unread remainder of the request body */
     size_t messages;
     bool feeding; /* inside call_gateway_resume, which then sends the final response */
     /* True if the call ended inside call_gateway_resume, so its response is still unsent. */
@@ -124,7 +124,7 @@ void call_gateway_send_piece(struct call *call, enum gateway_part part)
         send_line(call);
 }
 
-void call_gateway_finish(struct call *call, int code, const char *text)
+void call_gateway_finish(struct call *call, int code, const char *text, struct http_header detail)
 {
     struct gate *g = call_gateway(call);
     bool stream = gateway_streams(call->method);
@@ -143,6 +143,8 @@ void call_gateway_finish(struct call *call, int code, const char *text)
         gateway_error(code, text, false, &g->text);
     }
     json_answer(&g->answer, gateway_http(code), buf_all(&g->text));
+    if (detail.name.len)
+        g->answer.headers[g->answer.header_count++] = detail;
     if (code == 0 && g->converted.len)
         g->answer.body = g->converted;
     else if (code == 0 && !g->text.len)
@@ -182,13 +184,13 @@ static void on_converted(struct call *call, void *context, const struct encoded 
 
 bool call_try_finish_large_gateway_response(struct call *call)
 {
-    if (call->answer_bytes < LARGE_RESPONSE_BYTES || !call_gateway(call) ||
+    if (call->reserved.bytes < LARGE_RESPONSE_BYTES || !call_gateway(call) ||
         call->method->kind != GRPC_UNARY || call_is_websocket(call) || call->work != &call->handler)
         return false;
     struct json_encoder *x = ARENA_NEW(&call->arena, struct json_encoder);
     /* This much memory is reserved already, so the response to an applied write is not refused. */
     *x = (struct json_encoder){ .encoder = { .encode = convert_to_json,
-                                             .input_bytes = call->answer_bytes },
+                                             .input_bytes = call->reserved.bytes },
                                 .method = call->method,
                                 .message = buf_all(&call_gateway(call)->message) };
     call_run_response_encoder(call, &x->encoder, on_converted, NULL);
@@ -261,8 +263,8 @@ static void on_body_done(struct call *call)
     if (call->method->kind == GRPC_KEEP_ALIVE)
         call_end(call, ERR_OK);
     /* A watch is not the topmost work while its first request waits for its session. */
-    else if (call->watch && call->work->ops->endless &&
-             !call->node->subsystems.hooks->watch_asked(call->watch))
+    else if (call->work->ops->watches &&
+             !call->node->subsystems.hooks->watch_asked(call_watch(call)))
         call_finish(call, 3, "no create_request in the body: nothing is watched");
 }
 

@@ -29,6 +29,9 @@ static enum health health_of(struct node *n)
     return status_is_ready(n, &why) ? HEALTH_SERVING : HEALTH_NOT_SERVING;
 }
 
+/* The work item of a stream that is told of each change of health. */
+static const struct work_ops health_watch = { 0 };
+
 /* Only the empty service name, meaning the whole server, is known. As the gRPC health protocol
  * requires, a watch on another name gets SERVICE_UNKNOWN and stays open, and a check fails with
  * NOT_FOUND. */
@@ -39,7 +42,7 @@ void call_answer_health(struct call *call, const struct request *r)
     bool known = !r->health_service.len, watch = call->method->kind == GRPC_HEALTH_WATCH;
     if (known && watch) {
         call_notify_health_watchers(n);
-        call->watches_health = true;
+        call_push_work_item(call, ARENA_NEW(&call->arena, struct work), &health_watch);
     }
     reply.err = known || watch ? ERR_OK : ERR_NOT_FOUND;
     reply.health = known ? health_of(n) : HEALTH_NO_SERVICE;
@@ -56,7 +59,7 @@ void call_notify_health_watchers(struct node *n)
     for (size_t i = n->state.serve->standing.n; i > 0;
          i--) { /* backwards, because a call that ends leaves the list */
         struct call *call = n->state.serve->standing.items[i - 1];
-        if (!call->watches_health)
+        if (call->work->ops != &health_watch)
             continue;
         if (call_queued_bytes(call) < OUTPUT_BYTES)
             call_answer(call, &reply);

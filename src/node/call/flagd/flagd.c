@@ -81,10 +81,11 @@ static void open_stream(struct call *call)
         return;
     }
     const struct hooks *hooks = call->node->subsystems.hooks;
-    call->watch = hooks->watch_open(call);
-    hooks->watch_request(call->watch, &f->request, ERR_OK);
-    for (size_t i = 0; call->watch && i < f->n_also; i++)
-        hooks->watch_request(call->watch, &f->also[i], login_set_request_author(call, &f->also[i]));
+    hooks->watch_open(call);
+    hooks->watch_request(call_watch(call), &f->request, ERR_OK);
+    for (size_t i = 0; call_watch(call) && i < f->n_also; i++)
+        hooks->watch_request(call_watch(call), &f->also[i],
+                             login_set_request_author(call, &f->also[i]));
 }
 
 static void run_request(struct call *call)

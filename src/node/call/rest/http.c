@@ -166,17 +166,16 @@ static void refuse_host_or_origin(struct call *call, enum err e, const char *det
 static bool check_http_access(struct call *call, const struct http_request *r)
 {
     static const struct http_answer options = { .status = 200 };
-    struct http_header cors[GATEWAY_CORS_HEADERS];
+    struct cors cors;
     struct node *n = call->node;
     struct gateway_access access = n->state.serve->access;
     if (call->conn->serves == SERVES_STATUS && n->state.serve->status_is_public && !access.hosts[0])
         access.hosts = "*"; /* the server's public host names are unknown */
-    enum err e = gateway_access(&access, r, call->from->tls, cors, &call->n_cors);
-    if (call->n_cors)
-        call->cors = ARENA_ARRAY(&call->arena, struct http_header, call->n_cors);
-    for (size_t i = 0; i < call->n_cors; i++)
-        call->cors[i] =
-            (struct http_header){ cors[i].name, arena_copy(&call->arena, cors[i].value) };
+    enum err e = gateway_access(&access, r, call->from->tls, cors.headers, &cors.n);
+    for (size_t i = 0; i < cors.n; i++)
+        cors.headers[i].value = arena_copy(&call->arena, cors.headers[i].value);
+    if (cors.n)
+        call->cors = memcpy(ARENA_NEW(&call->arena, struct cors), &cors, sizeof(cors));
     if (e == ERR_OK && !span_is(r->method, "OPTIONS"))
         return true;
     call_prepare_early_refusal(call, r);
