@@ -5,13 +5,21 @@
 #include "api/rest/admin/region.h"
 #include "api/rest/change/rollout.h"
 #include "api/rest/read_only.h"
+#include "api/rest/secret/secret.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/text.h"
 #include "wire/jdoc/jdoc.h"
 
 /* Flags for the options column of route.def. */
-enum { IF_MATCH = 1, STALE = 2, HOT = 4, EVENTS = 8 };
+enum {
+    IF_MATCH = 1 << 0,
+    STALE = 1 << 1,
+    HOT = 1 << 2,
+    EVENTS = 1 << 3,
+    DRY_RUN = 1 << 4,
+    DRY_REKEY = 1 << 5,
+};
 
 static const struct route {
     const char *methods, *path;
@@ -86,6 +94,16 @@ bool rest_can_parse_on_network_thread(struct span path)
 bool rest_is_event_stream(const struct rest_call *call)
 {
     return call && call->route >= 0 && routes[call->route].options & EVENTS;
+}
+
+bool rest_supports_dry_run(const struct rest_call *call)
+{
+    unsigned options = call->route >= 0 ? routes[call->route].options : 0;
+    if (!(options & DRY_REKEY))
+        return options & DRY_RUN;
+    enum secret_verb verb = call->secret->verb;
+    return verb == SECRET_INIT || verb == SECRET_ROTATE_ROOT || verb == SECRET_MIGRATE ||
+           verb == SECRET_REWRAP;
 }
 
 /* A route that does not support preconditions rejects them, because ignoring one could overwrite

@@ -1,8 +1,9 @@
 /* Implements dry runs of writes, which a client requests by putting DRY_RUN_PREFIX before the path.
  * The call runs as usual up to its first Raft proposal, which is only checked against the state.
  *
- * Only the requests that are listed in this file can be dry-run. Other handlers may change state
- * without a proposal, so their dry run would have real effects. */
+ * Only writes to the store, membership changes and the routes that api/rest/route.def marks can be
+ * dry-run. Other handlers may change state without a proposal, so their dry run would have real
+ * effects. */
 #include "api/http/dry_run.h"
 #include "api/rest/admin/region.h"
 #include "base/check.h"
@@ -103,49 +104,6 @@ enum err call_check_write_without_proposing(struct call *call, const struct requ
     return ERR_OK;
 }
 
-static bool supports_route(const struct rest_call *c)
-{
-    static const int routes[] = { ROUTE_KEY,
-                                  ROUTE_FLAG,
-                                  ROUTE_BATCH,
-                                  ROUTE_ROLLOUT,
-                                  ROUTE_DRAFTS,
-                                  ROUTE_DRAFT,
-                                  ROUTE_REGION,
-                                  ROUTE_CONFLICT,
-                                  ROUTE_REGIONS_ACTION,
-                                  ROUTE_QUOTA_USER,
-                                  ROUTE_QUOTA_PREFIX,
-                                  ROUTE_CLUSTER_CHANGE,
-                                  ROUTE_SECRETS,
-                                  ROUTE_SECRET,
-                                  ROUTE_ACCOUNT,
-                                  ROUTE_USER,
-                                  ROUTE_ROLE,
-                                  ROUTE_SINK,
-                                  ROUTE_REGISTER,
-                                  ROUTE_HEARTBEAT,
-                                  ROUTE_DEREGISTER,
-                                  ROUTE_MAINTENANCE,
-                                  ROUTE_MESH_INIT,
-                                  ROUTE_MESH_ADMIT,
-                                  ROUTE_MESH_REMOVE,
-                                  ROUTE_MESH_REVOKE,
-                                  ROUTE_MESH_ROTATE,
-                                  ROUTE_MESH_RENEW,
-                                  ROUTE_CLUSTER_CA_ROTATE,
-                                  ROUTE_CLUSTER_CA_FINISH,
-                                  ROUTE_JOIN_TOKENS,
-                                  ROUTE_JOIN_TOKEN };
-    if (c->route == ROUTE_SEAL_ACTION)
-        return c->secret->verb == SECRET_INIT || c->secret->verb == SECRET_ROTATE_ROOT ||
-               c->secret->verb == SECRET_MIGRATE || c->secret->verb == SECRET_REWRAP;
-    for (size_t i = 0; i < sizeof(routes) / sizeof(*routes); i++)
-        if (routes[i] == c->route)
-            return true;
-    return false;
-}
-
 static bool supports_request(const struct request *r)
 {
     return (r->type != REQUEST_NONE && r->type != REQUEST_AUTHENTICATE && request_writes(r)) ||
@@ -157,7 +115,7 @@ bool call_answer_early_if_dry_run_unsupported(struct call *call, const struct re
     if (!call->waiter.dry_run)
         return false;
     if (r ? supports_request(r)
-          : call->rest && supports_route(call->rest) &&
+          : call->rest && rest_supports_dry_run(call->rest) &&
                 rest_request_modifies_state(call->rest, &call->http))
         return false;
     call_answer_dry_run(call, "permissions and state; the server cannot check this request",
