@@ -158,6 +158,8 @@ bool rest_can_parse_on_network_thread(struct span path);
 bool rest_is_event_stream(const struct rest_call *call);
 /* True if route.def allows a dry run of the parsed request. */
 bool rest_supports_dry_run(const struct rest_call *call);
+/* True if route.def exempts the parsed request from rate limits. */
+bool rest_is_unmetered(const struct rest_call *call);
 
 /* What depends on the state: from which environment a config is read, what else must hold. To be
  * asked before the core is, and once more if the call had to wait for a read index: the request is

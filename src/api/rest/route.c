@@ -19,6 +19,10 @@ enum {
     EVENTS = 1 << 3,
     DRY_RUN = 1 << 4,
     DRY_REKEY = 1 << 5,
+    UNMETERED = 1 << 6,
+    COMMANDS = 1 << 7,
+    OPERATIONS = 1 << 8,
+    REGISTRY = 1 << 9,
 };
 
 static const struct route {
@@ -104,6 +108,14 @@ bool rest_supports_dry_run(const struct rest_call *call)
     enum secret_verb verb = call->secret->verb;
     return verb == SECRET_INIT || verb == SECRET_ROTATE_ROOT || verb == SECRET_MIGRATE ||
            verb == SECRET_REWRAP;
+}
+
+bool rest_is_unmetered(const struct rest_call *call)
+{
+    unsigned options = call->route >= 0 ? routes[call->route].options : 0;
+    return options & (UNMETERED | REGISTRY) ||
+           (options & COMMANDS && call->rollout->what == ROLLOUTS_COMMAND) ||
+           (options & OPERATIONS && call->regions->verb != REGIONS_EXPLAIN);
 }
 
 /* A route that does not support preconditions rejects them, because ignoring one could overwrite

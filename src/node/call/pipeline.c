@@ -684,15 +684,26 @@ struct call_request *call_get_running_request(const struct call *call)
     return call->work->ops == &busy_ops ? (struct call_request *)call->work : NULL;
 }
 
+/* True if the table of REST routes or of gRPC methods exempts the call from rate limits. */
+static bool route_is_unmetered(const struct call *call)
+{
+    if (call->rest)
+        return rest_is_unmetered(call->rest);
+    return call->method && call->method->kind == GRPC_DISCOVERY &&
+           !call->node->params.rate_limit_streams;
+}
+
 void call_submit(struct call *call, struct call_request *request)
 {
     CHECK(request->ops && request->ops->run && !request->call);
     request->call = call;
     request->timer = (struct loop_timer){ .callback = on_timer, .context = request };
     /* If this request is nested in one that has given up waiting for a read index, do not wait
-     * again. */
+     * again. A route's exemption from rate limits does not extend to nested requests. */
     if (call_get_running_request(call))
         request->barrier_skipped = call_get_running_request(call)->barrier_skipped;
+    else
+        request->unmetered |= route_is_unmetered(call);
     call->writes |= request->writes;
     call_push_work_item(call, &request->work, &busy_ops);
     advance(request);

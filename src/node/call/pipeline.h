@@ -154,8 +154,8 @@ struct call_request {
     size_t n_resources;
     enum call_consistency consistency;
     bool writes; /* True for a write, whose refusal goes to the audit log. */
-    /* True if exempt from rate limits, as heartbeats, renewals and status requests are; see
-     * call_apply_rate_limits. */
+    /* True if exempt from rate limits. The value comes from the protocol's table of routes, which
+     * call_submit reads itself for REST and gRPC. */
     bool unmetered;
     /* If true, a caller with an invalid credential is treated as anonymous instead of being
      * refused. */

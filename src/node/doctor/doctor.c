@@ -449,7 +449,6 @@ void doctor_handle_rest(struct call *call)
                                         .resources = &any_user,
                                         .n_resources = 1,
                                         .consistency = CALL_LOCAL,
-                                        .unmetered = true,
                                         .runs_if_corrupt = true };
     call_submit(call, &s->request);
 }

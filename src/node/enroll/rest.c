@@ -146,8 +146,6 @@ void enroll_handle_rest(struct call *call)
                                         .n_resources = !is_public,
                                         .consistency = writes ? CALL_STRICT : CALL_AVAILABLE,
                                         .writes = writes,
-                                        /* Not rate limited, like other membership changes. */
-                                        .unmetered = true,
                                         .runs_if_corrupt = true,
                                         .credential_optional = is_public };
     call_submit(call, &c->request);

@@ -155,7 +155,6 @@ void mesh_handle_rest(struct call *call)
                                         .n_resources = !is_public,
                                         .consistency = strict ? CALL_STRICT : otherwise,
                                         .writes = administers,
-                                        .unmetered = is_public,
                                         .runs_if_corrupt = true,
                                         .credential_optional = is_public };
     call_submit(call, &c->request);

@@ -236,8 +236,7 @@ static void submit(struct call *call)
                                         .resources = &any_user,
                                         .n_resources = 1,
                                         .consistency = strict ? CALL_STRICT : CALL_LOCAL,
-                                        .runs_if_corrupt = true,
-                                        .unmetered = !call->node->params.rate_limit_streams };
+                                        .runs_if_corrupt = true };
     call_submit(call, &s->request);
 }
 

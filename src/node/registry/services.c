@@ -280,7 +280,7 @@ void services_handle_rest(struct call *call)
     if (s->verb < SERVICE_NAMES) {
         x->resource = registry_instance_acl_resource(s->ns, s->name, s->agent, s->id, &call->arena);
         x->request.ops = &write_ops;
-        x->request.writes = x->request.unmetered = true;
+        x->request.writes = true;
         x->request.consistency = s->verb == SERVICE_HEARTBEAT
                                      ? CALL_LOCAL
                                      : registry_consistency_level_for_writes(call->node);

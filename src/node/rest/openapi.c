@@ -17,11 +17,9 @@ void openapi_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = respond };
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
-    *request = (struct call_request){ .ops = &ops,
-                                      .consistency = CALL_LOCAL,
-                                      .unmetered = true,
-                                      .runs_if_corrupt = true,
-                                      .credential_optional = true };
+    *request = (struct call_request){
+        .ops = &ops, .consistency = CALL_LOCAL, .runs_if_corrupt = true, .credential_optional = true
+    };
     call_submit(call, request);
 }
 

@@ -486,9 +486,6 @@ void rollout_handle_rest(struct call *call)
                                .resources = &any_user,
                                .n_resources = 1,
                                .consistency = needs_leader(n, request) ? CALL_STRICT : CALL_LOCAL,
-                               /* Commands are exempt from rate limits, so that a user can always
-                                * stop a rollout. */
-                               .unmetered = request->what == ROLLOUTS_COMMAND,
                                .writes = request->what >= ROLLOUTS_START && !call->rest->dry_run };
     call_submit(call, &a->request);
 }

@@ -310,7 +310,5 @@ void regions_handle_rest(struct call *call)
         verb == REGIONS_STATUS || verb == REGIONS_EXPLAIN || verb == REGIONS_WHAT_IF_LOST;
     request->consistency = is_report ? CALL_LOCAL : CALL_AVAILABLE;
     request->runs_if_corrupt = verb < REGIONS_CONFLICTS || verb > REGIONS_DISCARD;
-    request->unmetered =
-        (verb < REGIONS_CONFLICTS || verb > REGIONS_DISCARD) && verb != REGIONS_EXPLAIN;
     call_submit(call, request);
 }
