@@ -811,7 +811,7 @@ static void answer_nothing(struct consul_response_writer *t)
 }
 
 static void (*const answers[])(struct consul_response_writer *t) = {
-#define CONSUL(NAME, methods, path, kind, read, answer) answer_##answer,
+#define CONSUL(NAME, methods, path, kind, metering, read, answer) answer_##answer,
 #include "api/consul/route.def"
 #undef CONSUL
 };

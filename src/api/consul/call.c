@@ -412,10 +412,11 @@ static bool consul_parse_health_name(struct consul_request_parser *r)
 static const struct {
     const char *methods, *path;
     enum consul_kind kind;
+    enum consul_metering metering;
     bool (*read)(struct consul_request_parser *r);
 } rows[] = {
-#define CONSUL(NAME, methods, path, kind, read, answer)                                            \
-    { methods, path, CONSUL_##kind, consul_parse_##read },
+#define CONSUL(NAME, methods, path, kind, metering, read, answer)                                  \
+    { methods, path, CONSUL_##kind, CONSUL_##metering, consul_parse_##read },
 #include "api/consul/route.def"
 #undef CONSUL
 };
@@ -489,11 +490,24 @@ static bool read_path(struct consul_request_parser *r)
         return consul_reject_request(r, 404,
                                      "Invalid URL path: not a recognized HTTP API endpoint");
     c->kind = rows[c->op].kind;
+    c->metering = rows[c->op].metering;
     if (c->kind == CONSUL_ABSENT)
         return consul_reject_request(r, 501, "/v1/%.*s is not supported by this server",
                                      SPAN_ARG(path));
     const char *methods = rows[c->op].methods;
     return http_method_in_list(methods, r->http->method) || refuse_method(r, methods);
+}
+
+bool consul_is_unmetered(const struct consul_call *c)
+{
+    if (c->metering == CONSUL_REGISTRY)
+        return !c->entry || !c->entry->has_service;
+    if (c->metering != CONSUL_UNLOCKS)
+        return c->metering == CONSUL_UNMETERED;
+    for (size_t i = 0; i < c->n_ops; i++)
+        if (c->ops[i].verb != COORDINATE_UNLOCK)
+            return false;
+    return c->n_ops > 0;
 }
 
 void consul_append_cache_key(const struct consul_call *c, struct buf *out)

@@ -29,7 +29,7 @@ enum {
 };
 
 enum consul_op {
-#define CONSUL(NAME, methods, path, kind, read, answer) CONSUL_##NAME,
+#define CONSUL(NAME, methods, path, kind, metering, read, answer) CONSUL_##NAME,
 #include "api/consul/route.def"
 #undef CONSUL
     CONSUL_OPS,
@@ -42,6 +42,22 @@ enum consul_kind {
     CONSUL_KEYS,     /* keys and sessions (core/coordinate) */
     CONSUL_PREPARED, /* prepared queries (core/prepared) */
     CONSUL_ABSENT,
+};
+
+/* How rate limits apply to a route. */
+enum consul_metering {
+    CONSUL_METERED,
+    CONSUL_UNMETERED,
+    /* A request that only releases locks is exempt. Refusing it would block the other clients that
+     * wait for those locks. */
+    CONSUL_UNLOCKS,
+    /* The registry write that the request starts is counted in its place. A catalog registration
+     * of a service is counted in advance, because it writes the node first, and a refusal of the
+     * service must not leave the node changed. */
+    CONSUL_REGISTRY,
+    /* Counted with the priority of a registry write. With these reads, an agent compares its
+     * registrations with the catalog, and it sends no check results until that has succeeded. */
+    CONSUL_SYNC,
 };
 
 enum consul_consistency { CONSUL_DEFAULT, CONSUL_STALE, CONSUL_CONSISTENT };
@@ -99,11 +115,14 @@ bool consul_parse_maintenance_check_id(struct span id, struct span *service_id);
 struct consul_call;
 /* True if the request deregisters a service or a check, even a maintenance check. */
 bool consul_call_deregisters(const struct consul_call *call);
+/* True if route.def exempts the parsed request from rate limits. */
+bool consul_is_unmetered(const struct consul_call *c);
 
 /* A parsed request. The spans point into the arena. */
 struct consul_call {
     enum consul_op op;
     enum consul_kind kind;
+    enum consul_metering metering;
     struct span name;       /* from the path: a service, a node, an ID or a status */
     struct span name_space; /* "default" unless ?ns is given */
     struct span datacenter; /* empty if not given */

@@ -555,7 +555,6 @@ static void describe_lookup(struct consul_query *q)
         q->resource.verb = servers ? CALL_USER : CALL_ANYONE;
     }
     bool status = op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
-    q->request.unmetered = servers || status;
     /* An anonymous client that connected before the mesh CA was loaded must normally reconnect, to
      * present its mesh certificate. Do not require that for status and datacenter requests, because
      * their responses are the same for all callers. */
@@ -565,34 +564,18 @@ static void describe_lookup(struct consul_query *q)
                                      !call->caller.who && call->caller.err == ERR_OK;
 }
 
-/* Fills in q->request for a registration. Normally each instance is authorized and rate-limited
- * later, when it is written.
- *
- * For /v1/catalog/register, the service's rate limit is checked in advance. That endpoint first
- * writes the node and then the service. If the service were refused only at its own write, the node
- * would already be changed. */
+/* Fills in q->request for a registration. The registry authorizes each instance when it writes it.
+ * The service's key selects the rate limit of a catalog registration (CONSUL_REGISTRY). */
 static void describe_registration(struct consul_query *q)
 {
-    bool service = q->call.entry && q->call.entry->has_service;
-    if (service)
+    if (q->call.entry && q->call.entry->has_service)
         q->resource = service_key(q, q->call.record.name);
     /* Require an authenticated user, because the errors of a catalog write can reveal a member's
      * address. */
     q->resource.verb = CALL_USER;
     q->request.n_resources = q->call.entry != NULL;
     q->request.writes = true;
-    q->request.unmetered = !service;
     q->request.consistency = q->call.entry ? CALL_STRICT : CALL_LOCAL;
-}
-
-/* True for the reads with which an agent compares its registrations with the catalog. After an
- * agent starts, or its cluster is restored from a backup, the agent sends no check results until
- * that comparison has succeeded. Refusing these reads could thus hold up health reports, so rate
- * limits give them the same priority as registry writes. */
-static bool is_agent_sync_read(enum consul_op op)
-{
-    return op == CONSUL_HEALTH_NODE || op == CONSUL_AGENT_SERVICES || op == CONSUL_AGENT_SERVICE ||
-           op == CONSUL_AGENT_CHECKS;
 }
 
 static void submit(struct consul_query *q)
@@ -606,8 +589,10 @@ static void submit(struct consul_query *q)
                                         .context = q,
                                         .resources = &q->resource,
                                         .n_resources = 1,
-                                        .consistency = consistency_of(&q->call) };
-    q->owner->maintains_registry = q->call.kind == CONSUL_WRITE || is_agent_sync_read(q->call.op);
+                                        .consistency = consistency_of(&q->call),
+                                        .unmetered = consul_is_unmetered(&q->call) };
+    q->owner->maintains_registry =
+        q->call.metering == CONSUL_REGISTRY || q->call.metering == CONSUL_SYNC;
     q->request.runs_if_corrupt = q->call.kind != CONSUL_KEYS || q->call.op == CONSUL_SESSION_RENEW;
     if (q->call.kind == CONSUL_KEYS)
         consul_kv_set_resources_to_authorize(q);

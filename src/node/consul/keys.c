@@ -705,9 +705,6 @@ static void describe_ops(struct consul_query *q)
 {
     struct arena *arena = &q->owner->arena;
     struct call_resource *all = ARENA_ARRAY(arena, struct call_resource, q->call.n_ops + 1);
-    /* A request that only releases locks is exempt from rate limits. Refusing it would block the
-     * other clients that wait for those locks. */
-    q->request.unmetered = q->call.n_ops > 0;
     q->request.writes = consul_kv_request_has_write(&q->call);
     for (size_t i = 0; i < q->call.n_ops; i++) {
         const struct consul_kv_op *op = &q->call.ops[i];
@@ -719,7 +716,6 @@ static void describe_ops(struct consul_query *q)
         bool tree = op->verb == COORDINATE_DELETE_TREE || op->verb == COORDINATE_GET_TREE;
         all[i] = tree ? call_acl_resource_for_prefix(verb, key, arena)
                       : call_acl_resource_for_key(verb, key);
-        q->request.unmetered &= op->verb == COORDINATE_UNLOCK;
     }
     q->request.resources = all;
     q->request.n_resources = q->call.n_ops;
@@ -744,7 +740,6 @@ void consul_kv_set_resources_to_authorize(struct consul_query *q)
     } else {
         q->resource = call_acl_resource_for_key(CALL_PUT, SPAN(COORDINATE_SESSIONS));
         q->request.writes = true;
-        q->request.unmetered = op != CONSUL_SESSION_CREATE;
     }
 }
 
