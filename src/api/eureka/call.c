@@ -8,11 +8,17 @@ enum { SEGMENTS_MAX = 4 };
 
 static const struct {
     const char *methods, *path;
+    enum eureka_metering metering;
 } routes[EUREKA_OPS] = {
-#define EUREKA(NAME, methods, path) { methods, path },
+#define EUREKA(NAME, methods, path, metering) { methods, path, EUREKA_##metering },
 #include "api/eureka/route.def"
 #undef EUREKA
 };
+
+enum eureka_metering eureka_metering_of(enum eureka_op op)
+{
+    return routes[op].metering;
+}
 
 /* ---- paths ---- */
 

@@ -41,11 +41,18 @@ enum {
 };
 
 enum eureka_op {
-#define EUREKA(NAME, methods, path) EUREKA_##NAME,
+#define EUREKA(NAME, methods, path, metering) EUREKA_##NAME,
 #include "api/eureka/route.def"
 #undef EUREKA
     EUREKA_OPS,
 };
+
+/* How rate limits apply to a route. */
+enum eureka_metering {
+    EUREKA_METERED,
+    EUREKA_REGISTRY, /* The registry write that the request starts is counted in its place. */
+};
+enum eureka_metering eureka_metering_of(enum eureka_op op);
 
 /* Instance statuses in alphabetical order, which is the order in Eureka's apps__hashcode field. */
 enum eureka_status {

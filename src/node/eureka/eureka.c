@@ -354,7 +354,7 @@ static void decode(struct call *call)
                            ? registry_consistency_level_for_writes(call->node)
                            : CALL_LOCAL,
         .writes = writes,
-        .unmetered = writes,
+        .unmetered = eureka_metering_of(c->op) != EUREKA_METERED,
         .runs_if_corrupt = true,
     };
     call_submit(call, &q->request);
