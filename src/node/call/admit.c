@@ -304,7 +304,8 @@ enum err admit_check_rate_limit(struct call *call, struct span user, const struc
         return refuse_if_waiting(call,
                                  limit_take_with_owner(n->machine.limit, user, *call->token_owner,
                                                        keys, n_keys, now_ms));
-    if (call->maintains_registry)
+    const struct call_request *request = call_get_running_request(call);
+    if (request && request->reserves_retry)
         return refuse_if_waiting(
             call, limit_take_or_reserve(n->machine.limit, user, keys, n_keys, now_ms));
     /* Other lists do not count for longer prefixes, or one exhausted limit would block every wide

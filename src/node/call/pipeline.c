@@ -282,7 +282,7 @@ static void advance(struct call_request *request)
     }
     if (e == ERR_OK && !request->runs_if_corrupt)
         e = call_check_corrupt_alarm(request->call);
-    if (e == ERR_OK && !request->unmetered)
+    if (e == ERR_OK && !request->unmetered && !request->is_heartbeat)
         e = call_apply_rate_limits(request);
     if (e == ERR_OK)
         request->ops->run(request);
@@ -428,7 +428,9 @@ void call_commit(struct call_request *request, const struct request *r)
     if (r->type == REQUEST_TXN && r->txn.n_compares && !request->queue_next)
         request->queue =
             hash_bytes(machine_puts_fence(r) ? keys_prefix(KEYS_FENCE) : r->txn.compares[0].key, 0);
-    enum err e = request_check(&write, &call->node->turn);
+    enum err e = request->is_heartbeat ? call_apply_rate_limits(request) : ERR_OK;
+    if (e == ERR_OK)
+        e = request_check(&write, &call->node->turn);
     /* As in etcd, a client's transaction must not write the same key twice. Transactions that the
      * server builds itself are exempt, so that they can delete a key and put it again. */
     if (e == ERR_OK || (e == ERR_KEY_DUPLICATE && write.auth_revision == REQUEST_BY_NODE))
@@ -440,6 +442,14 @@ void call_commit(struct call_request *request, const struct request *r)
         e = propose(call, &write);
     if (e != ERR_OK)
         call_refuse(request, e);
+}
+
+enum err call_check_local_write(struct call_request *request, struct request *r)
+{
+    enum err e = request_check(r, &request->call->node->turn);
+    if (e == ERR_OK)
+        e = call_authorize_kv_request(request->call, r);
+    return e == ERR_OK && request->is_heartbeat ? call_apply_rate_limits(request) : e;
 }
 
 enum err call_propose_txn_without_waiting(struct call_request *request, const struct kv_txn *txn)

@@ -157,6 +157,12 @@ struct call_request {
     /* True if exempt from rate limits. The value comes from the protocol's table of routes, which
      * call_submit reads itself for REST and gRPC. */
     bool unmetered;
+    /* True for a heartbeat, which counts against the rate limits only once it writes something. */
+    bool is_heartbeat;
+    /* If true, a rate limit that refuses the request sets capacity aside for its retry. Otherwise
+     * an application's other traffic could keep the limit exhausted, and its failed health checks
+     * would never be reported. */
+    bool reserves_retry;
     /* If true, a caller with an invalid credential is treated as anonymous instead of being
      * refused. */
     bool credential_optional;
@@ -222,6 +228,9 @@ void call_audit_no_op_write(const struct call_request *request);
  * r->auth_revision is REQUEST_BY_NODE, the write has the server's own permissions instead. The
  * caller is then authorized only for request->resources. */
 void call_commit(struct call_request *request, const struct request *r);
+/* Makes the checks of call_commit for a write that the caller will store on this member alone:
+ * validity, the caller's permissions, and rate limits. */
+enum err call_check_local_write(struct call_request *request, struct request *r) MUST_CHECK;
 /* Proposes one transaction of a request that writes many. The transaction has the server's own
  * permissions, so the request must already be authorized. Unlike with call_commit, several
  * transactions may be in flight at once.
@@ -249,8 +258,8 @@ void call_yield(struct call_request *request);
  * read index or for its commit. */
 void call_resume(struct call_request *request);
 
-/* Applies the rate limits to a request that was exempt from them, as when a heartbeat turns out to
- * change something. Fails with ERR_RATE_LIMITED or ERR_TOO_MANY_REQUESTS. */
+/* Applies the rate limits to a request that was exempt from them. Fails with ERR_RATE_LIMITED or
+ * ERR_TOO_MANY_REQUESTS. */
 enum err call_apply_rate_limits(struct call_request *request) MUST_CHECK;
 /* Charges the write `r` to the rate limits of its key prefixes. Use it if the keys were not yet
  * known when the request was admitted. Fails with ERR_RATE_LIMITED.

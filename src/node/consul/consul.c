@@ -591,7 +591,7 @@ static void submit(struct consul_query *q)
                                         .n_resources = 1,
                                         .consistency = consistency_of(&q->call),
                                         .unmetered = consul_is_unmetered(&q->call) };
-    q->owner->maintains_registry =
+    q->request.reserves_retry =
         q->call.metering == CONSUL_REGISTRY || q->call.metering == CONSUL_SYNC;
     q->request.runs_if_corrupt = q->call.kind != CONSUL_KEYS || q->call.op == CONSUL_SESSION_RENEW;
     if (q->call.kind == CONSUL_KEYS)

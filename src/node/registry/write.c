@@ -229,11 +229,7 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
     struct request r = txn_to_request(t, false);
-    enum err e = request_check(&r, &n->turn);
-    if (e == ERR_OK)
-        e = call_authorize_kv_request(w->call, &r);
-    if (e == ERR_OK)
-        e = call_apply_rate_limits(w->request);
+    enum err e = call_check_local_write(w->request, &r);
     if (e != ERR_OK || !limit_prefixes(n->machine.limit) ||
         space_reserve_compute_write_priority(&n->machine, &r, &n->turn).passes_quotas)
         return e;
@@ -311,9 +307,9 @@ static void submit(struct registry_work *w, struct call_request *request,
                                       .consistency = consistency,
                                       .writes = true,
                                       .runs_if_corrupt = true,
-                                      .unmetered = w->write.op == CATALOG_CHECK_UPDATE };
+                                      .reserves_retry = true,
+                                      .is_heartbeat = w->write.op == CATALOG_CHECK_UPDATE };
     w->request = request;
-    w->call->maintains_registry = true;
     call_submit(w->call, request);
 }
 
@@ -535,15 +531,9 @@ static void commit(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
     struct request r = txn_to_request(t, false);
-    /* If a rate limit refuses a call that has `maintains_registry` set, the limiter sets capacity
-     * aside for the call's retry. Do not set the flag for a write that only updates a check's
-     * output. Such a write is optional, and must not use that capacity. */
-    w->call->maintains_registry = !w->output_only;
-    enum err e = call_apply_rate_limits(&w->commit);
-    if (e != ERR_OK) {
-        call_refuse(&w->commit, e);
-        return;
-    }
+    /* A write that only updates a check's output is optional, so it must not use the capacity that
+     * a rate limit sets aside for retries. */
+    w->commit.reserves_retry = !w->output_only;
     if (may_be_provisional(w) && !moves_check(w, t))
         loop_timer_set(n->loop, &w->timer, w->began_ms + PARTITION_WAIT_MS);
     w->stamp = loop_wall_ms(n->loop);
