@@ -288,9 +288,7 @@ size_t call_build_headers(struct call *call, const struct http_header *own, size
     out[n++] = (struct http_header){ SPAN(REQUEST_ID_HEADER), call_request_id(call) };
     if (!told) /* caches must revalidate, using the ETag if there is one */
         out[n++] = (struct http_header){ SPAN("cache-control"), SPAN("no-cache") };
-    if (call->provisional)
-        out[n++] = (struct http_header){ SPAN("x-confman-provisional"), SPAN("true") };
-    else if (call->waiter.dry_run)
+    if (call->waiter.dry_run)
         out[n++] = (struct http_header){ SPAN("x-confman-dry-run"), SPAN("true") };
     if (call->retry_ms)
         out[n++] = call_retry_header(call);
@@ -388,7 +386,6 @@ void call_answer_http(struct call *call, const struct http_answer *a)
         count_rule_violation(call, a);
         call_audit_refusal(call, error_of(a));
     }
-    call->provisional &= succeeded;
     if (call_mcp(call))
         a = call_wrap_as_mcp_result(call, a);
     a = reserve_or_refuse(call, a, succeeded, &refusal) ? &refusal : a;

@@ -95,11 +95,7 @@ struct call {
      * when its send queue is empty. */
     uint8_t undrained_s;
     bool input_over;
-    bool asked; /* a request message has been received */
-    /* True if the call's write to the service registry was accepted provisionally: on this member
-     * only, without a Raft commit. */
-    bool provisional;
-    bool unsaved;  /* the provisional write could not be saved on disk */
+    bool asked;    /* a request message has been received */
     bool proposed; /* a write was submitted and may still be committed */
     bool writes;   /* True if the request is a write, so its refusal goes to the audit log. */
     /* True if the raw write bypasses a guard with the "override" permission. */

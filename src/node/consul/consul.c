@@ -575,6 +575,7 @@ static void describe_registration(struct consul_query *q)
     q->resource.verb = CALL_USER;
     q->request.n_resources = q->call.entry != NULL;
     q->request.writes = true;
+    q->writer.call = q->owner;
     q->request.consistency = q->call.entry ? CALL_STRICT : CALL_LOCAL;
 }
 

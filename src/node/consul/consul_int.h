@@ -61,6 +61,7 @@ struct consul_query {
      * may be answered with a cached large response only if that response has at least this
      * index. */
     uint64_t min_list_index;
+    struct registry_writer writer;
     struct consul_registration *entering;
     /* The remaining fields are used by key, session and event requests. */
     /* Total size of the results from earlier attempts at this write. They stay in the call's arena,

@@ -93,7 +93,7 @@ static void put(struct call *call, struct span id, const struct catalog_record *
     request.record = record;
     request.check = consul_of(call)->entering->checks;
     request.n_checks = n;
-    registry_read_modify_write(call, &request, revise, next_stage);
+    registry_read_modify_write(&consul_of(call)->writer, &request, revise, next_stage);
 }
 
 /* Decodes the instance's record from a copy in the call's arena. The copy is needed because a
@@ -348,7 +348,7 @@ static bool put_follower(struct call *call)
         struct catalog_write request =
             make_write(call, CATALOG_PUT, arena_copy(&call->arena, catalog_instance_id(i)));
         request.record = &x->record;
-        registry_read_modify_write(call, &request, follow_node, on_followed);
+        registry_read_modify_write(&consul_of(call)->writer, &request, follow_node, on_followed);
         return true;
     }
     return false;
@@ -400,7 +400,7 @@ static void on_check_removed(struct call *call, enum err e)
     struct catalog_write end = make_write(call, CATALOG_MAINTAIN, SPAN_NONE);
     if (e == ERR_CHECK_NOT_FOUND &&
         consul_parse_maintenance_check_id(consul_of(call)->call.entry->check_id, &end.id))
-        registry_submit_catalog_write(call, &end, on_removed);
+        registry_submit_catalog_write(&consul_of(call)->writer, &end, on_removed);
     else
         on_removed(call, e);
 }
@@ -422,7 +422,8 @@ static void remove_next(struct call *call, enum err e)
         return;
     }
     struct catalog_write request = make_write(call, CATALOG_DEREGISTER, id);
-    registry_submit_catalog_write(call, &request, id.len ? remove_next : on_removed);
+    registry_submit_catalog_write(&consul_of(call)->writer, &request,
+                                  id.len ? remove_next : on_removed);
 }
 
 /* Revokes one session of a node that is being deregistered, and runs again until none is left. This
@@ -453,7 +454,8 @@ static void deregister(struct call *call)
         make_write(call, check ? CATALOG_CHECK_REMOVE : CATALOG_DEREGISTER, entry->service_id);
     request.check_id = entry->check_id;
     if (check || entry->service_id.len)
-        registry_submit_catalog_write(call, &request, check ? on_check_removed : on_removed);
+        registry_submit_catalog_write(&consul_of(call)->writer, &request,
+                                      check ? on_check_removed : on_removed);
     else if (may_remove_node(call))
         end_next_session(consul_of(call), NULL);
     else

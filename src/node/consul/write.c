@@ -58,7 +58,7 @@ static bool may_read_target(struct consul_query *q, struct span id)
 
 void consul_respond_write_error(struct call *call, enum err e)
 {
-    const char *why = registry_explain_write_error(call, e);
+    const char *why = consul_of(call)->writer.why;
     struct http_answer a;
     if (!why) {
         consul_respond_error(call, e);
@@ -89,6 +89,7 @@ static void on_written(struct call *call, enum err e)
     struct http_answer a;
     if (e == ERR_OK) {
         consul_build_empty_response(&a);
+        registry_mark_provisional(&consul_of(call)->writer, &a);
     } else if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND ||
                (e == ERR_PERMISSION_DENIED && id.len && c->op != CONSUL_SERVICE_REGISTER &&
                 !may_read_target(consul_of(call), id))) {
@@ -170,5 +171,5 @@ void consul_handle_agent_write(struct call *call)
         CHECK(catalog_parse_status(c->status, &request.status));
     registry_record_who_registered_checks(call, c->record.checks, c->record.n_checks);
     registry_record_who_registered_checks(call, &c->check, 1);
-    registry_submit_catalog_write(call, &request, on_written);
+    registry_submit_catalog_write(&q->writer, &request, on_written);
 }

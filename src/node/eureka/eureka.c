@@ -368,7 +368,7 @@ void eureka_handle_request(struct call *call, const struct http_request *r)
                                               .problem = http_build_eureka_error };
     struct eureka_query *q = ARENA_NEW(&call->arena, struct eureka_query);
     call->protocol = q;
-    q->owner = call;
+    q->owner = q->writer.call = call;
     q->zips = http_header_lists(r, "accept-encoding", "gzip");
     /* Guess from the HTTP method whether this is a write, so that it is audited even if it is
      * refused before being decoded. */

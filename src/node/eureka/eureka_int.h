@@ -54,6 +54,7 @@ struct eureka_query {
     struct call *owner;
     struct call_request request;
     struct call_resource resource;
+    struct registry_writer writer;
     /* The caller's host, under which the instances that it registers are stored. */
     struct span agent;
     bool zips;        /* the client accepts gzip */

@@ -91,6 +91,7 @@ static void finish(struct call *call, enum err e)
 {
     struct http_answer a = { .status = eureka_of(call)->call.op == EUREKA_REGISTER ? 204 : 200 };
     const char *why = eureka_of(call)->why;
+    registry_mark_provisional(&eureka_of(call)->writer, &a);
     if (eureka_of(call)->first_host.len && !eureka_of(call)->copy.len)
         e = find_copies_after_override(eureka_of(call), e);
     if (e == ERR_INSTANCE_NOT_FOUND && eureka_of(call)->copy.len)
@@ -106,7 +107,7 @@ static void finish(struct call *call, enum err e)
         call_answer_http(call, &a);
     else
         eureka_refuse(eureka_of(call), e == ERR_CHECK_NOT_FOUND ? ERR_INSTANCE_NOT_FOUND : e,
-                      why ? why : registry_explain_write_error(call, e));
+                      why ? why : eureka_of(call)->writer.why);
 }
 
 /* ---- registering ---- */
@@ -174,8 +175,8 @@ static void on_registered(struct call *call, enum err e)
                                      .agent = q->agent,
                                      .id = q->id,
                                      .service = q->call.app };
-    if (e == ERR_OK && !call->provisional && lost_claim(q))
-        registry_submit_catalog_write(call, &request, on_claim_withdrawn);
+    if (e == ERR_OK && !q->writer.provisional && lost_claim(q))
+        registry_submit_catalog_write(&q->writer, &request, on_claim_withdrawn);
     else
         finish(call, e);
 }
@@ -196,7 +197,7 @@ static void rewrite(struct eureka_query *q, struct span agent, bool anew, regist
                                      .record = &q->record,
                                      .strict = q->call.op != EUREKA_REGISTER,
                                      .anew = anew };
-    registry_read_modify_write(q->owner, &request, revise, on_registered);
+    registry_read_modify_write(&q->writer, &request, revise, on_registered);
 }
 
 /* Converts Eureka's instance info to a catalog record and instance ID, in q->record and q->id. Sets
@@ -424,7 +425,7 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
                                                 &request.check_id))
         refuse_renewal(q, "the client has newer instance data: register it again");
     else if (request.check_id.len)
-        registry_submit_catalog_write(q->owner, &request, finish);
+        registry_submit_catalog_write(&q->writer, &request, finish);
     else if (call_pass_or_await_read_barrier(&q->request, CALL_AVAILABLE))
         finish(q->owner, ERR_OK); /* the instance has no TTL check */
 }
@@ -503,7 +504,7 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
      * to UP, that takes a second write, which needs a quorum. In that case require a quorum for
      * this write too, so that the request is not left half done. */
     request.strict = !request.on && changes_override_up(q, i);
-    registry_submit_catalog_write(q->owner, &request, request.on ? finish : override_up);
+    registry_submit_catalog_write(&q->writer, &request, request.on ? finish : override_up);
 }
 
 static enum err merge_metadata(struct call *call, const struct catalog_instance *stored,
@@ -526,7 +527,7 @@ static void change(struct eureka_query *q, const struct catalog_instance *i)
         struct catalog_write request = make_write(q, i);
         request.op = CATALOG_DEREGISTER;
         request.moved_to = q->call.op == EUREKA_REGISTER ? q->agent : SPAN_NONE;
-        registry_submit_catalog_write(q->owner, &request, finish);
+        registry_submit_catalog_write(&q->writer, &request, finish);
     } else if (q->call.op == EUREKA_METADATA) {
         modify(q, i, false, merge_metadata);
     } else {

@@ -79,15 +79,25 @@ enum call_consistency registry_consistency_level_for_writes(const struct node *n
 const char *registry_validate_health_check(struct node *n, const struct catalog_check *c);
 const char *registry_validate_health_checks(struct node *n, const struct catalog_record *r);
 
+/* A call's writes to the registry, which run one after another. The protocol keeps this struct for
+ * as long as the call lives, and sets only `call`. */
+struct registry_writer {
+    struct call *call;
+    /* True once a write was accepted on this member only, without a Raft commit. The call's later
+     * writes then follow it into the journal. */
+    bool provisional;
+    const char *why; /* a more specific text for the error of the last write, or NULL */
+};
+
 /* Writes to the service registry. `done` is called once, either immediately or when this member has
  * applied the write, but not if the call has ended by then. It receives an error from
  * catalog_build_write_txn, or the reason why the write or the caller was refused. Whatever `write`
  * points to must live as long as the call. */
 typedef void registry_done(struct call *call, enum err e);
-void registry_submit_catalog_write(struct call *call, const struct catalog_write *write,
-                                   registry_done *done);
-/* Returns a more specific text for the error of a write, or NULL. */
-const char *registry_explain_write_error(const struct call *call, enum err e);
+void registry_submit_catalog_write(struct registry_writer *writer,
+                                   const struct catalog_write *write, registry_done *done);
+/* Adds a header to the response of a successful call if its writes are provisional. */
+void registry_mark_provisional(const struct registry_writer *writer, struct http_answer *a);
 /* The error message for deregistering an unknown ID at a member that has no read index. */
 #define REGISTRY_ABSENCE_UNCONFIRMED                                                               \
     "this member does not know the ID, but may have missed its registration; try again later, "    \
@@ -98,7 +108,7 @@ const char *registry_explain_write_error(const struct call *call, enum err e);
  * redirect the write to another instance. If it returns an error, the write fails. */
 typedef enum err registry_revise(struct call *call, const struct catalog_instance *stored,
                                  struct catalog_write *write);
-void registry_read_modify_write(struct call *call, const struct catalog_write *write,
+void registry_read_modify_write(struct registry_writer *writer, const struct catalog_write *write,
                                 registry_revise *revise, registry_done *done);
 
 /* Returns the IP address of the caller's host, allocated in the call's arena. For a local caller,

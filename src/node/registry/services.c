@@ -10,6 +10,7 @@
 struct services_request {
     struct call_request request;
     struct call_resource resource;
+    struct registry_writer writer;
 };
 
 /* ---- reading ---- */
@@ -122,7 +123,7 @@ static void respond_from_catalog(struct call_request *request)
 
 static void refuse_write(struct call *call, enum err e)
 {
-    const char *detail = registry_explain_write_error(call, e);
+    const char *detail = call->rest->service->writer->why;
     if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND)
         detail = call->rest->service->verb == SERVICE_HEARTBEAT
                      ? "no instance with this ID expects heartbeats: register it again"
@@ -138,6 +139,7 @@ static void refuse_write(struct call *call, enum err e)
 static void on_written(struct call *call, enum err e)
 {
     struct http_answer a = { .status = 204 };
+    registry_mark_provisional(call->rest->service->writer, &a);
     if (e != ERR_OK)
         refuse_write(call, e);
     else
@@ -156,6 +158,7 @@ static void on_registered(struct call *call, enum err e)
         return;
     }
     rest_respond_service_registered(s, &call->arena, &a);
+    registry_mark_provisional(s->writer, &a);
     call_answer_http(call, &a);
 }
 
@@ -175,7 +178,7 @@ static void reset_ttl_check(struct call *call, enum err e)
     if (e != ERR_OK)
         refuse_write(call, e);
     else
-        registry_submit_catalog_write(call, &request, on_registered);
+        registry_submit_catalog_write(s->writer, &request, on_registered);
 }
 
 static const struct catalog_instance *find_instance_with_ttl(struct call *call)
@@ -233,9 +236,9 @@ static void write_begin(struct call_request *request)
     }
     registry_record_who_registered_checks(call, s->record.checks, s->record.n_checks);
     if (s->verb == SERVICE_REGISTER)
-        registry_submit_catalog_write(call, &write_request, reset_ttl_check);
+        registry_submit_catalog_write(s->writer, &write_request, reset_ttl_check);
     else
-        registry_submit_catalog_write(call, &write_request, on_written);
+        registry_submit_catalog_write(s->writer, &write_request, on_written);
 }
 
 /* ---- calls ---- */
@@ -279,6 +282,8 @@ void services_handle_rest(struct call *call)
                                         .runs_if_corrupt = true };
     if (s->verb < SERVICE_NAMES) {
         x->resource = registry_instance_acl_resource(s->ns, s->name, s->agent, s->id, &call->arena);
+        x->writer.call = call;
+        s->writer = &x->writer;
         x->request.ops = &write_ops;
         x->request.writes = true;
         x->request.consistency = s->verb == SERVICE_HEARTBEAT

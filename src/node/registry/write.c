@@ -1,6 +1,7 @@
 /* Writes to the service registry. A transaction is built from this member's state, with compares
  * that fail if that state was stale. A write that finds no quorum in time is accepted provisionally
  * (partition.h). */
+#include "api/http/http.h"
 #include "core/reserve/reserve.h"
 #include "node/identity/identity.h"
 #include "node/registry/partition.h"
@@ -8,6 +9,7 @@
 /* The state of one registry write. Allocated in the call's arena. */
 struct registry_work {
     struct call *call;
+    struct registry_writer *writer;
     /* `commit` writes through Raft. If it finds no quorum, `provisional` accepts the write locally
      * instead. */
     struct call_request commit, provisional;
@@ -44,6 +46,7 @@ struct registry_work {
      * later. */
     bool may_take_effect;
     bool journaled; /* True once the write is in the in-memory journal. */
+    bool unsaved;   /* True if the journal could not be written to disk. */
 };
 
 /* Gives the instance's key to the request pipeline, for rate limiting only.
@@ -128,6 +131,19 @@ static void cancel_waits(struct call_request *request)
     registry_cancel_provisional_journal_wait(&w->stored);
 }
 
+static const char *explain(const struct registry_work *w, enum err e)
+{
+    if (e == ERR_BAD_REQUEST)
+        return "a registration or maintenance reason must be valid UTF-8 of at most 64 KiB, and an "
+               "instance or node has at most 32 checks, including those registered earlier";
+    if (e == ERR_NO_LEADER && w->writer->provisional)
+        return "moving a check ID to another instance needs a quorum; try again, or use a new ID";
+    if (e == ERR_TIMEOUT && w->unsaved)
+        return "this member cannot write its journal of provisional writes, so check its disk and "
+               "its log; the write may still have been applied";
+    return NULL;
+}
+
 /* Reports the result. If a failed write may still take effect, the error is ERR_TIMEOUT, which
  * every API reports as an unknown outcome. */
 static void finish(struct registry_work *w, enum err e)
@@ -142,6 +158,7 @@ static void finish(struct registry_work *w, enum err e)
     }
     if (e != ERR_OK && e != ERR_LEADER_FAILED && w->may_take_effect)
         e = ERR_TIMEOUT;
+    w->writer->why = explain(w, e);
     w->done(w->call, e);
 }
 
@@ -154,7 +171,7 @@ static void stored(struct journal_wait *wait, enum err e)
     struct metrics *m = &w->call->node->metrics;
     m->provisional_writes += e == ERR_OK;
     m->provisional_refused += e != ERR_OK;
-    w->call->unsaved = e != ERR_OK && w->journaled && !w->repeats_passing;
+    w->unsaved = e != ERR_OK && w->journaled && !w->repeats_passing;
     finish(w, w->repeats_passing ? ERR_OK : e);
 }
 
@@ -328,7 +345,7 @@ static void accept_provisionally(void *context)
         return;
     }
     call_detach_request_without_response(&w->commit);
-    w->call->provisional = true;
+    w->writer->provisional = true;
     submit(w, &w->provisional, &ops, CALL_LOCAL);
 }
 
@@ -350,7 +367,7 @@ static bool must_be_provisional(const struct registry_work *w)
 {
     struct node *n = w->call->node;
     return may_be_provisional(w) &&
-           (w->call->provisional || w->commit.barrier_skipped ||
+           (w->writer->provisional || w->commit.barrier_skipped ||
             registry_is_accepting_writes_without_quorum(n) ||
             (!registry_provisional_write_queue_is_empty(n) &&
              provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->write)));
@@ -702,7 +719,7 @@ static enum call_consistency consistency_of(const struct registry_work *w)
                                  : CALL_STRICT;
 }
 
-void registry_read_modify_write(struct call *call, const struct catalog_write *request,
+void registry_read_modify_write(struct registry_writer *writer, const struct catalog_write *request,
                                 registry_revise *revise, registry_done *done)
 {
     static const struct call_ops ops = { .describe = describe,
@@ -711,8 +728,10 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *r
                                          .committed = committed,
                                          .refused = refused,
                                          .gone = cancel_waits };
+    struct call *call = writer->call;
     struct registry_work *w = ARENA_NEW(&call->arena, struct registry_work);
     w->call = call;
+    w->writer = writer;
     w->write = *request;
     w->write.strict |= call->waiter.dry_run;
     w->revise = revise;
@@ -724,21 +743,14 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *r
     submit(w, &w->commit, &ops, consistency_of(w));
 }
 
-void registry_submit_catalog_write(struct call *call, const struct catalog_write *request,
-                                   registry_done *done)
+void registry_submit_catalog_write(struct registry_writer *writer,
+                                   const struct catalog_write *request, registry_done *done)
 {
-    registry_read_modify_write(call, request, NULL, done);
+    registry_read_modify_write(writer, request, NULL, done);
 }
 
-const char *registry_explain_write_error(const struct call *call, enum err e)
+void registry_mark_provisional(const struct registry_writer *writer, struct http_answer *a)
 {
-    if (e == ERR_BAD_REQUEST)
-        return "a registration or maintenance reason must be valid UTF-8 of at most 64 KiB, and an "
-               "instance or node has at most 32 checks, including those registered earlier";
-    if (e == ERR_NO_LEADER && call->provisional)
-        return "moving a check ID to another instance needs a quorum; try again, or use a new ID";
-    if (e == ERR_TIMEOUT && call->unsaved)
-        return "this member cannot write its journal of provisional writes, so check its disk and "
-               "its log; the write may still have been applied";
-    return NULL;
+    if (writer->provisional)
+        http_answer_add_header(a, "x-confman-provisional", SPAN("true"));
 }

@@ -23,6 +23,8 @@ enum {
     SERVICE_TIMEOUT_S = 3,
 };
 
+struct registry_writer;
+
 /* A parsed request to the service registry. */
 struct service_request {
     enum service_verb verb;
@@ -43,6 +45,7 @@ struct service_request {
     enum catalog_status status; /* the health that the instance reports, for SERVICE_HEARTBEAT */
     struct span text;           /* the check output of a heartbeat, or the reason for maintenance */
     bool on; /* for SERVICE_MAINTAIN: true to enable maintenance mode, false to disable it */
+    struct registry_writer *writer; /* set by the node for a write */
     /* The following fields are the options of a query. */
     /*
      * The region to query, or "*" for all. If empty, the query uses this region, or fails over to
