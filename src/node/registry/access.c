@@ -1,4 +1,4 @@
-/* Builds the key ranges on which the service discovery APIs check permissions. */
+/* Decides which permissions the lookups and writes of the service discovery APIs need. */
 #include "node/registry/registry.h"
 #include "base/format.h"
 #include "node/host/host.h"
@@ -21,6 +21,27 @@ struct call_resource registry_instance_acl_resource(struct span ns, struct span 
         CALL_PUT,
         catalog_build_instance_store_key(CATALOG_SERVICES, catalog_escape_name(ns, arena),
                                          catalog_escape_name(service, arena), agent, id, arena));
+}
+
+struct call_resource registry_write_needs(const struct catalog *c,
+                                          const struct catalog_write *write,
+                                          struct catalog_key_parts *place, struct arena *arena)
+{
+    *place = catalog_get_store_key_parts_for_write(c, write, arena);
+    return call_acl_resource_for_key(
+        CALL_PUT, catalog_build_instance_store_key(CATALOG_SERVICES, place->ns, place->service,
+                                                   place->agent, place->id, arena));
+}
+
+bool registry_may_write_instances(const struct call_request *request, const struct catalog_agent *a)
+{
+    for (uint32_t i = 0; a && i < a->instances.n; i++) {
+        const struct kv_version *record = a->instances.items[i]->record;
+        if (record && !call_may_access_list_item(
+                          request, call_acl_resource_for_key(CALL_PUT, kv_key(record))))
+            return false;
+    }
+    return true;
 }
 
 struct call_resource registry_acl_resource_for_lookup(struct span ns, struct span service,

@@ -59,6 +59,14 @@ struct call_resource registry_service_acl_resource(enum call_verb verb, struct s
 struct call_resource registry_instance_acl_resource(struct span ns, struct span service,
                                                     struct span agent, struct span id,
                                                     struct arena *arena);
+/* Returns what a write needs: write permission on the key of the instance or node that it is for.
+ * `place` receives the parts of that key, whose service is empty if the instance is unknown. */
+struct call_resource registry_write_needs(const struct catalog *c,
+                                          const struct catalog_write *write,
+                                          struct catalog_key_parts *place, struct arena *arena);
+/* True if the caller may write every instance on host `a`, which may be NULL. */
+bool registry_may_write_instances(const struct call_request *request,
+                                  const struct catalog_agent *a);
 /* Returns the resource that a lookup needs: read access to the service if one is named, and
  * otherwise just an authenticated user. Lists are filtered with registry_authorize_read, and count
  * against the rate limit of their namespace's prefix. ns and service are passed unescaped. */

@@ -16,6 +16,7 @@ struct registry_work {
     /* Points to whichever of `commit` and `provisional` is running. */
     struct call_request *request;
     struct call_resource instance;
+    enum err denial; /* ERR_OK if the caller may make the write; see describe */
     struct catalog_write write;
     struct catalog_key_parts place; /* the instance's key, as of the last attempt */
     registry_revise *revise;        /* NULL if the write does not depend on the stored instance */
@@ -49,11 +50,13 @@ struct registry_work {
     bool unsaved;   /* True if the journal could not be written to disk. */
 };
 
-/* Gives the instance's key to the request pipeline, for rate limiting only.
+/* Gives the instance's key to the pipeline for rate limits and the audit log, and authorizes the
+ * write.
  *
- * Permissions cannot be checked yet: the key contains the service name, and that name is unknown if
- * the instance is not registered. So permissions are checked later, on the keys that the write
- * changes, or on the instance's key if it changes none. */
+ * A denial is not returned, because the pipeline would report it first. It must follow the rate
+ * limit, against which a denied write counts, and "not found", because an unknown instance has no
+ * service whose permission could apply. A transaction is authorized key by key when it is committed
+ * or journaled. `denial` decides about everything else. */
 static enum err describe(struct call_request *request)
 {
     struct registry_work *w = request->context;
@@ -63,18 +66,10 @@ static enum err describe(struct call_request *request)
         return ERR_UNHEALTHY;
     if (w->phase != WRITING)
         return ERR_OK;
-    const struct catalog_key_parts *p = &w->place;
-    w->place = catalog_get_store_key_parts_for_write(c, &w->write, arena);
-    w->instance = call_acl_resource_for_key(
-        CALL_ANYONE, catalog_build_instance_store_key(CATALOG_SERVICES, p->ns, p->service, p->agent,
-                                                      p->id, arena));
+    w->instance = registry_write_needs(c, &w->write, &w->place, arena);
+    w->denial = call_authorize_list_item(request, w->instance);
+    w->instance.verb = CALL_ANYONE;
     return ERR_OK;
-}
-
-static enum err authorize_instance(const struct registry_work *w)
-{
-    return call_authorize_list_item(w->request,
-                                    call_acl_resource_for_key(CALL_PUT, w->instance.key));
 }
 
 static enum err revise_write(struct registry_work *w)
@@ -298,7 +293,7 @@ static void run_provisional(struct call_request *request)
         !t.n_ops && w->write.op == CATALOG_CHECK_UPDATE && w->write.status == CATALOG_PASSING;
     e = t.n_ops ? check_provisional(w, &t) : ERR_OK;
     if (e == ERR_OK)
-        e = authorize_instance(w);
+        e = w->denial;
     if (e == ERR_OK && moves_check(w, &t))
         e = ERR_NO_LEADER;
     if (e != ERR_OK)
@@ -599,7 +594,7 @@ static bool heartbeat_is_current(struct registry_work *w)
      * passing for longer. */
     bool extends_ttl =
         w->write.status == CATALOG_PASSING || !replica_is_stalled_while_majority_is_healthy(n);
-    if (extends_ttl && authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
+    if (extends_ttl && w->denial == ERR_OK && !w->call->waiter.dry_run)
         record_heartbeat(n, &w->write);
     return call_pass_or_await_read_barrier(&w->commit, CALL_AVAILABLE);
 }
@@ -615,7 +610,7 @@ static bool plan_output(struct registry_work *w, struct txn *out)
         catalog_find_instance_targeted_by_write(x.catalog, &w->write, &at, &n->turn);
     return !w->call->waiter.dry_run &&
            catalog_should_store_check_output(x.catalog, i, at, w->write.text) &&
-           !must_be_provisional(w) && authorize_instance(w) == ERR_OK &&
+           !must_be_provisional(w) && w->denial == ERR_OK &&
            catalog_build_set_check_output_txn(&x, w->write.check_id, w->write.text, out) ==
                ERR_OK &&
            out->n_ops;
@@ -650,9 +645,8 @@ static bool must_await_merge(const struct registry_work *w)
  * write as that proof. */
 static void await_merge_of_instance(struct registry_work *w)
 {
-    enum err e = authorize_instance(w);
-    if (e != ERR_OK) {
-        call_refuse(w->request, e);
+    if (w->denial != ERR_OK) {
+        call_refuse(w->request, w->denial);
         return;
     }
     provisional_writes_mark_instance_alive(registry_get_provisional_writes(w->call->node),
@@ -699,8 +693,8 @@ static void run(struct call_request *request)
         return;
     if (e != ERR_OK)
         finish(w, e);
-    else if ((e = authorize_instance(w)) != ERR_OK)
-        call_refuse(request, e);
+    else if (w->denial != ERR_OK)
+        call_refuse(request, w->denial);
     else
         complete_unchanged(w);
 }
