@@ -55,29 +55,13 @@ static bool is_newest(const struct catalog_agent *a, const struct catalog_instan
     return catalog_find_instance(a, catalog_instance_id(i)) == i;
 }
 
-/* True if the caller may write every instance on the node. */
-static bool may_write_instances(struct call *call)
+static bool may_write_node(struct call *call)
 {
-    const struct catalog_agent *a = agent_of(call);
-    for (uint32_t i = 0; a && i < a->instances.n; i++) {
-        const struct kv_version *record = a->instances.items[i]->record;
-        if (record &&
-            !call_may_access_list_item(&consul_of(call)->request,
-                                       call_acl_resource_for_key(CALL_PUT, kv_key(record))))
-            return false;
-    }
-    return true;
-}
-
-/* True if the caller may remove the node with everything on it. This is checked in advance, so that
- * a refused request removes nothing. */
-static bool may_remove_node(struct call *call)
-{
-    const struct catalog_agent *a = agent_of(call);
-    const struct kv_version *own = a && a->itself ? a->itself->record : NULL;
-    return (!own || call_may_access_list_item(&consul_of(call)->request,
-                                              call_acl_resource_for_key(CALL_PUT, kv_key(own)))) &&
-           may_write_instances(call);
+    const struct consul_query *q = consul_of(call);
+    return call_may_access_list_item(&q->request,
+                                     registry_instance_acl_resource(q->call.name_space, SPAN_NONE,
+                                                                    q->entering->agent, SPAN_NONE,
+                                                                    &call->node->turn));
 }
 
 /* ---- registering ---- */
@@ -137,16 +121,6 @@ static size_t checks_of(struct consul_query *q, struct span id)
         if (span_equal(q->call.entry->checks[i].service_id, id))
             q->entering->checks[n++] = q->call.entry->checks[i].check;
     return n;
-}
-
-static bool may_write_node(struct call *call)
-{
-    const struct consul_query *q = consul_of(call);
-    struct arena *turn = &call->node->turn;
-    struct span key = catalog_build_instance_store_key(
-        CATALOG_SERVICES, catalog_escape_name(q->call.name_space, turn), SPAN_NONE,
-        q->entering->agent, SPAN_NONE, turn);
-    return call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_PUT, key));
 }
 
 /* True if each of the n_some pairs occurs in `all`, in any order. */
@@ -446,37 +420,34 @@ static void end_next_session(struct consul_query *q, const struct reply *reply)
     }
 }
 
+/* Removes a node with everything on it. All of that is authorized in advance, so that a refused
+ * request removes nothing. */
+static void remove_node(struct call *call)
+{
+    struct consul_query *q = consul_of(call);
+    const struct catalog_agent *a = agent_of(call);
+    bool stored = a && a->itself && a->itself->record;
+    if ((!stored || may_write_node(call)) && registry_may_write_instances(&q->request, a))
+        end_next_session(q, NULL);
+    else
+        call_refuse(&q->request, ERR_PERMISSION_DENIED);
+}
+
 static void deregister(struct call *call)
 {
-    const struct consul_entry *entry = consul_of(call)->call.entry;
+    struct consul_query *q = consul_of(call);
+    const struct consul_entry *entry = q->call.entry;
     bool check = entry->check_id.len > 0;
     struct catalog_write request =
         make_write(call, check ? CATALOG_CHECK_REMOVE : CATALOG_DEREGISTER, entry->service_id);
     request.check_id = entry->check_id;
     if (check || entry->service_id.len)
-        registry_submit_catalog_write(&consul_of(call)->writer, &request,
-                                      check ? on_check_removed : on_removed);
-    else if (may_remove_node(call))
-        end_next_session(consul_of(call), NULL);
+        registry_submit_catalog_write(&q->writer, &request, check ? on_check_removed : on_removed);
     else
-        call_refuse(&consul_of(call)->request, ERR_PERMISSION_DENIED);
+        remove_node(call);
 }
 
 /* ---- entry point ---- */
-
-/* True if every service check refers to an instance that exists or is being registered. */
-static bool checks_have_instances(struct call *call)
-{
-    const struct consul_query *q = consul_of(call);
-    const struct catalog_agent *a = agent_of(call);
-    for (size_t i = 0; i < q->call.entry->n_checks; i++) {
-        struct span id = q->call.entry->checks[i].service_id;
-        bool own = q->call.entry->has_service && span_equal(id, q->call.id);
-        if (id.len && !own && !(a && catalog_find_instance(a, id)))
-            return false;
-    }
-    return true;
-}
 
 /* True if the request must be refused because its node name is a special IP address (loopback,
  * link-local and so on). Such a name is dangerous: health checks take it for the address that the
@@ -498,72 +469,74 @@ static bool claims_special_address(struct call *call, const struct catalog_addre
     return probed || !a || !a->member;
 }
 
-/* True if the request changes the address of a node that has instances which the caller may not
- * write. The change would also affect those instances and their checks. */
-static bool moves_foreign_instances(struct call *call)
+/* True if the caller may write the instance `id` as `record` describes it. If `record` is NULL, the
+ * question is about the stored instance, if there is one. */
+static bool may_put(struct call *call, struct span id, const struct catalog_record *record)
+{
+    const struct catalog_agent *a = agent_of(call);
+    const struct catalog_instance *i = a ? catalog_find_instance(a, id) : NULL;
+    struct catalog_write w = make_write(call, CATALOG_PUT, id);
+    struct catalog_key_parts place;
+    if (!record && !(i && i->record))
+        return true;
+    w.record = record;
+    return call_may_access_list_item(&consul_of(call)->request,
+                                     registry_write_needs(registry_get_catalog_if_ready(call->node),
+                                                          &w, &place, &call->node->turn));
+}
+
+/* True if the request changes the node's address, which also affects its instances and their
+ * checks. */
+static bool moves_node(struct call *call)
 {
     const struct consul_entry *entry = consul_of(call)->call.entry;
     const struct catalog_agent *a = agent_of(call);
     struct span now = node_address(call);
-    return a && a->named && now.len && !entry->skips_node &&
-           !span_equal(now, entry->facts.address) && !may_write_instances(call);
+    return a && a->named && now.len && !entry->skips_node && !span_equal(now, entry->facts.address);
 }
 
-/* True if the caller is allowed to write the instance `id` as `record` describes it. If that would
- * replace a stored instance, the caller must be allowed to write the stored one too. */
-static bool may_put(struct call *call, struct span id, const struct catalog_record *record)
-{
-    const struct call_request *request = &consul_of(call)->request;
-    struct arena *turn = &call->node->turn;
-    const struct catalog_agent *a = agent_of(call);
-    const struct catalog_instance *i = a ? catalog_find_instance(a, id) : NULL;
-    struct catalog_write w = make_write(call, CATALOG_PUT, id);
-    if (i && i->record &&
-        !call_may_access_list_item(request, call_acl_resource_for_key(CALL_PUT, kv_key(i->record))))
-        return false;
-    if (!record)
-        return true;
-    w.record = record;
-    struct catalog_key_parts p =
-        catalog_get_store_key_parts_for_write(registry_get_catalog_if_ready(call->node), &w, turn);
-    return call_may_access_list_item(
-        request, call_acl_resource_for_key(
-                     CALL_PUT, catalog_build_instance_store_key(CATALOG_SERVICES, p.ns, p.service,
-                                                                p.agent, p.id, turn)));
-}
-
-/* True if the caller may write all the instances that the registration affects. Check this before
- * any write. A registration writes the Consul node before the instances, so a later refusal would
- * leave the node changed. */
-static bool may_put_instances(struct call *call)
-{
-    const struct consul_call *c = &consul_of(call)->call;
-    for (size_t i = 0; i < c->entry->n_checks; i++) {
-        struct span id = c->entry->checks[i].service_id;
-        if (id.len && !may_put(call, id, NULL))
-            return false;
-    }
-    return !c->entry->has_service || may_put(call, c->id, &c->record);
-}
-
-/* Authorizes a registration and starts its writes.
+/* Authorizes all writes of a registration before the first one, so that a refusal changes nothing.
+ * Returns ERR_INSTANCE_NOT_FOUND if a check names an instance that does not exist. This cannot be
+ * the pipeline's `describe` callback, because a denial must follow the rate limit and the errors
+ * about the node's name.
  *
- * The permission on the Consul node must be checked last. A caller without that permission still
- * passes the check if the request only repeats the node's stored address and metadata, which are
- * secret. If another check came later and failed with a different error, the caller would learn
- * that it had guessed those values correctly. */
+ * The permission on the node must be checked last. A caller without it still passes if the request
+ * only repeats the node's stored address and metadata, which are secret. If another check came
+ * later and failed with a different error, the caller would learn that it had guessed them. */
+static enum err authorize_registration(struct call *call)
+{
+    const struct consul_query *q = consul_of(call);
+    const struct consul_entry *entry = q->call.entry;
+    const struct catalog_agent *a = agent_of(call);
+    bool missing = false;
+    for (size_t i = 0; i < entry->n_checks; i++) {
+        struct span id = entry->checks[i].service_id;
+        bool own = entry->has_service && span_equal(id, q->call.id);
+        if (id.len && !may_put(call, id, NULL))
+            return ERR_PERMISSION_DENIED;
+        missing |= id.len && !own && !(a && catalog_find_instance(a, id));
+    }
+    if (entry->has_service &&
+        !(may_put(call, q->call.id, NULL) && may_put(call, q->call.id, &q->call.record)))
+        return ERR_PERMISSION_DENIED;
+    if (missing)
+        return ERR_INSTANCE_NOT_FOUND;
+    if (moves_node(call) && !registry_may_write_instances(&q->request, a))
+        return ERR_PERMISSION_DENIED;
+    return may_write_node(call) || !writes_node(call) ? ERR_OK : ERR_PERMISSION_DENIED;
+}
+
 static void register_if_allowed(struct call *call)
 {
     struct http_answer a;
-    bool allowed = may_put_instances(call);
-    if (allowed && !checks_have_instances(call)) {
+    enum err e = authorize_registration(call);
+    if (e == ERR_OK) {
+        next_stage(call, ERR_OK);
+    } else if (e == ERR_INSTANCE_NOT_FOUND) {
         consul_build_text_response(500, SPAN("Missing service registration"), &a);
         consul_respond(call, &a);
-    } else if (!allowed || moves_foreign_instances(call) ||
-               (!may_write_node(call) && writes_node(call))) {
-        call_refuse(&consul_of(call)->request, ERR_PERMISSION_DENIED);
     } else {
-        next_stage(call, ERR_OK);
+        call_refuse(&consul_of(call)->request, e);
     }
 }
 
