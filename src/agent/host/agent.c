@@ -353,9 +353,7 @@ static void close_agent(struct agent *a)
         thread_drain(a->lookups[i]);
         thread_close(a->lookups[i]);
     }
-    for (int i = 0; i < 4; i++)
-        if (a->check_tls[i / 2][i % 2])
-            tls_context_close(a->check_tls[i / 2][i % 2]);
+    checker_close(&a->checker);
     if (a->tls)
         tls_context_close(a->tls);
     agent_cache_close(a);
@@ -376,6 +374,9 @@ int agent_run(const struct options *o, struct arena *arena)
     (void)tcp_descriptors_max();
     process_block_signals();
     a->loop = loop_open(&cli_heap);
+    a->checker = (struct checker){ .alloc = &cli_heap,
+                                   .loop = a->loop,
+                                   .ca_file = option_text(a->options, "check-cacert") };
     a->signals_fd = process_open_signalfd();
     loop_on_signal(a->loop, on_stop_signal, a);
     loop_watch(a->loop, a->signals_fd, LOOP_READ, on_held_signal, a);

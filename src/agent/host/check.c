@@ -4,10 +4,8 @@
 #include "agent/host/host_int.h"
 #include "base/check.h"
 #include "base/format.h"
-#include "base/redact.h"
 #include "cli/options.h"
 #include "io/process/process.h"
-#include "link/probe/probe.h"
 
 enum {
     CHECK_TIMEOUT_MS = 10000,
@@ -15,45 +13,19 @@ enum {
     /* Each check's first run is delayed by up to this time, so that checks do not all start at
      * once. */
     FIRST_RUN_MS = 1000,
-    REDIRECTS_MAX = 9,
-    /* Maximum number of reads that drain a check script's output pipe after the script has
-     * exited. */
-    SCRIPT_READS_MAX = 32,
 };
 
 struct check_run {
+    struct checker_run run; /* must be first, because the callbacks cast it to the check_run */
     struct agent_registration *entry;
-    struct arena arena;
-    struct probe_target target;
-    struct probe_options options;
-    int redirects;
     struct agent_conn *link;
-    struct probe_exchange *exchange;
-    /* For a script check: its process ID, its output pipe, and a descriptor that signals its exit.
-     * The descriptors are valid only if `process` is not 0. */
-    int process, output_fd, ended_fd;
-    bool output_watched;
-    struct buf output;
 };
-
-/* Fills in what to probe and how, from a check's definition. Returns false if the check's type or
- * address is invalid. *target may point into `arena`. */
-static bool read_target(const struct catalog_check *c, struct arena *arena,
-                        struct probe_target *target, struct probe_options *options)
-{
-    enum probe_kind kind;
-    *options = (struct probe_options){
-        .method = c->method, .body = c->body, .headers = c->headers, .n_headers = c->n_headers
-    };
-    return probe_parse_kind(c->type, &kind) &&
-           probe_parse_target(kind, tcp_resolve_port(c->target, c->type, arena), c->tls, target);
-}
 
 const char *agent_validate_health_check(const struct agent *a, const struct consul_definition *d,
                                         bool from_file)
 {
     struct probe_target target;
-    struct probe_options options;
+    struct probe_options options = checker_options_of(&d->check);
     if (!d->check.target.len)
         return NULL;
     if (span_is(d->check.type, "script") && !from_file)
@@ -65,7 +37,7 @@ const char *agent_validate_health_check(const struct agent *a, const struct cons
                    : "scripts are disabled; start the agent with --enable-local-script-checks";
     struct arena arena;
     arena_open_small(&arena, &cli_heap);
-    bool valid = read_target(&d->check, &arena, &target, &options);
+    bool valid = checker_parse_target(&d->check, &arena, &target);
     arena_close(&arena);
     if (!valid)
         return span_is(d->check.type, "http")
@@ -110,56 +82,29 @@ static void count_result(struct agent_registration *e, enum catalog_status statu
         set_status(e, CATALOG_WARNING, output);
 }
 
-static void disconnect(struct check_run *r)
-{
-    if (r->exchange)
-        probe_exchange_close(r->exchange);
-    if (r->link)
-        agent_conn_close(r->link);
-    r->exchange = NULL;
-    r->link = NULL;
-}
-
-static void close_script(struct check_run *r)
-{
-    if (r->output_watched)
-        loop_unwatch(r->entry->agent->loop, r->output_fd);
-    loop_unwatch(r->entry->agent->loop, r->ended_fd);
-    tcp_close(r->output_fd);
-    tcp_close(r->ended_fd);
-}
-
 void agent_stop_health_check(struct agent_registration *e)
 {
     struct check_run *r = e->run;
     loop_timer_clear(e->agent->loop, &e->timer);
     if (!r)
         return;
-    disconnect(r);
-    if (r->process) {
-        close_script(r);
-        process_script_kill_nowait(r->process);
-    }
-    buf_close(&r->output);
-    arena_close(&r->arena);
+    checker_run_close(&r->run);
     mem_free(&cli_heap, r, sizeof(*r));
     e->run = NULL;
 }
 
-static void run(void *context);
+static void start_run(void *context);
 
-/* Records the result of one run of a health check, and schedules the next run. `text` is appended
- * to the output that the run has collected. */
-static void finish(struct check_run *r, enum catalog_status status, struct span text)
+/* Records the result of one run of a health check, and schedules the next run. */
+static void finish(struct check_run *r, enum catalog_status status, struct span output)
 {
     struct agent_registration *e = r->entry;
     int64_t ms = e->is.check.interval_ms;
-    buf_span(&r->output, text);
-    count_result(e, status, buf_all(&r->output));
+    count_result(e, status, output);
     agent_stop_health_check(e);
     agent_set_timer(e->agent, &e->timer,
-                    ms < CATALOG_PROBE_INTERVAL_MS_MIN ? CATALOG_PROBE_INTERVAL_MS_MIN : ms, run,
-                    e);
+                    ms < CATALOG_PROBE_INTERVAL_MS_MIN ? CATALOG_PROBE_INTERVAL_MS_MIN : ms,
+                    start_run, e);
 }
 
 static void fail(struct check_run *r, const char *why)
@@ -167,43 +112,15 @@ static void fail(struct check_run *r, const char *why)
     finish(r, CATALOG_CRITICAL, span_text(why));
 }
 
+static void on_result(struct checker_run *run, enum catalog_status status, bool silent,
+                      struct span output)
+{
+    (void)silent;
+    finish((struct check_run *)run, status,
+           run->target.kind == PROBE_SCRIPT ? output : checker_label(run, NULL, output));
+}
+
 /* ---- scripts ---- */
-
-static bool read_output(struct check_run *r)
-{
-    uint8_t bytes[4096];
-    long got = process_script_read_output(r->output_fd, bytes, sizeof(bytes));
-    if (got > 0)
-        probe_append_script_output(&r->output, span_of(bytes, (size_t)got));
-    return got != 0;
-}
-
-static void on_output(void *context, int fd, int events)
-{
-    struct check_run *r = context;
-    (void)events;
-    if (read_output(r))
-        return;
-    /* Stop watching the pipe, because without writers it would always be readable. */
-    loop_unwatch(r->entry->agent->loop, fd);
-    r->output_watched = false;
-}
-
-static void on_ended(void *context, int fd, int events)
-{
-    struct check_run *r = context;
-    (void)fd, (void)events;
-    for (int i = 0; i < SCRIPT_READS_MAX && read_output(r); i++)
-        continue;
-    close_script(r);
-    int status = process_script_kill_and_wait(r->process); /* also kills the script's children */
-    r->process = 0;
-    finish(r,
-           status == 0   ? CATALOG_PASSING
-           : status == 1 ? CATALOG_WARNING
-                         : CATALOG_CRITICAL,
-           SPAN_NONE);
-}
 
 /* Starts a script check through /bin/sh. If the check has an argument list, the shell only looks
  * the program up in PATH and does not interpret the arguments. Otherwise it runs the check's
@@ -211,132 +128,62 @@ static void on_ended(void *context, int fd, int events)
 static void start_script(struct check_run *r)
 {
     const struct consul_definition *d = &r->entry->is;
-    const char **argv = ARENA_ARRAY(&r->arena, const char *, d->n_args + 5);
+    const char **argv = ARENA_ARRAY(&r->run.arena, const char *, d->n_args + 5);
     char why[PROCESS_WHY_MAX];
     argv[0] = "/bin/sh";
     argv[1] = "-c";
-    argv[2] = d->n_args ? "exec \"$@\"" : arena_text(&r->arena, d->check.target);
+    argv[2] = d->n_args ? "exec \"$@\"" : arena_text(&r->run.arena, d->check.target);
     argv[3] = "sh";
     for (size_t i = 0; i < d->n_args; i++)
-        argv[4 + i] = arena_text(&r->arena, d->args[i]);
-    if (process_script_start_with_args(argv, environ, &r->process, &r->output_fd, &r->ended_fd,
-                                       why) != ERR_OK) {
-        r->process = 0;
+        argv[4 + i] = arena_text(&r->run.arena, d->args[i]);
+    r->run.target.kind = PROBE_SCRIPT;
+    if (checker_start_script(&r->run, argv, environ, why) != ERR_OK)
         fail(r, why);
-        return;
-    }
-    r->output_watched = true;
-    loop_watch(r->entry->agent->loop, r->output_fd, LOOP_READ, on_output, r);
-    loop_watch(r->entry->agent->loop, r->ended_fd, LOOP_READ, on_ended, r);
 }
 
 /* ---- network checks ---- */
 
-static void connect_to_target(struct check_run *r);
-
-static void evaluate(struct check_run *r)
+static void connect_to_target(struct checker_run *run)
 {
-    static const enum catalog_status statuses[] = { CATALOG_PASSING, CATALOG_WARNING,
-                                                    CATALOG_CRITICAL };
-    struct probe_redirect redirect;
-    struct buf b;
-    buf_open(&b, &cli_heap);
-    enum probe_verdict verdict = probe_exchange_get_result(r->exchange, &b, &redirect);
-    struct span text = arena_take(&r->arena, &b);
-    if (!redirect.location.len || !catalog_http_check_follows_redirects(&r->entry->is.check)) {
-        finish(r, statuses[verdict], text);
-    } else if (r->redirects++ == REDIRECTS_MAX) {
-        fail(r, "stopped after 10 redirects");
-    } else if (!probe_follow_redirect(&redirect, &r->arena, &r->target, &r->options)) {
-        fail(r, "the location of the redirect is not an HTTP URL");
-    } else {
-        disconnect(r);
-        connect_to_target(r);
-    }
-}
-
-static void interrupt(struct check_run *r, const char *why)
-{
-    if (r->exchange && probe_exchange_accept_partial_response(r->exchange))
-        evaluate(r);
-    else
-        fail(r, why);
-}
-
-static void on_event(void *context, const struct dial_event *event)
-{
-    struct check_run *r = context;
-    bool ended = event->state == DIAL_ENDED;
-    struct buf out;
-    if (event->state > DIAL_ENDED || (ended && !r->exchange)) {
-        interrupt(r, event->why ? event->why : "the target closed the connection");
-        return;
-    }
-    buf_open(&out, &cli_heap);
-    if (event->state == DIAL_OPEN) {
-        r->exchange = probe_exchange_open(&cli_heap, &r->target, &r->options, &out);
-        agent_conn_send(r->link, buf_all(&out));
-        buf_reset(&out);
-    }
-    bool has_response = event->in.len || event->state != DIAL_OPEN || r->target.kind == PROBE_TCP;
-    bool known =
-        has_response && r->exchange && probe_exchange_receive(r->exchange, event->in, ended, &out);
-    if (out.len && !ended)
-        agent_conn_send(r->link, buf_all(&out));
-    buf_close(&out);
-    if (known)
-        evaluate(r);
-}
-
-static struct tls_context *tls_of(struct check_run *r, char why[TLS_WHY_MAX])
-{
-    struct agent *a = r->entry->agent;
-    struct tls_options o = { .client = true,
-                             .ca_file = option_text(a->options, "check-cacert"),
-                             .any_protocol =
-                                 r->target.kind == PROBE_HTTP || r->target.kind == PROBE_TCP,
-                             .skip_verify = r->entry->is.check.skip_verify };
-    struct tls_context **c = &a->check_tls[o.any_protocol][o.skip_verify];
-    bool again;
-    if (*c)
-        return tls_context_refresh(*c, &again, why) == ERR_OK ? *c : NULL;
-    if (tls_context_open(&o, c, why) != ERR_OK)
-        *c = NULL;
-    return *c;
-}
-
-static void connect_to_target(struct check_run *r)
-{
-    struct span host = r->target.host.len ? r->target.host : SPAN("localhost");
-    struct agent_conn_options o = { .tls_name = r->entry->is.check.server_name,
-                                    .datagram = r->target.kind == PROBE_UDP };
-    char why[TLS_WHY_MAX];
+    struct check_run *r = (struct check_run *)run;
+    struct span host = run->target.host.len ? run->target.host : SPAN("localhost");
+    struct agent_conn_options o = { .tls_name = run->check->server_name,
+                                    .datagram = run->target.kind == PROBE_UDP };
+    char why[TLS_WHY_MAX] = "";
     snprintf(o.address.host, sizeof(o.address.host), "%.*s", SPAN_ARG(host));
-    snprintf(o.address.port, sizeof(o.address.port), "%u", r->target.port);
+    snprintf(o.address.port, sizeof(o.address.port), "%u", run->target.port);
     if (host.len >= sizeof(o.address.host))
-        fail(r, "the host name is too long");
-    else if (r->target.tls && !(o.tls = tls_of(r, why)))
-        fail(r, why);
+        checker_interrupt(run, false, "the host name is too long");
+    else if (run->target.tls && !(o.tls = checker_tls(run, why)))
+        checker_interrupt(run, false, why);
     else
-        r->link = agent_conn_open(r->entry->agent, &o, on_event, r);
+        r->link = agent_conn_open(r->entry->agent, &o, checker_on_event, run);
+    if (o.tls && why[0])
+        AGENT_LOG("checks keep their earlier CA certificates: %s", why);
+}
+
+static void send_bytes(struct checker_run *run, struct span bytes)
+{
+    agent_conn_send(((struct check_run *)run)->link, bytes);
+}
+
+static void disconnect(struct checker_run *run)
+{
+    struct check_run *r = (struct check_run *)run;
+    if (r->link)
+        agent_conn_close(r->link);
+    r->link = NULL;
 }
 
 static void start_probe(struct check_run *r)
 {
-    static const char *const names[PROBE_KINDS] = { "HTTP", "TCP connect", "UDP", "gRPC",
-                                                    "HTTP/2 ping" };
-    const struct catalog_check *c = &r->entry->is.check;
-    if (!read_target(c, &r->arena, &r->target, &r->options)) {
+    if (!checker_parse_target(r->run.check, &r->run.arena, &r->run.target)) {
         fail(r, "the name of the port is no longer in /etc/services");
         return;
     }
-    CHECK(r->target.kind < PROBE_SCRIPT);
-    buf_text(&r->output, names[r->target.kind]);
-    if (r->target.kind == PROBE_HTTP)
-        buf_format(&r->output, " %s", c->method.len ? arena_text(&r->arena, c->method) : "GET");
-    buf_format(&r->output,
-               " %s: ", redact_url_if_sensitive(catalog_get_health_check_url(c), &r->arena));
-    connect_to_target(r);
+    CHECK(r->run.target.kind < PROBE_SCRIPT);
+    r->run.options = checker_options_of(r->run.check);
+    connect_to_target(&r->run);
 }
 
 /* ---- starting a run ---- */
@@ -357,33 +204,35 @@ static void evaluate_alias(struct check_run *r)
             worst = status;
     }
     finish(r, worst,
-           arena_format_span(&r->arena, "Aliased service %.*s is %s", SPAN_ARG(service),
+           arena_format_span(&r->run.arena, "Aliased service %.*s is %s", SPAN_ARG(service),
                              catalog_status_text(worst)));
 }
 
 static void on_timeout(void *context)
 {
     struct check_run *r = ((struct agent_registration *)context)->run;
-    if (r->process) {
-        struct span output = arena_copy(&r->arena, buf_all(&r->output));
-        buf_reset(&r->output);
-        buf_text(&r->output,
-                 output.len ? "Timed out running check\n\n" : "Timed out running check");
-        finish(r, CATALOG_CRITICAL, output);
-    } else {
-        interrupt(r, "no answer in time");
-    }
+    struct span output = buf_all(&r->run.output);
+    if (!r->run.process)
+        checker_interrupt(&r->run, true, "no answer in time");
+    else if (!output.len)
+        fail(r, "Timed out running check");
+    else
+        finish(r, CATALOG_CRITICAL,
+               ARENA_JOIN(&r->run.arena, SPAN("Timed out running check\n\n"), output));
 }
 
-static void run(void *context)
+static void start_run(void *context)
 {
+    static const struct checker_ops ops = {
+        .follow = connect_to_target, .send = send_bytes, .disconnect = disconnect, .done = on_result
+    };
     struct agent_registration *e = context;
     const struct catalog_check *c = &e->is.check;
     bool script = span_is(c->type, "script");
     struct check_run *r = mem_zero(&cli_heap, sizeof(*r));
     r->entry = e;
-    arena_open_small(&r->arena, &cli_heap);
-    buf_open(&r->output, &cli_heap);
+    checker_run_open(&r->run, &e->agent->checker, &ops);
+    r->run.check = c;
     e->run = r;
     e->agent->metrics.check_runs++;
     int64_t default_ms = script ? SCRIPT_TIMEOUT_MS : CHECK_TIMEOUT_MS;
@@ -418,7 +267,7 @@ static void on_ttl_expired(void *context)
 void agent_schedule_health_check(struct agent_registration *e)
 {
     if (e->is.check.target.len)
-        agent_set_timer(e->agent, &e->timer, (int64_t)(loop_random() % FIRST_RUN_MS), run, e);
+        agent_set_timer(e->agent, &e->timer, (int64_t)(loop_random() % FIRST_RUN_MS), start_run, e);
     else
         agent_set_timer(e->agent, &e->timer, e->is.check.ttl_ms, on_ttl_expired, e);
 }

@@ -3,6 +3,7 @@
 #include "api/consul/definition.h"
 #include "base/map.h"
 #include "base/vec.h"
+#include "checker/checker.h"
 #include "cli/message.h"
 #include "cli/output.h"
 #include "io/dial/dial.h"
@@ -559,7 +560,8 @@ struct agent {
     /* After a DNS failover, the earliest time at which queries may return to the preferred
      * member. */
     int64_t dns_follow_ms;
-    struct tls_context *tls, *check_tls[2][2];
+    struct tls_context *tls;
+    struct checker checker;
     struct worker *lookups[2];
     struct member_connection *connections;
     bool reachable; /* Cleared when no member answers a request; set again at the next response. */

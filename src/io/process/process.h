@@ -77,15 +77,12 @@ void process_send_signal_to_tree(int command, int number);
 
 /* ---- a program that is asked something ---- */
 
-/* Runs a file without words, in a group of its own, with this environment (ended by NULL). What it
- * says, on both outputs, comes by *output, which does not wait; *ended is readable when it has
- * ended. Both are the caller's to close. ERR_IO: why, PROCESS_WHY_MAX bytes. */
+/* Runs the file argv[0] in a process group of its own. Both arrays end with NULL. *output is a
+ * non-blocking pipe with the standard output and error, and *ended becomes readable at the exit.
+ * The caller must close both. On ERR_IO, `why` (PROCESS_WHY_MAX bytes) receives the reason. */
 enum { PROCESS_WHY_MAX = 200 };
-enum err process_script_start(const char *path, char *const environment[], int *id, int *output,
-                              int *ended, char *why) MUST_CHECK;
-/* The same with arguments (ended by NULL), of which the first is the file's path. */
-enum err process_script_start_with_args(const char *const argv[], char *const environment[],
-                                        int *id, int *output, int *ended, char *why) MUST_CHECK;
+enum err process_script_start(const char *const argv[], char *const environment[], int *id,
+                              int *output, int *ended, char *why) MUST_CHECK;
 /* Bytes; 0: there will be no more; -1: none now. */
 long process_script_read_output(int output, void *data, size_t len);
 /* Ends what is left of the group, and waits for it. Its exit status as of process_wait. */

@@ -54,15 +54,8 @@ int process_spawn_with_fds(const char *path, const char *const argv[], char *con
     return error;
 }
 
-enum err process_script_start(const char *path, char *const environment[], int *id, int *output,
-                              int *ended, char *why)
-{
-    return process_script_start_with_args((const char *[]){ path, NULL }, environment, id, output,
-                                          ended, why);
-}
-
-enum err process_script_start_with_args(const char *const argv[], char *const environment[],
-                                        int *id, int *output, int *ended, char *why)
+enum err process_script_start(const char *const argv[], char *const environment[], int *id,
+                              int *output, int *ended, char *why)
 {
     int ends[2];
     reap_abandoned();

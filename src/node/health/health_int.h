@@ -1,5 +1,6 @@
 /* health_int: declarations shared by the files of node/health. */
 #pragma once
+#include "checker/checker.h"
 #include "node/call/call.h"
 #include "node/health/health.h"
 #include "node/host/host.h"
@@ -59,7 +60,6 @@ void heartbeat_on_expired_instance_probe_result(struct node *n, struct catalog_c
 enum { PROBES_MAX = 1000 }; /* concurrent probes */
 
 struct probe;
-struct tls_context;
 /* Starts the check at index `check_index` of an instance. With port_only, it only tests whether the
  * instance's port accepts connections. The outcome is passed to
  * health_probe_report_result_if_needed, possibly before this function returns. Do not call this
@@ -70,7 +70,6 @@ struct tls_context;
 bool probe_begin(struct node *n, const struct catalog_instance *i, size_t check_index,
                  bool port_only);
 void probe_cancel_all(struct node *n);
-void probe_free_tls_contexts(struct node *n);
 
 /* ---- probers.c: assigning checks to members, and recording the results ---- */
 
@@ -109,9 +108,7 @@ struct health_checks {
     struct probe *probes;       /* list of running probes */
     size_t n_probes;
     struct catalog_mass_failure_guard *guard;
-    /* TLS client contexts for health checks, each created on first use. The first index is 1 if the
-     * check does not request HTTP/2. The second is 1 if it skips certificate verification. */
-    struct tls_context *probe_tls[2][2];
+    struct checker checker;
     struct networks probed; /* networks that health checks may contact (--probe-allow) */
 };
 

@@ -93,7 +93,7 @@ void probe_copy_instance_addresses(struct probe *p, const struct catalog_instanc
     if (o->home.host == CATALOG_HOST_NAME) {
         struct catalog_record node;
         catalog_read_agent_record(agent, &p->node->turn, &node);
-        o->home_name = arena_copy(&p->arena, node.address);
+        o->home_name = arena_copy(&p->run.arena, node.address);
     }
     if (!p->record.address.len)
         o->registered = o->home;
@@ -151,7 +151,7 @@ static const char *find_check_address(struct probe *p, struct catalog_address *a
 {
     const struct probe_owner *o = &p->owner;
     const struct networks *allowed = &p->node->state.health->probed;
-    struct span name = p->target.host;
+    struct span name = p->run.target.host;
     uint8_t bytes[16];
     if (!name.len || span_is(name, "localhost"))
         name = o->home.host == CATALOG_IPV6 ? SPAN("::1") : SPAN("127.0.0.1");
@@ -172,7 +172,7 @@ static const char *find_check_address(struct probe *p, struct catalog_address *a
 static bool falls_back_to_home(const struct probe *p)
 {
     struct catalog_address a;
-    struct span host = p->target.host;
+    struct span host = p->run.target.host;
     return p->owner.is_legacy && !p->resolving && may_probe_home(&p->owner) &&
            (span_equal(host, p->record.address) ||
             (catalog_parse_address(host, &a) && is_loopback(&a)));
@@ -195,10 +195,10 @@ static const char *find_port_address(const struct probe_owner *o, struct catalog
 static bool target_was_chosen_by_root(const struct probe *p)
 {
     struct catalog_address literal;
-    struct span host = p->target.host;
+    struct span host = p->run.target.host;
     bool own_host = !host.len || span_is(host, "localhost") ||
                     (catalog_parse_address(host, &literal) && means_this_host(&literal));
-    return span_is(p->check->source, CATALOG_SOURCE_ROOT) && !p->moves &&
+    return span_is(p->run.check->source, CATALOG_SOURCE_ROOT) && !p->run.redirects &&
            !(own_host && p->owner.is_named);
 }
 
@@ -213,7 +213,7 @@ static bool may_show_response(const struct probe *p, const struct catalog_addres
     uint8_t bytes[16];
     if (!auth_enabled(p->node->machine.auth) || same(a, &p->root_choice))
         return true;
-    if (catalog_parse_address(p->check->source, &source) &&
+    if (catalog_parse_address(p->run.check->source, &source) &&
         (same(a, &source) || (is_loopback(&source) && means_this_host(a))))
         return true;
     networks_address_to_16_bytes(a, bytes);
@@ -231,15 +231,15 @@ const char *probe_resolve_target(struct probe *p)
         a = p->owner.home;
         why = NULL;
     }
-    if (!why && is_member_port(p->node, &a, p->target.port))
+    if (!why && is_member_port(p->node, &a, p->run.target.port))
         why = "this is the port of a member, not of an instance";
     if (why)
         return why;
     if (!falls_back && target_was_chosen_by_root(p))
         p->root_choice = a;
-    p->words.status_only = !p->found.look && !may_show_response(p, &a);
+    p->run.options.status_only = !p->found.look && !may_show_response(p, &a);
     size_t len = catalog_format_address(&a, text);
     snprintf(p->address.host, sizeof(p->address.host), "%.*s", (int)len, text);
-    snprintf(p->address.port, sizeof(p->address.port), "%u", p->target.port);
+    snprintf(p->address.port, sizeof(p->address.port), "%u", p->run.target.port);
     return NULL;
 }

@@ -1,11 +1,7 @@
 /* probe_int: the state of one running health check, shared by the probe files. */
 #pragma once
-#include "io/dial/dial.h"
-#include "link/probe/probe.h"
 #include "node/health/health_int.h"
 #include "node/resolver/resolver.h"
-
-struct script;
 
 /* The addresses that belong to the checked instance. */
 struct probe_owner {
@@ -27,40 +23,29 @@ struct probe_owner {
 };
 
 struct probe {
+    struct checker_run run; /* must be first, because the callbacks cast it to the probe */
     struct node *node;
     struct probe *next, *prev;
     uint64_t check_hash;               /* this probe's key in the map probes_by_check */
     struct catalog_probe_report found; /* the result; its spans live in the arena */
     struct catalog_record record;
-    const struct catalog_check *check;
-    struct probe_target target;
-    struct probe_options words;
     struct probe_owner owner;
     struct tcp_address address;
     /* The address to probe, if the root user chose it; otherwise all zeros. The check's output may
      * quote the responses from this address. */
     struct catalog_address root_choice;
-    struct arena arena;
     struct loop_timer timer;
-    struct loop_timer lookup;    /* polls for the address of a redirect's host */
-    struct dial *dial;           /* NULL if not connected */
-    struct probe_exchange *talk; /* NULL before the protocol exchange starts */
-    struct script *script;       /* NULL unless a script is running */
-    unsigned moves;              /* redirects followed so far */
-    bool resolving;              /* the first lookup of the target's host name is running */
+    struct loop_timer lookup; /* polls for the address of a redirect's host */
+    struct dial *dial;        /* NULL if not connected */
+    bool resolving;           /* the first lookup of the target's host name is running */
 };
-
-/* Reports the result and frees the probe. `output` is the error or the response text. `no_response`
- * is true if the target did not respond at all. */
-void probe_finish(struct probe *p, enum catalog_status status, bool no_response,
-                  struct span output);
 
 /* Copies the addresses of the instance and its node to p->owner, so that they stay valid if the
  * instance changes during the probe. */
 void probe_copy_instance_addresses(struct probe *p, const struct catalog_instance *i);
-/* Resolves p->target and stores the result in p->address. Also sets p->words.status_only if the
- * check's output must not quote responses from that address. Returns NULL, or the reason why the
- * target cannot be probed. Sets p->resolving if that reason is temporary. */
+/* Resolves the run's target and stores the result in p->address. Also sets the option status_only
+ * if the check's output must not quote responses from that address. Returns NULL, or the reason why
+ * the target cannot be probed. Sets p->resolving if that reason is temporary. */
 const char *probe_resolve_target(struct probe *p);
 /* True if `*a`, the address that a health check wants to probe, belongs to the checked instance.
  * `name` is the host name that resolved to `*a`, or empty if the check gave an IP address. An
@@ -71,4 +56,3 @@ bool probe_target_belongs_to_instance(const struct probe_owner *owner, struct sp
 
 /* Starts the check's script. Returns NULL, or the reason why it cannot run. */
 const char *probe_start_health_check_script(struct probe *p, const struct catalog_instance *i);
-void probe_kill_script(struct probe *p); /* kills the script and frees its state */

@@ -426,6 +426,8 @@ void probers_open(struct node *n)
 {
     struct health_checks *d = n->state.health;
     d->probers.timer = (struct loop_timer){ .callback = health_wake_event_loop };
+    d->checker =
+        (struct checker){ .alloc = &n->alloc, .loop = n->loop, .ca_file = n->params.probe_ca_file };
     d->guard = catalog_mass_failure_guard_open(&n->alloc);
     map_open(&d->probes_by_check, &n->alloc);
     buf_open(&d->probers.found, &n->alloc);
@@ -436,7 +438,7 @@ void probers_close(struct node *n)
 {
     struct health_checks *d = n->state.health;
     loop_timer_clear(n->loop, &d->probers.timer);
-    probe_free_tls_contexts(n);
+    checker_close(&d->checker);
     catalog_mass_failure_guard_close(d->guard);
     map_close(&d->probes_by_check);
     buf_close(&d->probers.found);
