@@ -226,7 +226,7 @@ class Api:
                     self.add_operation(block)
             except (SpecError, ValueError, IndexError) as e:
                 raise SpecError("%s: %s" % (block.place, e)) from e
-        require(not self.missing, "no description of %s: add one to %s/spec (see HACKING.md)" % (
+        require(not self.missing, "no description of %s: add one to %s/spec" % (
             ", ".join("%s %s" % (m, r) for r, m in sorted(self.missing)), rest))
 
     def parameter(self, line: str) -> Schema:
