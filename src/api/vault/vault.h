@@ -42,6 +42,10 @@ enum vault_access {
     VAULT_FOLDS = 1 << 13,   /* the name is taken in lower case */
     /* The route changes no data of the home region, so it works while that region is unreachable */
     VAULT_REGIONAL = 1 << 14,
+    /* Exempt from rate limits: status requests, and the renewal or revocation of the caller's own
+     * token, like that of a lease. */
+    VAULT_UNMETERED = 1 << 15,
+    VAULT_LOGIN = 1 << 16, /* counts only against the rate limits that cover logins */
 };
 
 #define VAULT_TOKEN_FIELDS                                                                         \

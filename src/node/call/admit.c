@@ -294,17 +294,20 @@ enum err admit_check_rate_limit(struct call *call, struct span user, const struc
     struct node *n = call->node;
     /* Until the cluster version rises, every limit is a legacy one without being marked. */
     bool all_legacy = n->machine.level <= MACHINE_LEVEL_0_2;
-    if (!limit_rates(n->machine.limit) || (call->is_login && all_legacy))
+    if (!limit_rates(n->machine.limit))
+        return ERR_OK;
+    const struct call_request *request = call_get_running_request(call);
+    bool is_login = request && request->is_login;
+    if (is_login && all_legacy)
         return ERR_OK;
     int64_t now_ms = loop_now_ms(n->loop);
-    if (call->is_login)
+    if (is_login)
         return refuse_if_waiting(call,
                                  limit_take_login(n->machine.limit, user, keys, n_keys, now_ms));
     if (call->token_owner)
         return refuse_if_waiting(call,
                                  limit_take_with_owner(n->machine.limit, user, *call->token_owner,
                                                        keys, n_keys, now_ms));
-    const struct call_request *request = call_get_running_request(call);
     if (request && request->reserves_retry)
         return refuse_if_waiting(
             call, limit_take_or_reserve(n->machine.limit, user, keys, n_keys, now_ms));

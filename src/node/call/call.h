@@ -112,7 +112,6 @@ struct call {
     /* The reason that the caller gave for a Vault request, for the audit log; may be NULL. */
     const struct span *vault_reason;
     struct call_audit *audit; /* private to node/audit; in the arena, and may be NULL */
-    bool is_login; /* True for a login to Vault's API, which old rate limits do not count. */
     bool admitted; /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */
     bool current;

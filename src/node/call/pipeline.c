@@ -104,7 +104,7 @@ static enum err authenticate(struct call_request *request)
 
 void call_set_request_user_from_login(struct call_request *request)
 {
-    CHECK(request->credential_optional && request->stage == CALL_RUNNING);
+    CHECK(request->credential_optional);
     request->authenticated = false;
     request->credential_error = ERR_OK;
     enum err e = authenticate(request);
@@ -190,17 +190,13 @@ enum err call_check_corrupt_alarm(const struct call *call)
 
 /* True if the request counts against the rate limit of the prefix that contains item.key. It counts
  * only if the caller has some permission on or under the key, so that nobody can use up another
- * team's limit.
- *
- * Most requests are already known to have such a permission, and need no lookup here:
- * - The pipeline has authorized the item, unless its verb is CALL_ANYONE or CALL_USER.
- * - A request with credential_optional was authorized by its own API. */
+ * team's limit. The pipeline has authorized the item, so only CALL_ANYONE and CALL_USER need a
+ * lookup here. */
 static bool counts_against_prefix(const struct call_request *request, struct call_resource item)
 {
     struct node *n = request->call->node;
     struct auth_permission part;
-    if ((item.verb != CALL_ANYONE && item.verb != CALL_USER) || !item.key.len ||
-        request->credential_optional)
+    if ((item.verb != CALL_ANYONE && item.verb != CALL_USER) || !item.key.len)
         return true;
     if (call_may_access_list_item(
             request, call_acl_resource_for_key(request->writes ? CALL_PUT : CALL_READ, item.key)))
@@ -218,7 +214,10 @@ enum err call_apply_rate_limits(struct call_request *request)
         return ERR_OK;
     struct span *keys = ARENA_ARRAY(&call->node->turn, struct span, request->n_resources + 1);
     size_t n_keys = 0;
-    for (size_t i = 0; limit_rates(call->node->machine.limit) && i < request->n_resources; i++)
+    if (request->rate_key)
+        keys[n_keys++] = *request->rate_key;
+    bool by_resources = !request->rate_key && limit_rates(call->node->machine.limit);
+    for (size_t i = 0; by_resources && i < request->n_resources; i++)
         if (counts_against_prefix(request, request->resources[i]))
             keys[n_keys++] = request->resources[i].key;
     enum err e = admit_key_access(call, request->user, keys, n_keys);

@@ -174,6 +174,10 @@ struct call_request {
     /* If set, a write with the server's own permissions (REQUEST_BY_NODE) keeps its `author` field.
      * By default, call_commit replaces the author with the caller. */
     bool keeps_author;
+    bool is_login; /* True for a login, which the rate limits of old releases do not count. */
+    /* For a protocol that authorizes by its own rules: the key whose prefix limits apply in place
+     * of those of `resources`. May be NULL. */
+    const struct span *rate_key;
 
     /* The pipeline sets the following fields before it runs the callbacks in `ops`. */
     struct call *call;

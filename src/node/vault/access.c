@@ -154,8 +154,8 @@ bool vault_rate_limit_login(struct vault_work *w, const struct bearer_token *t)
     return vault_check_err(w, e);
 }
 
-/* Rejects the request. A denied read of a secret or transit key is recorded in the audit log. */
-static bool deny(struct vault_work *w, enum err e)
+/* A denied read of a secret or transit key is recorded in the audit log. */
+bool vault_deny(struct vault_work *w, enum err e)
 {
     if (w->route && w->request.method == VAULT_GET &&
         (w->route->op == VAULT_DATA || w->route->op == VAULT_KV1 ||
@@ -207,13 +207,13 @@ bool vault_authenticate(struct vault_work *w)
                vault_check_err(w, ERR_BODY_TOO_LARGE);
     }
     if (w->unproven != ERR_OK)
-        return deny(w, w->unproven);
+        return vault_deny(w, w->unproven);
     if (w->caller.key.len)
         vault_set_caller(w, t);
     /* Refuse the token if this region's copy of the users and roles is too old to be trusted. The
      * pipeline could not check this earlier, because it did not know the token's user. */
     if (w->caller.key.len && w->pipeline.credential_error == ERR_REGION_DISTRUST)
-        return deny(w, ERR_REGION_DISTRUST);
+        return vault_deny(w, ERR_REGION_DISTRUST);
     w->has_use_limit = t->uses != 0;
     return true;
 }
@@ -530,35 +530,18 @@ bool vault_caller_is_allowed_to_make_request(struct vault_work *w, json_t *given
                             roles_allow_route(w, t, w->route->access, w->key, method));
 }
 
-/* True if rate limits apply to the route. Renewing or revoking the caller's own token is exempt,
- * like renewing or revoking a lease. */
-static bool is_metered(const struct vault_route *route)
+bool vault_authorize(struct vault_work *w)
 {
-    return !(route->access & VAULT_LOCAL) && route->op != VAULT_TOKEN_RENEW_SELF &&
-           route->op != VAULT_TOKEN_REVOKE_SELF;
-}
-
-bool vault_authorize(struct vault_work *w, json_t *given)
-{
-    if (!(w->route->access & (VAULT_OPEN | VAULT_TOKEN))) {
-        if (vault_token_has_root_access(w, &w->caller.token))
-            w->by_policy = w->sudo = true;
-        else if (!vault_caller_is_allowed_to_make_request(w, given))
-            return vault_consume_token_use(w) && deny(w, ERR_PERMISSION_DENIED);
-        /* A Vault policy can allow more than the user's roles do. Authenticate the pipeline's
-         * request again, so that it picks up any access that the policy check has just granted. */
-        call_set_request_user_from_login(&w->pipeline);
-    }
-    w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;
-    if (w->key && w->request.method == VAULT_LIST && w->names.name[0])
-        /* For rate limits, a LIST counts as a request for the folder's key prefix, which ends with
-         * a slash. */
-        w->resource.key = span_text(VAULT_TEXT(w, "%s/", w->key));
-    w->call->is_login = w->route->access & VAULT_OPEN && w->route->engine != VAULT_ENGINE_SYS;
-    /* Clients retry a rate-limited request, so it must not count as a use of the token. */
-    if (is_metered(w->route) && !vault_check_err(w, call_apply_rate_limits(&w->pipeline)))
+    if (w->route->access & (VAULT_OPEN | VAULT_TOKEN))
+        return true;
+    if (vault_token_has_root_access(w, &w->caller.token))
+        w->by_policy = w->sudo = true;
+    else if (!vault_caller_is_allowed_to_make_request(w, w->given))
         return false;
-    return vault_consume_token_use(w);
+    /* A Vault policy can allow more than the user's roles do. Authenticate the pipeline's request
+     * again, so that it picks up any access that the policy check has just granted. */
+    call_set_request_user_from_login(&w->pipeline);
+    return true;
 }
 
 const struct vault_match *vault_match_request_to_policies(struct vault_work *w)

@@ -1,5 +1,5 @@
-/* Routes a Vault API request and runs its handler, again after each wait or conflict. vault_int.h
- * describes these repeated runs ("passes"). */
+/* Describes a Vault API request to the pipeline and runs its handler, again after each wait or
+ * conflict. vault_int.h describes these repeated runs ("passes"). */
 #include "node/vault/vault_int.h"
 #include "base/redact.h"
 
@@ -211,8 +211,9 @@ bool vault_catch_up_for_login(struct vault_work *w)
     return !w->waits;
 }
 
-static bool respond_without_handler(struct vault_work *w, enum err e)
+static bool respond_without_handler(struct vault_work *w)
 {
+    enum err e = w->route_err;
     /* A write without a route may be meant for a mount that the home region has just created. */
     bool may_exist = (e == ERR_NOT_FOUND || e == ERR_METHOD_NOT_ALLOWED) &&
                      w->request.method >= VAULT_POST &&
@@ -224,11 +225,38 @@ static bool respond_without_handler(struct vault_work *w, enum err e)
     return respond_no_route(w, e);
 }
 
-static bool dispatch_request(struct vault_work *w)
+static bool run_route(struct vault_work *w)
+{
+    /* Clients retry a rate-limited request, so the token's use is counted only here. The region
+     * catches up before the fields are refused, because a new mount can change the route. */
+    if (!vault_consume_token_use(w) || w->err != ERR_OK ||
+        (changes_home_data(w) && !catch_up_with_home(w)))
+        return false;
+    if (!w->in)
+        return VAULT_BAD(w, "%s", w->bad_fields);
+    vault_apply_defaults_for_null_params(w->route, w->request.method, w->given, w->in);
+    w->judged = true;
+    return check_final_slash(w) && handlers[w->route->op](w);
+}
+
+static void parse_fields(struct vault_work *w)
+{
+    const char **why = &w->bad_fields;
+    w->given = vault_autorelease(
+        w, vault_parse_params(&w->call->http, w->request.method, w->route, w->arena, why));
+    vault_drop_params_duplicated_in_url(w->given, w->route, w->mount.path, w->names.name);
+    if (w->given)
+        w->in = vault_autorelease(
+            w, vault_validate_and_convert_param_types(w->route->fields, w->given, w->arena, why));
+}
+
+/* Routes, authenticates and authorizes the request, and then sets w->action or fails. This is the
+ * only way to a route's handler. */
+static bool choose_action(struct vault_work *w)
 {
     const struct vault_route *judged = w->route;
-    const char *store = w->mount.store, *why = NULL;
-    enum err e = vault_find_route(w);
+    const char *store = w->mount.store;
+    w->route_err = vault_find_route(w);
     if (w->judged && (w->route != judged || strcmp(store, w->mount.store) != 0))
         return VAULT_FAIL(w, 503, "the mount was changed during the request");
     /* A route without authentication is authorized only once: the result cannot change, and a login
@@ -236,24 +264,18 @@ static bool dispatch_request(struct vault_work *w)
     bool authorizes = !w->judged || !(w->begun || w->route->access & VAULT_OPEN);
     if (authorizes && !vault_authenticate(w))
         return false;
-    if (e != ERR_OK || w->request.help || needs_vault_listener(w))
-        return respond_without_handler(w, e);
-    json_t *given = w->given = vault_autorelease(
-        w, vault_parse_params(&w->call->http, w->request.method, w->route, w->arena, &why));
-    vault_drop_params_duplicated_in_url(given, w->route, w->mount.path, w->names.name);
-    w->in = given ? vault_autorelease(w, vault_validate_and_convert_param_types(
-                                             w->route->fields, given, w->arena, &why))
-                  : NULL;
-    if (authorizes && !vault_authorize(w, given))
-        return false;
-    /* Catch up before refusing the fields, because a new mount can change the route. */
-    if (w->err != ERR_OK || (changes_home_data(w) && !catch_up_with_home(w)))
-        return false;
-    if (!w->in)
-        return VAULT_BAD(w, "%s", why);
-    vault_apply_defaults_for_null_params(w->route, w->request.method, given, w->in);
-    w->judged = true;
-    return check_final_slash(w) && handlers[w->route->op](w);
+    if (w->route_err != ERR_OK || w->request.help || needs_vault_listener(w)) {
+        w->action = respond_without_handler;
+        return true;
+    }
+    parse_fields(w);
+    if (!authorizes || vault_authorize(w))
+        w->action = run_route;
+    else if (w->has_use_limit && !w->used) /* A denial costs a use too; the next pass reports it. */
+        w->action = vault_consume_token_use;
+    else
+        return vault_deny(w, ERR_PERMISSION_DENIED);
+    return true;
 }
 
 /* ---- passes ---- */
@@ -317,15 +339,22 @@ static bool is_login_without_password(const struct vault_work *w)
                         w->route->op == VAULT_KUBERNETES_LOGIN);
 }
 
-static void send_error(struct vault_work *w)
+/* Counts a failed pass, and returns the error for the pipeline to refuse the request with. */
+static enum err note_failure(struct vault_work *w)
 {
     bool invalid = w->err_status == 400 || w->err_status == 403 || w->err == ERR_USER_EMPTY;
     w->node->metrics.logins_failed += invalid && !w->applied && is_login_without_password(w);
     w->resource.key = audited_key(w);
+    return w->err_status == 403 ? ERR_PERMISSION_DENIED : w->err;
+}
+
+static void send_error(struct vault_work *w)
+{
+    enum err e = note_failure(w);
     if (w->pipeline.call)
-        call_refuse(&w->pipeline, w->err_status == 403 ? ERR_PERMISSION_DENIED : w->err);
+        call_refuse(&w->pipeline, e);
     else
-        refused(&w->pipeline, w->err);
+        refused(&w->pipeline, e);
 }
 
 /* The request was authorized by Vault's rules, so the node writes in the caller's name. */
@@ -352,13 +381,21 @@ static void write_answer(struct vault_work *w)
     vault_answer_write(&w->out, w->arena, &w->answer);
 }
 
-void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *w))
+static void end_pass(struct vault_work *w)
 {
-    struct txn t;
-    t.arena = &w->node->turn;
-    t.n_compares = t.n_ops = 0;
-    w->txn = &t;
+    if (w->pool)
+        vault_free_autoreleased_json(w);
+    w->pool = w->given = w->in = w->alias_meta = w->mount.record = NULL;
+    w->txn = NULL;
+}
+
+/* The previous pass is still open if the pipeline has only authorized it, as it does for a
+ * suspended request. */
+static void begin_pass(struct vault_work *w)
+{
+    end_pass(w);
     w->pool = json_array();
+    w->action = NULL;
     w->out = (struct vault_answer){ 0 };
     w->all_mounts = (struct mount_table){ 0 };
     w->waits = w->delegated = false;
@@ -366,12 +403,19 @@ void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *
     w->stepped = NULL;
     w->new_token = NULL;
     conn_mark_sensitive(w->call->conn);
-    handler(w);
+}
+
+/* Runs w->action, and responds or commits. */
+static void finish_pass(struct vault_work *w)
+{
+    struct txn t;
+    t.arena = &w->node->turn;
+    t.n_compares = t.n_ops = 0;
+    w->txn = &t;
+    w->action(w);
     if (w->err == ERR_OK && !w->waits && !w->stepped && !w->delegated)
         write_answer(w);
-    vault_free_autoreleased_json(w);
-    w->pool = w->given = w->in = w->alias_meta = w->mount.record = NULL;
-    w->txn = NULL;
+    end_pass(w);
     if (w->waits)
         return;
     if (w->err != ERR_OK) {
@@ -384,6 +428,13 @@ void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *
         audit_no_op_deletion(w);
         send_answer(w);
     }
+}
+
+void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *w))
+{
+    begin_pass(w);
+    w->action = handler;
+    finish_pass(w);
 }
 
 /* Replaces the placeholder at the end of a new token with the log index of its write, so that other
@@ -418,23 +469,67 @@ static void committed(struct call_request *request, const struct reply *reply)
     }
 }
 
-/* Runs the request's handler. A credential found to be revoked after the read index is treated as
- * if it had been invalid from the start. */
+/* A credential found to be revoked after the read index is treated as if it had been invalid from
+ * the start. */
+static void forget_lost_credential(struct vault_work *w)
+{
+    struct caller *c = &w->call->caller;
+    if (!c->lost || w->judged)
+        return;
+    w->unproven = ERR_AUTH_TOKEN;
+    principal_unref(c->who);
+    *c = (struct caller){ .ops = c->ops, .confirmed = true };
+    call_set_request_user_from_login(&w->pipeline);
+}
+
+/* Only a request that reaches its route's handler counts against the rate limits. A LIST counts as
+ * a request for the folder's key prefix, which ends with a slash. */
+static void describe_limits(struct vault_work *w)
+{
+    unsigned access = w->action == run_route ? w->route->access : VAULT_UNMETERED;
+    w->pipeline.unmetered = access & VAULT_UNMETERED;
+    w->pipeline.is_login = access & VAULT_LOGIN;
+    if (w->action != run_route || !w->key)
+        return;
+    bool lists = w->request.method == VAULT_LIST && w->names.name[0];
+    w->rate_key = span_text(lists ? VAULT_TEXT(w, "%s/", w->key) : w->key);
+}
+
+static enum err describe(struct call_request *request)
+{
+    struct vault_work *w = request->context;
+    /* Tokens and policies are in the store, so the alarm comes before any verdict on them. */
+    enum err e = request->runs_if_corrupt ? ERR_OK : call_check_corrupt_alarm(w->call);
+    if (e != ERR_OK)
+        return e;
+    w->applied = false; /* any earlier write was an intermediate one */
+    forget_lost_credential(w);
+    begin_pass(w);
+    if (!choose_action(w))
+        return note_failure(w);
+    describe_limits(w);
+    w->resource.key = audited_key(w);
+    return ERR_OK;
+}
+
 static void run(struct call_request *request)
 {
     struct vault_work *w = request->context;
-    struct caller *c = &w->call->caller;
-    w->applied = false; /* any earlier write was an intermediate one */
-    if (c->lost && !w->judged) {
-        w->unproven = ERR_AUTH_TOKEN;
-        principal_unref(c->who);
-        *c = (struct caller){ .ops = c->ops, .confirmed = true };
-        call_set_request_user_from_login(request);
-    }
-    vault_run_handler(w, dispatch_request);
+    w->resource.key = w->rate_key; /* The record of a refused commit names store keys only. */
+    finish_pass(w);
 }
 
-static const struct call_ops vault_ops = { .run = run, .committed = committed, .refused = refused };
+/* Ends a pass that the pipeline has refused. One whose action is running ends in finish_pass. */
+static void gone(struct call_request *request)
+{
+    struct vault_work *w = request->context;
+    if (!w->txn)
+        end_pass(w);
+}
+
+static const struct call_ops vault_ops = {
+    .describe = describe, .run = run, .committed = committed, .refused = refused, .gone = gone
+};
 
 /* ---- calls ---- */
 
@@ -446,16 +541,20 @@ static bool is_local(struct vault_work *w)
            w->route->access & VAULT_LOCAL;
 }
 
-/* Answers a status request directly, bypassing the request pipeline. The handler must therefore
- * neither write nor wait. */
+static bool respond_status(struct vault_work *w)
+{
+    return choose_action(w) && w->action(w);
+}
+
+/* Answers a status request directly, because the pipeline refuses all requests on a member that is
+ * not ready. The handler must therefore neither write nor wait. */
 static void answer_status(struct vault_work *w)
 {
     w->pipeline.context = w;
-    vault_run_handler(w, dispatch_request);
+    vault_run_handler(w, respond_status);
 }
 
-/* Submits the request as exempt from rate limits, because the pipeline cannot tell who holds a
- * Vault token. vault_authorize applies the limits later. */
+/* The credential is optional, because only `describe` can tell who holds a Vault token. */
 static void submit(struct vault_work *w, bool local)
 {
     w->resource.verb = CALL_ANYONE;
@@ -465,7 +564,7 @@ static void submit(struct vault_work *w, bool local)
                                          .n_resources = 1,
                                          .consistency = local ? CALL_LOCAL : CALL_STRICT,
                                          .writes = w->request.method >= VAULT_POST,
-                                         .unmetered = true,
+                                         .rate_key = &w->rate_key,
                                          .runs_if_corrupt = local,
                                          .unseals = local && w->route->op == VAULT_UNSEAL,
                                          .credential_optional = true };

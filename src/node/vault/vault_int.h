@@ -1,10 +1,12 @@
 /* vault_int: declarations shared by the files of the Vault API.
  *
- * A request is served in passes, one for each run of the pipeline (node/call/pipeline.h). A pass
- * checks the caller's token and policies, and runs the route's handler on the current state. The
- * handler fills in a response, and a transaction if it writes; the response is sent once that is
- * applied. When a compare fails, or the handler waited for an intermediate write or a job, the next
- * pass starts over. JSON values live for one pass, everything in the arena as long as the call.
+ * A request is served in passes, one for each run of the pipeline (node/call/pipeline.h). In its
+ * step "authorize", the pipeline has the caller's token and policies checked against the route's
+ * row in api/vault/path.def. It then applies the rate limits, and runs the route's handler on the
+ * current state. The handler fills in a response, and a transaction if it writes; the response is
+ * sent once that is applied. When a compare fails, or the handler waited for an intermediate write
+ * or a job, the next pass starts over. JSON values live for one pass, everything in the arena as
+ * long as the call.
  *
  * Functions that return bool return false when the pass has to end, because it has failed or must
  * wait. */
@@ -91,8 +93,8 @@ struct vault_token_ref {
 
 struct vault_work {
     struct call_request pipeline;
-    /* Only selects the rate limits and the key shown in the audit log. */
-    struct call_resource resource;
+    struct call_resource resource; /* only names the request in the audit log */
+    struct span rate_key;
     struct call *call;
     struct node *node;
     struct arena *arena;
@@ -134,7 +136,10 @@ struct vault_work {
     struct span scan_from;    /* key at which a scan of all tokens resumes */
     struct span job_result;   /* data is NULL until a job is done */
 
-    /* The remaining fields are reset each time the request's handler runs. */
+    /* The remaining fields are reset in each pass. */
+    bool (*action)(struct vault_work *w); /* what the caller is allowed to make this pass do */
+    enum err route_err;                   /* why there is no route, or ERR_OK */
+    const char *bad_fields;               /* why `in` is NULL */
     struct vault_mount mount;
     struct mount_table all_mounts; /* read on demand */
     const struct vault_route *route;
@@ -188,6 +193,7 @@ bool vault_ensure_root_key(
 bool vault_catch_up_for_login(struct vault_work *w);
 /* Sets the mount, route, names and key from the request's method and path. */
 enum err vault_find_route(struct vault_work *w) MUST_CHECK;
+/* Runs a further pass for an authorized request, to build its response. */
 void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *w));
 
 /* ---- job.c ---- */
@@ -274,8 +280,10 @@ bool vault_authenticate(struct vault_work *w);
 /* Counts the request against the token's num_uses, once. Returns false if that needs a write, after
  * which the request runs again. */
 bool vault_consume_token_use(struct vault_work *w);
-/* Checks permissions and rate limits, and counts the use of the token. */
-bool vault_authorize(struct vault_work *w, json_t *given);
+/* True if the caller has what the route's row demands. Does not fail the request. */
+bool vault_authorize(struct vault_work *w);
+/* Fails the request for its caller's credential or permissions, and counts and audits that. */
+bool vault_deny(struct vault_work *w, enum err e);
 /* True if the policies or roles of the caller's token allow the request. Does not fail it. */
 bool vault_caller_is_allowed_to_make_request(struct vault_work *w, json_t *given);
 /* The rule that decides about a path. The first match of a list is that of the token's policies.
