@@ -214,9 +214,9 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
                                         for_him ? principal_name(call->caller.who) : r->author);
     jsonw_put_text(&(struct jsonw){ .out = &note->text, .comma = true }, "request_id",
                    call_request_id(call));
-    if (call->token_owner)
+    if (call->caller.owner)
         jsonw_put_text(&(struct jsonw){ .out = &note->text, .comma = true }, "token_owner",
-                       *call->token_owner);
+                       *call->caller.owner);
     note->caller_bytes = note->text.len;
     return note;
 }
@@ -284,8 +284,9 @@ void audit_log_internal_write_with_fields(struct node *n, const struct request *
 
 static void write_secret_reason(struct jsonw *w, const struct call *call)
 {
-    if (call->vault_reason)
-        write_named(w, "reason", *call->vault_reason);
+    struct span reason = call_reason(call);
+    if (reason.len)
+        write_named(w, "reason", reason);
     else if (call->rest && call->rest->secret && call->rest->secret->reason.len)
         write_named(w, "reason", call->rest->secret->reason);
 }

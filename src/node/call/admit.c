@@ -304,9 +304,9 @@ enum err admit_check_rate_limit(struct call *call, struct span user, const struc
     if (is_login)
         return refuse_if_waiting(call,
                                  limit_take_login(n->machine.limit, user, keys, n_keys, now_ms));
-    if (call->token_owner)
+    if (call->caller.owner)
         return refuse_if_waiting(call,
-                                 limit_take_with_owner(n->machine.limit, user, *call->token_owner,
+                                 limit_take_with_owner(n->machine.limit, user, *call->caller.owner,
                                                        keys, n_keys, now_ms));
     if (request && request->reserves_retry)
         return refuse_if_waiting(
@@ -560,8 +560,8 @@ void admit_count_refusal(struct call *call)
 /* A Vault token counts as its owner, because a client can give its tokens any name. */
 static struct span user_of(const struct call *call)
 {
-    if (call->token_owner)
-        return *call->token_owner;
+    if (call->caller.owner)
+        return *call->caller.owner;
     return call->caller.who || !call->from ? principal_name(call->caller.who)
                                            : login_connection_user(call);
 }

@@ -73,12 +73,8 @@ struct call {
     /* The request as parsed by a network thread; NULL if the core thread parsed it. If set, `http`
      * and `rest` point into this object's memory. */
     struct net_preparsed *preparsed;
-    void *protocol;             /* the protocol's own state, in the call's arena; may be NULL */
-    enum call_api api;          /* the type of `protocol` */
-    struct secret_work *secret; /* in the arena; NULL until a secret operation begins */
-    /* Callbacks that send the result of a secret operation in Vault's format; NULL for a REST
-     * call. */
-    const struct secrets_responder *secret_responder;
+    void *protocol;    /* the protocol's own state, in the call's arena; may be NULL */
+    enum call_api api; /* the type of `protocol` */
     /* State of a multi-step update of a user or role, in the call's arena; NULL if none is
      * running. */
     struct reach *reach;
@@ -106,11 +102,6 @@ struct call {
     /* A copy of a raw key-value write, such as an etcd Put, that was checked against the guards. If
      * a concurrent write makes that check outdated, the copy is checked and proposed again. */
     struct fenced_write *fenced;
-    /* The user who owns the call's Vault token, or whose login the token was derived from. Used for
-     * rate limits and the audit log; may be NULL. */
-    const struct span *token_owner;
-    /* The reason that the caller gave for a Vault request, for the audit log; may be NULL. */
-    const struct span *vault_reason;
     struct call_audit *audit; /* private to node/audit; in the arena, and may be NULL */
     bool admitted; /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */
@@ -198,6 +189,13 @@ static inline const char *call_protocol_name(const struct call *call)
            : call->method              ? grpc_apis[call->method->api]
            : call_vault(call)          ? "vault"
                                        : "rest";
+}
+
+/* Returns the reason that the caller gave in a protocol that has one for all requests, or an empty
+ * span. */
+static inline struct span call_reason(const struct call *call)
+{
+    return call->handler.ops->reason ? call->handler.ops->reason(call) : SPAN_NONE;
 }
 
 /* Returns the caller's request ID, or generates one at the first use. It needs no escaping between

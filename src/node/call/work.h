@@ -7,6 +7,7 @@
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
+#include "base/span.h"
 
 struct arena;
 struct call;
@@ -36,6 +37,8 @@ struct work_ops {
     /* HTTP handlers only: encodes an error in the API's own format. If NULL, http_build_error is
      * used. */
     void (*problem)(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
+    /* Protocol handlers only: returns the reason that the caller gave, for the audit log. */
+    struct span (*reason)(const struct call *call);
     /* Only for protocol handlers that have `decode`. If true, requests may access the reserved keys
      * below "confman/". The protocol must then build these keys and validate their values
      * itself. */

@@ -122,6 +122,9 @@ struct caller {
     const struct caller_ops *ops;
     /* The authenticated user, as a counted reference; NULL if unauthenticated. */
     struct principal *who;
+    /* The user or login that a token with a name of its own belongs to, for rate limits and the
+     * audit log. It is in the call's arena, and NULL for all other credentials. */
+    const struct span *owner;
     /* The auth revision at which the confman token or the password was valid; 0 for other
      * credentials. */
     uint64_t revision;

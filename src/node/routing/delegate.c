@@ -187,10 +187,11 @@ static void add_header(struct call *call, struct http_request *request, const ch
 
 static void add_audit_headers(struct call *call, struct http_request *request)
 {
-    if (call->vault_reason)
-        add_header(call, request, REASON_HEADER, *call->vault_reason);
-    if (call->token_owner)
-        add_header(call, request, RATE_OWNER_HEADER, *call->token_owner);
+    struct span reason = call_reason(call);
+    if (reason.len)
+        add_header(call, request, REASON_HEADER, reason);
+    if (call->caller.owner)
+        add_header(call, request, RATE_OWNER_HEADER, *call->caller.owner);
 }
 
 /* Reports to the home region how often this write's compares have failed, so that the home region
@@ -299,9 +300,15 @@ static void on_applied(struct call *call, const struct reply *reply)
     call_answer_http(call, &a);
 }
 
-static const struct work_ops command_ops = { .replied = on_applied,
-                                             .problem = write_error_code,
-                                             .delegated = true };
+static struct span reason_of(const struct call *call)
+{
+    struct span reason;
+    return http_header_find(&call->http, REASON_HEADER, &reason) ? reason : SPAN_NONE;
+}
+
+static const struct work_ops command_ops = {
+    .replied = on_applied, .reason = reason_of, .problem = write_error_code, .delegated = true
+};
 
 /* In a forwarded transaction, turns value compares on the seal's keys back into revision compares.
  *
@@ -341,12 +348,9 @@ void routing_run_write_delegated_by_other_region(struct call *call, enum err ref
     enum err e = refusal ? refusal : machine_command_read(call->http.body, &call->arena, &r);
     call->handler.ops = &command_ops;
     call->conflicts = conflicts_of(call);
-    struct span *reason = ARENA_NEW(&call->arena, struct span);
-    if (http_header_find(&call->http, REASON_HEADER, reason))
-        call->vault_reason = reason;
     struct span *owner = ARENA_NEW(&call->arena, struct span);
     if (http_header_find(&call->http, RATE_OWNER_HEADER, owner))
-        call->token_owner = owner;
+        call->caller.owner = owner;
     write_turn_on_retried_write_received(call->node, write_id_of(call));
     if (e == ERR_OK)
         e = federation_hooks.head(call, &call->http);

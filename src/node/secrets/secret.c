@@ -13,6 +13,8 @@ enum step { STEP_KEYS, STEP_WRITE };
 
 /* State of one request. */
 struct secret_work {
+    struct call *call;
+    const struct secrets_responder *responder; /* NULL for REST */
     enum step step;
     struct secret secret; /* points into the store; valid for one loop iteration */
     struct secret_settings settings;
@@ -24,7 +26,7 @@ struct secret_work {
 
 /* ---- responses ---- */
 
-void secrets_refuse(struct call *call, enum err e, const char *detail)
+static void abandon(struct call *call, enum err e)
 {
     struct secret_ask *a = call->rest->secret;
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
@@ -32,41 +34,45 @@ void secrets_refuse(struct call *call, enum err e, const char *detail)
     if (e == ERR_CORRUPT || e == ERR_FORMAT)
         slog(SLOG_ERROR, "a secret cannot be opened", "error=%s request_id=\"%.*s\"",
              slog_quote(err_text(e)), SPAN_ARG(id));
-    if (call->secret_responder)
-        call->secret_responder->error(call, e, detail);
-    else if (detail)
+}
+
+void secrets_refuse(struct call *call, enum err e, const char *detail)
+{
+    abandon(call, e);
+    if (detail)
         call_refuse_http(call, e, detail);
     else
         call_end(call, e);
 }
 
-static void fail_request(struct call *call, enum err e)
+static void fail_request(const struct secret_work *w, enum err e)
 {
-    secrets_refuse(call, e, NULL);
+    abandon(w->call, e);
+    (w->responder ? w->responder->error : call_end)(w->call, e);
 }
 
-static void respond(struct call *call, struct secret_answer *a)
+static void respond_rest(struct call *call, struct secret_answer *a)
 {
     struct http_answer out = { 0 };
-    a->ask = call->rest->secret;
-    a->now_ms = loop_wall_ms(call->node->loop);
-    if (call->secret_responder)
-        call->secret_responder->result(call, a);
-    else
-        rest_respond_secret(a, &call->node->turn, &out);
-    cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
-    if (call->secret_responder)
-        return;
+    rest_respond_secret(a, &call->node->turn, &out);
     call_answer_http(call, &out);
     /* The body is in the per-iteration arena, not in the call's arena. */
     cipher_wipe((void *)(uintptr_t)out.body.data, out.body.len);
 }
 
-static void respond_status(struct call *call)
+static void respond(const struct secret_work *w, struct secret_answer *a)
+{
+    a->ask = w->call->rest->secret;
+    a->now_ms = loop_wall_ms(w->call->node->loop);
+    (w->responder ? w->responder->result : respond_rest)(w->call, a);
+    cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
+}
+
+static void respond_status(const struct secret_work *w)
 {
     struct secret_answer a;
-    seal_get_status(call->node, &a);
-    respond(call, &a);
+    seal_get_status(w->call->node, &a);
+    respond(w, &a);
 }
 
 /* Lists the direct children of the path, or all descendants. Keys arrive sorted, so the duplicates
@@ -89,7 +95,8 @@ static void respond_list(struct call *call, const struct kv_range_result *range)
             names[a.n_names++] = rest;
     }
     a.names = names;
-    respond(call, &a);
+    a.ask = ask;
+    respond_rest(call, &a);
 }
 
 /* ---- reading ---- */
@@ -138,16 +145,16 @@ static void get_secret(struct call *call, struct secret_work *w)
                  : !is_readable(n, v)                            ? ERR_SECRET_NOT_FOUND
                                       : secrets_decrypt_version(n, ask, v, &a.data);
     audit_log_secret_read(call, ask, v ? v->number : ask->version, e);
-    if (e == ERR_SECRET_NOT_FOUND && v && call_vault(call)) {
-        respond(call, &a); /* responds with the metadata only */
+    if (e == ERR_SECRET_NOT_FOUND && v && w->responder) {
+        respond(w, &a); /* responds with the metadata only */
         return;
     }
     if (e != ERR_OK) {
-        fail_request(call, e);
+        fail_request(w, e);
         return;
     }
     n->metrics.secrets_read++;
-    respond(call, &a);
+    respond(w, &a);
 }
 
 static enum err read_newest(struct call *call, const struct secret_ask *ask,
@@ -255,8 +262,7 @@ static void write_record(struct call *call, struct secret_work *w)
     buf_open(&b, n->turn.alloc);
     secret_write(&w->secret, &b);
     /* Copy the metadata for the response; the store may have freed its bytes by then. */
-    w->secret.custom =
-        call->secret_responder ? arena_copy(&call->arena, w->secret.custom) : SPAN_NONE;
+    w->secret.custom = w->responder ? arena_copy(&call->arena, w->secret.custom) : SPAN_NONE;
     txn_require_mod_revision(&t, call->rest->request.range.key, w->mod_revision);
     if (w->added.number || !w->mod_revision)
         txn_require_unchanged(&t, n->machine.kv,
@@ -326,15 +332,14 @@ static void put_secret(struct call *call, struct secret_work *w)
         cipher_wipe((void *)(uintptr_t)data.data, data.len);
     if (e == ERR_NOT_FOUND) {
         e = ring_add_key(call, &ring, true,
-                         call->secret_responder ? call->secret_responder->mount_key(call)
-                                                : SPAN_NONE);
+                         w->responder ? w->responder->mount_key(call) : SPAN_NONE);
         if (e == ERR_OK)
             return;
     }
     if (e == ERR_OK)
         write_record(call, w);
     else
-        fail_request(call, e);
+        fail_request(w, e);
 }
 
 /* Replaces a->custom with the result of merging it into the secret's custom metadata. */
@@ -388,11 +393,11 @@ static void change_secret(struct call *call, struct secret_work *w)
     struct txn t = { .arena = &call->node->turn };
     enum err e = a->custom_merges && a->custom.data ? patch_custom(call, &w->secret, a) : ERR_OK;
     if (e != ERR_OK) {
-        fail_request(call, e);
+        fail_request(w, e);
         return;
     }
     if (!w->mod_revision && (a->verb != SECRET_CONFIGURE || a->must_exist)) {
-        fail_request(call, ERR_SECRET_NOT_FOUND);
+        fail_request(w, ERR_SECRET_NOT_FOUND);
     } else if (!check_references(call, &w->secret, a)) {
         return;
     } else if (a->verb == SECRET_REMOVE) {
@@ -402,7 +407,7 @@ static void change_secret(struct call *call, struct secret_work *w)
         seal_commit_txn(call, &t, false);
     } else {
         secret_change(&w->secret, a, loop_wall_ms(call->node->loop));
-        if (a->verb == SECRET_UNDELETE && call->secret_responder)
+        if (a->verb == SECRET_UNDELETE && w->responder)
             restart_deletion_timers(w, a);
         write_record(call, w);
     }
@@ -410,10 +415,10 @@ static void change_secret(struct call *call, struct secret_work *w)
 
 /* ---- namespaces ---- */
 
-static void respond_settings(struct call *call, const struct secret_work *w)
+static void respond_settings(const struct secret_work *w)
 {
     struct secret_answer a = { .settings = &w->settings };
-    respond(call, &a);
+    respond(w, &a);
 }
 
 static void put_settings(struct call *call, struct secret_work *w)
@@ -442,7 +447,7 @@ static void put_settings(struct call *call, struct secret_work *w)
 
 /* ---- the seal ---- */
 
-static void unseal(struct call *call)
+static void unseal(struct call *call, const struct secret_work *w)
 {
     struct secret_ask *a = call->rest->secret;
     enum err e = seal_unseal(call->node, a);
@@ -453,19 +458,19 @@ static void unseal(struct call *call)
         audit_log_seal_action(call, true, e);
     }
     if (e == ERR_OK)
-        respond_status(call);
+        respond_status(w);
     else
-        fail_request(call, e);
+        fail_request(w, e);
 }
 
-static void seal_node(struct call *call)
+static void seal_node(struct call *call, const struct secret_work *w)
 {
     struct node *n = call->node;
     struct request r = { .type = REQUEST_PUT, .put = { .key = SPAN(SECRET_SEAL) } };
     enum err e = call_authorize_kv_request(call, &r);
     audit_log_seal_action(call, false, e);
     if (e != ERR_OK) {
-        fail_request(call, e);
+        fail_request(w, e);
         return;
     }
     seal_wipe_keys(n);
@@ -473,7 +478,7 @@ static void seal_node(struct call *call)
     struct span id = call_request_id(call);
     slog(SLOG_WARN, "this node was told to seal its secrets", "user=%s request_id=\"%.*s\"",
          slog_quote(arena_text(&n->turn, r.author)), SPAN_ARG(id));
-    respond_status(call);
+    respond_status(w);
 }
 
 static void change_seal(struct call *call, struct secret_work *w)
@@ -507,7 +512,7 @@ static void copy_seal(struct call *call, struct secret_work *w)
     if (e != ERR_OK)
         secrets_refuse(call, e, detail);
     else if (a->verb == SECRET_EXPORT)
-        respond(call, &out);
+        respond(w, &out);
 }
 
 static void rotate(struct call *call, struct secret_work *w)
@@ -525,7 +530,7 @@ static void rotate(struct call *call, struct secret_work *w)
     if (e == ERR_OK)
         e = ring_add_key(call, &ring, false, SPAN_NONE);
     if (e != ERR_OK)
-        fail_request(call, e);
+        fail_request(w, e);
 }
 
 static bool was_imported(struct node *n, const struct secret_ask *a)
@@ -544,16 +549,15 @@ static void execute_on_secret(struct call *call, struct secret_work *w)
 {
     const struct secret_ask *a = call->rest->secret;
     bool gets = a->verb == SECRET_GET || a->verb == SECRET_SUBKEYS;
-    w->secret.vault_retention = !gets && (call->secret_responder || was_imported(call->node, a));
+    w->secret.vault_retention = !gets && (w->responder || was_imported(call->node, a));
     struct secret_answer known = { .secret = &w->secret, .version = secret_find(&w->secret, 0) };
     bool deleted = known.version && !is_readable(call->node, known.version);
     if (!w->mod_revision && (gets || a->verb == SECRET_VERSIONS || a->verb == SECRET_PATCH))
-        fail_request(call, ERR_SECRET_NOT_FOUND);
+        fail_request(w, ERR_SECRET_NOT_FOUND);
     else if (gets)
         get_secret(call, w);
-    else if (a->verb == SECRET_VERSIONS ||
-             (a->verb == SECRET_PATCH && call->secret_responder && deleted))
-        respond(call, &known);
+    else if (a->verb == SECRET_VERSIONS || (a->verb == SECRET_PATCH && w->responder && deleted))
+        respond(w, &known);
     else if (a->verb == SECRET_PUT || a->verb == SECRET_PATCH)
         put_secret(call, w);
     else
@@ -568,7 +572,7 @@ static void execute_request(struct call *call, struct secret_work *w)
     const struct secret_ask *a = call->rest->secret;
     enum err e = settings_of(n, a->name_space, &w->settings);
     if (e != ERR_OK) {
-        fail_request(call, e);
+        fail_request(w, e);
         return;
     }
     if (a->verb == SECRET_ROTATE) {
@@ -577,9 +581,9 @@ static void execute_request(struct call *call, struct secret_work *w)
                a->verb == SECRET_MIGRATE || a->verb == SECRET_REWRAP) {
         change_seal(call, w);
     } else if (a->verb == SECRET_SEAL_UP) {
-        seal_node(call);
+        seal_node(call, w);
     } else if (a->verb == SECRET_SETTINGS_GET) {
-        respond_settings(call, w);
+        respond_settings(w);
     } else if (a->verb == SECRET_SETTINGS_PUT) {
         put_settings(call, w);
     } else {
@@ -591,7 +595,7 @@ static void execute_request(struct call *call, struct secret_work *w)
         if (e == ERR_OK)
             execute_on_secret(call, w);
         else
-            fail_request(call, e);
+            fail_request(w, e);
     }
 }
 
@@ -618,18 +622,18 @@ static void on_written(struct call *call, struct secret_work *w)
         ask->verb == SECRET_REWRAP || ask->verb == SECRET_IMPORT)
         seal_get_status(n, &a);
     bool init = ask->verb == SECRET_INIT;
-    respond(call, &a);
+    respond(w, &a);
     for (size_t i = 0; init && i < a.n_names; i++)
         cipher_wipe((void *)(uintptr_t)a.names[i].data, a.names[i].len);
 }
 
 /* The client of a forwarded request cannot know which member is sealed, so the error names it. */
-static void refuse_sealed(struct call *call)
+static void refuse_sealed(struct call *call, const struct secret_work *w)
 {
     const struct node *n = call->node;
     struct buf text;
     if (!call->from->relayed) {
-        fail_request(call, ERR_SEALED);
+        fail_request(w, ERR_SEALED);
         return;
     }
     buf_open(&text, &call->node->alloc);
@@ -638,52 +642,61 @@ static void refuse_sealed(struct call *call)
     secrets_refuse(call, ERR_SEALED, arena_take_text(&call->arena, &text));
 }
 
-void secrets_execute_request(struct call *call)
+void secrets_execute_request(struct call *call, const struct secrets_responder *responder,
+                             struct secret_work **state)
 {
     const struct secret_ask *a = call->rest->secret;
-    struct secret_work of_read;
-    conn_mark_sensitive(
-        call->conn); /* The answer may leave in a later iteration than the request came. */
-    if (a->verb != SECRET_GET && !call->secret)
-        call->secret = ARENA_NEW(&call->arena, struct secret_work);
+    /* The answer may leave in a later iteration than the request came. */
+    conn_mark_sensitive(call->conn);
+    if (a->verb != SECRET_GET && !*state)
+        *state = ARENA_NEW(&call->arena, struct secret_work);
+    /* A read uses the stack, because the call's arena would have to be wiped. */
+    struct secret_work of_read, *w = a->verb == SECRET_GET ? &of_read : *state;
+    w->call = call;
+    w->responder = responder;
     if (a->verb == SECRET_STATUS)
-        respond_status(call);
+        respond_status(w);
     else if (a->verb == SECRET_UNSEAL)
-        unseal(call);
+        unseal(call, w);
     else if (a->verb == SECRET_EXPORT || a->verb == SECRET_IMPORT)
-        copy_seal(call, call->secret);
+        copy_seal(call, w);
     else if (a->verb != SECRET_INIT && !seal_is_unsealed(call->node))
-        refuse_sealed(call);
-    else /* A read uses the stack, because the call's arena would have to be wiped. */
-        execute_request(call, a->verb == SECRET_GET ? &of_read : call->secret);
+        refuse_sealed(call, w);
+    else
+        execute_request(call, w);
 }
 
-void secrets_on_committed(struct call_request *request)
+void secrets_on_committed(struct call_request *request, struct secret_work *w)
 {
-    struct call *call = request->call;
-    conn_mark_sensitive(call->conn);
-    if (call->secret->step == STEP_WRITE)
-        on_written(call, call->secret);
+    conn_mark_sensitive(request->call->conn);
+    if (w->step == STEP_WRITE)
+        on_written(request->call, w);
     else
         call_resume(request);
 }
 
 /* ---- REST ---- */
 
+struct rest_secret {
+    struct call_request request; /* Must be first, because the request is cast to this struct. */
+    struct call_resource resources[2];
+    struct secret_work *work;
+};
+
 static void run_write(struct call_request *request)
 {
-    secrets_execute_request(request->call);
+    secrets_execute_request(request->call, NULL, &((struct rest_secret *)request)->work);
 }
 
 static void committed(struct call_request *request, const struct reply *reply)
 {
     (void)reply;
-    secrets_on_committed(request);
+    secrets_on_committed(request, ((struct rest_secret *)request)->work);
 }
 
 static void refused(struct call_request *request, enum err e)
 {
-    fail_request(request->call, e);
+    secrets_refuse(request->call, e, NULL);
 }
 
 static const struct call_ops write_ops = { .run = run_write,
@@ -695,8 +708,9 @@ static void submit_write(struct call *call)
 {
     enum secret_verb verb = call->rest->secret->verb;
     struct span key = call->rest->request.range.key;
-    struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
-    struct call_resource *resources = ARENA_ARRAY(&call->arena, struct call_resource, 2);
+    struct rest_secret *s = ARENA_NEW(&call->arena, struct rest_secret);
+    struct call_request *request = &s->request;
+    struct call_resource *resources = s->resources;
     resources[0] = call_acl_resource_for_key(CALL_READ, key);
     resources[1] = call_acl_resource_for_key(verb == SECRET_REMOVE ? CALL_DELETE : CALL_PUT, key);
     *request = (struct call_request){ .ops = &write_ops,
@@ -722,5 +736,5 @@ void secrets_on_rest_reply(struct call *call, const struct reply *reply)
     else if (writes)
         submit_write(call);
     else
-        secrets_execute_request(call);
+        secrets_execute_request(call, NULL, &(struct secret_work *){ NULL });
 }

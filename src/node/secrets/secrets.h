@@ -21,6 +21,7 @@ struct subsystem;
 struct reply;
 struct secret_answer;
 struct secret_ask;
+struct secret_work;
 struct txn;
 
 extern const struct subsystem secrets_subsystem;
@@ -189,18 +190,19 @@ void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *c
  * the namespace and the path. Such a secret keeps Vault's retention rules. */
 #define SECRETS_IMPORT_MARK "confman/vault/data/%s/imported/%s"
 
-/* Callbacks for the API-specific parts of a secrets request. An API installs them in
- * call->secret_responder. */
+/* Callbacks for the API-specific parts of a secrets request. */
 struct secrets_responder {
     void (*result)(struct call *call, struct secret_answer *a);
-    void (*error)(struct call *call, enum err e, const char *detail);
+    void (*error)(struct call *call, enum err e);
     /* Returns the store key of the request's mount record. */
     struct span (*mount_key)(struct call *call);
 };
 
 /* Executes the secret operation in call->rest->secret: responds from the current state, or commits
- * a write. */
-void secrets_execute_request(struct call *call);
+ * a write. `responder` is NULL for REST. *state starts as NULL, and the caller keeps it between the
+ * runs of one request. */
+void secrets_execute_request(struct call *call, const struct secrets_responder *responder,
+                             struct secret_work **state);
 /* Called when a write by secrets_execute_request has been applied. Responds, or runs the request
  * again if the write only created a missing encryption key. */
-void secrets_on_committed(struct call_request *request);
+void secrets_on_committed(struct call_request *request, struct secret_work *state);

@@ -118,19 +118,19 @@ static struct span token_user_name(struct vault_work *w, const struct bearer_tok
                                 basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
 }
 
-/* Sets call->token_owner, which groups tokens for rate limits and audit searches. Only a token with
+/* Sets call->caller.owner, which groups tokens for rate limits and audit searches. Only a token with
  * its own policy list gets an owner.
  *
  * The owner is the token's user or, if it has none, the login that the token descends from. The
  * token's name would not do, because a client can create tokens with any name. */
 static void set_token_owner(struct vault_work *w, const struct bearer_token *t)
 {
-    if (!t->chosen || w->call->token_owner)
+    if (!t->chosen || w->call->caller.owner)
         return;
     struct bearer_token login = t->user.len ? *t : vault_find_ancestor_login_token(w, t);
     struct span *owner = ARENA_NEW(&w->call->arena, struct span);
     *owner = arena_copy(&w->call->arena, t->user.len ? t->user : token_user_name(w, &login));
-    w->call->token_owner = owner;
+    w->call->caller.owner = owner;
 }
 
 void vault_set_caller(struct vault_work *w, const struct bearer_token *t)

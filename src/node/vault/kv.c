@@ -77,14 +77,14 @@ static bool respond_missing(struct vault_work *w)
     return w->request.method != VAULT_GET || vault_fail_not_found(w);
 }
 
-static void on_error(struct call *call, enum err e, const char *detail)
+static void on_error(struct call *call, enum err e)
 {
     if (e == ERR_SECRET_VERSION && !call->rest->secret->has_check)
-        detail = "check-and-set parameter required for this call";
-    if (e == ERR_SECRET_NOT_FOUND)
+        call_refuse_http(call, e, "check-and-set parameter required for this call");
+    else if (e == ERR_SECRET_NOT_FOUND)
         vault_run_handler(call_vault(call), respond_missing);
     else
-        call_refuse_http(call, e, detail);
+        call_refuse_http(call, e, NULL);
 }
 
 static struct span mount_key(struct call *call)
@@ -95,9 +95,8 @@ static struct span mount_key(struct call *call)
 bool vault_dispatch_to_secret_store(struct vault_work *w, struct secret_ask *ask)
 {
     static const struct secrets_responder responder = { on_result, on_error, mount_key };
-    w->call->secret_responder = &responder;
     w->rest.secret = ask;
     rest_build_secret_request(ask, w->arena, &w->rest.request);
-    w->delegated = true;
+    w->delegated = &responder;
     return false;
 }

@@ -290,7 +290,13 @@ static void encode_error_after_write(enum err e, const char *detail, struct aren
     vault_error(400, text, arena, out);
 }
 
+static struct span reason_of(const struct call *call)
+{
+    return call_vault(call)->request.reason;
+}
+
 static const struct work_ops after_write_ops = { .protocol = "vault",
+                                                 .reason = reason_of,
                                                  .problem = encode_error_after_write };
 
 static void send_answer(struct vault_work *w)
@@ -398,7 +404,8 @@ static void begin_pass(struct vault_work *w)
     w->action = NULL;
     w->out = (struct vault_answer){ 0 };
     w->all_mounts = (struct mount_table){ 0 };
-    w->waits = w->delegated = false;
+    w->waits = false;
+    w->delegated = NULL;
     w->match_steps = 0;
     w->stepped = NULL;
     w->new_token = NULL;
@@ -421,7 +428,7 @@ static void finish_pass(struct vault_work *w)
     if (w->err != ERR_OK) {
         send_error(w);
     } else if (w->delegated) {
-        secrets_execute_request(w->call);
+        secrets_execute_request(w->call, w->delegated, &w->secret);
     } else if (t.n_ops) {
         commit(w, &t);
     } else {
@@ -456,7 +463,7 @@ static void committed(struct call_request *request, const struct reply *reply)
     (void)reply;
     w->applied = true;
     if (w->delegated) {
-        secrets_on_committed(request);
+        secrets_on_committed(request, w->secret);
     } else if (w->stepped) {
         *w->stepped = true;
         w->begun = w->judged;
@@ -478,7 +485,7 @@ static void forget_lost_credential(struct vault_work *w)
         return;
     w->unproven = ERR_AUTH_TOKEN;
     principal_unref(c->who);
-    *c = (struct caller){ .ops = c->ops, .confirmed = true };
+    *c = (struct caller){ .ops = c->ops, .owner = c->owner, .confirmed = true };
     call_set_request_user_from_login(&w->pipeline);
 }
 
@@ -602,9 +609,9 @@ static void on_authenticated(struct call *call)
         submit(w, local);
 }
 
-static const struct work_ops vault_api_ops = { .protocol = "vault",
-                                               .known = on_authenticated,
-                                               .problem = vault_problem };
+static const struct work_ops vault_api_ops = {
+    .protocol = "vault", .known = on_authenticated, .reason = reason_of, .problem = vault_problem
+};
 
 static void begin_request(struct call *call, const struct http_request *r, bool native)
 {
@@ -623,10 +630,10 @@ static void begin_request(struct call *call, const struct http_request *r, bool 
                      ? ERR_BODY_TOO_LARGE
                      : vault_request_read(r, native, w->arena, &w->request, &detail);
     if (e != ERR_OK) {
+        w->request.reason = SPAN_NONE; /* It may not have been cut to its limit yet. */
         call_refuse_http(call, e, detail);
         return;
     }
-    call->vault_reason = w->request.reason.len ? &w->request.reason : NULL;
     w->rest.confirm_deletions = w->request.confirm_deletions;
     if (!http_header_find(r, "x-vault-token", &w->caller.text) ||
         !span_starts(w->caller.text, SPAN(BEARER_PREFIX)))

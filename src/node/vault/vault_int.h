@@ -113,7 +113,9 @@ struct vault_work {
     /* by_policy: a Vault policy allows the request. sudo: the caller has the sudo capability. Both
      * are true for root. */
     bool by_policy, sudo;
-    bool delegated;
+    /* Set while node/secrets executes the request; `secret` is that module's state. */
+    const struct secrets_responder *delegated;
+    struct secret_work *secret;
     bool applied;   /* the write of the current pass was applied */
     bool caught_up; /* this region has caught up with the home region during the request */
     /* Points to a flag to set when the pending write is applied. NULL if that write is the final
