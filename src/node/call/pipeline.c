@@ -81,12 +81,19 @@ bool member_can_handle_unseal_request(const struct node *n)
             !cluster_is_catching_up_after_join(n) && n->machine.applied_index > 0);
 }
 
+static bool is_ready(const struct call_request *request)
+{
+    const struct node *n = request->call->node;
+    if (request->admits_first && !request->call->current)
+        return cluster_auth_is_loaded(n) && !cluster_is_catching_up_after_join(n);
+    return request->unseals ? member_can_handle_unseal_request(n) : cluster_can_serve_reads(n);
+}
+
 static enum err authenticate(struct call_request *request)
 {
     struct call *call = request->call;
     struct request who = { .type = REQUEST_TXN };
-    if (!(request->unseals ? member_can_handle_unseal_request(call->node)
-                           : cluster_can_serve_reads(call->node)))
+    if (!is_ready(request))
         return ERR_UNHEALTHY;
     enum err e = request->credential_error ? request->credential_error : identify(request, &who);
     if (e != ERR_OK && !request->credential_optional)
@@ -190,12 +197,14 @@ enum err call_check_corrupt_alarm(const struct call *call)
 
 /* True if the request counts against the rate limit of the prefix that contains item.key. It counts
  * only if the caller has some permission on or under the key, so that nobody can use up another
- * team's limit. The pipeline has authorized the item, so only CALL_ANYONE and CALL_USER need a
- * lookup here. */
+ * team's limit. Unless it admits first, the pipeline has authorized the item, so only CALL_ANYONE
+ * and CALL_USER need a lookup here. */
 static bool counts_against_prefix(const struct call_request *request, struct call_resource item)
 {
     struct node *n = request->call->node;
     struct auth_permission part;
+    if (request->admits_first)
+        return item.verb == CALL_READ && call_may_access_list_item(request, item);
     if ((item.verb != CALL_ANYONE && item.verb != CALL_USER) || !item.key.len)
         return true;
     if (call_may_access_list_item(
@@ -223,6 +232,17 @@ enum err call_apply_rate_limits(struct call_request *request)
     enum err e = admit_key_access(call, request->user, keys, n_keys);
     call->admitted = e == ERR_OK;
     return e;
+}
+
+/* Authorizes an anonymous caller before the read barrier, so that a refusal need not wait. A newer
+ * state could not give such a caller more permissions. */
+static enum err check_before_barrier(struct call_request *request)
+{
+    bool anonymous = request->auth_enabled && !request->user.len;
+    if (!request->admits_first)
+        return anonymous && !request->ops->describe ? authorize(request) : ERR_OK;
+    enum err e = anonymous ? authorize(request) : ERR_OK;
+    return e == ERR_OK ? call_apply_rate_limits(request) : e;
 }
 
 enum err call_charge_write_to_rate_limits(struct call_request *request,
@@ -262,10 +282,8 @@ static void advance(struct call_request *request)
         return;
     audit_begin_attempt(request->call);
     enum err e = authenticate(request);
-    /* Authorize an anonymous caller before the read barrier, so that a refusal need not wait. A
-     * newer state could not give such a caller more permissions. */
-    if (e == ERR_OK && request->auth_enabled && !request->user.len && !request->ops->describe)
-        e = authorize(request);
+    if (e == ERR_OK)
+        e = check_before_barrier(request);
     if (e == ERR_OK) {
         route(request);
         if (!pass_barrier(request, request->consistency,

@@ -174,6 +174,10 @@ struct call_request {
     /* If set, a write with the server's own permissions (REQUEST_BY_NODE) keeps its `author` field.
      * By default, call_commit replaces the author with the caller. */
     bool keeps_author;
+    /* If true, the request is admitted before its read barrier, as a read of the store is. It then
+     * counts against its user's rate limit even if it is denied, which slows down guessing. It also
+     * waits for a member that is replaying its log. */
+    bool admits_first;
     bool is_login; /* True for a login, which the rate limits of old releases do not count. */
     /* For a protocol that authorizes by its own rules: the key whose prefix limits apply in place
      * of those of `resources`. May be NULL. */

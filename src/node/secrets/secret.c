@@ -680,10 +680,25 @@ void secrets_on_committed(struct call_request *request, struct secret_work *w)
 struct rest_secret {
     struct call_request request; /* Must be first, because the request is cast to this struct. */
     struct call_resource resources[2];
+    bool readable; /* The caller may read the key, and this member can serve it. */
     struct secret_work *work;
 };
 
-static void run_write(struct call_request *request)
+/* What keeps the key from being read is reported before a missing permission to write. */
+static enum err describe(struct call_request *request)
+{
+    struct rest_secret *s = (struct rest_secret *)request;
+    struct call *call = request->call;
+    if (s->readable)
+        return ERR_OK;
+    enum err e = call_authorize_kv_request(call, &call->rest->request);
+    if (e == ERR_OK)
+        e = machine_check_read_is_available(&call->node->machine, &call->rest->request);
+    s->readable = e == ERR_OK;
+    return e;
+}
+
+static void run(struct call_request *request)
 {
     secrets_execute_request(request->call, NULL, &((struct rest_secret *)request)->work);
 }
@@ -694,47 +709,58 @@ static void committed(struct call_request *request, const struct reply *reply)
     secrets_on_committed(request, ((struct rest_secret *)request)->work);
 }
 
+/* A failed read has the error text of REST in gRPC too, like any other read of the store. */
 static void refused(struct call_request *request, enum err e)
 {
-    secrets_refuse(request->call, e, NULL);
+    if (request->call->admitted && !((struct rest_secret *)request)->readable && e != ERR_NO_LEADER)
+        call_fail(request->call, e);
+    else
+        secrets_refuse(request->call, e, NULL);
 }
 
-static const struct call_ops write_ops = { .run = run_write,
-                                           .committed = committed,
-                                           .refused = refused };
-
-/* The permission to write is checked first, so that nobody else makes the server create keys. */
-static void submit_write(struct call *call)
+/* The permission to write is checked before the request runs, so that nobody else makes the server
+ * create keys. */
+static void submit(struct call *call)
 {
-    enum secret_verb verb = call->rest->secret->verb;
+    static const struct call_ops ops = {
+        .describe = describe, .run = run, .committed = committed, .refused = refused
+    };
+    bool writes = !http_method_in_list("GET, HEAD", call->http.method);
+    bool removes = call->rest->secret->verb == SECRET_REMOVE;
     struct span key = call->rest->request.range.key;
     struct rest_secret *s = ARENA_NEW(&call->arena, struct rest_secret);
-    struct call_request *request = &s->request;
-    struct call_resource *resources = s->resources;
-    resources[0] = call_acl_resource_for_key(CALL_READ, key);
-    resources[1] = call_acl_resource_for_key(verb == SECRET_REMOVE ? CALL_DELETE : CALL_PUT, key);
-    *request = (struct call_request){ .ops = &write_ops,
-                                      .resources = resources,
-                                      .n_resources = 2,
-                                      .consistency = CALL_LOCAL,
-                                      .writes = true,
-                                      .unmetered = true };
-    call_submit(call, request);
+    s->resources[0] = call_acl_resource_for_key(CALL_READ, key);
+    s->resources[1] = call_acl_resource_for_key(removes ? CALL_DELETE : CALL_PUT, key);
+    s->request = (struct call_request){ .ops = &ops,
+                                        .resources = s->resources,
+                                        .n_resources = writes ? 2 : 1,
+                                        .consistency = CALL_STRICT,
+                                        .writes = writes,
+                                        .admits_first = true };
+    call_submit(call, &s->request);
 }
 
-/* The read of the secret's key has passed the read barrier, and was authorized and admitted. */
-void secrets_on_rest_reply(struct call *call, const struct reply *reply)
+/* Three requests are plain store operations, and read nothing twice. A list is a range read, which
+ * the store filters and splits into steps. The status and unsealing must work on a member that the
+ * pipeline does not count as ready. */
+void secrets_handle_rest(struct call *call)
 {
     enum secret_verb verb = call->rest->secret->verb;
-    bool writes = !http_method_in_list("GET, HEAD", call->http.method) && verb != SECRET_UNSEAL;
+    if (verb == SECRET_LIST || verb == SECRET_STATUS || verb == SECRET_UNSEAL)
+        call_send_rest_to_store(call);
+    else
+        submit(call);
+}
+
+void secrets_on_rest_reply(struct call *call, const struct reply *reply)
+{
+    struct secret_work *work = NULL;
     if (reply->err != ERR_OK)
         call_answer_rest(call, reply);
     else if (cluster_is_catching_up_after_join(call->node)) /* A status is read without a state. */
         call_end(call, ERR_UNHEALTHY);
-    else if (verb == SECRET_LIST) /* Names are not sealed. */
+    else if (call->rest->secret->verb == SECRET_LIST) /* Names are not sealed. */
         respond_list(call, &reply->range);
-    else if (writes)
-        submit_write(call);
     else
-        secrets_execute_request(call, NULL, &(struct secret_work *){ NULL });
+        secrets_execute_request(call, NULL, &work);
 }

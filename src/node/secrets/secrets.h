@@ -39,7 +39,8 @@ struct referenced_secret;
 /* Like secrets_read_for_reference, but writes no audit record, because a stream audits the secrets
  * when it sends them. `s` holds both the arguments and the results. */
 enum err secrets_read_for_stream(struct call *call, struct referenced_secret *s) MUST_CHECK;
-/* Executes a request of /v1/secrets or /v1/seal, once the read of its key is authorized. */
+void secrets_handle_rest(struct call *call); /* starts a request of /v1/secrets or /v1/seal */
+/* Receives the store's reply to a list, a status request or an unseal request. */
 void secrets_on_rest_reply(struct call *call, const struct reply *reply);
 
 /* ---- lockbox.c: encrypts the private keys of the mesh CA and the cluster CA ---- */

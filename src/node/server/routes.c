@@ -36,7 +36,7 @@ static const struct rest_handler
     on_store       = { .start = call_send_rest_to_store, .catches_up = true,
                        .answering = polling_clients_record_config_read },
     on_transaction = { .start = call_send_rest_to_store, .replied = transaction_on_rest_reply },
-    on_secrets     = { .start = call_send_rest_to_store, .replied = secrets_on_rest_reply },
+    on_secrets     = { .start = secrets_handle_rest, .replied = secrets_on_rest_reply },
     on_audit       = { .start = call_send_rest_to_store, .replied = audit_log_run_search },
     on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },
     on_batches     = { .start = batches_handle_rest },

@@ -118,8 +118,8 @@ static struct span token_user_name(struct vault_work *w, const struct bearer_tok
                                 basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
 }
 
-/* Sets call->caller.owner, which groups tokens for rate limits and audit searches. Only a token with
- * its own policy list gets an owner.
+/* Sets the caller's owner, which groups tokens for rate limits and audit searches. Only a token
+ * with its own policy list gets an owner.
  *
  * The owner is the token's user or, if it has none, the login that the token descends from. The
  * token's name would not do, because a client can create tokens with any name. */

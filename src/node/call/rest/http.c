@@ -454,8 +454,10 @@ void call_dispatch_rest(struct call *call)
         call->staleness_ms = call->rest->staleness_ms;
     }
     call->handler.ops = &call_http_ops;
-    if (call->rest->secret)
+    if (call->rest->secret) {
         conn_mark_sensitive(call->conn);
+        slow_log_record_request_key(call, &call->rest->request);
+    }
     call->rest->flags = config_get_flag_cache(call->node);
     struct span environment;
     const struct fval *unused;
@@ -499,13 +501,13 @@ static bool validates_on_old_state(const struct call *call)
 }
 
 /* True if a read asks for the latest state, and must wait for a read index before its handler
- * starts. Reads of the store wait in call_dispatch. */
+ * starts. Reads of the store and of secrets wait later. */
 static bool wants_latest_local_view(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
     if (!call_consistency_needs_read_index(call) || rest_request_modifies_state(rest, &call->http))
         return false;
-    return handler_of(call)->start != call_send_rest_to_store ||
+    return (handler_of(call)->start != call_send_rest_to_store && !rest->secret) ||
            rest->request.type == REQUEST_STATUS;
 }
 
