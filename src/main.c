@@ -25,6 +25,8 @@ static int docs(const char *what)
 {
     if (strcmp(what, "verbs") == 0)
         return cli_print_commands_tsv();
+    if (strcmp(what, "requests") == 0)
+        return cli_print_requests_tsv();
     if (strcmp(what, "cli") == 0)
         return cli_print_markdown_docs();
     if (strcmp(what, "upgrade-steps") == 0)

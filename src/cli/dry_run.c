@@ -12,6 +12,7 @@
 #include "cli/contexts.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "cli/request.h"
 
 enum { DETAIL_BYTES = 512, FILE_START_BYTES = 16 << 10 };
 
@@ -248,6 +249,11 @@ int dry_run_print_server_response(struct span json)
 
 /* ---- running a verb ---- */
 
+static int run(const struct options *o, struct arena *arena)
+{
+    return o->verb->run ? o->verb->run(o, arena) : request_run(o, arena);
+}
+
 /* Runs the verb with its writes intercepted. Returns EXIT_DRY_RUN if the verb tried to write, and
  * otherwise the verb's own exit status. */
 static int run_dry(const struct options *o, struct arena *arena, bool confirming)
@@ -256,7 +262,7 @@ static int run_dry(const struct options *o, struct arena *arena, bool confirming
     state.confirming = confirming;
     state.reported = false;
     state.detail[0] = 0;
-    int status = o->verb->run(o, arena);
+    int status = run(o, arena);
     state.options = NULL;
     json_decref(state.changes);
     state.changes = NULL;
@@ -332,7 +338,7 @@ int cli_run_or_dry_run_command(const struct options *o, struct arena *arena)
 {
     bool prompts = cli_needs_confirmation(o) && (o->verb->risk || destroys(o));
     if (!o->dry_run && !prompts)
-        return o->verb->run(o, arena);
+        return run(o, arena);
     /* Do a dry run also before asking for confirmation, so that the user is not asked to confirm a
      * request that would fail. */
     int status = run_dry(o, arena, !o->dry_run);
@@ -341,5 +347,5 @@ int cli_run_or_dry_run_command(const struct options *o, struct arena *arena)
     if (o->dry_run)
         return EXIT_DONE;
     status = cli_prompt_confirmation(o);
-    return status == EXIT_DONE ? o->verb->run(o, arena) : status;
+    return status == EXIT_DONE ? run(o, arena) : status;
 }

@@ -344,3 +344,12 @@ void help_print_commands_tsv(const struct cli_command *const *commands)
             putchar('\n');
         }
 }
+
+void help_print_requests_tsv(const struct cli_command *const *commands)
+{
+    for (; *commands; commands++)
+        for (const struct cli_verb *v = (*commands)->verbs; v && v->usage; v++)
+            if (v->path)
+                printf("%s%s%.*s\t%s\t%s\t%s\n", (*commands)->name, verb_name_length(v) ? " " : "",
+                       verb_name_length(v), v->usage, v->method, v->path, v->body ? v->body : "");
+}

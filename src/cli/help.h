@@ -15,3 +15,5 @@ void help_print_command(const struct cli_command *c, const char *const *words, i
  * it takes --dry-run, whether it takes --yes, and options. An option that takes a value ends with
  * "=". */
 void help_print_commands_tsv(const struct cli_command *const *commands);
+/* Prints a line for each verb whose row has a REST request: its name, method, path and body. */
+void help_print_requests_tsv(const struct cli_command *const *commands);

@@ -30,6 +30,7 @@ struct cli_option {
     const char *text;
     /* Space-separated names of the options that cannot be combined with this option. */
     const char *excludes;
+    bool sends_zero; /* 0 is a value for the server, and does not ask for the default (request.h) */
 };
 
 /* What a verb does to the cluster's data, or to the user's contexts and logins. */
@@ -41,6 +42,8 @@ enum verb_effect {
 };
 
 struct options;
+struct cli_request;
+struct json_t;
 
 struct cli_verb {
     /* The usage string. Its leading lower-case words are the verb's name. A command without
@@ -49,10 +52,20 @@ struct cli_verb {
      * that follows "--". An argument named VALUE or ELEMENT may start with a dash. */
     const char *usage;
     enum verb_effect effect;
-    /* Returns the exit status. The number of arguments has been checked against the usage. */
+    /* Returns the exit status. The number of arguments has been checked against the usage. NULL
+     * for a verb that only sends its request and prints the response. */
     int (*run)(const struct options *o, struct arena *arena);
     const char *text; /* the subcommand's help text; NULL if the command has no subcommands */
     const struct cli_option *options[VERB_OPTIONS_MAX];
+    /* The verb's REST request; request.h has the syntax. `body` may be NULL. */
+    const char *method, *path, *body;
+    /* Checks the arguments, or adds to the request what the row cannot express. Returns an exit
+     * status. May be NULL. */
+    int (*prepare)(const struct options *o, struct cli_request *r);
+    /* Without --output json, `print` prints the response, or else the verb prints the line `says`,
+     * in which {name} stands for a field of the response. */
+    void (*print)(const struct json_t *answer);
+    const char *says;
     /* Names of options that this verb ignores with a warning instead of rejecting them (see
      * cli_command.ignores). */
     const char *ignores;
@@ -75,6 +88,7 @@ struct cli_verb {
     bool anonymous;
     /* The verb calls cli_prompt_confirmation itself, once it knows what it would destroy. */
     bool confirms;
+    bool patient;  /* the request may take minutes, so the verb waits longer than --timeout */
     bool forwards; /* the verb's etcd requests are forwarded to the home region of their keys */
 };
 

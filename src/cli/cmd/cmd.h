@@ -9,6 +9,7 @@
 int cli_run(int argc, char **argv);
 int cli_print_markdown_docs(void); /* prints docs/reference/cli.md */
 int cli_print_commands_tsv(void);  /* prints the verbs and their options, for tests */
+int cli_print_requests_tsv(void);  /* prints the verbs' REST requests, for tests */
 int cli_print_man_page(void);      /* prints the commands' part of the man page */
 
 /* True for the commands that need no running confman server: `snapshot status`, `snapshot verify`,

@@ -88,6 +88,12 @@ int cli_print_commands_tsv(void)
     return EXIT_DONE;
 }
 
+int cli_print_requests_tsv(void)
+{
+    help_print_requests_tsv(cli_commands);
+    return EXIT_DONE;
+}
+
 int cli_print_man_page(void)
 {
     help_print_man(cli_commands);

@@ -1,16 +1,13 @@
 /* `confman service-account`: programs with a key of ours, over the REST door. */
 #include <string.h>
 #include <time.h>
-#include "base/check.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
-
-enum { PATH_BYTES = 256 };
 
 static void time_cell(struct table *t, const json_t *key, const char *name)
 {
@@ -58,29 +55,9 @@ static void print_account(const json_t *a)
         table_print(columns, "  KEY       MADE                  ENDS", keys, key_cells);
 }
 
-static int print_answer(struct span answer, const char *verb)
+static void print_accounts(const json_t *answer)
 {
-    char why[JSONR_WHY_MAX];
-    json_t *json;
-    if (jsonr_parse_file_contents(answer, false, &json, why) != ERR_OK)
-        return cli_report_malformed_response();
-    if (*jsonr_get_string(json, "key"))
-        puts(jsonr_get_string(json, "key")); /* this once */
-    else if (strcmp(verb, "list") == 0)
-        table_print(account_columns, NULL, json_object_get(json, "service_accounts"),
-                    account_cells);
-    else if (strcmp(verb, "show") == 0)
-        print_account(json);
-    else
-        puts("OK");
-    json_decref(json);
-    return EXIT_DONE;
-}
-
-static void write_key(const struct options *o, struct buf *out)
-{
-    buf_format(out, "{\"ttl_s\":%lld,\"grace_s\":%lld}", (long long)option_number(o, "key-ttl"),
-               (long long)option_number_if_declared(o, "grace"));
+    table_print(account_columns, NULL, json_object_get(answer, "service_accounts"), account_cells);
 }
 
 /* *out: the account, or NULL if there is none. */
@@ -190,48 +167,26 @@ static void write_account(const struct options *o, const json_t *stored, struct 
     jsonw_object_end(&w);
 }
 
-/* Leaves `put_body` empty unless the account has to be written with PUT. */
-static int set_account(const struct options *o, const char *name, struct buf *put_body)
+static int run_set(const struct options *o, struct arena *arena)
 {
-    json_t *stored;
+    struct cli_request put;
+    json_t *stored = NULL;
     bool replaces = option_text(o, "roles") && option_given(o, "disabled");
-    int status = check_account(o, name, !replaces || option_flag(o, "disabled"), &stored);
+    int status = request_open(o, arena, &put);
+    if (status == EXIT_DONE)
+        status = check_account(o, o->args[1], !replaces || option_flag(o, "disabled"), &stored);
     cli_clear_session_token_unless_user_set(o);
-    if (status != EXIT_DONE)
-        return status;
-    if (!replaces)
-        status = update_account(o, name, &replaces);
-    if (replaces) {
-        write_account(o, stored, put_body);
-        status = EXIT_DONE;
+    bool checked = status == EXIT_DONE;
+    if (checked && !replaces)
+        status = update_account(o, o->args[1], &replaces);
+    if (checked && replaces) {
+        write_account(o, stored, &put.body);
+        cli_clear_session_token_unless_user_set(o);
+        status = request_send(o, &put, NULL);
     }
     json_decref(stored);
+    request_close(&put);
     return status;
-}
-
-/* "VERB NAME", "key VERB NAME [ID]", and what they ask for. */
-static const struct verb {
-    const char *word, *key; /* key: the second word */
-    int args;
-    const char *method, *query;
-    enum { NOTHING, ACCOUNT, KEY } body;
-} verbs[] = {
-    { "list", NULL, 1, "GET", "", NOTHING },
-    { "show", NULL, 2, "GET", "", NOTHING },
-    { "set", NULL, 2, "PUT", "", ACCOUNT },
-    { "delete", NULL, 2, "DELETE", "", NOTHING },
-    { "key", "add", 3, "POST", "?action=key", KEY },
-    { "key", "rotate", 3, "POST", "?action=rotate", KEY },
-    { "key", "revoke", 4, "DELETE", "?key=", NOTHING },
-};
-
-static const struct verb *find(const struct options *o)
-{
-    for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++)
-        if (strcmp(o->args[0], verbs[i].word) == 0 && o->n_args == verbs[i].args &&
-            (!verbs[i].key || strcmp(o->args[1], verbs[i].key) == 0))
-            return &verbs[i];
-    return NULL;
 }
 
 /* Names and ids are what the server takes: letters, digits and hyphens. */
@@ -242,40 +197,15 @@ static bool plain(const char *name)
                strlen(name);
 }
 
-static int run_account(const struct options *o, struct arena *arena)
+static int check_names(const struct options *o, struct cli_request *r)
 {
-    char path[PATH_BYTES];
-    struct span answer = SPAN_NONE;
-    struct buf body;
-    const struct verb *v = find(o);
-    (void)arena;
-    CHECK(v);
-    const char *name = v->args > 1 ? o->args[v->key ? 2 : 1] : "";
-    const char *id = v->args == 4 ? o->args[3] : "";
-    if ((v->args > 1 && !plain(name)) || (v->args == 4 && !plain(id)))
+    const char *const *names = &o->args[strcmp(o->args[0], "key") == 0 ? 2 : 1];
+    (void)r;
+    if (!plain(names[0]) || (names[1] && !plain(names[1])))
         return cli_error(EXIT_USAGE, "service-account: %s has 1 to 60 letters, digits and hyphens",
-                         plain(name) ? "a key ID" : "a name");
-    snprintf(path, sizeof(path), "/v1/service-accounts%s%s%s%s", *name ? "/" : "", name, v->query,
-             id);
-    buf_open(&body, &cli_heap);
-    if (v->body == KEY)
-        write_key(o, &body);
-    int status = v->body == ACCOUNT ? set_account(o, name, &body) : EXIT_DONE;
-    if (v->body == ACCOUNT && !body.len) {
-        buf_close(&body);
-        return status;
-    }
+                         plain(names[0]) ? "a key ID" : "a name");
     cli_clear_session_token_unless_user_set(o);
-    struct client *c = client_open(o);
-    status = c ? client_http(c, v->method, path, buf_all(&body), &answer) : EXIT_UNREACHABLE;
-    if (status == EXIT_DONE && o->json)
-        printf("%.*s\n", SPAN_ARG(answer));
-    else if (status == EXIT_DONE)
-        status = print_answer(answer, v->word);
-    if (c)
-        client_close(c);
-    buf_close(&body);
-    return status;
+    return EXIT_DONE;
 }
 
 /* ---- confman service-account ---- */
@@ -294,23 +224,32 @@ static const struct cli_option opt_grace = { "grace", OPTION_SECONDS, "DURATION"
                                                      "(default: 0)" };
 
 static const struct cli_verb service_account_verbs[] = {
-    { "list", VERB_READS, run_account, .text = "list accounts" },
-    { "show NAME", VERB_READS, run_account,
+    { "list", VERB_READS, .method = "GET", .path = "/v1/service-accounts", .print = print_accounts,
+      .text = "list accounts" },
+    { "show NAME", VERB_READS, .method = "GET", .path = "/v1/service-accounts/$1",
+      .prepare = check_names, .print = print_account,
       .text = "show an account's roles and the IDs of its "
               "keys" },
-    { "set NAME", VERB_WRITES, run_account,
+    { "set NAME", VERB_WRITES, run_set, .method = "PUT", .path = "/v1/service-accounts/$1",
+      .prepare = check_names, .says = "OK",
       .text = "create the user service:NAME, or update it with --roles and --disabled",
       .options = { &opt_roles, &opt_disabled }, .would = "create or change service account $1" },
-    { "delete NAME", VERB_DESTROYS, run_account, .text = "delete an account",
+    { "delete NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/service-accounts/$1",
+      .prepare = check_names, .says = "OK", .text = "delete an account",
       .would = "delete service account $1 with all its keys" },
-    { "key add NAME", VERB_WRITES, run_account, .text = "create a key, and print it once",
-      .options = { &opt_key_ttl }, .would = "add a key to service account $2" },
-    { "key rotate NAME", VERB_DESTROYS, run_account,
+    { "key add NAME", VERB_WRITES, .method = "POST", .path = "/v1/service-accounts/$2?action=key",
+      .body = "{ttl_s=--key-ttl|0, grace_s=0}", .prepare = check_names, .says = "{key}",
+      .text = "create a key, and print it once", .options = { &opt_key_ttl },
+      .would = "add a key to service account $2" },
+    { "key rotate NAME", VERB_DESTROYS, .method = "POST",
+      .path = "/v1/service-accounts/$2?action=rotate",
+      .body = "{ttl_s=--key-ttl|0, grace_s=--grace|0}", .prepare = check_names, .says = "{key}",
       .text = "create a key, and revoke the account's previous keys",
       .options = { &opt_key_ttl, &opt_grace },
       .would = "replace all keys of service account $2 with a new one" },
-    { "key revoke NAME ID", VERB_DESTROYS, run_account, .text = "revoke a key",
-      .would = "revoke key $3 of service account $2" },
+    { "key revoke NAME ID", VERB_DESTROYS, .method = "DELETE",
+      .path = "/v1/service-accounts/$2?key=$3", .prepare = check_names, .says = "OK",
+      .text = "revoke a key", .would = "revoke key $3 of service account $2" },
     { 0 },
 };
 

@@ -1,9 +1,9 @@
 /* `confman auth can-i`. */
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 
 static void print_field(const json_t *answer, const char *before, const char *name)
 {
@@ -17,19 +17,8 @@ static void print_field(const json_t *answer, const char *before, const char *na
  * EXIT_REFUSED, because exit status 1 is reserved for the answer "no". */
 int cli_run_can_i_command(const struct options *o, struct arena *arena)
 {
-    struct buf path;
-    json_t *answer = NULL;
-    buf_open(&path, arena->alloc);
-    buf_text(&path, "/v1/can-i");
-    path_query(&path, "user", o->args[1]);
-    path_query(&path, "verb", o->args[2]);
-    path_query(&path, "resource", o->args[3]);
-    path_query(&path, "kind", option_text(o, "kind"));
-    path_query(&path, "environment", option_text(o, "environment"));
-    path_query(&path, "namespace", option_text(o, "namespace"));
-    path_query(&path, "services", option_text(o, "services"));
-    int status = door_read(o, "GET", &path, SPAN_NONE, &answer);
-    buf_close(&path);
+    json_t *answer;
+    int status = request_read(o, arena, &answer);
     if (status == EXIT_DONE && !json_is_boolean(json_object_get(answer, "allowed")))
         status = cli_error(EXIT_UNREACHABLE, "auth can-i: the server's response is not valid");
     if (status != EXIT_DONE) {

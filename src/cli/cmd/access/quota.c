@@ -1,40 +1,36 @@
 /* `confman quota`: over the REST door, for etcd's API has no such thing. */
 #include <string.h>
-#include "cli/client.h"
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
 
 enum { PATH_BYTES = 4096 };
 
-/* The path's last word may be any bytes that a shell can give. */
-static bool path_of(const char *kind, const char *name, char *out)
+static int check_length(const struct options *o, struct cli_request *r)
 {
-    struct buf word;
-    buf_open(&word, &cli_heap);
-    path_add(&word, name, "");
-    int n = snprintf(out, PATH_BYTES, "/v1/quotas/%s/%.*s", kind, SPAN_ARG(buf_all(&word)));
-    buf_close(&word);
-    return n < PATH_BYTES;
+    return r->path.len < PATH_BYTES
+               ? EXIT_DONE
+               : cli_error(EXIT_USAGE, "quota %s: the name is too long", o->args[0]);
 }
 
+/* A limit may have 19 digits. Such a number is read as text, so it is copied, not converted. */
 static void limit_cell(struct table *t, const json_t *quota, const char *name, const char *used)
 {
-    long long max = jsonr_get_integer(quota, name);
-    char text[64] = "-";
+    const json_t *max = json_object_get(quota, name);
     const json_t *now = used ? json_object_get(quota, used) : NULL;
-    if (now && max)
-        snprintf(text, sizeof(text), "%lld/%lld", (long long)json_integer_value(now), max);
-    else if (now)
-        snprintf(text, sizeof(text), "%lld", (long long)json_integer_value(now));
-    else if (max)
-        snprintf(text, sizeof(text), "%lld", max);
-    table_add_cell(t, "%s", text);
+    bool limited = json_is_string(max) || json_integer_value(max);
+    struct buf *cell = table_add_cell_buffer(t);
+    if (now)
+        buf_format(cell, "%lld%s", (long long)json_integer_value(now), limited ? "/" : "");
+    if (limited)
+        jsonr_write_lossless(max, cell);
+    else if (!now)
+        buf_text(cell, "-");
 }
 
 static void quota_cells(struct table *t, const json_t *quota)
@@ -51,9 +47,8 @@ static void quota_cells(struct table *t, const json_t *quota)
     table_add_cell(t, "%s%s", json_is_object(name) ? "base64:" : "", text ? text : "");
 }
 
-static int print_list(struct span answer)
+static void print_list(const json_t *answer)
 {
-    char why[JSONR_WHY_MAX];
     static const struct column columns[] = {
         { "KIND", .pipe = "%-7s" },
         { "KEYS", .pipe = " %-22s" },
@@ -63,29 +58,7 @@ static int print_list(struct span answer)
         { "NAME", .pipe = " %s" },
         { 0 },
     };
-    json_t *json;
-    if (jsonr_parse_file_contents(answer, false, &json, why) != ERR_OK)
-        return cli_report_malformed_response();
-    table_print(columns, TABLE_HEADINGS, json_object_get(json, "quotas"), quota_cells);
-    json_decref(json);
-    return EXIT_DONE;
-}
-
-static int ask(const struct options *o, const char *method, const char *path, struct span body,
-               bool list)
-{
-    struct client *c = client_open(o);
-    struct span answer = SPAN_NONE;
-    int status = c ? client_http(c, method, path, body, &answer) : EXIT_UNREACHABLE;
-    if (status == EXIT_DONE && o->json)
-        printf("%.*s\n", SPAN_ARG(answer));
-    else if (status == EXIT_DONE && list)
-        status = print_list(answer);
-    else if (status == EXIT_DONE)
-        puts("OK");
-    if (c)
-        client_close(c);
-    return status;
+    table_print(columns, TABLE_HEADINGS, json_object_get(answer, "quotas"), quota_cells);
 }
 
 /* `set` replaces the whole quota. Names the limits that it removes because no option repeats them;
@@ -114,56 +87,30 @@ static void warn_of_removed(const struct options *o, const json_t *stored)
     }
 }
 
-static int set_quota(const struct options *o, const char *path)
+static int run_set(const struct options *o, struct arena *arena)
 {
-    char body[200];
+    struct cli_request r;
     struct buf list;
-    json_t *stored;
-    snprintf(body, sizeof(body),
-             "{\"max_keys\":%lld,\"max_bytes\":%lld,\"rate\":%lld,\"burst\":%lld}",
-             (long long)option_number(o, "max-keys"), (long long)option_number(o, "max-bytes"),
-             (long long)option_number(o, "rate"), (long long)option_number(o, "burst"));
+    json_t *stored = NULL;
     buf_open(&list, &cli_heap);
     buf_text(&list, "/v1/quotas");
-    int status = door_read(o, "GET", &list, SPAN_NONE, &stored);
+    int status = request_open(o, arena, &r);
+    if (status == EXIT_DONE)
+        status = door_read(o, "GET", &list, SPAN_NONE, &stored);
     if (status == EXIT_DONE && dry_run_is_active())
         warn_of_removed(o, stored);
     if (status == EXIT_DONE)
-        status = ask(o, "PUT", path, span_text(body), false);
+        status = request_send(o, &r, NULL);
     if (status == EXIT_DONE)
         warn_of_removed(o, stored);
-    json_decref(stored);
-    buf_close(&list);
-    return status;
-}
-
-static int set_limits(const struct options *o, struct arena *arena)
-{
-    char path[PATH_BYTES];
-    (void)arena;
-    if (!path_of(o->args[1], o->args[2], path))
-        return cli_error(EXIT_USAGE, "quota set: the name is too long");
-    int status = set_quota(o, path);
     if (status == EXIT_DONE && strcmp(o->args[1], "user") == 0)
         door_warn_if_missing(o, "/v1/users/", "user", o->args[2]);
     if (status == EXIT_DONE || status == EXIT_DRY_RUN)
         cli_warn_if_name_contains_asterisk(o->args[2]);
+    json_decref(stored);
+    buf_close(&list);
+    request_close(&r);
     return status;
-}
-
-static int delete_quota(const struct options *o, struct arena *arena)
-{
-    char path[PATH_BYTES];
-    (void)arena;
-    if (!path_of(o->args[1], o->args[2], path))
-        return cli_error(EXIT_USAGE, "quota delete: the name is too long");
-    return ask(o, "DELETE", path, SPAN_NONE, false);
-}
-
-static int list_quotas(const struct options *o, struct arena *arena)
-{
-    (void)arena;
-    return ask(o, "GET", "/v1/quotas", SPAN_NONE, true);
 }
 
 /* ---- confman quota ---- */
@@ -182,17 +129,23 @@ static const struct cli_option opt_burst = {
 };
 
 static const struct cli_verb quota_verbs[] = {
-    { "set prefix PREFIX", VERB_WRITES, set_limits,
+    { "set prefix PREFIX", VERB_WRITES, run_set, .method = "PUT", .path = "/v1/quotas/prefix/$2",
+      .body = "{max_keys|0, max_bytes|0, rate|0, burst|0}", .prepare = check_length, .says = "OK",
       .text = "limit keys, bytes or requests below a prefix",
       .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst },
       .would = "set the quota of prefix $2" },
-    { "set user NAME", VERB_WRITES, set_limits, .text = "limit a user's request rate",
+    { "set user NAME", VERB_WRITES, run_set, .method = "PUT", .path = "/v1/quotas/user/$2",
+      .body = "{max_keys|0, max_bytes|0, rate|0, burst|0}", .prepare = check_length, .says = "OK",
+      .text = "limit a user's request rate",
       .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst },
       .would = "set the quota of user $2" },
-    { "list", VERB_READS, list_quotas, .text = "list quotas and their current usage" },
-    { "delete prefix PREFIX", VERB_WRITES, delete_quota, .text = "remove the quota of a prefix",
+    { "list", VERB_READS, .method = "GET", .path = "/v1/quotas", .print = print_list,
+      .text = "list quotas and their current usage" },
+    { "delete prefix PREFIX", VERB_WRITES, .method = "DELETE", .path = "/v1/quotas/prefix/$2",
+      .prepare = check_length, .says = "OK", .text = "remove the quota of a prefix",
       .would = "delete the quota of prefix $2" },
-    { "delete user NAME", VERB_WRITES, delete_quota, .text = "remove the quota of a user",
+    { "delete user NAME", VERB_WRITES, .method = "DELETE", .path = "/v1/quotas/user/$2",
+      .prepare = check_length, .says = "OK", .text = "remove the quota of a user",
       .would = "delete the quota of user $2" },
     { 0 },
 };

@@ -2,10 +2,10 @@
 #include <string.h>
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
 
 static const struct column columns[] = {
@@ -32,18 +32,9 @@ static void batch_cells(struct table *t, const json_t *b)
     table_add_cell(t, "%lld of %lld", n, n + left);
 }
 
-static int list_batches(const struct options *o)
+static void print_batches(const json_t *answer)
 {
-    struct buf path;
-    json_t *a;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/batches");
-    int status = door_ask(o, "GET", &path, SPAN_NONE, &a);
-    if (a)
-        table_print(columns, NULL, json_object_get(a, "items"), batch_cells);
-    json_decref(a);
-    buf_close(&path);
-    return status;
+    table_print(columns, NULL, json_object_get(answer, "items"), batch_cells);
 }
 
 static int undo_batch(const struct options *o, int64_t id)
@@ -73,15 +64,11 @@ static int run_batch(const struct options *o, struct arena *arena)
     int64_t id = 0;
     int status;
     (void)arena;
-    if (strcmp(verb, "list") == 0 && o->n_args == 1)
-        return list_batches(o);
-    if (o->n_args != 2 || !options_number(o->args[1], &id) || id < 1)
+    if (!options_number(o->args[1], &id) || id < 1)
         return cli_report_usage_error(o);
     if (strcmp(verb, "undo") == 0)
         return undo_batch(o, id);
     bool resume = strcmp(verb, "resume") == 0;
-    if (!resume && strcmp(verb, "show") != 0)
-        return cli_report_usage_error(o);
     json_t *a =
         cli_send_batch_request(o, resume ? "POST" : "GET", id, resume ? ":resume" : "", &status);
     if (status == EXIT_DONE && a && resume)
@@ -97,7 +84,7 @@ static int run_batch(const struct options *o, struct arena *arena)
 /* ---- confman batch ---- */
 
 static const struct cli_verb batch_verbs[] = {
-    { "list", VERB_READS, run_batch,
+    { "list", VERB_READS, .method = "GET", .path = "/v1/batches", .print = print_batches,
       .text = "list imports and rollbacks that took more than one transaction",
       .ignores = "dry-run" },
     { "show ID", VERB_READS, run_batch, .text = "show the progress of a batch",

@@ -1,14 +1,12 @@
 /* `confman draft`: changes that are proposed, reviewed and published, over the REST door. */
 #include <string.h>
-#include "base/check.h"
-#include "base/format.h"
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/document.h"
-#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
 
 static const char *text_in(const json_t *o, const char *name)
@@ -94,60 +92,32 @@ static void print_draft(const json_t *d)
     cli_print_changes(d);
 }
 
-static void print_answer(const json_t *a)
+static void print_with_warning(const json_t *d)
 {
-    if (json_object_get(a, "id")) {
-        print_draft(a);
-        return;
-    }
-    if (json_object_get(a, "deleted"))
-        puts("OK");
+    print_draft(d);
+    cli_print_warning(d);
 }
 
-/* {"text": ...} or {"at": ...}; empty: no body. */
-static void word_body(const char *name, const char *value, struct buf *b)
+static int read_proposal(const struct options *o, struct cli_request *r)
 {
-    struct jsonw w;
-    if (!value)
-        return;
-    jsonw_open(&w, b);
-    jsonw_object(&w);
-    jsonw_put_string(&w, name, value);
-    jsonw_object_end(&w);
+    return cli_read_file_and_convert_to_json(o->args[1], &r->body);
 }
-
-static const struct verb {
-    const char *name, *method, *action;
-    const char *word; /* what the second word is, in the body; "" a file is the body */
-    bool of_one;
-} verbs[] = {
-    { "propose", "POST", "", "", false },
-    { "show", "GET", "", NULL, true },
-    { "edit", "PUT", "", "", true },
-    { "delete", "DELETE", "", NULL, true },
-    { "comment", "POST", ":comment", "text", true },
-    { "approve", "POST", ":approve", "text", true },
-    { "reject", "POST", ":reject", "text", true },
-    { "publish", "POST", ":publish", NULL, true },
-    { "schedule", "POST", ":schedule", "at", true },
-    { "cancel", "POST", ":cancel", NULL, true },
-};
 
 /* An edit without an environment repeats the stored one, because older servers use `default`. */
-static int add_environment(const struct options *o, int64_t id, struct buf *path)
+static int read_edit(const struct options *o, struct cli_request *r)
 {
     struct buf stored;
     json_t *draft;
-    if (!id || option_given(o, "environment")) {
-        path_query(path, "environment", option_text(o, "environment"));
-        return EXIT_DONE;
-    }
+    int status = cli_read_file_and_convert_to_json(o->args[2], &r->body);
+    if (status != EXIT_DONE || option_given(o, "environment"))
+        return status;
+    struct span target = buf_all(&r->path);
     buf_open(&stored, &cli_heap);
-    buf_format(&stored, "/v1/drafts/%lld", (long long)id);
+    buf_span(&stored, span_cut(&target, '?'));
     struct options current = *o;
     current.consistency = "home"; /* A member that lags may not have the draft yet. */
-    int status = door_read(&current, "GET", &stored, SPAN_NONE, &draft);
-    path_query(path, "environment", jsonr_get_string(draft, "environment"));
+    status = door_read(&current, "GET", &stored, SPAN_NONE, &draft);
+    path_query(&r->path, "environment", jsonr_get_string(draft, "environment"));
     json_decref(draft);
     buf_close(&stored);
     return status;
@@ -180,60 +150,16 @@ static int run_list(const struct options *o, struct arena *arena)
     return status;
 }
 
-static int run_verb(const struct options *o, const struct verb *v, struct buf *path,
-                    struct buf *body, struct arena *arena)
+static int run_publish(const struct options *o, struct arena *arena)
 {
     json_t *a;
-    int64_t id = 0, last = v->of_one ? 2 : 1;
-    int status = EXIT_DONE;
-    buf_text(path, "/v1/drafts");
-    if (v->of_one && (!options_number(o->args[1], &id) || id < 1))
-        return cli_error(EXIT_USAGE,
-                         "draft %s: \"%s\" is not the number of a draft; see confman draft list",
-                         v->name, o->args[1]);
-    if (v->of_one)
-        buf_format(path, "/%lld%s", (long long)id, v->action);
-    path_query(path, "confirm", option_flag_if_declared(o, "confirm") ? "true" : NULL);
-    path_query(path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
-    if (v->of_one && option_given(o, "revision"))
-        path_query(path, "revision",
-                   arena_format(arena, "%lld", (long long)option_number(o, "revision")));
-    if (v->word && !v->word[0]) {
-        status = cli_read_file_and_convert_to_json(o->args[last], body);
-        if (status == EXIT_DONE)
-            status = add_environment(o, id, path);
-    } else if (v->word) {
-        word_body(v->word, o->n_args > last ? o->args[last] : NULL, body);
+    int status = request_ask(o, arena, &a);
+    if (a) {
+        cli_print_change_result_warnings(o, a);
+        cli_warn_if_changed_flags_are_overridden(o, json_object_get(a, "changes"),
+                                                 jsonr_get_string(a, "environment"), false);
     }
-    if (status == EXIT_DONE)
-        status = door_ask(o, v->method, path, buf_all(body), &a);
-    if (status == EXIT_DONE && a) {
-        print_answer(a);
-        if (strcmp(v->name, "publish") == 0) {
-            cli_print_change_result_warnings(o, a);
-            cli_warn_if_changed_flags_are_overridden(o, json_object_get(a, "changes"),
-                                                     jsonr_get_string(a, "environment"), false);
-        } else {
-            cli_print_warning(a);
-        }
-        json_decref(a);
-    }
-    return status;
-}
-
-static int run_draft(const struct options *o, struct arena *arena)
-{
-    const struct verb *v = NULL;
-    struct buf path, body;
-    for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++)
-        if (strcmp(verbs[i].name, o->args[0]) == 0)
-            v = &verbs[i];
-    CHECK(v);
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
-    int status = run_verb(o, v, &path, &body, arena);
-    buf_close(&path);
-    buf_close(&body);
+    json_decref(a);
     return status;
 }
 
@@ -246,43 +172,55 @@ static const struct cli_option opt_state = {
 static const struct cli_option opt_show_revision = {
     "revision", OPTION_NUMBER, "N",
     .text =
-        "fail if the draft has changed since this revision; confman draft show prints the revision"
+        "fail if the draft has changed since this revision; confman draft show prints the revision",
+    .sends_zero = true
 };
 
 static const struct cli_verb draft_verbs[] = {
     { "list", VERB_READS, run_list, .text = "list drafts", .options = { &opt_state } },
-    { "propose FILE", VERB_WRITES, run_draft,
+    { "propose FILE", VERB_WRITES, .method = "POST", .path = "/v1/drafts?confirm&force&environment",
+      .prepare = read_proposal, .print = print_with_warning,
       .text = "create a draft from {\"title\", \"change_log\", \"changes\"}; - is standard input",
       .options = { &opt_environment, &opt_confirm, &opt_force, &opt_now },
       .would = "propose the changes in $1 as a draft" },
-    { "show ID", VERB_READS, run_draft,
+    { "show ID", VERB_READS, .method = "GET", .path = "/v1/drafts/#1?revision",
+      .print = print_with_warning,
       .text = "print a draft, and what publishing it now would "
               "change",
       .options = { &opt_show_revision }, .ignores = "environment" },
-    { "edit ID FILE", VERB_WRITES, run_draft,
+    { "edit ID FILE", VERB_WRITES, .method = "PUT",
+      .path = "/v1/drafts/#1?confirm&force&revision&environment", .prepare = read_edit,
+      .print = print_with_warning,
       .text =
           "replace the contents of a draft; without --environment, the draft keeps its environment",
       .options = { &opt_environment, &opt_show_revision, &opt_confirm, &opt_force, &opt_now },
       .would = "replace the changes of draft $1" },
-    { "comment ID TEXT", VERB_WRITES, run_draft, .text = "add a comment",
+    { "comment ID TEXT", VERB_WRITES, .method = "POST", .path = "/v1/drafts/#1:comment?revision",
+      .body = "{text=$2}", .print = print_with_warning, .text = "add a comment",
       .options = { &opt_show_revision }, .ignores = "environment", .would = "comment on draft $1" },
-    { "approve ID [TEXT]", VERB_WRITES, run_draft, .text = "approve a draft",
+    { "approve ID [TEXT]", VERB_WRITES, .method = "POST", .path = "/v1/drafts/#1:approve?revision",
+      .body = "{text=$2}?", .print = print_with_warning, .text = "approve a draft",
       .options = { &opt_show_revision }, .ignores = "environment", .would = "approve draft $1" },
-    { "reject ID [TEXT]", VERB_WRITES, run_draft, .text = "reject a draft",
+    { "reject ID [TEXT]", VERB_WRITES, .method = "POST", .path = "/v1/drafts/#1:reject?revision",
+      .body = "{text=$2}?", .print = print_with_warning, .text = "reject a draft",
       .options = { &opt_show_revision }, .ignores = "environment", .would = "reject draft $1" },
-    { "publish ID", VERB_WRITES, run_draft, .text = "apply a draft's changes as one transaction",
+    { "publish ID", VERB_WRITES, run_publish, .method = "POST",
+      .path = "/v1/drafts/#1:publish?confirm&force&revision", .print = print_draft,
+      .text = "apply a draft's changes as one transaction",
       .options = { &opt_show_revision, &opt_confirm, &opt_force, &opt_now },
       .would = "publish draft $1" },
-    { "schedule ID TIME", VERB_WRITES, run_draft,
-      .text = "publish a draft at a time such as 2026-12-01T04:00:00Z",
+    { "schedule ID TIME", VERB_WRITES, .method = "POST",
+      .path = "/v1/drafts/#1:schedule?force&revision", .body = "{at=$2}",
+      .print = print_with_warning, .text = "publish a draft at a time such as 2026-12-01T04:00:00Z",
       .options = { &opt_show_revision, &opt_force, &opt_now },
       .would = "schedule draft $1 for $2" },
-    { "cancel ID", VERB_WRITES, run_draft, .text = "cancel the scheduled publication",
+    { "cancel ID", VERB_WRITES, .method = "POST", .path = "/v1/drafts/#1:cancel?revision",
+      .print = print_with_warning, .text = "cancel the scheduled publication",
       .options = { &opt_show_revision }, .ignores = "environment",
       .would = "cancel the schedule of draft $1" },
-    { "delete ID", VERB_DESTROYS, run_draft, .text = "delete a draft",
-      .options = { &opt_show_revision }, .ignores = "environment",
-      .would = "delete draft $1 with its comments and approvals" },
+    { "delete ID", VERB_DESTROYS, .method = "DELETE", .path = "/v1/drafts/#1?revision",
+      .says = "OK", .text = "delete a draft", .options = { &opt_show_revision },
+      .ignores = "environment", .would = "delete draft $1 with its comments and approvals" },
     { 0 },
 };
 

@@ -5,10 +5,10 @@
 #include <unistd.h>
 #include "base/text.h"
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
 
 enum {
@@ -17,7 +17,6 @@ enum {
     POLL_US = 250000,
     /* Consecutive failed polls that are tolerated, for example during a leader election. */
     POLL_FAILURES_MAX = 120,
-    PAGE = 1000,
 };
 
 static const char *cell(const json_t *o, const char *name)
@@ -237,26 +236,28 @@ static void print_new_events(const json_t *r, json_t **last)
 /* Polls a rollout until it ends. Returns EXIT_REFUSED if it was rolled back. Failed polls are
  * retried once the rollout is known to exist. Set `exists` if that is known already; otherwise the
  * first poll must succeed. */
-static int wait_for_rollout(const struct options *o, long long id, bool exists, struct buf *path)
+static int wait_for_rollout(const struct options *o, long long id, bool exists)
 {
+    struct buf path;
     json_t *r = NULL, *last = NULL;
     int status = EXIT_DONE, failures = exists ? 0 : POLL_FAILURES_MAX;
+    buf_open(&path, &cli_heap);
     while (failures <= POLL_FAILURES_MAX && !has_state(r, "done") && !has_state(r, "undone")) {
         if (r || status != EXIT_DONE)
             usleep(POLL_US);
         json_decref(r);
-        buf_reset(path);
-        buf_format(path, "/v1/rollouts/%lld", id);
+        buf_reset(&path);
+        buf_format(&path, "/v1/rollouts/%lld", id);
         /* Poll silently, and print an error only if the last allowed attempt fails. If the
          * credential is invalid, retrying cannot help, so make the next attempt the last. */
         if (failures < POLL_FAILURES_MAX) {
             bool credential_is_invalid;
-            r = door_poll(o, path, &credential_is_invalid);
+            r = door_poll(o, &path, &credential_is_invalid);
             if (credential_is_invalid)
                 failures = POLL_FAILURES_MAX - 1;
             status = r ? EXIT_DONE : EXIT_UNREACHABLE;
         } else {
-            status = door_read(o, "GET", path, SPAN_NONE, &r);
+            status = door_read(o, "GET", &path, SPAN_NONE, &r);
         }
         exists = exists || r;
         failures = status == EXIT_DONE ? 0 : failures + 1;
@@ -271,45 +272,34 @@ static int wait_for_rollout(const struct options *o, long long id, bool exists, 
         putchar('\n');
     }
     status = has_state(r, "undone") ? EXIT_REFUSED : status;
+    buf_close(&path);
     json_decref(last);
     json_decref(r);
     return status;
 }
 
-static int start(const struct options *o, struct buf *path, struct buf *body, struct arena *arena)
+static int write_plan(const struct options *o, struct cli_request *r)
+{
+    return rollout_build_start_request(o, r->arena, &r->body);
+}
+
+static int run_start(const struct options *o, struct arena *arena)
 {
     /* Uses a long timeout, because the server counts clients and evaluates the gates before it
      * starts a rollout. */
     struct options patient = *o;
     bool waits = option_flag(o, "wait") && !option_flag(o, "dry-run");
-    json_t *r = NULL;
+    json_t *r;
     patient.patient = true;
-    path_query(path, "environment", option_text(o, "environment"));
-    path_query(path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
-    path_query(path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
-    path_query(path, "force", option_flag(o, "force") ? "true" : NULL);
-    int status = rollout_build_start_request(o, arena, body);
-    if (status == EXIT_DONE)
-        status = (waits ? door_read : door_ask)(&patient, "POST", path, buf_all(body), &r);
+    int status = (waits ? request_read : request_ask)(&patient, arena, &r);
     cli_print_warning(r);
     if (r && !o->json) {
         print_changed_values(r);
         print_waves(r);
     }
     if (r && waits)
-        status = wait_for_rollout(o, jsonr_get_integer(r, "id"), true, path);
+        status = wait_for_rollout(o, jsonr_get_integer(r, "id"), true);
     json_decref(r);
-    return status;
-}
-
-static int request_and_print(const struct options *o, struct buf *path, struct span body,
-                             void (*print)(const json_t *answer))
-{
-    json_t *answer;
-    int status = door_ask(o, body.len ? "POST" : "GET", path, body, &answer);
-    if (answer)
-        print(answer);
-    json_decref(answer);
     return status;
 }
 
@@ -322,70 +312,38 @@ static void print_step(const json_t *r)
         print_state(r);
 }
 
-static int run_verb_on_id(const struct options *o, struct buf *path, struct buf *body)
+static int list_active(const struct options *o)
 {
-    const char *verb = o->args[0];
-    struct jsonw w = { .out = body };
-    int64_t id;
-    if (!options_number(o->args[1], &id) || id < 1)
-        return cli_error(
-            EXIT_USAGE,
-            "rollout %s: \"%s\" is not the number of a rollout; see confman rollout list", verb,
-            o->args[1]);
-    buf_format(path, "/%lld", (long long)id);
-    if (strcmp(verb, "status") == 0)
-        return option_flag_if_declared(o, "wait")
-                   ? wait_for_rollout(o, id, false, path)
-                   : request_and_print(o, path, SPAN_NONE, print_status);
-    if (strcmp(verb, "clients") == 0) {
-        buf_format(path, "/clients?limit=%lld",
-                   option_number_if_declared(o, "limit")
-                       ? (long long)option_number_if_declared(o, "limit")
-                       : PAGE);
-        return request_and_print(o, path, SPAN_NONE, print_clients);
-    }
-    buf_format(path, ":%s", verb);
-    jsonw_object(&w);
-    jsonw_put_text(&w, "why", o->n_args > 2 ? span_text(o->args[2]) : SPAN_NONE);
-    jsonw_object_end(&w);
-    return request_and_print(o, path, buf_all(body), print_step);
-}
-
-static int run_start(const struct options *o, struct arena *arena)
-{
-    struct buf path, body;
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
-    buf_text(&path, "/v1/rollouts");
-    int status = start(o, &path, &body, arena);
+    struct buf path;
+    json_t *answer;
+    if (option_flag(o, "wait"))
+        return cli_error(EXIT_USAGE,
+                         "rollout status: --wait needs an ID; see confman rollout list");
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/rollouts?state=active");
+    path_number(&path, "limit", option_number(o, "limit"));
+    int status = door_ask(o, "GET", &path, SPAN_NONE, &answer);
+    if (answer)
+        print_list(answer);
+    json_decref(answer);
     buf_close(&path);
-    buf_close(&body);
     return status;
 }
 
-static int run_rollout(const struct options *o, struct arena *arena)
+static int run_status(const struct options *o, struct arena *arena)
 {
-    const char *verb = o->args[0];
-    bool lists = strcmp(verb, "list") == 0, shows = strcmp(verb, "status") == 0;
-    struct buf path, body;
-    int status;
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
-    buf_text(&path, "/v1/rollouts");
-    if ((lists || shows) && o->n_args == 1 && !option_flag_if_declared(o, "wait")) {
-        path_query(&path, "state", shows ? "active" : option_text(o, "state"));
-        path_number(&path, "limit", option_number_if_declared(o, "limit"));
-        status = request_and_print(o, &path, SPAN_NONE, print_list);
-    } else if (shows && o->n_args == 1) {
-        status =
-            cli_error(EXIT_USAGE, "rollout status: --wait needs an ID; see confman rollout list");
-    } else {
-        if (shows && option_given(o, "limit"))
-            cli_error(EXIT_DONE, "warning: --limit has no effect on the status of one rollout");
-        status = o->n_args > 1 ? run_verb_on_id(o, &path, &body) : cli_report_usage_error(o);
-    }
-    buf_close(&path);
-    buf_close(&body);
+    struct cli_request r;
+    int64_t id;
+    if (o->n_args == 1)
+        return list_active(o);
+    if (option_given(o, "limit"))
+        cli_error(EXIT_DONE, "warning: --limit has no effect on the status of one rollout");
+    int status = request_open(o, arena, &r);
+    if (status == EXIT_DONE && option_flag(o, "wait") && options_number(o->args[1], &id))
+        status = wait_for_rollout(o, id, false);
+    else if (status == EXIT_DONE)
+        status = request_send(o, &r, NULL);
+    request_close(&r);
     return status;
 }
 
@@ -468,7 +426,8 @@ static const struct cli_option opt_state = {
 };
 
 static const struct cli_verb rollout_verbs[] = {
-    { "start [KEY VALUE]", VERB_WRITES, run_start,
+    { "start [KEY VALUE]", VERB_WRITES, run_start, .method = "POST",
+      .path = "/v1/rollouts?environment&dry_run&confirm&force", .prepare = write_plan,
       .text = "roll out a value; with --draft, roll out all changes of a draft",
       .options = { &opt_environment,
                    &opt_type,
@@ -494,24 +453,32 @@ static const struct cli_verb rollout_verbs[] = {
                    &opt_dry_run,
                    &opt_confirm,
                    &opt_force } },
-    { "list", VERB_READS, run_rollout, .text = "list rollouts, newest first",
-      .options = { &opt_state, &opt_limit }, .ignores = "dry-run environment" },
-    { "status [ID]", VERB_READS, run_rollout,
+    { "list", VERB_READS, .method = "GET", .path = "/v1/rollouts?state&limit", .print = print_list,
+      .text = "list rollouts, newest first", .options = { &opt_state, &opt_limit },
+      .ignores = "dry-run environment" },
+    { "status [ID]", VERB_READS, run_status, .method = "GET", .path = "/v1/rollouts/#1",
+      .print = print_status,
       .text = "show a rollout's waves and gates; without ID, list the active rollouts",
       .options = { &opt_limit, &opt_wait }, .ignores = "environment dry-run" },
-    { "clients ID", VERB_READS, run_rollout, .text = "list which client has which value",
+    { "clients ID", VERB_READS, .method = "GET", .path = "/v1/rollouts/#1/clients?limit|1000",
+      .print = print_clients, .text = "list which client has which value",
       .options = { &opt_limit }, .ignores = "environment dry-run" },
-    { "pause ID [WHY]", VERB_WRITES, run_rollout,
+    { "pause ID [WHY]", VERB_WRITES, .method = "POST", .path = "/v1/rollouts/#1:pause",
+      .body = "{why=$2|}", .print = print_step,
       .text = "do not start further waves; a failed gate can still roll the change back",
       .ignores = "environment", .would = "pause rollout $1" },
-    { "resume ID [WHY]", VERB_WRITES, run_rollout, .text = "continue after a pause",
+    { "resume ID [WHY]", VERB_WRITES, .method = "POST", .path = "/v1/rollouts/#1:resume",
+      .body = "{why=$2|}", .print = print_step, .text = "continue after a pause",
       .ignores = "environment", .would = "resume rollout $1" },
-    { "approve ID [WHY]", VERB_WRITES, run_rollout, .text = "approve the next wave of a rollout",
+    { "approve ID [WHY]", VERB_WRITES, .method = "POST", .path = "/v1/rollouts/#1:approve",
+      .body = "{why=$2|}", .print = print_step, .text = "approve the next wave of a rollout",
       .ignores = "environment", .would = "approve the next wave of rollout $1" },
-    { "next ID [WHY]", VERB_WRITES, run_rollout,
+    { "next ID [WHY]", VERB_WRITES, .method = "POST", .path = "/v1/rollouts/#1:next",
+      .body = "{why=$2|}", .print = print_step,
       .text = "skip the bake time and any gates that block the rollout", .ignores = "environment",
       .would = "advance rollout $1 to its next wave" },
-    { "abort ID [WHY]", VERB_WRITES, run_rollout,
+    { "abort ID [WHY]", VERB_WRITES, .method = "POST", .path = "/v1/rollouts/#1:abort",
+      .body = "{why=$2|}", .print = print_step,
       .text = "roll the change back for all clients "
               "at once",
       .ignores = "environment", .would = "abort rollout $1" },

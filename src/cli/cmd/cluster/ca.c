@@ -1,12 +1,11 @@
 /* `confman ca` and `confman join-token`: manage the cluster CA and the tokens for new members. */
 #include <errno.h>
 #include <sys/stat.h>
-#include "base/format.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/cluster/setup.h"
-#include "cli/door.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
+#include "cli/request.h"
 #include "cli/table.h"
 #include "cli/user_file.h"
 #include "core/enroll/enroll.h"
@@ -33,23 +32,6 @@ static const struct cli_option opt_this_region = {
     "this-region", OPTION_TEXT, "NAME",
     .text = "with --region: the name of this cluster, if it is not a region yet"
 };
-
-/* Sends a REST request and prints the response: as JSON with --output json, and otherwise by
- * calling `show`. */
-static int send_request(const struct options *o, const char *method, const char *route,
-                        struct span body, void (*show)(const json_t *answer))
-{
-    struct buf path;
-    json_t *answer;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, route);
-    int status = door_ask(o, method, &path, body, &answer);
-    if (status == EXIT_DONE && answer)
-        show(answer);
-    json_decref(answer);
-    buf_close(&path);
-    return status;
-}
 
 /* ---- confman ca ---- */
 
@@ -125,12 +107,6 @@ static void show_status(const json_t *answer)
         printf("\nThe rotation waits: %s\n", jsonr_get_string(answer, "waits_for"));
 }
 
-static int ca_status(const struct options *o, struct arena *arena)
-{
-    (void)arena;
-    return send_request(o, "GET", "/v1/cluster/ca", SPAN_NONE, show_status);
-}
-
 static void show_certificates(const json_t *answer)
 {
     write_bytes(jsonr_get_text(answer, "certificates"));
@@ -148,19 +124,15 @@ static bool has_only_certificates(struct span start)
 static int ca_export(const struct options *o, struct arena *arena)
 {
     struct options anonymous = *o;
-    struct buf path;
     json_t *answer;
-    (void)arena;
     anonymous.token = ""; /* the route needs no login, so do not ask for a password */
     if (o->n_args == 1)
-        return send_request(&anonymous, "GET", "/v1/cluster/trust", SPAN_NONE, show_certificates);
+        return request_run(&anonymous, arena);
     int status =
         cli_confirm_file_overwrite(o, o->args[1], "a file of certificates", has_only_certificates);
     if (status != EXIT_DONE)
         return status;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/cluster/trust");
-    status = door_read(&anonymous, "GET", &path, SPAN_NONE, &answer);
+    status = request_read(&anonymous, arena, &answer);
     if (status == EXIT_DONE &&
         (!cli_replace_file(o->args[1], jsonr_get_text(answer, "certificates")) ||
          chmod(o->args[1], 0644) != 0))
@@ -168,32 +140,29 @@ static int ca_export(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE && o->json)
         puts("{\"done\":true}");
     json_decref(answer);
-    buf_close(&path);
     return status;
 }
 
-static int ca_rotate(const struct options *o, struct arena *arena)
+static int write_new_ca(const struct options *o, struct cli_request *r)
 {
-    struct span body;
-    int status = cli_build_json_body_with_ca_cert_and_key(o, arena, &body);
-    return status == EXIT_DONE ? send_request(o, "POST", "/v1/cluster/ca/rotate", body, show_cas)
-                               : status;
-}
-
-static int ca_finish(const struct options *o, struct arena *arena)
-{
-    (void)arena;
-    return send_request(o, "POST", "/v1/cluster/ca/finish", SPAN("{}"), show_cas);
+    struct span body = SPAN_NONE;
+    int status = cli_build_json_body_with_ca_cert_and_key(o, r->arena, &body);
+    buf_span(&r->body, body);
+    return status;
 }
 
 static const struct cli_verb ca_verbs[] = {
-    { "status", VERB_READS, ca_status, .text = "show the CA, and each member's certificate" },
-    { "export [FILE]", VERB_READS, ca_export, .confirms = true,
+    { "status", VERB_READS, .method = "GET", .path = "/v1/cluster/ca", .print = show_status,
+      .text = "show the CA, and each member's certificate" },
+    { "export [FILE]", VERB_READS, ca_export, .method = "GET", .path = "/v1/cluster/trust",
+      .print = show_certificates, .confirms = true,
       .text = "print the CA certificates that clients should trust, or write them to a file" },
-    { "rotate", VERB_WRITES, ca_rotate,
+    { "rotate", VERB_WRITES, .method = "POST", .path = "/v1/cluster/ca/rotate",
+      .prepare = write_new_ca, .print = show_cas,
       .text = "start to replace the CA; both CAs are trusted until you run ca finish",
       .options = { &opt_ca_cert, &opt_ca_key }, .would = "start to replace the cluster CA" },
-    { "finish", VERB_DESTROYS, ca_finish, .text = "stop trusting the former CA",
+    { "finish", VERB_DESTROYS, .method = "POST", .path = "/v1/cluster/ca/finish", .body = "{}",
+      .print = show_cas, .text = "stop trusting the former CA",
       .would = "drop the former CA, so that clients which trust only it cannot connect" },
     { 0 },
 };
@@ -240,17 +209,12 @@ int cli_build_join_token_request_body(const struct options *o, struct arena *are
     return EXIT_DONE;
 }
 
-static void show_new_token(const json_t *answer)
+static int write_token_request(const struct options *o, struct cli_request *r)
 {
-    puts(jsonr_get_string(answer, "token"));
-}
-
-static int token_create(const struct options *o, struct arena *arena)
-{
-    struct span body;
-    int status = cli_build_join_token_request_body(o, arena, &body);
-    return status == EXIT_DONE ? send_request(o, "POST", "/v1/cluster/tokens", body, show_new_token)
-                               : status;
+    struct span body = SPAN_NONE;
+    int status = cli_build_join_token_request_body(o, r->arena, &body);
+    buf_span(&r->body, body);
+    return status;
 }
 
 static void show_tokens(const json_t *answer)
@@ -277,12 +241,6 @@ static void show_tokens(const json_t *answer)
     }
 }
 
-static int token_list(const struct options *o, struct arena *arena)
-{
-    (void)arena;
-    return send_request(o, "GET", "/v1/cluster/tokens", SPAN_NONE, show_tokens);
-}
-
 static void show_revoked(const json_t *answer)
 {
     long long withdrawn = jsonr_get_integer(answer, "withdrawn");
@@ -291,24 +249,27 @@ static void show_revoked(const json_t *answer)
         printf("machines that joined with it and can no longer start: %lld\n", withdrawn);
 }
 
-static int token_revoke(const struct options *o, struct arena *arena)
+static int check_token_id(const struct options *o, struct cli_request *r)
 {
     const char *id = o->args[1];
+    (void)r;
     if (strlen(id) != ENROLL_ID_DIGITS || id[strspn(id, "0123456789abcdef")])
         return cli_error(EXIT_USAGE,
                          "join-token revoke: requires an ID from confman join-token list");
-    return send_request(o, "DELETE", arena_format(arena, "/v1/cluster/tokens/%s", id), SPAN_NONE,
-                        show_revoked);
+    return EXIT_DONE;
 }
 
 static const struct cli_verb token_verbs[] = {
-    { "create", VERB_WRITES, token_create, .text = "print a new token, which is shown only once",
+    { "create", VERB_WRITES, .method = "POST", .path = "/v1/cluster/tokens",
+      .prepare = write_token_request, .says = "{token}",
+      .text = "print a new token, which is shown only once",
       .options = { &opt_token_uses, &opt_token_ttl, &opt_token_region, &opt_this_region },
       .would = "create a join token" },
-    { "list", VERB_READS, token_list,
+    { "list", VERB_READS, .method = "GET", .path = "/v1/cluster/tokens", .print = show_tokens,
       .text =
           "list the tokens, and the machines that have joined but have not started a server yet" },
-    { "revoke ID", VERB_WRITES, token_revoke,
+    { "revoke ID", VERB_WRITES, .method = "DELETE", .path = "/v1/cluster/tokens/$1",
+      .prepare = check_token_id, .print = show_revoked,
       .text = "revoke a token. If a machine has used the token but has not started its server "
               "yet, its join is cancelled",
       .would = "revoke join token $1" },

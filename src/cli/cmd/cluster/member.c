@@ -7,6 +7,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 
 struct member_call {
     const struct options *o;
@@ -383,17 +384,13 @@ static int point_at_leader(struct options *o, struct arena *arena)
 /* As with lead: only the leader knows whether a change is committed. */
 static int cancel(const struct options *o, struct arena *arena)
 {
-    json_t *answer = NULL;
+    json_t *answer;
     struct options there = *o;
-    struct buf path;
     there.basic_fallback = true;
     int status = point_at_leader(&there, arena);
     if (status != EXIT_DONE)
         return status;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/cluster/change");
-    status = door_read(&there, "DELETE", &path, SPAN_NONE, &answer);
-    buf_close(&path);
+    status = request_read(&there, arena, &answer);
     json_decref(answer);
     return status;
 }
@@ -420,7 +417,7 @@ static const struct cli_verb member_verbs[] = {
       .options = { &opt_peer }, .would = "change the peer address of member $1" },
     { "lead MEMBER", VERB_WRITES, lead, .text = "transfer leadership to a member",
       .would = "transfer leadership to member $1" },
-    { "cancel", VERB_WRITES, cancel,
+    { "cancel", VERB_WRITES, cancel, .method = "DELETE", .path = "/v1/cluster/change",
       .text = "cancel a membership change that cannot complete because too few members are up",
       .would = "cancel the pending membership change" },
     { 0 },

@@ -4,11 +4,11 @@
 #include "cli/changes.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/refusal.h"
+#include "cli/request.h"
 #include "cli/table.h"
 #include "wire/jdoc/jdoc.h"
 
@@ -98,18 +98,17 @@ static void add_row(struct table *t, const struct jdoc *item, bool history)
 }
 
 /* The request for one config; --output json has the answer as it is. */
-static int one(const struct options *o, const char *method, struct span body, struct arena *arena)
+static int one(const struct options *o, struct arena *arena)
 {
-    struct buf path;
+    const char *method = o->verb->method;
+    struct cli_request r;
     struct jdoc *item = NULL;
-    struct span text;
-    buf_open(&path, arena->alloc);
-    path_of(&path, o, "config", o->args[1]);
-    path_query(&path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
-    path_query(&path, "change_log", option_text_if_declared(o, "change-log"));
-    int status = o->json ? door_text(o, method, &path, body, arena, &text)
-                         : ask(o, method, &path, body, arena, &item);
-    buf_close(&path);
+    struct span text = SPAN_NONE;
+    int status = request_open(o, arena, &r);
+    if (status == EXIT_DONE)
+        status = o->json ? door_text(o, method, &r.path, buf_all(&r.body), arena, &text)
+                         : ask(o, method, &r.path, buf_all(&r.body), arena, &item);
+    request_close(&r);
     if (status != EXIT_DONE)
         return status;
     if (text_of(item, "warning").len)
@@ -123,16 +122,6 @@ static int one(const struct options *o, const char *method, struct span body, st
         fputs("OK", stdout);
     putchar('\n');
     return status;
-}
-
-static int get(const struct options *o, struct arena *arena)
-{
-    return one(o, "GET", SPAN_NONE, arena);
-}
-
-static int delete (const struct options *o, struct arena *arena)
-{
-    return one(o, "DELETE", SPAN_NONE, arena);
 }
 
 /* What a shell gives is text: a string, unless it fits the number, boolean or JSON that the config
@@ -221,18 +210,13 @@ int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bo
     return EXIT_DONE;
 }
 
-static int set(const struct options *o, struct arena *arena)
+static int write_value(const struct options *o, struct cli_request *r)
 {
-    struct buf b;
     struct jsonw w;
-    buf_open(&b, &cli_heap);
-    jsonw_open(&w, &b);
+    jsonw_open(&w, &r->body);
     jsonw_object(&w);
-    int status = cli_value_put(o, &w, option_text(o, "type"), true, arena);
+    int status = cli_value_put(o, &w, option_text(o, "type"), true, r->arena);
     jsonw_object_end(&w);
-    if (status == EXIT_DONE)
-        status = one(o, "PUT", buf_all(&b), arena);
-    buf_close(&b);
     return status;
 }
 
@@ -388,15 +372,18 @@ static const struct cli_option opt_format = { "format", OPTION_TEXT, "json|yaml|
                                               .text = "the output format (default: json)" };
 
 static const struct cli_verb config_verbs[] = {
-    { "get KEY", VERB_READS, get, .text = "print a value",
+    { "get KEY", VERB_READS, one, .method = "GET",
+      .path = "/v1/config/$1*?environment|default&own&revision", .text = "print a value",
       .options = { &opt_environment, &opt_own, &opt_revision } },
-    { "set KEY VALUE", VERB_WRITES, set,
+    { "set KEY VALUE", VERB_WRITES, one, .method = "PUT",
+      .path = "/v1/config/$1*?environment|default&change_log", .prepare = write_value,
       .text = "write a value; if VALUE is -, read the value from standard input",
       .options = { &opt_environment, &opt_type, &opt_change_log, &opt_now },
       .would = "set config $1" },
     { "list [PREFIX]", VERB_READS, pages, .text = "list configs, including inherited configs",
       .options = { &opt_environment, &opt_own, &opt_revision } },
-    { "delete KEY", VERB_WRITES, delete, .text = "delete a config",
+    { "delete KEY", VERB_WRITES, one, .method = "DELETE",
+      .path = "/v1/config/$1*?environment|default&force&change_log", .text = "delete a config",
       .options = { &opt_environment, &opt_change_log, &opt_force, &opt_now },
       .would = "delete config $1" },
     { "history KEY", VERB_READS, pages, .text = "list the versions, newest first",

@@ -1,14 +1,11 @@
 /* `confman environment`: which environments there are, and what each inherits from. */
-#include <stdlib.h>
-#include <string.h>
-#include "base/check.h"
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
 
 static void print(const json_t *answer)
@@ -38,50 +35,16 @@ static void print_affected(const json_t *answer)
         puts("reaches no environment: no config or flag that you can read would change");
 }
 
-static void set_body(const struct options *o, struct buf *body)
+static int run_change(const struct options *o, struct arena *arena)
 {
-    struct jsonw w;
-    jsonw_open(&w, body);
-    jsonw_object(&w);
-    jsonw_put_string_if_set(&w, "parent", option_text(o, "parent"));
-    jsonw_object_end(&w);
-}
-
-static int run_environment(const struct options *o, struct arena *arena)
-{
-    static const struct {
-        const char *name, *method;
-    } verbs[] = { { "list", "GET" }, { "get", "GET" }, { "set", "PUT" }, { "delete", "DELETE" } };
-    struct buf path, body;
-    json_t *answer = NULL;
-    size_t v = 0, n = sizeof(verbs) / sizeof(verbs[0]);
-    while (v < n && strcmp(verbs[v].name, o->args[0]) != 0)
-        v++;
-    CHECK(v < n);
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
-    buf_text(&path, "/v1/environments");
-    if (o->n_args == 2) {
-        buf_text(&path, "/");
-        path_add(&path, o->args[1], "");
-    }
-    bool writes = strcmp(verbs[v].method, "GET") != 0;
-    path_query(&path, "dry_run", writes && option_flag_if_declared(o, "dry-run") ? "true" : NULL);
-    path_query(&path, "confirm", writes && option_flag_if_declared(o, "confirm") ? "true" : NULL);
-    path_query(&path, "force", writes && option_flag_if_declared(o, "force") ? "true" : NULL);
+    json_t *answer;
     if (option_text_if_declared(o, "parent"))
         cli_warn_if_unknown_environment(o, option_text(o, "parent"));
-    if (strcmp(verbs[v].method, "PUT") == 0)
-        set_body(o, &body);
-    int status = door_ask(o, verbs[v].method, &path, buf_all(&body), &answer);
-    if (answer && strcmp(verbs[v].method, "GET") == 0)
-        print(answer);
-    else if (status == EXIT_DONE && !o->json)
-        puts(option_flag_if_declared(o, "dry-run") ? "would be changed" : "OK");
+    int status = request_ask(o, arena, &answer);
+    if (status == EXIT_DONE && !o->json)
+        puts(option_flag(o, "dry-run") ? "would be changed" : "OK");
     print_affected(answer);
     json_decref(answer);
-    buf_close(&path);
-    buf_close(&body);
     return status;
 }
 
@@ -97,12 +60,16 @@ static const struct cli_option opt_force_delete = {
 };
 
 static const struct cli_verb environment_verbs[] = {
-    { "list", VERB_READS, run_environment, .text = "list environments with their parents" },
-    { "get NAME", VERB_READS, run_environment, .text = "show an environment" },
-    { "set NAME", VERB_WRITES, run_environment,
+    { "list", VERB_READS, .method = "GET", .path = "/v1/environments", .print = print,
+      .text = "list environments with their parents" },
+    { "get NAME", VERB_READS, .method = "GET", .path = "/v1/environments/$1", .print = print,
+      .text = "show an environment" },
+    { "set NAME", VERB_WRITES, run_change, .method = "PUT",
+      .path = "/v1/environments/$1?dry_run&confirm", .body = "{parent}",
       .text = "set the parent of an environment; without --parent, remove the parent",
       .options = { &opt_parent, &opt_dry_run, &opt_confirm, &opt_now } },
-    { "delete NAME", VERB_WRITES, run_environment,
+    { "delete NAME", VERB_WRITES, run_change, .method = "DELETE",
+      .path = "/v1/environments/$1?dry_run&confirm&force",
       .text = "detach an environment from its "
               "parent; no configs are deleted",
       .options = { &opt_dry_run, &opt_confirm, &opt_force_delete, &opt_now } },

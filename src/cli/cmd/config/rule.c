@@ -2,45 +2,12 @@
 #include <string.h>
 #include "cli/cmd/cmd.h"
 #include "cli/document.h"
-#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
-
-struct rule_kind {
-    const char *path, *member;
-};
-
-static const struct rule_kind schemas = { "/v1/schemas", "schema" };
-static const struct rule_kind guards = { "/v1/guards", "guard" };
-
-static const struct rule_kind *kind_of(const struct options *o)
-{
-    return o->of == &schema_command ? &schemas : &guards;
-}
-
-static void open_path(struct buf *path, const struct rule_kind *kind, const char *name)
-{
-    buf_open(path, &cli_heap);
-    buf_text(path, kind->path);
-    if (name) {
-        buf_text(path, "/");
-        path_add(path, name, "/");
-    }
-}
-
-static int ask(const struct options *o, const char *method, const struct rule_kind *kind,
-               const char *name, struct span body, bool dry, json_t **out)
-{
-    struct buf path;
-    open_path(&path, kind, name);
-    path_query(&path, "dry_run", dry ? "true" : NULL);
-    int status = door_ask(o, method, &path, body, out);
-    buf_close(&path);
-    return status;
-}
 
 /* Points out what a guard leaves open, on standard error so that the output stays JSON. */
 static void note_gaps(const json_t *answer)
@@ -123,50 +90,38 @@ static void note_names(const struct options *o, const json_t *guard)
     }
 }
 
-static int get(const struct options *o, struct arena *arena)
+static void print_schema(const json_t *answer)
 {
-    const struct rule_kind *kind = kind_of(o);
-    (void)arena;
-    json_t *answer;
-    int status = ask(o, "GET", kind, o->args[1], SPAN_NONE, false, &answer);
-    if (answer) {
-        door_print(json_object_get(answer, kind->member), true);
-        note_gaps(answer);
-    }
-    json_decref(answer);
-    return status;
+    door_print(json_object_get(answer, "schema"), true);
 }
 
-static int list(const struct options *o, struct arena *arena)
+static void print_guard(const json_t *answer)
 {
-    const struct rule_kind *kind = kind_of(o);
-    (void)arena;
+    door_print(json_object_get(answer, "guard"), true);
+    note_gaps(answer);
+}
+
+static void print_list(const json_t *answer, const char *field)
+{
     const struct column columns[] = {
         { "NAME", "%s", .field = "key" },
         { "VERSION", "\tversion %s", .field = "version", .kind = COLUMN_NUMBER },
         { "UPDATED", "\t%s", .field = "updated_at", .kind = COLUMN_TIME },
         { "BY", "\t%s", .field = "updated_by" },
-        { "DEFINITION", "\t%s", .field = kind->member, .optional = true },
+        { "DEFINITION", "\t%s", .field = field, .optional = true },
         { 0 },
     };
-    json_t *answer;
-    int status = ask(o, "GET", kind, NULL, SPAN_NONE, false, &answer);
-    if (answer)
-        table_print(columns, NULL, json_object_get(answer, "items"), NULL);
-    json_decref(answer);
-    return status;
+    table_print(columns, NULL, json_object_get(answer, "items"), NULL);
 }
 
-static int delete (const struct options *o, struct arena *arena)
+static void print_schemas(const json_t *answer)
 {
-    const struct rule_kind *kind = kind_of(o);
-    (void)arena;
-    json_t *answer;
-    int status = ask(o, "DELETE", kind, o->args[1], SPAN_NONE, false, &answer);
-    if (answer)
-        puts("OK");
-    json_decref(answer);
-    return status;
+    print_list(answer, "schema");
+}
+
+static void print_guards(const json_t *answer)
+{
+    print_list(answer, "guard");
 }
 
 /* Which values that stand are not as a schema asks. */
@@ -191,21 +146,17 @@ static void print_values(const json_t *values)
     }
 }
 
+static int read_rule(const struct options *o, struct cli_request *r)
+{
+    return cli_read_file_and_convert_to_json(o->n_args > 2 ? o->args[2] : "-", &r->body);
+}
+
 static int set(const struct options *o, struct arena *arena)
 {
-    const struct rule_kind *kind = kind_of(o);
-    (void)arena;
-    struct buf body;
-    json_t *answer = NULL;
-    bool dry = strcmp(o->args[0], "check") == 0;
-    buf_open(&body, &cli_heap);
-    int status = cli_read_file_and_convert_to_json(o->n_args > 2 ? o->args[2] : "-", &body);
-    if (status == EXIT_DONE)
-        status = ask(o, "PUT", kind, o->args[1], buf_all(&body), dry, &answer);
-    buf_close(&body);
+    json_t *answer;
+    int status = request_ask(o, arena, &answer);
     if (answer) {
         const json_t *values = json_object_get(answer, "values");
-        puts("OK");
         note_gaps(answer);
         note_spring(o->args[1], json_object_get(answer, "guard"));
         note_flag_waves(json_object_get(answer, "guard"));
@@ -220,14 +171,18 @@ static int set(const struct options *o, struct arena *arena)
 /* ---- confman schema ---- */
 
 static const struct cli_verb schema_verbs[] = {
-    { "get NAME", VERB_READS, get, .text = "print a schema" },
-    { "set NAME [FILE|-]", VERB_WRITES, set,
+    { "get NAME", VERB_READS, .method = "GET", .path = "/v1/schemas/$1*", .print = print_schema,
+      .text = "print a schema" },
+    { "set NAME [FILE|-]", VERB_WRITES, set, .method = "PUT", .path = "/v1/schemas/$1*",
+      .prepare = read_rule, .says = "OK",
       .text = "write a schema, and report how many existing values violate it",
       .would = "set the schema of $1" },
-    { "list", VERB_READS, list, .text = "list schemas" },
-    { "delete NAME", VERB_WRITES, delete, .text = "delete a schema",
-      .would = "delete the schema of $1" },
-    { "check NAME [FILE|-]", VERB_READS, set,
+    { "list", VERB_READS, .method = "GET", .path = "/v1/schemas", .print = print_schemas,
+      .text = "list schemas" },
+    { "delete NAME", VERB_WRITES, .method = "DELETE", .path = "/v1/schemas/$1*", .says = "OK",
+      .text = "delete a schema", .would = "delete the schema of $1" },
+    { "check NAME [FILE|-]", VERB_READS, set, .method = "PUT",
+      .path = "/v1/schemas/$1*?dry_run=true", .prepare = read_rule, .says = "OK",
       .text = "report how many existing values would violate a schema" },
     { 0 },
 };
@@ -246,14 +201,17 @@ const struct cli_command schema_command = {
 /* ---- confman guard ---- */
 
 static const struct cli_verb guard_verbs[] = {
-    { "get NAME", VERB_READS, get, .text = "print a guard" },
-    { "set NAME [FILE|-]", VERB_WRITES, set,
+    { "get NAME", VERB_READS, .method = "GET", .path = "/v1/guards/$1*", .print = print_guard,
+      .text = "print a guard" },
+    { "set NAME [FILE|-]", VERB_WRITES, set, .method = "PUT", .path = "/v1/guards/$1*",
+      .prepare = read_rule, .says = "OK",
       .text = "write a guard; its fields are max_value_bytes, max_deleted_percent, approvals, "
               "author_may_approve, rollout, environments, flags, refuse_raw",
       .would = "set the guard of $1" },
-    { "list", VERB_READS, list, .text = "list guards" },
-    { "delete NAME", VERB_WRITES, delete, .text = "delete a guard",
-      .would = "delete the guard of $1" },
+    { "list", VERB_READS, .method = "GET", .path = "/v1/guards", .print = print_guards,
+      .text = "list guards" },
+    { "delete NAME", VERB_WRITES, .method = "DELETE", .path = "/v1/guards/$1*", .says = "OK",
+      .text = "delete a guard", .would = "delete the guard of $1" },
     { 0 },
 };
 

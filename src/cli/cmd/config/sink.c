@@ -2,10 +2,10 @@
  * options. */
 #include "agent/sink/sink.h"
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
 #include "wire/text/text.h"
 #include "wire/yaml/yaml.h"
@@ -95,24 +95,16 @@ static const struct column sink_columns[] = {
     { 0 },
 };
 
-static int run_sink(const struct options *o, struct arena *arena)
+static void print_sinks(const json_t *answer)
 {
-    bool lists = strcmp(o->args[0], "list") == 0;
-    struct buf path;
-    json_t *answer;
-    if (!lists && !feed_sink_name_is_valid(span_text(o->args[1])))
-        return cli_error(EXIT_USAGE, FEED_NAME_RULE);
-    buf_open(&path, arena->alloc);
-    buf_format(&path, "/v1/sinks%s%s", lists ? "" : "/", lists ? "" : o->args[1]);
-    int status = door_ask(o, lists ? "GET" : "DELETE", &path, SPAN_NONE, &answer);
-    const json_t *items = json_object_get(answer, "items");
-    if (items)
-        table_print(sink_columns, TABLE_HEADINGS, items, NULL);
-    else if (answer)
-        puts("deleted; its data and its position stay at the target");
-    json_decref(answer);
-    buf_close(&path);
-    return status;
+    table_print(sink_columns, TABLE_HEADINGS, json_object_get(answer, "items"), NULL);
+}
+
+static int check_name(const struct options *o, struct cli_request *r)
+{
+    (void)r;
+    return feed_sink_name_is_valid(span_text(o->args[1])) ? EXIT_DONE
+                                                          : cli_error(EXIT_USAGE, FEED_NAME_RULE);
 }
 
 /* ---- confman sink ---- */
@@ -149,9 +141,10 @@ static const struct cli_verb sink_verbs[] = {
     { "verify NAME", VERB_READS, verify,
       .text = "compare a sink's target with the cluster; exit with 1 if they differ",
       .options = { &opt_to, &opt_file, &opt_set } },
-    { "list", VERB_READS, run_sink,
+    { "list", VERB_READS, .method = "GET", .path = "/v1/sinks", .print = print_sinks,
       .text = "list sinks, their state, and how many revisions each is behind" },
-    { "delete NAME", VERB_DESTROYS, run_sink,
+    { "delete NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/sinks/$1",
+      .prepare = check_name, .says = "deleted; its data and its position stay at the target",
       .text = "delete a stopped sink, so that compaction no longer waits for it",
       .would = "delete sink $1 with its position in the history" },
     { 0 },

@@ -7,13 +7,13 @@
 #include "cli/cmd/cmd.h"
 #include "cli/contexts.h"
 #include "cli/document.h"
-#include "cli/door.h"
 #include "cli/dry_run.h"
 #include "cli/import/import.h"
 #include "cli/message.h"
 #include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
 
 static void path_of(struct buf *path, const struct options *o, const char *name, const char *verb)
@@ -165,14 +165,8 @@ static int read_stored(const struct options *o, bool latest, struct arena *arena
 
 static int run_get_one(const struct options *o, struct arena *arena)
 {
-    struct buf path;
     json_t *f;
-    buf_open(&path, arena->alloc);
-    path_of(&path, o, o->args[1], "");
-    path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
-    int status =
-        o->json ? door_ask(o, "GET", &path, SPAN_NONE, &f) : read_stored(o, false, arena, &f);
-    buf_close(&path);
+    int status = o->json ? request_ask(o, arena, &f) : read_stored(o, false, arena, &f);
     if (status == EXIT_DONE && f) {
         door_print(json_object_get(f, "definition"), true);
         json_decref(f);
@@ -339,29 +333,29 @@ static void warn_of_missing_rule(const struct options *o, struct span definition
     buf_close(&path);
 }
 
-static int run_set(const struct options *o, struct arena *arena)
+static int read_definition(const struct options *o, struct cli_request *r)
 {
-    struct buf path, body;
-    json_t *f;
     const char *given = o->n_args > 2 ? o->args[2] : "-";
-    if (strcmp(given, "-") != 0 && !strchr(given, '{'))
-        return suggest_definition(o, given);
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
     int status = EXIT_DONE;
     if (strcmp(given, "-") == 0)
-        status = cli_read_file_and_convert_to_json("-", &body);
+        status = cli_read_file_and_convert_to_json("-", &r->body);
+    else if (strchr(given, '{'))
+        buf_text(&r->body, given);
     else
-        buf_text(&body, given);
-    path_of(&path, o, o->args[1], "");
-    path_query(&path, "change_log", option_text(o, "change-log"));
+        status = suggest_definition(o, given);
+    return status == EXIT_DONE ? cli_check_environment_typo(o) : status;
+}
+
+static int run_set(const struct options *o, struct arena *arena)
+{
+    struct cli_request r;
+    json_t *f = NULL;
+    int status = request_open(o, arena, &r);
     if (status == EXIT_DONE)
-        status = cli_check_environment_typo(o);
-    if (status == EXIT_DONE)
-        status = put_definition(o, &path, buf_all(&body), &f);
+        status = put_definition(o, &r.path, buf_all(&r.body), &f);
     if (status == EXIT_DONE) {
-        warn_of_missing_rule(o, buf_all(&body));
-        if (!dry_run_is_active() && !switches_off(buf_all(&body)))
+        warn_of_missing_rule(o, buf_all(&r.body));
+        if (!dry_run_is_active() && !switches_off(buf_all(&r.body)))
             cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
     }
     if (status == EXIT_DONE && f) {
@@ -371,27 +365,16 @@ static int run_set(const struct options *o, struct arena *arena)
         }
         json_decref(f);
     }
-    buf_close(&path);
-    buf_close(&body);
+    request_close(&r);
     return status;
 }
 
-static int run_delete(const struct options *o, struct arena *arena)
+static int preview_deletion(const struct options *o, struct cli_request *r)
 {
-    struct buf path;
-    json_t *f;
-    buf_open(&path, arena->alloc);
-    path_of(&path, o, o->args[1], "");
-    path_query(&path, "change_log", option_text(o, "change-log"));
-    path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
+    (void)r;
     if (dry_run_is_active())
         preview(o, NULL);
-    int status = door_ask(o, "DELETE", &path, SPAN_NONE, &f);
-    buf_close(&path);
-    if (status == EXIT_DONE && f)
-        puts("OK");
-    json_decref(f);
-    return status;
+    return EXIT_DONE;
 }
 
 /* ---- evaluating ---- */
@@ -438,38 +421,27 @@ static int print_result(const struct options *o, const json_t *r)
     return EXIT_DONE;
 }
 
-static int evaluate(const struct options *o, struct arena *arena, const char *verb)
+static int write_context(const struct options *o, struct cli_request *r)
 {
-    struct buf path, body;
-    json_t *context = json_object(), *r = NULL;
+    json_t *context = json_object();
     int status = EXIT_DONE;
     for (int i = 2; status == EXIT_DONE && i < o->n_args; i++)
         status = add_member(context, o->args[i]);
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
-    buf_text(&body, "{\"context\":");
-    jsonr_write_lossless(context, &body);
-    buf_u8(&body, '}');
-    path_of(&path, o, o->args[1], verb);
-    if (status == EXIT_DONE)
-        status = door_ask(o, "POST", &path, buf_all(&body), &r);
-    if (status == EXIT_DONE && r)
-        status = print_result(o, r);
-    json_decref(r);
+    buf_text(&r->body, "{\"context\":");
+    jsonr_write_lossless(context, &r->body);
+    buf_u8(&r->body, '}');
     json_decref(context);
-    buf_close(&path);
-    buf_close(&body);
     return status;
 }
 
-static int run_eval(const struct options *o, struct arena *arena)
+static int evaluate(const struct options *o, struct arena *arena)
 {
-    return evaluate(o, arena, ":evaluate");
-}
-
-static int run_explain(const struct options *o, struct arena *arena)
-{
-    return evaluate(o, arena, ":explain");
+    json_t *result;
+    int status = request_ask(o, arena, &result);
+    if (result)
+        status = print_result(o, result);
+    json_decref(result);
+    return status;
 }
 
 /* ---- transactions ---- */
@@ -685,20 +657,27 @@ static const struct cli_verb flag_verbs[] = {
       .text = "list flags. A KILLED flag serves its default variant; with a DISABLED one, "
               "applications use the fallback in their code",
       .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
-    { "get NAME", VERB_READS, run_get_one, .text = "print a definition",
-      .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
-    { "set NAME [DEFINITION|-]", VERB_WRITES, run_set, .would = "set flag $1",
+    { "get NAME", VERB_READS, run_get_one, .method = "GET", .path = "/v1/flags/$1?environment&own",
+      .text = "print a definition", .options = { &opt_environment, &opt_own },
+      .ignores = "dry-run format" },
+    { "set NAME [DEFINITION|-]", VERB_WRITES, run_set, .method = "PUT",
+      .path = "/v1/flags/$1?environment&change_log", .prepare = read_definition,
+      .would = "set flag $1",
       .text = "write a flag definition in JSON; standard input may also be YAML. The fields are "
               "enabled, percentage, target_users, variants, defaultVariant, targeting, state, "
               "kill, schedule, prerequisites, bucketing and metadata",
       .options = { &opt_environment, &opt_change_log, &opt_now } },
-    { "delete NAME", VERB_WRITES, run_delete, .would = "delete flag $1", .text = "delete a flag",
+    { "delete NAME", VERB_WRITES, .method = "DELETE",
+      .path = "/v1/flags/$1?environment&change_log&force", .prepare = preview_deletion,
+      .says = "OK", .would = "delete flag $1", .text = "delete a flag",
       .options = { &opt_environment, &opt_delete_force, &opt_change_log, &opt_now },
       .ignores = "format" },
-    { "eval NAME [MEMBER=VALUE...]", VERB_READS, run_eval,
+    { "eval NAME [MEMBER=VALUE...]", VERB_READS, evaluate, .method = "POST",
+      .path = "/v1/flags/$1:evaluate?environment", .prepare = write_context,
       .text = "evaluate a flag for a context such as targetingKey=ann",
       .options = { &opt_environment }, .ignores = "dry-run format" },
-    { "explain NAME [MEMBER=VALUE...]", VERB_READS, run_explain,
+    { "explain NAME [MEMBER=VALUE...]", VERB_READS, evaluate, .method = "POST",
+      .path = "/v1/flags/$1:explain?environment", .prepare = write_context,
       .text = "evaluate a flag, and show each step", .options = { &opt_environment },
       .ignores = "dry-run format" },
     { "enable NAME", VERB_WRITES, run_enable, .would = "enable flag $1",

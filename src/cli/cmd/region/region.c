@@ -1,12 +1,12 @@
 /* `confman region`: changes the regions of a federation and shows their state and conflicts. */
 #include <string.h>
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
 
 static const char *cell(const json_t *o, const char *name)
@@ -193,133 +193,44 @@ static void print_route(const json_t *a)
 
 /* ---- requests ---- */
 
-static const struct verb {
-    const char *name, *method;
-    /* The URL path is `path`, then the verb's first argument, then `behind`. If `behind` is NULL,
-     * the argument is not part of the path. */
-    const char *path, *behind;
-    int args_min, args_max;
-    const char *members[2]; /* names of the body fields or query parameters for the arguments */
-    void (*print)(const json_t *answer);
-} verbs[] = {
-    { "status", "GET", "/v1/regions", NULL, 0, 0, { NULL }, print_status },
-    { "add", "PUT", "/v1/regions/", "", 1, 1, { NULL }, print_done },
-    { "remove", "DELETE", "/v1/regions/", "", 1, 1, { NULL }, print_done },
-    { "drain", "POST", "/v1/regions/", ":drain", 1, 1, { NULL }, print_done },
-    { "drill", "POST", "/v1/regions/", ":drill", 1, 2, { NULL }, print_done },
-    { "what-if-lost", "GET", "/v1/regions/", ":what-if-lost", 1, 1, { NULL }, print_exposure },
-    { "explain", "GET", "/v1/regions:explain", NULL, 1, 2, { "address", "service" }, print_route },
-    { "share", "POST", "/v1/regions:share", NULL, 2, 33, { "prefix", "policy" }, print_done },
-    { "unshare", "POST", "/v1/regions:unshare", NULL, 1, 1, { "prefix" }, print_done },
-    { "home", "POST", "/v1/regions:home", NULL, 2, 2, { "prefix", "region" }, print_done },
-    { "repair", "POST", "/v1/regions:repair", NULL, 0, 1, { "region" }, print_done },
-    { "compare", "POST", "/v1/regions:repair", NULL, 0, 1, { "region" }, print_done },
-    { "rejoin", "POST", "/v1/regions:rejoin", NULL, 0, 0, { NULL }, print_done },
-    { "withdraw", "POST", "/v1/regions:withdraw", NULL, 0, 0, { NULL }, print_done },
-    { "accept-clock", "POST", "/v1/regions:accept-clock", NULL, 0, 0, { NULL }, print_done },
-    { "restamp", "POST", "/v1/regions:restamp", NULL, 0, 0, { NULL }, print_done },
-    { "conflicts", "GET", "/v1/conflicts", NULL, 0, 1, { "prefix" }, print_conflicts },
-    { "restore", "POST", "/v1/conflicts/", ":restore", 1, 1, { NULL }, print_done },
-    { "discard", "DELETE", "/v1/conflicts/", "", 1, 1, { NULL }, print_done },
-};
-
-static bool is_about_conflicts(const struct verb *v)
+static int run_what_if_lost(const struct options *o, struct arena *arena)
 {
-    return span_starts(span_text(v->path), SPAN("/v1/conflicts"));
-}
-
-static void write_body(const struct options *o, const struct verb *v, struct buf *out)
-{
-    struct jsonw w;
-    jsonw_open(&w, out);
-    jsonw_object(&w);
-    for (int i = 0; i < 2 && v->members[i] && i + 1 < o->n_args; i++)
-        jsonw_put_string(&w, v->members[i], o->args[i + 1]);
-    if (o->n_args > 3) {
-        jsonw_put_array(&w, "regions");
-        for (int i = 3; i < o->n_args; i++)
-            jsonw_text(&w, span_text(o->args[i]));
-        jsonw_array_end(&w);
-    }
-    if (option_text_if_declared(o, "peer")) {
-        jsonw_name(&w, "peers");
-        cli_words(&w, option_text_if_declared(o, "peer"));
-    }
-    jsonw_put_string_if_set(&w, "webhook", option_text_if_declared(o, "webhook"));
-    jsonw_put_string_if_set(&w, "region", option_text_if_declared(o, "from"));
-    jsonw_object_end(&w);
-    if (span_is(buf_all(out), "{}"))
-        buf_reset(out);
-}
-
-static int print_response(const struct options *o, const struct verb *v, json_t *a)
-{
-    if (o->json) {
-        door_print(a, false);
-        putchar('\n');
-        return 0;
-    }
-    v->print(a);
-    return v->print == print_exposure ? cli_print_conflicts_stored_only_in_region(o, a) : 0;
-}
-
-/* Sends the verb's request and prints the response. On entry *page is the page token, or NULL for
- * the first page. On return it is the next page's token, or NULL after the last page. */
-static int send_verb(const struct options *o, const struct verb *v, struct arena *arena,
-                     const char **page)
-{
-    struct options patient = *o;
-    struct buf path, body;
     json_t *a;
-    patient.patient = strcmp(v->method, "GET") != 0;
-    buf_open(&path, &cli_heap);
-    buf_open(&body, &cli_heap);
-    buf_text(&path, v->path);
-    if (v->behind) {
-        path_add(&path, o->args[1], "");
-        buf_text(&path, v->behind);
-    }
-    for (int i = 0; !patient.patient && i < 2 && v->members[i] && i + 1 < o->n_args; i++)
-        path_query(&path, v->members[i], o->args[i + 1]);
-    path_query(&path, "seconds", v->behind && o->n_args > 2 ? o->args[2] : NULL);
-    path_query(&path, "dry_run", option_flag_if_declared(o, "dry-run") ? "true" : NULL);
-    path_query(&path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
-    path_query(&path, "preview", option_text_if_declared(o, "preview"));
-    const char *region = option_text_if_declared(o, "region");
-    const char *scope = strcmp(v->name, "restore") == 0 ? "any" : "*";
-    if (is_about_conflicts(v))
-        path_query(&path, "region", region ? region : scope);
-    path_query(&path, "page_token", *page);
-    path_number(&path, "limit", option_number_if_declared(o, "limit"));
-    if (patient.patient)
-        write_body(o, v, &body);
-    int status = door_read(&patient, v->method, &path, buf_all(&body), &a);
-    int printed = a ? print_response(o, v, a) : 0;
-    if (is_about_conflicts(v))
-        region_warn_about_unreachable_regions(a);
-    const char *next = json_string_value(json_object_get(a, "next_page_token"));
-    *page =
-        next && !option_number_if_declared(o, "limit") ? arena_text(arena, span_text(next)) : NULL;
+    int status = request_ask(o, arena, &a);
+    if (a)
+        status = cli_print_conflicts_stored_only_in_region(o, a);
     json_decref(a);
-    buf_close(&path);
-    buf_close(&body);
-    return status ? status : printed;
+    return status;
 }
 
-static int run_region(const struct options *o, struct arena *arena)
+/* Runs a verb about conflicts, which asks all regions. Without --limit, it prints all pages. */
+static int run_in_all_regions(const struct options *o, struct arena *arena)
 {
-    for (const struct verb *v = verbs; v < verbs + sizeof(verbs) / sizeof(*verbs); v++) {
-        const char *page = NULL;
-        int status;
-        if (strcmp(v->name, o->args[0]) != 0 || o->n_args <= v->args_min ||
-            o->n_args > v->args_max + 1)
-            continue;
-        do
-            status = send_verb(o, v, arena, &page);
-        while (page);
-        return status;
+    struct options sender = *o;
+    struct cli_request r;
+    const char *page = NULL;
+    int status = request_open(o, arena, &r);
+    size_t path_len = r.path.len;
+    sender.patient = o->verb->patient;
+    for (bool more = true; status == EXIT_DONE && more; more = page != NULL) {
+        json_t *a;
+        r.path.len = path_len;
+        path_query(&r.path, "page_token", page);
+        status = door_read(&sender, o->verb->method, &r.path, SPAN_NONE, &a);
+        if (a && o->json) {
+            door_print(a, false);
+            putchar('\n');
+        } else if (a) {
+            o->verb->print(a);
+        }
+        region_warn_about_unreachable_regions(a);
+        page = json_string_value(json_object_get(a, "next_page_token"));
+        page = page && !option_number_if_declared(o, "limit") ? arena_text(arena, span_text(page))
+                                                              : NULL;
+        json_decref(a);
     }
-    return cli_report_usage_error(o);
+    request_close(&r);
+    return status;
 }
 
 /* Appends to `out` the regions that replicate the key prefix now, but will no longer do so after
@@ -369,7 +280,7 @@ static int run_share(const struct options *o, struct arena *arena)
     cli_warn_if_name_contains_asterisk(o->args[1]);
     if (dry_run_is_active())
         deletes_copies(o);
-    return run_region(o, arena);
+    return request_run(o, arena);
 }
 
 /* Runs `region rejoin`. A command usually sends a dry run before it asks for confirmation. This one
@@ -383,7 +294,7 @@ static int run_rejoin(const struct options *o, struct arena *arena)
                 terminal_escape_single_line(from));
         status = cli_prompt_confirmation(o);
     }
-    return status == EXIT_DONE ? run_region(o, arena) : status;
+    return status == EXIT_DONE ? request_run(o, arena) : status;
 }
 
 /* ---- confman region ---- */
@@ -443,47 +354,60 @@ static const struct cli_option opt_region = {
 };
 
 static const struct cli_verb region_verbs[] = {
-    { "status", VERB_READS, run_region,
+    { "status", VERB_READS, .method = "GET", .path = "/v1/regions", .print = print_status,
       .text = "show the regions with their lag, shared prefixes and alarms" },
-    { "add NAME", VERB_WRITES, run_region,
+    { "add NAME", VERB_WRITES, .method = "PUT", .path = "/v1/regions/$1?dry_run",
+      .body = "{peers=--peer}?", .print = print_done, .patient = true,
       .text = "make this cluster the first region and call it NAME, or add the cluster at --peer "
               "as a region",
       .options = { &opt_peer, &opt_dry_run } },
-    { "remove NAME", VERB_DESTROYS, run_region,
+    { "remove NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/regions/$1?force",
+      .print = print_done, .patient = true,
       .text = "remove a region after its writes are replicated; with --force, expel the region "
               "without waiting",
       .options = { &opt_remove_force },
       .would = "remove region $1; if it is expelled, the other regions lose the writes that "
                "only it has" },
-    { "drain NAME", VERB_WRITES, run_region,
+    { "drain NAME", VERB_WRITES, .method = "POST", .path = "/v1/regions/$1:drain?force",
+      .print = print_done, .patient = true,
       .text = "stop a region's writes to shared keys, and wait until the other regions have all "
               "its writes",
       .options = { &opt_drain_force }, .would = "drain region $1" },
-    { "drill NAME [SECONDS]", VERB_WRITES, run_region,
+    { "drill NAME [SECONDS]", VERB_WRITES, .method = "POST",
+      .path = "/v1/regions/$1:drill?seconds=$2", .print = print_done, .patient = true,
       .text = "disconnect a region temporarily, and report the effect on clients",
       .would = "cut region $1 off for a drill" },
-    { "share PREFIX POLICY [REGION...]", VERB_WRITES, run_share,
+    { "share PREFIX POLICY [REGION...]", VERB_WRITES, run_share, .method = "POST",
+      .path = "/v1/regions:share?force", .body = "{prefix=$1, policy=$2, regions=$3..., webhook}",
+      .print = print_done, .patient = true,
       .text = "share a prefix with all regions or the listed regions; repeat the command to change "
               "the list",
       .options = { &opt_webhook, &opt_share_force }, .would = "share prefix $1 with the policy $2",
       .destroys_if = deletes_copies },
-    { "unshare PREFIX", VERB_WRITES, run_region,
+    { "unshare PREFIX", VERB_WRITES, .method = "POST", .path = "/v1/regions:unshare",
+      .body = "{prefix=$1}", .print = print_done, .patient = true,
       .text = "stop sharing a prefix; each region keeps its copy as local keys",
       .would = "stop sharing prefix $1" },
-    { "home PREFIX REGION", VERB_WRITES, run_region,
+    { "home PREFIX REGION", VERB_WRITES, .method = "POST", .path = "/v1/regions:home?force",
+      .body = "{prefix=$1, region=$2}", .print = print_done, .patient = true,
       .text = "change the home region of a prefix; the prefix confman/ contains configs and "
               "secrets",
       .options = { &opt_home_force }, .would = "move the home of prefix $1 to region $2" },
-    { "what-if-lost NAME", VERB_READS, run_region,
+    { "what-if-lost NAME", VERB_READS, run_what_if_lost, .method = "GET",
+      .path = "/v1/regions/$1:what-if-lost?limit", .print = print_exposure,
       .text = "list acknowledged writes that would be lost if region NAME failed permanently",
       .options = { &opt_limit } },
-    { "conflicts [PREFIX]", VERB_READS, run_region,
+    { "conflicts [PREFIX]", VERB_READS, run_in_all_regions, .method = "GET",
+      .path = "/v1/conflicts?prefix=$1&preview&region=*&limit", .print = print_conflicts,
       .text = "list the writes that lost a conflict, from all regions",
       .options = { &opt_limit, &opt_preview } },
-    { "restore ID", VERB_WRITES, run_region, .text = "restore the value that lost a conflict",
+    { "restore ID", VERB_WRITES, run_in_all_regions, .method = "POST",
+      .path = "/v1/conflicts/$1:restore?force&region|any", .print = print_done, .patient = true,
+      .text = "restore the value that lost a conflict",
       .options = { &opt_restore_force, &opt_region },
       .would = "restore the value that lost conflict $1" },
-    { "discard ID", VERB_DESTROYS, run_region,
+    { "discard ID", VERB_DESTROYS, run_in_all_regions, .method = "DELETE",
+      .path = "/v1/conflicts/$1?region=*", .print = print_done, .patient = true,
       .text = "delete the record of a conflict in all regions",
       .would = "delete conflict $1 with the value that lost" },
     { "restore-all NAME [PREFIX]", VERB_WRITES, region_restore_all_conflicts,
@@ -496,25 +420,33 @@ static const struct cli_verb region_verbs[] = {
               "region",
       .ignores = "force", .options = { &opt_reason },
       .would = "delete the writes of region $1 that await review" },
-    { "repair [NAME]", VERB_WRITES, run_region,
+    { "repair [NAME]", VERB_WRITES, .method = "POST", .path = "/v1/regions:repair",
+      .body = "{region=$1, region=--from}?", .print = print_done, .patient = true,
       .text = "compare the shared keys with one region or all regions, and repair differences",
       .options = { &opt_from }, .would = "compare regions and repair differences" },
-    { "compare [NAME]", VERB_WRITES, run_region, .text = "the same as repair",
-      .options = { &opt_from }, .would = "compare regions and repair differences" },
-    { "explain IP [SERVICE]", VERB_READS, run_region,
+    { "compare [NAME]", VERB_WRITES, .method = "POST", .path = "/v1/regions:repair",
+      .body = "{region=$1, region=--from}?", .print = print_done, .patient = true,
+      .text = "the same as repair", .options = { &opt_from },
+      .would = "compare regions and repair differences" },
+    { "explain IP [SERVICE]", VERB_READS, .method = "GET",
+      .path = "/v1/regions:explain?address=$1&service=$2", .print = print_route,
       .text = "show which region GeoDNS sends an address to, and why" },
-    { "withdraw", VERB_WRITES, run_region,
+    { "withdraw", VERB_WRITES, .method = "POST", .path = "/v1/regions:withdraw",
+      .print = print_done, .patient = true,
       .text = "cancel a change of the region table that other regions have not confirmed yet",
       .would = "withdraw the pending change of the region table" },
-    { "accept-clock", VERB_WRITES, run_region,
+    { "accept-clock", VERB_WRITES, .method = "POST", .path = "/v1/regions:accept-clock",
+      .print = print_done, .patient = true,
       .text = "make all regions accept timestamps that are in the future. Use this to resume "
               "replication after a clock ran ahead",
       .would = "accept writes with timestamps in the future" },
-    { "restamp", VERB_WRITES, run_region,
+    { "restamp", VERB_WRITES, .method = "POST", .path = "/v1/regions:restamp", .print = print_done,
+      .patient = true,
       .text = "correct the timestamps of writes made while this region's clock ran ahead, so "
               "that replication resumes. Set the clock first",
       .would = "give the held writes of this region new timestamps" },
-    { "rejoin", VERB_WRITES, run_rejoin, .confirms = true,
+    { "rejoin", VERB_WRITES, run_rejoin, .method = "POST", .path = "/v1/regions:rejoin?force",
+      .body = "{region=--from}?", .print = print_done, .patient = true, .confirms = true,
       .text = "bring this region back after a drain, removal or standby",
       .options = { &opt_rejoin_from, &opt_rejoin_force }, .would = "rejoin the other regions" },
     { 0 },

@@ -2,10 +2,10 @@
 #include <string.h>
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
 
 /* ---- the seal ---- */
@@ -42,16 +42,17 @@ static void print_shares(const json_t *a)
          "with them, too.");
 }
 
-static void print_answer(const struct options *o, const json_t *a)
+static void print_seal(const json_t *a)
 {
-    if (o->json) {
-        door_print(a, false);
-        putchar('\n');
-    } else if (json_object_get(a, "keys")) {
+    if (json_object_get(a, "keys"))
         print_shares(a);
-    } else {
+    else
         print_status(a);
-    }
+}
+
+static void print_config(const json_t *a)
+{
+    puts(jsonr_get_string(a, "config"));
 }
 
 /* Only a seal in shares wants one, or an open member that waits for a seal that lost. */
@@ -113,112 +114,47 @@ static int share_body(struct options *o, struct buf *body, json_t **done)
     return status;
 }
 
-static void shares_body(const struct options *o, const char *type, struct buf *body)
-{
-    buf_format(body, "{\"type\":\"%s\",\"shares\":%lld,\"threshold\":%lld,\"renew\":%s}", type,
-               (long long)option_nonzero_or(o, "shares", 5),
-               (long long)option_nonzero_or(o, "threshold", 3),
-               option_flag(o, "renew") ? "true" : "false");
-}
-
-static int seal_verb(const struct options *o, const char *verb, struct buf *path, struct buf *body)
+static int run_unseal(const struct options *o, struct arena *arena)
 {
     struct options caller = *o;
-    json_t *a = NULL;
-    bool status_only = strcmp(verb, "status") == 0, migrate = strcmp(verb, "migrate") == 0;
-    bool init = strcmp(verb, "init") == 0;
-    int status = EXIT_DONE;
-    caller.basic_fallback = space_separated_list_contains("status seal", verb);
-    buf_text(path, "/v1/seal");
-    if (!status_only)
-        buf_format(path, "/%s", verb);
-    if (migrate && strcmp(o->args[1], "shamir") != 0 &&
+    struct cli_request r;
+    json_t *done = NULL;
+    int status = request_open(o, arena, &r);
+    if (status == EXIT_DONE)
+        status = share_body(&caller, &r.body, &done);
+    if (status == EXIT_DONE && !done) {
+        status = request_send(&caller, &r, NULL);
+    } else if (status == EXIT_DONE && o->json) {
+        door_print(done, false);
+        putchar('\n');
+    } else if (status == EXIT_DONE) {
+        print_seal(done);
+    }
+    json_decref(done);
+    request_close(&r);
+    return status;
+}
+
+static int run_without_quorum(const struct options *o, struct arena *arena)
+{
+    struct options caller = *o;
+    caller.basic_fallback = true;
+    return request_run(&caller, arena);
+}
+
+static int check_kind(const struct options *o, struct cli_request *r)
+{
+    (void)r;
+    if (!space_separated_list_contains("kms transit static shamir", o->args[1]))
+        return cli_error(EXIT_USAGE, "seal migrate: wants kms, transit, static or shamir");
+    if (strcmp(o->args[1], "shamir") != 0 &&
         (option_given(o, "shares") || option_given(o, "threshold")))
         cli_error(EXIT_DONE, "warning: --shares and --threshold have no effect on a %s seal",
                   o->args[1]);
-    if (init || migrate)
-        shares_body(o, migrate ? o->args[1] : "shamir", body);
-    else if (strcmp(verb, "unseal") == 0)
-        status = share_body(&caller, body, &a);
-    if (status == EXIT_DONE && !a)
-        status = door_ask(&caller, status_only ? "GET" : "POST", path, buf_all(body), &a);
-    if (status == EXIT_DONE && a)
-        print_answer(o, a);
-    json_decref(a);
-    return status;
-}
-
-static int run_seal(const struct options *o, struct arena *arena)
-{
-    static const char *const verbs[] = { "status", "init",   "unseal", "seal",
-                                         "rotate", "rewrap", "migrate" };
-    static const char *const types[] = { "kms", "transit", "static", "shamir" };
-    struct buf path, body;
-    size_t i = 0, type = 0;
-    while (i < 7 && strcmp(verbs[i], o->args[0]) != 0)
-        i++;
-    if (i == 7)
-        return cli_error(EXIT_USAGE,
-                         "seal: \"%s\" is not one of status, init, unseal, seal, "
-                         "rotate, migrate, rewrap",
-                         o->args[0]);
-    while (o->n_args == 2 && type < 4 && strcmp(types[type], o->args[1]) != 0)
-        type++;
-    if (type == 4 || (i == 6) != (o->n_args == 2))
-        return cli_error(EXIT_USAGE, "seal %s: wants %s", verbs[i],
-                         i == 6 ? "kms, transit, static or shamir" : "nothing more");
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
-    int status = seal_verb(o, verbs[i], &path, &body);
-    if (body.len)
-        explicit_bzero(body.data, body.len);
-    buf_close(&path);
-    buf_close(&body);
-    return status;
-}
-
-/* Runs `seal export` and `seal import CONFIG`. */
-static int run_seal_copy(const struct options *o, struct arena *arena)
-{
-    bool imports = strcmp(o->args[0], "import") == 0;
-    struct buf path, body;
-    struct jsonw w;
-    json_t *a = NULL;
-    if (o->n_args != (imports ? 2 : 1))
-        return cli_report_usage_error(o);
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
-    buf_format(&path, "/v1/seal/%s", o->args[0]);
-    if (imports) {
-        jsonw_open(&w, &body);
-        jsonw_object(&w);
-        jsonw_put_string(&w, "config", o->args[1]);
-        jsonw_object_end(&w);
-    }
-    int status = door_ask(o, "POST", &path, buf_all(&body), &a);
-    if (status == EXIT_DONE && a && imports)
-        print_status(a);
-    else if (status == EXIT_DONE && a)
-        puts(jsonr_get_string(a, "config"));
-    json_decref(a);
-    buf_close(&path);
-    buf_close(&body);
-    return status;
+    return EXIT_DONE;
 }
 
 /* ---- AppRoles ---- */
-
-static const struct verb {
-    const char *name, *method, *path; /* behind the name */
-    bool wants_name;
-} verbs[] = {
-    { "list", "LIST", "", false },
-    { "put", "POST", "", true },
-    { "get", "GET", "", true },
-    { "role-id", "GET", "/role-id", true },
-    { "secret-id", "POST", "/secret-id", true },
-    { "delete", "DELETE", "", true },
-};
 
 static void name_cell(struct table *t, const json_t *name)
 {
@@ -241,49 +177,18 @@ static void print_data(const json_t *a)
     }
 }
 
-static int approle_verb(const struct options *o, const struct verb *v, struct buf *path,
-                        struct buf *body)
+static int check_user(const struct options *o, struct cli_request *r)
 {
-    json_t *a;
-    bool put = strcmp(v->name, "put") == 0;
-    if (strcmp(v->name, "delete") == 0)
-        door_warn_if_missing(o, "/v1/auth/approle/role/", "approle", o->args[1]);
-    if (put)
-        door_warn_if_missing(o, "/v1/users/", "user", o->args[1]);
-    buf_text(path, "/v1/auth/approle/role");
-    if (v->wants_name) {
-        buf_u8(path, '/');
-        path_add(path, o->args[1], "");
-    }
-    buf_text(path, v->path);
-    if (put && option_given(o, "ttl"))
-        buf_format(body, "{\"token_ttl\":%lld}", (long long)option_number(o, "ttl"));
-    int status = door_ask(o, v->method, path, buf_all(body), &a);
-    if (status == EXIT_DONE && !o->json) {
-        if (a)
-            print_data(a);
-        else
-            puts("OK");
-    }
-    json_decref(a);
-    return status;
+    (void)r;
+    door_warn_if_missing(o, "/v1/users/", "user", o->args[1]);
+    return EXIT_DONE;
 }
 
-static int run_approle(const struct options *o, struct arena *arena)
+static int check_approle(const struct options *o, struct cli_request *r)
 {
-    const struct verb *v = NULL;
-    struct buf path, body;
-    for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++)
-        if (strcmp(verbs[i].name, o->args[0]) == 0)
-            v = &verbs[i];
-    if (!v || v->wants_name != (o->n_args == 2))
-        return cli_report_usage_error(o);
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
-    int status = approle_verb(o, v, &path, &body);
-    buf_close(&path);
-    buf_close(&body);
-    return status;
+    (void)r;
+    door_warn_if_missing(o, "/v1/auth/approle/role/", "approle", o->args[1]);
+    return EXIT_DONE;
 }
 
 /* ---- confman seal ---- */
@@ -300,31 +205,40 @@ static const struct cli_option opt_share_file = {
 };
 
 static const struct cli_verb seal_verbs[] = {
-    { "status", VERB_READS, run_seal, .text = "show whether this member can decrypt secrets",
+    { "status", VERB_READS, run_without_quorum, .method = "GET", .path = "/v1/seal",
+      .print = print_seal, .text = "show whether this member can decrypt secrets",
       .ignores = "renew share-file shares threshold", .per_member = true },
-    { "init", VERB_WRITES, run_seal, .text = "create a seal key, split into shares",
+    { "init", VERB_WRITES, .method = "POST", .path = "/v1/seal/init",
+      .body = "{type=shamir, shares|5, threshold|3, renew|false}", .print = print_seal,
+      .text = "create a seal key, split into shares",
       .options = { &opt_shares, &opt_threshold, &opt_renew },
       .would = "make a new seal key; earlier keys and shares will not open the secrets",
       .destroys_with = "renew", .per_member = true },
-    { "unseal", VERB_WRITES, run_seal, .text = "submit one key share to this member",
+    { "unseal", VERB_WRITES, run_unseal, .method = "POST", .path = "/v1/seal/unseal",
+      .print = print_seal, .text = "submit one key share to this member",
       .options = { &opt_share_file }, .ignores = "renew shares threshold",
       .would = "unseal this member", .per_member = true, .anonymous = true },
-    { "seal", VERB_WRITES, run_seal, .text = "erase the key from this member's memory",
+    { "seal", VERB_WRITES, run_without_quorum, .method = "POST", .path = "/v1/seal/seal",
+      .print = print_seal, .text = "erase the key from this member's memory",
       .ignores = "renew share-file", .would = "seal this member", .per_member = true },
-    { "rotate", VERB_WRITES, run_seal, .text = "create a new root key", .ignores = "renew",
-      .would = "make a new root key", .per_member = true },
-    { "rewrap", VERB_WRITES, run_seal,
+    { "rotate", VERB_WRITES, .method = "POST", .path = "/v1/seal/rotate", .print = print_seal,
+      .text = "create a new root key", .ignores = "renew", .would = "make a new root key",
+      .per_member = true },
+    { "rewrap", VERB_WRITES, .method = "POST", .path = "/v1/seal/rewrap", .print = print_seal,
       .text = "encrypt the seal key with the newest transit or KMS key", .ignores = "renew",
       .would = "encrypt the seal key with the newest external key", .per_member = true },
-    { "migrate KIND", VERB_DESTROYS, run_seal,
+    { "migrate KIND", VERB_DESTROYS, .method = "POST", .path = "/v1/seal/migrate",
+      .body = "{type=$1, shares|5, threshold|3, renew|false}", .prepare = check_kind,
+      .print = print_seal,
       .text = "change the kind of seal: kms, transit, static (a key file), shamir (shares)",
       .options = { &opt_shares, &opt_threshold, &opt_renew },
       .would = "migrate to a seal of kind $1; earlier keys and shares will not open the "
                "secrets",
       .per_member = true },
-    { "export", VERB_READS, run_seal_copy,
+    { "export", VERB_READS, .method = "POST", .path = "/v1/seal/export", .print = print_config,
       .text = "print the seal's settings, for a new region; they contain no unencrypted key" },
-    { "import CONFIG", VERB_WRITES, run_seal_copy,
+    { "import CONFIG", VERB_WRITES, .method = "POST", .path = "/v1/seal/import",
+      .body = "{config=$1}", .print = print_status,
       .text = "load the output of confman seal export into an empty cluster, before you add the "
               "cluster as a region",
       .would = "import the seal of another cluster", .per_member = true },
@@ -345,18 +259,25 @@ const struct cli_command seal_command = {
 /* ---- confman approle ---- */
 
 static const struct cli_option opt_ttl = { "ttl", OPTION_SECONDS, "DURATION",
-                                           .text = "the lifetime of the AppRole's tokens" };
+                                           .text = "the lifetime of the AppRole's tokens",
+                                           .sends_zero = true };
 
 static const struct cli_verb approle_verbs[] = {
-    { "list", VERB_READS, run_approle, .text = "list AppRoles" },
-    { "put NAME", VERB_WRITES, run_approle, .text = "let the user NAME log in as an AppRole",
-      .options = { &opt_ttl }, .would = "create or change AppRole $1" },
-    { "get NAME", VERB_READS, run_approle, .text = "show an AppRole", .ignores = "ttl" },
-    { "role-id NAME", VERB_READS, run_approle, .text = "print an AppRole's role ID",
-      .ignores = "ttl" },
-    { "secret-id NAME", VERB_WRITES, run_approle, .text = "create a secret ID, and print it",
+    { "list", VERB_READS, .method = "LIST", .path = "/v1/auth/approle/role", .print = print_data,
+      .text = "list AppRoles" },
+    { "put NAME", VERB_WRITES, .method = "POST", .path = "/v1/auth/approle/role/$1",
+      .body = "{token_ttl=--ttl}?", .prepare = check_user, .says = "OK",
+      .text = "let the user NAME log in as an AppRole", .options = { &opt_ttl },
+      .would = "create or change AppRole $1" },
+    { "get NAME", VERB_READS, .method = "GET", .path = "/v1/auth/approle/role/$1",
+      .print = print_data, .text = "show an AppRole", .ignores = "ttl" },
+    { "role-id NAME", VERB_READS, .method = "GET", .path = "/v1/auth/approle/role/$1/role-id",
+      .print = print_data, .text = "print an AppRole's role ID", .ignores = "ttl" },
+    { "secret-id NAME", VERB_WRITES, .method = "POST", .path = "/v1/auth/approle/role/$1/secret-id",
+      .print = print_data, .text = "create a secret ID, and print it",
       .would = "make a secret ID for AppRole $1" },
-    { "delete NAME", VERB_DESTROYS, run_approle, .text = "delete an AppRole",
+    { "delete NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/auth/approle/role/$1",
+      .prepare = check_approle, .says = "OK", .text = "delete an AppRole",
       .would = "delete AppRole $1 with its secret IDs" },
     { 0 },
 };

@@ -2,17 +2,16 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-#include "base/check.h"
 #include "base/format.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/dry_run.h"
 #include "cli/import/import.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/refusal.h"
+#include "cli/request.h"
 #include "cli/table.h"
 
 enum { READ_MAX = 1 << 20 };
@@ -88,11 +87,6 @@ static int add_word(json_t *data, const char *word)
     return status;
 }
 
-static bool takes_data(const char *verb)
-{
-    return strcmp(verb, "put") == 0 || strcmp(verb, "patch") == 0;
-}
-
 static bool reads_input_once(const struct options *o)
 {
     int readers = 0;
@@ -105,7 +99,7 @@ static bool reads_input_once(const struct options *o)
     return readers <= 1;
 }
 
-static int put_body(const struct options *o, struct buf *body)
+static int put_body(const struct options *o, struct cli_request *r)
 {
     json_t *data = NULL;
     int status = EXIT_DONE;
@@ -121,10 +115,10 @@ static int put_body(const struct options *o, struct buf *body)
         data = json_object();
     for (int i = 2; status == EXIT_DONE && i < o->n_args && strcmp(o->args[2], "-") != 0; i++)
         status = add_word(data, o->args[i]);
-    buf_text(body, "{\"data\":");
+    buf_text(&r->body, "{\"data\":");
     if (status == EXIT_DONE)
-        jsonr_write_lossless(data, body);
-    buf_text(body, "}");
+        jsonr_write_lossless(data, &r->body);
+    buf_text(&r->body, "}");
     json_decref(data);
     return status;
 }
@@ -222,19 +216,6 @@ static int print_field(const struct options *o, const json_t *answer, const char
         explicit_bzero(b.data, b.cap);
     buf_close(&b);
     return status;
-}
-
-static void print_answer(const char *verb, const json_t *answer)
-{
-    if (strcmp(verb, "get") == 0) {
-        print_data(answer);
-    } else if (strcmp(verb, "versions") == 0) {
-        print_versions(answer);
-    } else if (takes_data(verb)) {
-        printf("version %lld\n", jsonr_get_integer(answer, "version"));
-    } else {
-        puts("OK");
-    }
 }
 
 /* ---- the versions that a write affects ---- */
@@ -365,83 +346,35 @@ static bool names_empty_namespace(const struct options *o)
 
 /* ---- requests ---- */
 
-static const struct verb {
-    const char *name, *method, *query;
-    bool wants_path, wants_versions;
-} verbs[] = {
-    { "get", "GET", "", true, false },
-    { "put", "PUT", "", true, false },
-    { "patch", "POST", "?action=patch", true, false },
-    { "versions", "GET", "?metadata=true", true, false },
-    { "delete", "DELETE", "", true, false },
-    { "undelete", "POST", "?action=undelete", true, true },
-    { "destroy", "POST", "?action=destroy", true, true },
-    { "remove", "DELETE", "?all=true", true, false },
-    { "rotate", "POST", "?action=rotate", false, false },
-    { "configure", "POST", "?action=configure", false, false },
-};
-
-static int run_verb(const struct options *o, const struct verb *v, struct buf *path,
-                    struct buf *body)
+static int run_get(const struct options *o, struct arena *arena)
 {
-    bool put = takes_data(v->name);
-    const char *field = option_text_if_declared(o, "field");
     json_t *answer;
-    buf_text(path, "/v1/secrets");
-    bool named = v->wants_path ||
-                 (strcmp(v->name, "configure") == 0 && o->n_args > 1 && !strchr(o->args[1], '='));
-    if (named) {
-        buf_u8(path, '/');
-        path_add(path, o->args[1], "/");
-    }
-    buf_text(path, v->query);
-    path_query(path, "namespace", option_text(o, "namespace"));
-    path_query(path, "version", option_text_if_declared(o, "version"));
-    path_query(path, "versions", option_text_if_declared(o, "versions"));
-    path_query(path, "reason", option_text_if_declared(o, "reason"));
-    path_query(path, "force", named && option_flag_if_declared(o, "force") ? "true" : NULL);
-    int status = put ? put_body(o, body) : EXIT_DONE;
-    if (strcmp(v->name, "configure") == 0)
-        status = settings_body(o, body);
-    if (status == EXIT_DONE)
-        status = (field ? door_read : door_ask)(o, v->method, path, buf_all(body), &answer);
-    if (status == EXIT_DONE && answer) {
-        if (field)
-            status = print_field(o, answer, field);
-        else
-            print_answer(v->name, answer);
-        json_decref(answer);
-    }
+    if (!option_text(o, "field"))
+        return request_run(o, arena);
+    int status = request_read(o, arena, &answer);
+    if (answer)
+        status = print_field(o, answer, option_text(o, "field"));
+    json_decref(answer);
     return status;
 }
 
-static int run_secret(const struct options *o, struct arena *arena)
+static int prepare_write(const struct options *o, struct cli_request *r)
 {
-    const struct verb *v = NULL;
-    struct buf path, body;
-    for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++)
-        if (strcmp(verbs[i].name, o->args[0]) == 0)
-            v = &verbs[i];
-    CHECK(v);
-    if (v->wants_versions && !option_text_if_declared(o, "versions"))
+    const char *versions = option_text_if_declared(o, "versions");
+    (void)r;
+    if (!versions && space_separated_list_contains("undelete destroy", o->args[0]))
         return cli_error(EXIT_USAGE,
                          "secret %s: wants --versions N,...; confman secret versions lists them",
-                         v->name);
-    if (option_text_if_declared(o, "versions"))
-        warn_of_missing_versions(o, option_text(o, "versions"));
+                         o->args[0]);
+    if (versions)
+        warn_of_missing_versions(o, versions);
     cli_clear_session_token_unless_user_set(o);
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
-    int status = run_verb(o, v, &path, &body);
-    if (body.len)
-        explicit_bzero(body.data, body.len);
-    buf_close(&path);
-    buf_close(&body);
-    return status;
+    return EXIT_DONE;
 }
 
-static int run_configure(const struct options *o, struct arena *arena)
+static int prepare_configure(const struct options *o, struct cli_request *r)
 {
+    bool named = o->n_args > 1 && !strchr(o->args[1], '=');
     size_t excess = dry_run_is_active() ? count_excess_versions(o) : 0;
     if (excess)
         dry_run_add_detail("older versions of %s that max_versions destroys: %zu", o->args[1],
@@ -449,20 +382,26 @@ static int run_configure(const struct options *o, struct arena *arena)
     else if (dry_run_is_active() && lowers_namespace_limit(o))
         dry_run_add_detail(
             "each secret without a limit of its own loses its older versions at its next write");
-    if (o->n_args > 1 && !strchr(o->args[1], '='))
+    if (named)
         warn_of_missing_secret(o);
     else if (names_empty_namespace(o))
         cli_error(EXIT_DONE, "warning: namespace %s has no secrets; check --namespace",
                   option_text(o, "namespace"));
-    return run_secret(o, arena);
+    if (!named) {
+        buf_reset(&r->path);
+        buf_text(&r->path, "/v1/secrets?action=configure");
+        path_query(&r->path, "namespace", option_text(o, "namespace"));
+    }
+    cli_clear_session_token_unless_user_set(o);
+    return settings_body(o, &r->body);
 }
 
-static int run_rotate(const struct options *o, struct arena *arena)
+static int prepare_rotate(const struct options *o, struct cli_request *r)
 {
     if (!option_flag(o, "force") && names_empty_namespace(o))
         cli_error(EXIT_DONE, "warning: namespace %s has no secrets; check --namespace",
                   option_text(o, "namespace"));
-    return run_secret(o, arena);
+    return prepare_write(o, r);
 }
 
 /* ---- listing ---- */
@@ -579,43 +518,58 @@ static const struct cli_option opt_import_overwrite = {
 };
 
 static const struct cli_verb secret_verbs[] = {
-    { "get PATH", VERB_READS, run_secret, .text = "print a secret",
+    { "get PATH", VERB_READS, run_get, .method = "GET",
+      .path = "/v1/secrets/$1*?namespace&version&reason", .print = print_data,
+      .text = "print a secret",
       .options = { &opt_namespace, &opt_version, &opt_field, &opt_reason }, .ignores = "dry-run" },
-    { "put PATH NAME=VALUE...", VERB_WRITES, run_secret,
+    { "put PATH NAME=VALUE...", VERB_WRITES, .method = "PUT",
+      .path = "/v1/secrets/$1*?namespace&version", .prepare = put_body, .says = "version {version}",
       .text = "write a new version. NAME=- reads one value from standard input; a single - reads a "
               "JSON object",
       .options = { &opt_namespace, &opt_put_version },
       .would = "write a new version of secret $1" },
-    { "patch PATH NAME=VALUE...", VERB_WRITES, run_secret,
-      .would = "write a new version of secret $1",
+    { "patch PATH NAME=VALUE...", VERB_WRITES, .method = "POST",
+      .path = "/v1/secrets/$1*?action=patch&namespace&version", .prepare = put_body,
+      .says = "version {version}", .would = "write a new version of secret $1",
       .text = "write a new version that changes only the given fields",
       .options = { &opt_namespace, &opt_put_version } },
     { "list [PATH]", VERB_READS, run_list, .text = "list the secrets and folders in a folder",
       .options = { &opt_namespace, &opt_recursive, &opt_search }, .ignores = "dry-run" },
-    { "versions PATH", VERB_READS, run_secret, .text = "list versions",
-      .options = { &opt_namespace }, .ignores = "dry-run" },
-    { "delete PATH", VERB_WRITES, run_secret,
+    { "versions PATH", VERB_READS, .method = "GET",
+      .path = "/v1/secrets/$1*?metadata=true&namespace", .print = print_versions,
+      .text = "list versions", .options = { &opt_namespace }, .ignores = "dry-run" },
+    { "delete PATH", VERB_WRITES, .method = "DELETE",
+      .path = "/v1/secrets/$1*?namespace&versions&force", .prepare = prepare_write, .says = "OK",
       .text = "delete the newest version, or the versions "
               "in --versions",
       .options = { &opt_namespace, &opt_versions, &opt_delete_force },
       .would = "mark versions of secret $1 as deleted" },
-    { "undelete PATH", VERB_WRITES, run_secret, .text = "restore deleted versions",
+    { "undelete PATH", VERB_WRITES, .method = "POST",
+      .path = "/v1/secrets/$1*?action=undelete&namespace&versions", .prepare = prepare_write,
+      .says = "OK", .text = "restore deleted versions",
       .options = { &opt_namespace, &opt_undelete_versions },
       .would = "restore deleted versions of secret $1" },
-    { "destroy PATH", VERB_DESTROYS, run_secret,
+    { "destroy PATH", VERB_DESTROYS, .method = "POST",
+      .path = "/v1/secrets/$1*?action=destroy&namespace&versions&force", .prepare = prepare_write,
+      .says = "OK",
       .text = "permanently erase the data of the "
               "versions in --versions",
       .options = { &opt_namespace, &opt_undelete_versions, &opt_delete_force },
       .would = "destroy the data of versions of secret $1" },
-    { "remove PATH", VERB_DESTROYS, run_secret, .text = "remove the secret with all versions",
+    { "remove PATH", VERB_DESTROYS, .method = "DELETE",
+      .path = "/v1/secrets/$1*?all=true&namespace&force", .prepare = prepare_write, .says = "OK",
+      .text = "remove the secret with all versions",
       .options = { &opt_namespace, &opt_delete_force },
       .would = "remove secret $1 with all its versions" },
-    { "configure [PATH] [NAME=VALUE...]", VERB_WRITES, run_configure,
-      .destroys_if = removes_versions,
+    { "configure [PATH] [NAME=VALUE...]", VERB_WRITES, .method = "POST",
+      .path = "/v1/secrets/$1*?action=configure&namespace", .prepare = prepare_configure,
+      .says = "OK", .destroys_if = removes_versions,
       .text = "set max_versions, delete_after_s or check_required. Without PATH, configure the "
               "namespace, which also has the setting reason_required",
       .options = { &opt_namespace }, .would = "change the settings of the secret or namespace" },
-    { "rotate", VERB_WRITES, run_rotate, .text = "create a new encryption key for the namespace",
+    { "rotate", VERB_WRITES, .method = "POST", .path = "/v1/secrets?action=rotate&namespace",
+      .prepare = prepare_rotate, .says = "OK",
+      .text = "create a new encryption key for the namespace",
       .options = { &opt_namespace, &opt_rotate_force },
       .would = "make a new key for the namespace" },
     { "import", VERB_WRITES, cli_run_secret_import_command,

@@ -6,32 +6,17 @@
 #include "agent/sidecar/sidecar.h"
 #include "base/text.h"
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
-
-/* Prints a template in which {name} stands for a field of the object. Some of the values come from
- * clients, so they are sanitized for the terminal. */
-static void show(const char *template, const json_t *object)
-{
-    for (struct span rest = span_text(template); rest.len;) {
-        write_bytes(span_cut(&rest, '{'));
-        struct span name = span_cut(&rest, '}');
-        const json_t *v = json_object_getn(object, (const char *)name.data, name.len);
-        if (json_is_integer(v))
-            printf("%lld", json_integer_value(v));
-        else if (json_string_length(v))
-            write_name(jsonr_string_to_span(v));
-    }
-}
 
 static void show_each(const char *template, const json_t *object, const char *list)
 {
     const json_t *all = json_object_get(object, list);
     for (size_t i = 0; i < json_array_size(all); i++)
-        show(template, json_array_get(all, i));
+        print_template(template, json_array_get(all, i));
 }
 
 static const struct column caller_columns[] = {
@@ -53,19 +38,21 @@ static void show_config(const json_t *config)
 {
     const json_t *routes = json_object_get(config, "routes");
     if (json_object_get(config, "invalid"))
-        show("INVALID   {config} version {version} is not in force: {invalid}\n", config);
+        print_template("INVALID   {config} version {version} is not in force: {invalid}\n", config);
     for (size_t i = 0; i < json_array_size(routes); i++) {
         const json_t *route = json_array_get(routes, i), *to = json_object_get(route, "to");
-        show("route     {service} ", config);
-        show(json_object_size(json_object_get(route, "headers")) ? "{path} by headers:" : "{path}:",
-             route);
+        print_template("route     {service} ", config);
+        print_template(json_object_size(json_object_get(route, "headers")) ? "{path} by headers:"
+                                                                           : "{path}:",
+                       route);
         for (size_t k = 0; k < json_array_size(to); k++) {
             const json_t *share = json_array_get(to, k);
-            show(json_string_length(json_object_get(share, "subset")) ? " {subset}" : " {service}",
-                 share);
-            show(json_object_get(share, "healthy") ? " {percent}% ({healthy} healthy)"
-                                                   : " {percent}%",
-                 share);
+            print_template(json_string_length(json_object_get(share, "subset")) ? " {subset}"
+                                                                                : " {service}",
+                           share);
+            print_template(json_object_get(share, "healthy") ? " {percent}% ({healthy} healthy)"
+                                                             : " {percent}%",
+                           share);
         }
         putchar('\n');
     }
@@ -81,56 +68,52 @@ static void show_region(const json_t *region)
           "needs an issuer: run confman mesh renew --local --root-key FILE there" },
     };
     const char *issuer = json_string_value(json_object_get(region, "issuer"));
-    show("region    {region} ", region);
+    print_template("region    {region} ", region);
     for (size_t i = 0; issuer && i < sizeof(issuers) / sizeof(*issuers); i++)
         if (strcmp(issuer, issuers[i][0]) == 0)
             fputs(issuers[i][1], stdout);
     if (jsonr_get_integer(region, "revoked_locally"))
-        show("; {revoked_locally} revoked there, not yet known in the home region", region);
+        print_template("; {revoked_locally} revoked there, not yet known in the home region",
+                       region);
     puts(jsonr_get_bool(region, "behind") ? "; the rotation waits for it" : "");
 }
 
-static int show_status(const struct options *o, struct buf *path, json_t **answer)
+static void show_status(const json_t *answer)
 {
-    int result = door_ask(o, "GET", path, SPAN_NONE, answer);
-    const json_t *a = json_object_get(*answer, "authority"),
-                 *configs = json_object_get(*answer, "configs");
+    const json_t *a = json_object_get(answer, "authority"),
+                 *configs = json_object_get(answer, "configs");
     const json_t *waiting = json_object_get(a, "waiting_for"),
                  *regions = json_object_get(a, "regions");
-    if (!*answer)
-        return result;
-    show(a ? "domain    {domain}; certificates last {ttl_s} s; {revoked} revoked\n"
-             "root      expires {root_expires_at}; its key is {root_key}\n"
-             "issuer    expires {issuer_expires_at}\n"
-           : "There is no certificate authority; confman mesh init creates one.\n",
-         a);
+    print_template(a ? "domain    {domain}; certificates last {ttl_s} s; {revoked} revoked\n"
+                       "root      expires {root_expires_at}; its key is {root_key}\n"
+                       "issuer    expires {issuer_expires_at}\n"
+                     : "There is no certificate authority; confman mesh init creates one.\n",
+                   a);
     for (size_t i = 0; i < json_array_size(regions); i++)
         show_region(json_array_get(regions, i));
     if (json_object_get(a, "next_step_at"))
-        show("rotation  {step}; the next step is not before {next_step_at}\n", a);
+        print_template("rotation  {step}; the next step is not before {next_step_at}\n", a);
     for (size_t i = 0; i < json_array_size(waiting); i++) {
         const json_t *id = json_array_get(waiting, i);
         fputs("waits for ", stdout);
         print_name(jsonr_string_to_span(id));
     }
-    show_each("calls     {from} -> {service}\n", *answer, "dependencies");
+    show_each("calls     {from} -> {service}\n", answer, "dependencies");
     for (size_t i = 0; i < json_array_size(configs); i++)
         show_config(json_array_get(configs, i));
-    show_each("DENIED    {from} is not allowed to read the service {service}\n", *answer, "denied");
-    show_each("REJECTED  {config} version {version} by {client}: {reason}\n", *answer,
-              "rejections");
-    return result;
+    show_each("DENIED    {from} is not allowed to read the service {service}\n", answer, "denied");
+    show_each("REJECTED  {config} version {version} by {client}: {reason}\n", answer, "rejections");
 }
 
-static int show_callers(const struct options *o, struct buf *path, struct arena *arena,
-                        json_t **answer)
+static int show_callers(const struct options *o, struct arena *arena)
 {
     struct mesh_name name;
+    json_t *answer;
     if (!mesh_parse_service_name(span_text(o->args[1]), span_text(option_text_or(o, "ns", "")),
                                  arena, &name))
         return cli_error(EXIT_USAGE, "\"%s\" is not [NAMESPACE/]SERVICE", o->args[1]);
-    int result = door_read(o, "GET", path, SPAN_NONE, answer);
-    json_t *all = json_object_get(*answer, "callers"), *own = json_array();
+    int result = request_read(o, arena, &answer);
+    json_t *all = json_object_get(answer, "callers"), *own = json_array();
     for (size_t i = 0; i < json_array_size(all); i++) {
         json_t *one = json_array_get(all, i);
         const char *service = json_string_value(json_object_get(one, "service"));
@@ -146,6 +129,7 @@ static int show_callers(const struct options *o, struct buf *path, struct arena 
     else if (result == EXIT_DONE)
         table_print(caller_columns, NULL, own, request_cell);
     json_decref(own);
+    json_decref(answer);
     return result;
 }
 
@@ -155,41 +139,39 @@ static void show_verdict(const json_t *v)
         puts("allowed: no config has rules for this service, so every service of the mesh may call "
              "it");
     else if (json_object_get(v, "rule"))
-        show("allowed by rule {rule} of {config}, version {version}\n", v);
+        print_template("allowed by rule {rule} of {config}, version {version}\n", v);
     else
-        show("refused: no rule of {config}, version {version}, matches\n", v);
+        print_template("refused: no rule of {config}, version {version}, matches\n", v);
 }
 
-static int explain(const struct options *o, struct buf *path, json_t **answer)
+static int explain(const struct options *o, struct arena *arena)
 {
-    static const char *const names[] = { "from", "service", "method", "path" };
-    buf_text(path, "/explain");
-    path_query(path, "ns", option_text_if_declared(o, "ns"));
-    for (int i = 0; i < 4; i++)
-        path_query(path, names[i], o->args[i + 1]);
-    int result = door_read(o, "GET", path, SPAN_NONE, answer);
-    const json_t *allow = json_object_get(*answer, "allow"),
-                 *trial = json_object_get(*answer, "try");
+    json_t *answer;
+    int result = request_read(o, arena, &answer);
+    const json_t *allow = json_object_get(answer, "allow"), *trial = json_object_get(answer, "try");
     if (result != EXIT_DONE)
         return result;
     if (o->json)
-        door_print(*answer, false);
+        door_print(answer, false);
     else
         show_verdict(allow);
     if (!o->json && json_object_get(trial, "config")) {
         fputs("try: ", stdout);
         show_verdict(trial);
     }
-    return jsonr_get_bool(allow, "allowed") ? EXIT_DONE : EXIT_REFUSED;
+    result = jsonr_get_bool(allow, "allowed") ? EXIT_DONE : EXIT_REFUSED;
+    json_decref(answer);
+    return result;
 }
 
 /* ---- subcommands that change the mesh ---- */
 
-static int write_body(const struct options *o, struct arena *arena, struct buf *out)
+static int write_body(const struct options *o, struct cli_request *r)
 {
     struct span key = SPAN_NONE;
     if (option_text_if_declared(o, "root-key") &&
-        sidecar_read_trimmed_file(option_text_if_declared(o, "root-key"), arena, &key) != EXIT_DONE)
+        sidecar_read_trimmed_file(option_text_if_declared(o, "root-key"), r->arena, &key) !=
+            EXIT_DONE)
         return EXIT_USAGE;
     json_t *body = json_pack(
         "{s:s*,s:s*,s:s*,s:s*,s:s*,s:s*,s:s*,s:o*,s:o*,s:o*,s:o*,s:o*}",
@@ -208,7 +190,7 @@ static int write_body(const struct options *o, struct arena *arena, struct buf *
         option_flag_if_declared(o, "local") ? json_true() : NULL);
     if (!body)
         return cli_error(EXIT_USAGE, "names must be UTF-8");
-    jsonr_write(body, out);
+    jsonr_write(body, &r->body);
     json_decref(body);
     return EXIT_DONE;
 }
@@ -228,70 +210,27 @@ static int save_root_key(const char *name, int fd, json_t *answer, int result)
     return result;
 }
 
-static int send_change(const struct options *o, const char *done, struct buf *path,
-                       struct arena *arena, json_t **answer)
+/* Scripts get the JSON of these verbs without a final newline, so request_run does not fit. */
+static int send_change(const struct options *o, struct arena *arena)
 {
-    struct buf body;
-    int fd = option_text_if_declared(o, "root-key-out")
-                 ? open(option_text_if_declared(o, "root-key-out"),
-                        O_WRONLY | O_CREAT | O_EXCL | O_SYNC | O_CLOEXEC, 0600)
-                 : 0;
+    const char *key_file = option_text_if_declared(o, "root-key-out");
+    json_t *answer;
+    int fd = key_file ? open(key_file, O_WRONLY | O_CREAT | O_EXCL | O_SYNC | O_CLOEXEC, 0600) : 0;
     if (fd < 0)
-        return cli_error(EXIT_USAGE, "--root-key-out %s: %s",
-                         option_text_if_declared(o, "root-key-out"), strerror(errno));
-    buf_open(&body, arena->alloc);
-    buf_format(path, "/%s", o->args[0]);
-    int result = write_body(o, arena, &body);
-    if (result == EXIT_DONE)
-        result = door_read(o, "POST", path, buf_all(&body), answer);
-    if (option_text_if_declared(o, "root-key-out"))
-        result = save_root_key(option_text_if_declared(o, "root-key-out"), fd, *answer, result);
-    if (result == EXIT_DONE && o->json)
-        door_print(*answer, false);
-    else if (result == EXIT_DONE)
-        show(option_flag_if_declared(o, "local")
-                 ? "Done in {region}; the change will replicate to the other regions.\n"
-                 : done,
-             *answer);
-    buf_close(&body);
-    return result;
-}
-
-static int run_mesh(const struct options *o, struct arena *arena)
-{
-    static const struct {
-        const char *verb, *done;
-        int words;
-    } changes[] = {
-        { "init", "The mesh's domain is {domain}. Next: confman mesh admit SERVICE\n", 1 },
-        { "admit", "{token}\n", 2 },
-        { "remove", "OK\n", 2 },
-        { "revoke", "OK\n", 2 },
-        { "rotate", "Rotation: {step}. confman mesh status shows its progress.\n", 1 },
-        { "renew", "Rotation: {step}. confman mesh status shows its progress.\n", 1 },
-    };
-    struct span verb = span_text(o->args[0]);
-    const char *done = NULL;
-    json_t *answer = NULL;
-    struct buf path;
-    int result;
-    for (size_t i = 0; i < sizeof(changes) / sizeof(*changes); i++)
-        if (span_is(verb, changes[i].verb) && o->n_args == changes[i].words)
-            done = changes[i].done;
-    buf_open(&path, arena->alloc);
-    buf_text(&path, "/v1/mesh");
-    if (done)
-        result = send_change(o, done, &path, arena, &answer);
-    else if (span_is(verb, "status") && o->n_args == 1)
-        result = show_status(o, &path, &answer);
-    else if (span_is(verb, "callers") && o->n_args == 2)
-        result = show_callers(o, &path, arena, &answer);
-    else if (span_is(verb, "explain") && o->n_args >= 3)
-        result = explain(o, &path, &answer);
-    else
-        result = cli_report_usage_error(o);
+        return cli_error(EXIT_USAGE, "--root-key-out %s: %s", key_file, strerror(errno));
+    int result = request_read(o, arena, &answer);
+    if (key_file)
+        result = save_root_key(key_file, fd, answer, result);
+    if (result == EXIT_DONE && o->json) {
+        door_print(answer, false);
+    } else if (result == EXIT_DONE) {
+        print_template(option_flag_if_declared(o, "local")
+                           ? "Done in {region}; the change will replicate to the other regions."
+                           : o->verb->says,
+                       answer);
+        putchar('\n');
+    }
     json_decref(answer);
-    buf_close(&path);
     return result;
 }
 
@@ -340,32 +279,43 @@ static const struct cli_option opt_root_key = {
 };
 
 static const struct cli_verb mesh_verbs[] = {
-    { "init", VERB_WRITES, run_mesh, .text = "create the certificate authority",
+    { "init", VERB_WRITES, send_change, .method = "POST", .path = "/v1/mesh/init",
+      .prepare = write_body,
+      .says = "The mesh's domain is {domain}. Next: confman mesh admit SERVICE",
+      .text = "create the certificate authority",
       .options = { &opt_domain, &opt_ttl, &opt_root_key_out },
       .would = "create the certificate authority of the mesh" },
-    { "status", VERB_READS, run_mesh,
+    { "status", VERB_READS, .method = "GET", .path = "/v1/mesh", .print = show_status,
       .text = "show the CA, dependencies, traffic splits and problems",
       .ignores = "ns domain environment" },
-    { "admit SERVICE", VERB_WRITES, run_mesh,
+    { "admit SERVICE", VERB_WRITES, send_change, .method = "POST", .path = "/v1/mesh/admit",
+      .prepare = write_body, .says = "{token}",
       .text = "create a service's user and role; prints a join token",
       .options = { &opt_ns, &opt_admit_ttl, &opt_uses, &opt_admit_environment, &opt_configs,
                    &opt_secrets },
       .would = "admit service $1 to the mesh" },
-    { "remove SERVICE", VERB_DESTROYS, run_mesh,
+    { "remove SERVICE", VERB_DESTROYS, send_change, .method = "POST", .path = "/v1/mesh/remove",
+      .prepare = write_body, .says = "OK",
       .text = "delete a service's user, so that the service gets no more certificates",
       .options = { &opt_ns }, .would = "remove service $1 from the mesh, and delete its user" },
-    { "explain FROM TO [METHOD [PATH]]", VERB_READS, run_mesh,
+    { "explain FROM TO [METHOD [PATH]]", VERB_READS, explain, .method = "GET",
+      .path = "/v1/mesh/explain?ns&from=$1&service=$2&method=$3&path=$4",
       .text = "show whether a call is allowed, and by which rule", .options = { &opt_ns },
       .ignores = "domain environment" },
-    { "callers SERVICE", VERB_READS, run_mesh,
+    { "callers SERVICE", VERB_READS, show_callers, .method = "GET", .path = "/v1/mesh",
       .text = "list a service's callers and refused calls. Also lists the calls that the rules in "
               "the field \"try\" would refuse",
       .options = { &opt_ns }, .ignores = "domain environment" },
-    { "revoke SERIAL", VERB_DESTROYS, run_mesh, .text = "revoke one certificate",
+    { "revoke SERIAL", VERB_DESTROYS, send_change, .method = "POST", .path = "/v1/mesh/revoke",
+      .prepare = write_body, .says = "OK", .text = "revoke one certificate",
       .options = { &opt_local }, .would = "revoke certificate $1" },
-    { "rotate", VERB_WRITES, run_mesh, .text = "replace the root certificate, in steps",
+    { "rotate", VERB_WRITES, send_change, .method = "POST", .path = "/v1/mesh/rotate",
+      .prepare = write_body, .says = "Rotation: {step}. confman mesh status shows its progress.",
+      .text = "replace the root certificate, in steps",
       .options = { &opt_root_key_out, &opt_rotate_force }, .would = "rotate the root certificate" },
-    { "renew", VERB_WRITES, run_mesh, .text = "replace the issuing certificate, in steps",
+    { "renew", VERB_WRITES, send_change, .method = "POST", .path = "/v1/mesh/renew",
+      .prepare = write_body, .says = "Rotation: {step}. confman mesh status shows its progress.",
+      .text = "replace the issuing certificate, in steps",
       .options = { &opt_renew_ttl, &opt_root_key, &opt_local },
       .would = "renew the issuing certificate" },
     { 0 },

@@ -2,11 +2,11 @@
 #include <string.h>
 #include "agent/sidecar/sidecar.h"
 #include "cli/cmd/cmd.h"
-#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/refusal.h"
+#include "cli/request.h"
 #include "cli/table.h"
 
 /* ---- request bodies ---- */
@@ -36,7 +36,7 @@ static int metadata(const struct options *o, struct jsonw *w)
 
 /* Builds the body for arguments such as "web 10.0.0.5:8080". An IPv6 address is written in
  * brackets. Without a host, the server uses the caller's address. */
-static int register_body(const struct options *o, struct jsonw *w)
+static int write_instance(const struct options *o, struct jsonw *w)
 {
     const char *place = o->args[2], *colon = strrchr(place, ':');
     const char *port = colon ? colon + 1 : place;
@@ -62,21 +62,29 @@ static int register_body(const struct options *o, struct jsonw *w)
     return metadata(o, w);
 }
 
-static int deregister_body(const struct options *o, struct jsonw *w)
+static int register_body(const struct options *o, struct cli_request *r)
 {
-    jsonw_put_string_if_set(w, "instance_id", o->args[1]);
-    return EXIT_DONE;
+    struct jsonw w;
+    jsonw_open(&w, &r->body);
+    jsonw_object(&w);
+    int status = write_instance(o, &w);
+    jsonw_object_end(&w);
+    return status;
 }
 
-static int maintenance_body(const struct options *o, struct jsonw *w)
+static int maintenance_body(const struct options *o, struct cli_request *r)
 {
+    struct jsonw w;
     bool on = strcmp(o->args[2], "on") == 0;
     if (!on && strcmp(o->args[2], "off") != 0)
         return cli_error(EXIT_USAGE, "service maintenance: requires on or off, not \"%s\"",
                          o->args[2]);
-    jsonw_put_string_if_set(w, "instance_id", o->args[1]);
-    jsonw_put_bool(w, "on", on);
-    jsonw_put_string_if_set(w, "reason", option_text(o, "reason"));
+    jsonw_open(&w, &r->body);
+    jsonw_object(&w);
+    jsonw_put_string(&w, "instance_id", o->args[1]);
+    jsonw_put_bool(&w, "on", on);
+    jsonw_put_string_if_set(&w, "reason", option_text(o, "reason"));
+    jsonw_object_end(&w);
     return EXIT_DONE;
 }
 
@@ -174,95 +182,54 @@ static void print_reasons(const json_t *answer)
     }
 }
 
-static void print_registered(const json_t *answer)
-{
-    print_name(span_text(jsonr_get_string(answer, "instance_id")));
-}
-
 /* ---- verbs ---- */
 
-static const struct verb {
-    const char *name, *method, *path;
-    int words; /* number of arguments, including the verb */
-    int (*body)(const struct options *o, struct jsonw *w);
-    void (*print)(const json_t *answer); /* if NULL, "OK" is printed */
-} verbs[] = {
-    { "register", "POST", "/v1/register", 3, register_body, print_registered },
-    { "deregister", "POST", "/v1/deregister", 2, deregister_body, NULL },
-    { "heartbeat", "POST", "/v1/heartbeat", 2, deregister_body, NULL },
-    { "maintenance", "PUT", "/v1/maintenance", 3, maintenance_body, NULL },
-    { "list", "GET", "/v1/services", 1, NULL, print_names },
-    { "list", "GET", "/v1/services/", 2, NULL, print_instances },
-    { "explain", "GET", "/v1/services/", 2, NULL, print_reasons },
-};
-
-static void build_path(const struct options *o, const struct verb *v, struct buf *path)
+static int add_tags(const struct options *o, struct cli_request *r)
 {
-    buf_text(path, v->path);
-    if (v->body)
-        return;
-    if (o->n_args == 2)
-        path_add(path, o->args[1], "");
-    if (v->print == print_reasons)
-        buf_text(path, ":explain");
-    if (v->print == print_names)
-        path_query(path, "counts", "true");
-    if (v->print == print_instances && option_flag(o, "any"))
-        path_query(path, "health", "any");
-    path_query(path, "ns", option_text_if_declared(o, "ns"));
-    path_query(path, "region", option_text_if_declared(o, "region"));
-    const char *tags = option_text_if_declared(o, "tags");
-    struct arena scratch;
-    arena_open(&scratch, &cli_heap);
-    for (struct span rest = span_text(tags ? tags : ""); rest.len;)
-        path_query(path, "tag", arena_text(&scratch, span_cut(&rest, ',')));
-    arena_close(&scratch);
+    for (struct span rest = span_text(option_text_or(o, "tags", "")); rest.len;)
+        path_query(&r->path, "tag", arena_text(r->arena, span_cut(&rest, ',')));
+    return EXIT_DONE;
 }
 
-static void note_empty(const struct options *o, const struct verb *v)
+/* With a name, the verb lists the instances of that service instead of the services. */
+static int prepare_list(const struct options *o, struct cli_request *r)
 {
-    if (v->print == print_reasons)
-        cli_explain_empty_result(o, "no instance is registered; see confman service list");
-    else if (v->print == print_names)
-        cli_explain_empty_result(o, "no service found; check --ns");
-}
-
-static int run_service(const struct options *o, struct arena *arena)
-{
-    const struct verb *v = verbs, *end = verbs + sizeof(verbs) / sizeof(verbs[0]);
-    struct buf path, body;
-    struct jsonw w;
-    json_t *answer = NULL;
-    while (v < end && (strcmp(v->name, o->args[0]) != 0 || o->n_args != v->words))
-        v++;
-    if (v == end)
-        return cli_report_usage_error(o);
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
-    build_path(o, v, &path);
-    int status = EXIT_DONE;
-    if (v->body) {
-        jsonw_open(&w, &body);
-        jsonw_object(&w);
-        status = v->body(o, &w);
-        jsonw_object_end(&w);
+    if (o->n_args > 1) {
+        buf_reset(&r->path);
+        buf_text(&r->path, "/v1/services/");
+        path_add(&r->path, o->args[1], "");
+        path_query(&r->path, "health", option_flag(o, "any") ? "any" : NULL);
+        path_query(&r->path, "ns", option_text(o, "ns"));
+        path_query(&r->path, "region", option_text(o, "region"));
     }
-    if (status == EXIT_DONE)
-        status = door_ask(o, v->method, &path, buf_all(&body), &answer);
-    if (status == EXIT_DONE && answer && v->print)
-        v->print(answer);
-    else if (status == EXIT_DONE && !v->print && !o->json)
-        puts("OK");
-    if (status == EXIT_DONE && v->print == print_instances && json_is_array(answer) &&
-        !json_array_size(answer))
+    return add_tags(o, r);
+}
+
+static int run_list(const struct options *o, struct arena *arena)
+{
+    json_t *answer;
+    bool named = o->n_args > 1;
+    int status = request_ask(o, arena, &answer);
+    bool empty = status == EXIT_DONE && !json_array_size(answer);
+    if (answer)
+        (named ? print_instances : print_names)(answer);
+    if (empty && named && json_is_array(answer))
         status = cli_error(EXIT_REFUSED,
                            "no instance of %s is available; see confman service explain %s",
                            o->args[1], o->args[1]);
-    if (status == EXIT_DONE && !json_array_size(answer))
-        note_empty(o, v);
+    else if (empty && !named)
+        cli_explain_empty_result(o, "no service found; check --ns");
     json_decref(answer);
-    buf_close(&path);
-    buf_close(&body);
+    return status;
+}
+
+static int run_explain(const struct options *o, struct arena *arena)
+{
+    json_t *answer;
+    int status = request_ask(o, arena, &answer);
+    if (status == EXIT_DONE && !json_array_size(answer))
+        cli_explain_empty_result(o, "no instance is registered; see confman service list");
+    json_decref(answer);
     return status;
 }
 
@@ -339,23 +306,30 @@ static const struct cli_option opt_once = { "once", OPTION_FLAG,
                                             .text = "get or renew the certificate, and exit" };
 
 static const struct cli_verb service_verbs[] = {
-    { "register NAME [HOST:]PORT", VERB_WRITES, run_service,
+    { "register NAME [HOST:]PORT", VERB_WRITES, .method = "POST", .path = "/v1/register",
+      .prepare = register_body, .says = "{instance_id}",
       .text = "register an instance; prints its ID",
       .options = { &opt_ns, &opt_id, &opt_zone, &opt_tags, &opt_metadata, &opt_ttl },
       .would = "register an instance of $1 at $2" },
-    { "list [NAME]", VERB_READS, run_service,
+    { "list [NAME]", VERB_READS, run_list, .method = "GET",
+      .path = "/v1/services?counts=true&ns&region", .prepare = prepare_list,
       .text = "list services, or the available instances of one service",
       .options = { &opt_ns, &opt_list_tags, &opt_any, &opt_region } },
     { "watch NAME", VERB_READS, cli_run_service_watch_command,
       .text = "print instances as they are added and removed", .options = { &opt_ns } },
-    { "explain NAME", VERB_READS, run_service, .text = "show why each instance is available or not",
+    { "explain NAME", VERB_READS, run_explain, .method = "GET",
+      .path = "/v1/services/$1:explain?ns&region", .prepare = add_tags, .print = print_reasons,
+      .text = "show why each instance is available or not",
       .options = { &opt_ns, &opt_list_tags, &opt_region } },
-    { "maintenance ID on|off", VERB_WRITES, run_service,
+    { "maintenance ID on|off", VERB_WRITES, .method = "PUT", .path = "/v1/maintenance",
+      .prepare = maintenance_body, .says = "OK",
       .text = "exclude an instance from discovery, or include it again", .options = { &opt_reason },
       .ignores = "ns zone tags metadata ttl", .would = "turn maintenance $2 for instance $1" },
-    { "heartbeat ID", VERB_WRITES, run_service, .text = "send a heartbeat for an instance",
+    { "heartbeat ID", VERB_WRITES, .method = "POST", .path = "/v1/heartbeat",
+      .body = "{instance_id=$1}", .says = "OK", .text = "send a heartbeat for an instance",
       .ignores = "ns id zone tags metadata", .would = "send a heartbeat for instance $1" },
-    { "deregister ID", VERB_WRITES, run_service, .text = "remove an instance",
+    { "deregister ID", VERB_WRITES, .method = "POST", .path = "/v1/deregister",
+      .body = "{instance_id=$1}", .says = "OK", .text = "remove an instance",
       .ignores = "ns zone tags metadata ttl", .would = "deregister instance $1" },
     { "sidecar [-- COMMAND...]", VERB_WRITES, run_sidecar,
       .text = "run a program in the mesh, behind Envoy",
