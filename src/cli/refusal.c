@@ -58,6 +58,7 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_ROLLOUT_UNDER_WAY] = "--now writes it for everybody, and ends the rollout",
     [ERR_BATCH_NOT_FOUND] = "`confman batch list` shows the batches",
     [ERR_INSTANCE_NOT_FOUND] = "`confman service list NAME --any#` shows the IDs of the instances",
+    [ERR_REGION_DELETIONS] = "add --confirm-deletions with that number to delete them",
     [ERR_REFERRED] = "add --force to make the change anyway",
 };
 
@@ -238,28 +239,28 @@ static bool is_failed_renewal(const struct options *o, enum err e)
 void cli_print_server_error_hint(const struct options *o, const char *code, const char *text)
 {
     struct buf b;
-    const char *hint =
-        hint_for_guarded_switch(o, find_error(code, text), hints[find_error(code, text)]);
-    if (strstr(text, "confirm_deletions="))
-        hint = "add --confirm-deletions with that number to delete them";
+    enum err e = find_error(code, text);
+    const char *hint = hint_for_guarded_switch(o, e, hints[e]);
+    /* This error shares the code guard_raw with another, so only its text identifies it. */
     if (strstr(text, "depend on a key that has a lease"))
         hint = "write that key again without a lease";
-    if (is_denied_flag_switch(o, find_error(code, text)))
+    if (is_denied_flag_switch(o, e))
         hint = "this needs read and put on the flag, and read in the environment that it is "
                "inherited from, if any; `confman whoami` shows your roles";
+    /* This refusal has no error code. */
     if (strstr(text, "no gRPC at this address"))
         hint = "--endpoint names a port for metrics or probes; give the port for clients";
-    if (may_be_placeholder(o, find_error(code, text)))
+    if (may_be_placeholder(o, e))
         hint = "if ${...} in this file is not meant as a reference to a config, add "
                "--references-as-text";
-    if (is_failed_renewal(o, find_error(code, text))) {
+    if (is_failed_renewal(o, e)) {
         cli_error(EXIT_DONE,
                   "the session has ended: check that %s has the current password of user %s, and "
                   "run `confman login`",
                   o->context->password_file, o->context->user);
         return;
     }
-    if (!hint || cli_explain_not_found(o, find_error(code, text)))
+    if (!hint || cli_explain_not_found(o, e))
         return;
     buf_open(&b, &cli_heap);
     write_hint(o, hint, &b);

@@ -244,7 +244,8 @@ class Doors(ThreeRegions):
             kv.Txn(pb.TxnRequest(success=[put(b"orders/m/%05d" % k) for k in range(i, i + 125)]))
         delete = ("del", "--prefix", "orders/m/")
         self.assertIn("confirm_deletions=10500", self.us.cli(*delete, status=1))
-        self.us.cli(*delete, "--confirm-deletions", "10499", status=1)
+        self.assertIn("add --confirm-deletions",
+                      self.us.cli(*delete, "--confirm-deletions", "10499", status=1))
         self.assertEqual(self.us.cli(*delete, "--confirm-deletions", "10500"), "10500\n")
         self.all.settle()
         self.assertEqual(self.ap.get("keys?prefix=orders/m/")["items"], [])
