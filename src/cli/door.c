@@ -1,6 +1,7 @@
 /* Requests of the REST door, for the commands that speak to it. */
 #include <errno.h>
 #include <string.h>
+#include "base/format.h"
 #include "base/text.h"
 #include "cli/client.h"
 #include "cli/door.h"
@@ -238,19 +239,62 @@ static bool responds_with_404(const struct options *o, struct buf *path)
     return missing;
 }
 
+static const char *explain_failed_catch_up(int http, struct span response, struct arena *arena)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *problem;
+    /* The home region answers 401 if it has authentication enabled and this region does not. */
+    if (http < 500 && http != 401 && http != 409 && http != 429)
+        return NULL;
+    if (jsonr_read(response, &problem, why) != ERR_OK)
+        problem = NULL;
+    const char *detail = jsonr_get_string(problem, "detail");
+    const char *message =
+        err_from_code(jsonr_get_string(problem, "code")) == ERR_REGION_UNREACHABLE
+            ? "the home region is unavailable"
+            : arena_format(arena, "the check for the latest writes failed (HTTP %d%s%s)", http,
+                           *detail ? ": " : "", detail);
+    json_decref(problem);
+    return message;
+}
+
+/* The route is exempt from rate limits, and exists in every release that supports regions. Only the
+ * session token matters, which a 403 or 404 carries too. */
+bool door_catch_up(struct client *c, struct arena *arena, const char **why_stale)
+{
+    struct span response = SPAN_NONE;
+    bool muted = cli_mute_errors(true);
+    bool answered = client_http(c, "GET", "/v1/roles/root?consistency=home", SPAN_NONE,
+                                &response) != EXIT_UNREACHABLE;
+    cli_mute_errors(muted);
+    *why_stale = answered ? explain_failed_catch_up(client_http_status(c), response, arena)
+                          : "the check for the latest writes got no response";
+    return answered;
+}
+
+static void try_to_catch_up(const struct options *o)
+{
+    struct options brief = optional_home_read(o);
+    struct arena arena;
+    const char *why_stale;
+    brief.consistency = NULL;
+    bool muted = cli_mute_errors(true);
+    struct client *c = client_open(&brief);
+    cli_mute_errors(muted);
+    if (!c)
+        return;
+    arena_open(&arena, &cli_heap);
+    door_catch_up(c, &arena, &why_stale);
+    arena_close(&arena);
+    client_close(c);
+}
+
 bool door_is_missing(const struct options *o, struct buf *path)
 {
-    struct options home = optional_home_read(o);
-    struct buf probe;
     if (!responds_with_404(o, path))
         return false;
-    /* This region may be behind, and Vault's routes cannot be read in the home region. So fetch the
-     * home region's session token, with a read that is exempt from rate limits. The token makes the
-     * second lookup wait for replication. A cluster that is not a region sends no token. */
-    buf_open(&probe, &cli_heap);
-    buf_text(&probe, "/v1/roles/root");
-    json_decref(door_try(&home, "GET", &probe, SPAN_NONE));
-    buf_close(&probe);
+    /* This region may be behind, and Vault's routes cannot be read in the home region. */
+    try_to_catch_up(o);
     client_enable_rate_limit_retries();
     bool missing = !*cli_get_session_token(o) || responds_with_404(o, path);
     cli_clear_session_token_unless_user_set(o);

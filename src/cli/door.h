@@ -4,6 +4,8 @@
 #include "cli/options.h"
 #include "wire/json/json.h"
 
+struct client;
+
 /* Appends text, percent-encoded for a path or query. Characters in plain_too are not encoded. */
 void path_add(struct buf *b, const char *text, const char *plain_too);
 /* Appends a query parameter, unless value is NULL. */
@@ -45,6 +47,11 @@ json_t *door_try_latest(const struct options *o, struct buf *path);
 /* Sends one GET of a polling loop. Prints no error, and returns NULL on failure. Sets
  * *credential_is_invalid if the server has refused the password or token permanently. */
 json_t *door_poll(const struct options *o, struct buf *path, bool *credential_is_invalid);
+/* Makes later reads wait for all writes that the home region has acknowledged, by fetching its
+ * session token. A cluster that is not a region sends no token. The client must have the option
+ * `quiet`, and no consistency level. Prints nothing. Sets *why_stale to NULL, or to the reason why
+ * this region's data may be stale. Returns false if no response arrived. */
+bool door_catch_up(struct client *c, struct arena *arena, const char **why_stale);
 /* True if a GET request ends with status 404. This region may be behind the home region, so a 404
  * is confirmed by catching up and repeating the request. If the home region is unreachable, the
  * first 404 decides. Prints nothing. */

@@ -92,28 +92,8 @@ static int get_path(struct directory_command *r, const char *text, const struct 
     return get(r, &path, out);
 }
 
-/* Checks the response to the read that was sent to catch up with the home region. Returns NULL on
- * success, or a message that says why this region's data may be stale. */
-static const char *catch_up_failure(struct directory_command *r, int status,
-                                    const struct jdoc *answer)
-{
-    if (status == EXIT_UNREACHABLE)
-        return "the check for the latest writes got no response";
-    /* A 401 also means that catching up has failed. The home region answers 401 if it has
-     * authentication enabled and this region does not. */
-    if (r->http_status < 500 && r->http_status != 401 && r->http_status != 409 &&
-        r->http_status != 429)
-        return NULL;
-    if (span_is(r->error_code, err_code(ERR_REGION_UNREACHABLE)))
-        return "the home region is unavailable";
-    struct span detail = jdoc_get_text(answer, "detail");
-    return arena_format(r->arena, "the check for the latest writes failed (HTTP %d%s%.*s)",
-                        r->http_status, detail.len ? ": " : "", SPAN_ARG(detail));
-}
-
-/* Makes later reads see all writes that the home region has acknowledged. It sends one read to the
- * home region, only to get the session token in the response. The client sends that token with all
- * later requests. A 403 or 404 is not a failure, because it carries the token too. */
+/* Waits until this region has all writes that the home region has acknowledged. If the home region
+ * cannot tell which those are, sets *why_stale instead. */
 int directory_catch_up_with_home_region(struct directory_command *r, const char **why_stale)
 {
     const struct jdoc *answer;
@@ -123,11 +103,8 @@ int directory_catch_up_with_home_region(struct directory_command *r, const char 
     int status = connect_once(r) ? client_log_in(r->client) : EXIT_UNREACHABLE;
     if (status != EXIT_DONE)
         return status;
-    bool muted = cli_mute_errors(true);
-    status = directory_send_request(r, "GET", "/v1/environments/default?consistency=home",
-                                    SPAN_NONE, &answer);
-    cli_mute_errors(muted);
-    *why_stale = catch_up_failure(r, status, answer);
+    if (!door_catch_up(r->client, r->arena, why_stale))
+        directory_disconnect(r);
     if (!*why_stale && cli_get_session_token(&r->options)[0]) {
         if (get_path(r, "/v1/environments/default", &answer) == EXIT_UNREACHABLE)
             return EXIT_UNREACHABLE;

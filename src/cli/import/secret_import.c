@@ -661,7 +661,8 @@ static int confirm_overwrite(const struct options *o)
  * not received yet would look new, and the import would overwrite it.
  *
  * Vault's API catches up with the home region only before a write, never before a read. So this
- * sends an empty write as a dry run. The mount in its path need not exist. */
+ * sends an empty write as a dry run. The mount in its path need not exist. door_catch_up does not
+ * fit here: it reads as the caller, and only this region can check the caller's Vault token. */
 static void catch_up_with_home_region(struct import *im)
 {
     json_t *body = json_pack("{s{}sb}", "secrets", "dry_run", true);
