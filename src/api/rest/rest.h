@@ -98,12 +98,11 @@ struct rest_call {
     struct config_errors faults; /* of the body: detail tells the first */
     struct request asked;        /* rest_check: request, before it was guarded */
     struct kv_txn guards;        /* the compares that were added */
-    unsigned tries;
-    int format;             /* enum rest_format of an export */
-    int form;               /* enum rest_watch_form of server-sent events */
-    int route;              /* row of route.def; -1 for Vault's API */
-    struct request request; /* for the core; for a watch, of type REQUEST_WATCH_ADD */
-    struct request *also;   /* of a watch: those on ancestors and shared flag rules */
+    int format;                  /* enum rest_format of an export */
+    int form;                    /* enum rest_watch_form of server-sent events */
+    int route;                   /* row of route.def; -1 for Vault's API */
+    struct request request;      /* for the core; for a watch, of type REQUEST_WATCH_ADD */
+    struct request *also;        /* of a watch: those on ancestors and shared flag rules */
     size_t n_also;
     struct span part;   /* the variable part of the path, still percent-encoded */
     struct span key;    /* the config's own key, decoded */

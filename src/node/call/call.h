@@ -296,9 +296,6 @@ void call_accept_rest(struct call *call, const struct http_request *r);
 void call_handle_mcp_request(struct call *call, const struct http_request *r);
 /* Parses call->http into call->rest, and starts the route's handler. */
 void call_dispatch_rest(struct call *call);
-/* Waits for a read index, and then plans and starts a denied REST write again. Returns false if the
- * call has had a read index, or if its handler does its own waiting. */
-bool call_retry_rest_after_catching_up(struct call *call);
 void call_send_rest_to_store(struct call *call); /* dispatches call->rest->request */
 void call_answer_rest(struct call *call, const struct reply *reply);
 /* Checks the caller's permissions for call->rest->request. Returns false if the call has been

@@ -344,6 +344,10 @@ bool admit_will_be_denied(struct node *n, const struct request *r);
  * which starts the wait. */
 bool call_buffer_message_until_read_index(struct call *call, struct span message,
                                           bool is_first_message);
+/* These two authorize and admit an operation on the store, whose author must be set. */
+enum err call_authorize_op(struct call *call, const struct request *r) MUST_CHECK;
+enum err call_admit_op(struct call *call, const struct request *r) MUST_CHECK;
+bool call_is_denial(enum err e); /* True for the errors that a newer grant could remove. */
 /* Renews a lease for a caller that is already authorized. */
 void call_renew_lease(struct call *call, int64_t lease);
 
@@ -491,11 +495,13 @@ struct span call_format_staleness_ms(struct node *n);
  * there is no leader. */
 enum err call_apply_read_consistency_level(struct call *call, struct request *r) MUST_CHECK;
 
-/* ---- rest/validate.c: validation of REST writes ---- */
+/* ---- rest/: the REST API ---- */
 
-/* Retries a write if the rules that it was validated against changed before it was applied. Returns
- * true if this function has handled the reply. */
-bool call_retry_if_stale(struct call *call, const struct reply *reply);
+/* Completes call->rest->request from the current state. Returns false if it has refused the
+ * call. */
+bool call_plan_rest(struct call *call);
+/* Submits a REST write that is one operation on the store. */
+void call_submit_rest_write(struct call *call);
 /* A direct key-value write, such as an etcd Put, is checked against the guards before it is
  * proposed. If it then failed because a concurrent write made that check outdated, this checks and
  * proposes it again. Returns true if it handled the reply. */

@@ -1,6 +1,6 @@
 /* The pipeline's steps for requests to the key-value store.
  *
- * etcd's API, and most routes of REST, gRPC, OFREP and flagd, decode to a struct request. That
+ * etcd's API, and most reads of REST, gRPC, OFREP and flagd, decode to a struct request. That
  * struct already names its keys and its consistency level, and the state machine authorizes the
  * request against the same state that the request reads or changes. These requests are the hot
  * path, so they go through the pipeline's steps without a struct call_request. The order of the
@@ -141,13 +141,11 @@ static bool retry_after_catching_up(struct call *call, const struct request *r, 
 {
     static const struct call_ops ops = { .run = run_denied_messages, .gone = free_held_messages };
     struct node *n = call->node;
-    if (call_flagd(call) || !r->auth_revision || replica_members(n)->alone)
+    if (call->rest || call_flagd(call) || !r->auth_revision || replica_members(n)->alone)
         return false;
     /* A leader that is cut off may have been replaced, so it confirms the denial of a write too. */
-    if (!request_writes(r) && (call->rest || read_barrier_is_unnecessary(n)))
+    if (!request_writes(r) && read_barrier_is_unnecessary(n))
         return false;
-    if (call->rest)
-        return call_retry_rest_after_catching_up(call);
     struct held_messages *held = find_held_messages(call, &ops);
     if (held) {
         hold_next_message(held, message);
@@ -237,7 +235,7 @@ static enum err store_check_stalled(struct call *call, const struct request *r)
  * read stored data, so whether a write of keys reaches the log would otherwise reveal that data.
  *
  * Errors are reported in etcd's order: invalid keys, then permissions, then all others. */
-static enum err store_authorize(struct call *call, const struct request *r)
+enum err call_authorize_op(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     bool keys = r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
@@ -251,6 +249,11 @@ static enum err store_authorize(struct call *call, const struct request *r)
     if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE)
         e = check_auth_is_optional(n);
     return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;
+}
+
+enum err call_admit_op(struct call *call, const struct request *r)
+{
+    return call->admitted ? admit_more_keys(call, NULL, r) : admit_request(call, r);
 }
 
 /* Waits for a read index, and continues in call_execute_after_read_index. A gRPC message is kept
@@ -433,7 +436,7 @@ static void store_lock(struct call *call, const struct request *r, struct span m
     call->node->subsystems.hooks->lock(call, r);
 }
 
-static bool is_denial(enum err e)
+bool call_is_denial(enum err e)
 {
     return e == ERR_PERMISSION_DENIED || e == ERR_USER_NOT_FOUND;
 }
@@ -491,10 +494,10 @@ static void dispatch(struct call *call, struct request *r, struct span message, 
         return;
     }
     if (e == ERR_OK) {
-        e = store_authorize(call, r);
+        e = call_authorize_op(call, r);
         if (e == ERR_OK)
-            e = call->admitted ? admit_more_keys(call, NULL, r) : admit_request(call, r);
-        if (is_denial(e) && may_catch_up && retry_after_catching_up(call, r, message))
+            e = call_admit_op(call, r);
+        if (call_is_denial(e) && may_catch_up && retry_after_catching_up(call, r, message))
             return;
     }
     if (e == ERR_OK)

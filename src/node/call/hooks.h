@@ -50,9 +50,9 @@ struct rest_handler {
     /* If set, call_answer_rest calls this with the HTTP response that it has built, provided that
      * the request to the store succeeded. */
     void (*answering)(struct call *call, const struct http_answer *answer);
-    /* If true, a member whose state may be stale waits for a read index before it builds the write
-     * for this route. */
-    bool catches_up;
+    /* If true, a write is one operation on the store, and is submitted to the pipeline instead of
+     * being passed to `start`. */
+    bool submits_writes;
 };
 
 struct arena;

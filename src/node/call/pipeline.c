@@ -84,7 +84,8 @@ bool member_can_handle_unseal_request(const struct node *n)
 static bool is_ready(const struct call_request *request)
 {
     const struct node *n = request->call->node;
-    if (request->admits_first && !request->call->current)
+    /* The state machine checks an operation again, so the users and roles are enough for it. */
+    if (request->op || (request->admits_first && !request->call->current))
         return cluster_auth_is_loaded(n) && !cluster_is_catching_up_after_join(n);
     return request->unseals ? member_can_handle_unseal_request(n) : cluster_can_serve_reads(n);
 }
@@ -273,6 +274,41 @@ enum err call_reserve_response_memory(struct call *call, size_t bytes)
 
 /* ---- the stages of a request, in the order in which they run ---- */
 
+/* An operation is admitted later, once it has been planned. */
+static enum err admit(struct call_request *request)
+{
+    enum err e = request->runs_if_corrupt ? ERR_OK : call_check_corrupt_alarm(request->call);
+    if (e != ERR_OK || request->unmetered || request->is_heartbeat || request->op)
+        return e;
+    return call_apply_rate_limits(request);
+}
+
+/* Plans, authorizes and admits request->op. Returns false if the request waits or has been
+ * refused. */
+static bool pass_operation(struct call_request *request)
+{
+    struct call *call = request->call;
+    struct request *r = request->op;
+    if (!request->ops->plan(request))
+        return false;
+    slow_log_record_request_key(call, r);
+    enum err e = login_set_request_author(call, r);
+    if (e == ERR_OK) {
+        e = call_authorize_op(call, r);
+        if (e == ERR_OK && !request->conflicts)
+            e = call_admit_op(call, r);
+        /* This member may have missed a grant, even as a leader that has been cut off. */
+        if (call_is_denial(e) && r->auth_revision && !replica_members(call->node)->alone &&
+            !call_pass_or_await_read_barrier(request, CALL_STRICT))
+            return false;
+    }
+    if (e == ERR_OK)
+        return true;
+    audit_log_request_outcome(call, r, e);
+    call_refuse(request, e);
+    return false;
+}
+
 static void advance(struct call_request *request)
 {
     stop_waiting(request);
@@ -297,15 +333,13 @@ static void advance(struct call_request *request)
             !call_pass_or_await_read_barrier(request, CALL_AVAILABLE))
             return;
     }
-    if (e == ERR_OK && !request->runs_if_corrupt)
-        e = call_check_corrupt_alarm(request->call);
-    if (e == ERR_OK && !request->unmetered && !request->is_heartbeat)
-        e = call_apply_rate_limits(request);
     if (e == ERR_OK)
-        request->ops->run(request);
-    else
+        e = admit(request);
+    if (e != ERR_OK)
         call_refuse(request, e);
-    if (request->stage != CALL_COMMITTING)
+    else if (!request->ops->plan || pass_operation(request))
+        request->ops->run(request);
+    if (request->stage != CALL_COMMITTING || request->call->ended)
         leave_retry_queue(request);
 }
 
@@ -356,8 +390,8 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
 static bool is_planned(const struct call *call, const struct request *r)
 {
     bool keys = r->type == REQUEST_TXN || r->type == REQUEST_PUT || r->type == REQUEST_DELETE;
-    return keys && (r->fence || call->work->ops == &busy_ops || (call->rest && !r->plain) ||
-                    call->work->ops->delegated);
+    bool by_server = !r->plain && (call->work->ops == &busy_ops || call->rest);
+    return keys && (r->fence || by_server || call->conflicts || call->work->ops->delegated);
 }
 
 static enum err send_proposal(struct call *call, const struct request *r, bool planned)
@@ -430,15 +464,28 @@ void call_propose(struct call *call, const struct request *r)
         call_end(call, e);
 }
 
+/* Gives a write its author, and checks it. */
+static enum err authorize_write(const struct call_request *request, struct request *write)
+{
+    struct node *n = request->call->node;
+    bool by_node = write->auth_revision == REQUEST_BY_NODE;
+    if (!by_node)
+        write->auth_revision = request->auth_revision;
+    if (!by_node || (request->user.len && !request->keeps_author))
+        write->author = request->user;
+    enum err e = request_check(write, &n->turn);
+    /* As in etcd, a client's transaction must not write the same key twice. Transactions that the
+     * server builds itself are exempt, so that they can delete a key and put it again. */
+    if (e == ERR_OK || (e == ERR_KEY_DUPLICATE && write->auth_revision == REQUEST_BY_NODE))
+        e = machine_permits(&n->machine, write);
+    return e;
+}
+
 void call_commit(struct call_request *request, const struct request *r)
 {
     struct call *call = request->call;
     struct request write = *r;
     CHECK(request->stage == CALL_RUNNING && call->work == &request->work);
-    if (r->auth_revision != REQUEST_BY_NODE)
-        write.auth_revision = request->auth_revision;
-    if (r->auth_revision != REQUEST_BY_NODE || (request->user.len && !request->keeps_author))
-        write.author = request->user;
     /* Choose the queue in which the write waits for its retry after a conflict. There is one queue
      * per key, and a write normally uses the key of its first compare. Writes that put the fence
      * key all conflict with each other, so they share the fence key's queue. */
@@ -446,12 +493,8 @@ void call_commit(struct call_request *request, const struct request *r)
         request->queue =
             hash_bytes(machine_puts_fence(r) ? keys_prefix(KEYS_FENCE) : r->txn.compares[0].key, 0);
     enum err e = request->is_heartbeat ? call_apply_rate_limits(request) : ERR_OK;
-    if (e == ERR_OK)
-        e = request_check(&write, &call->node->turn);
-    /* As in etcd, a client's transaction must not write the same key twice. Transactions that the
-     * server builds itself are exempt, so that they can delete a key and put it again. */
-    if (e == ERR_OK || (e == ERR_KEY_DUPLICATE && write.auth_revision == REQUEST_BY_NODE))
-        e = machine_permits(&call->node->machine, &write);
+    if (e == ERR_OK && !request->op)
+        e = authorize_write(request, &write);
     request->stage = CALL_COMMITTING;
     if (e == ERR_OK && r->type == REQUEST_LEASE_RENEW)
         call_renew_lease(call, r->lease.id);
@@ -492,13 +535,20 @@ void call_retry_conflicting_write(struct call_request *request)
 {
     if (!call_begin_retry(request->call, ++request->conflicts)) {
         call_refuse(request, ERR_TOO_MANY_REQUESTS);
-    } else if (request->conflicts == 1 ||
+    } else if (request->conflicts == 1 || request->skips_queue ||
                retry_queue_enqueue_and_check_if_first(&serve_of(request)->retry_queues, request)) {
         advance(request);
     } else {
         request->stage = CALL_QUEUED;
         set_timer(request, REQUEST_TIMEOUT_MS);
     }
+}
+
+static bool is_conflict(struct call_request *request, const struct reply *reply)
+{
+    if (!request->op && (reply->type != REQUEST_TXN || reply->txn.succeeded))
+        return false;
+    return !request->ops->is_conflict || request->ops->is_conflict(request, reply);
 }
 
 static void on_reply(struct call *call, const struct reply *reply)
@@ -509,16 +559,17 @@ static void on_reply(struct call *call, const struct reply *reply)
     if (request->stage != CALL_COMMITTING)
         return;
     request->stage = CALL_RUNNING;
-    if (reply->err != ERR_OK) {
+    if (reply->err != ERR_OK && !request->op) {
         call_refuse(request, reply->err);
-        return;
-    }
-    audit_begin_attempt(call);
-    if (reply->type == REQUEST_TXN && !reply->txn.succeeded &&
-        (!request->ops->is_conflict || request->ops->is_conflict(request, reply))) {
+    } else if (is_conflict(request, reply)) {
+        audit_begin_attempt(call);
         call_retry_conflicting_write(request);
     } else {
-        retry_queue_record_progress(request);
+        /* Nothing follows an operation, so its record covers the whole call. */
+        if (!request->op)
+            audit_begin_attempt(call);
+        if (reply->err == ERR_OK)
+            retry_queue_record_progress(request);
         leave_retry_queue(request);
         request->ops->committed(request, reply);
     }

@@ -122,6 +122,9 @@ struct call_ops {
      * state. A protocol that has its own permission model also checks it here. Returning an error
      * refuses the request. */
     enum err (*describe)(struct call_request *request);
+    /* Builds request->op from the current state, before the operation is authorized and admitted.
+     * Returns false if it has answered the call. */
+    bool (*plan)(struct call_request *request);
     void (*run)(struct call_request *request);
     /* Called when the write was applied and its compares succeeded. Like the `run` callback, it
      * must then answer the call, refuse it, commit another write or wait. */
@@ -152,6 +155,10 @@ struct call_request {
     void *context;
     const struct call_resource *resources;
     size_t n_resources;
+    /* Set if the request is one write to the store. Such an operation names its keys and its
+     * author, so it is authorized, admitted and audited as in call_dispatch. ops->is_conflict and
+     * ops->committed then get every reply, also one that reports an error. */
+    struct request *op;
     enum call_consistency consistency;
     bool writes; /* True for a write, whose refusal goes to the audit log. */
     /* True if exempt from rate limits. The value comes from the protocol's table of routes, which
@@ -182,6 +189,9 @@ struct call_request {
     /* For a protocol that authorizes by its own rules: the key whose prefix limits apply in place
      * of those of `resources`. May be NULL. */
     const struct span *rate_key;
+    /* True if the write does not conflict with others of its kind. They can all succeed in one
+     * round, so a retry queue would only slow them down. */
+    bool skips_queue;
 
     /* The pipeline sets the following fields before it runs the callbacks in `ops`. */
     struct call *call;

@@ -33,7 +33,7 @@ const struct http_api server_http_apis[] = {
  * store request that the route's rest_parse_x_request function has built. */
 /* clang-format off */
 static const struct rest_handler
-    on_store       = { .start = call_send_rest_to_store, .catches_up = true,
+    on_store       = { .start = call_send_rest_to_store, .submits_writes = true,
                        .answering = polling_clients_record_config_read },
     on_transaction = { .start = call_send_rest_to_store, .replied = transaction_on_rest_reply },
     on_secrets     = { .start = secrets_handle_rest, .replied = secrets_on_rest_reply },

@@ -375,9 +375,8 @@ void call_answer_rest(struct call *call, const struct reply *reply)
         call_end(call, no_copy);
         return;
     }
-    if (call_retry_if_stale(call, reply) ||
-        (reply->err == ERR_OK &&
-         (bulk_flag_eval_start_if_large_request(call) || export_stream_try_begin(call, reply))))
+    if (reply->err == ERR_OK &&
+        (bulk_flag_eval_start_if_large_request(call) || export_stream_try_begin(call, reply)))
         return;
     call_count_refusal(call, reply->err);
     audit_log_if_secret_denied(call, reply->err);
@@ -471,33 +470,27 @@ void call_dispatch_rest(struct call *call)
         rest_parsed(call);
 }
 
-static void plan_rest(struct call *call)
+bool call_plan_rest(struct call *call)
 {
     const char *detail;
     enum err e = rest_plan_store_request(call->rest, call->node->machine.kv, &call->arena, &detail);
-    if (e == ERR_OK)
-        handler_of(call)->start(call);
-    else
+    if (e != ERR_OK)
         refuse_rest(call, e, detail);
+    return e == ERR_OK;
 }
 
-/* True if a write must wait for a read index before it is validated. Schemas, guards and references
- * must be checked against every write that the caller has seen acknowledged. No wait is needed on
- * an up-to-date leader, for routes whose handlers wait themselves, for plain keys (which are not
- * validated, unless their version depends on the value), or to cancel a membership change (which
- * must work without a quorum). A dry run commits nothing, so only this wait shows that the leader
- * still has a quorum. */
-static bool validates_on_old_state(const struct call *call)
+static void plan_rest(struct call *call)
 {
-    const struct rest_call *rest = call->rest;
-    const struct node *n = call->node;
-    bool dry_run = rest->dry_run || call->waiter.dry_run || (rest->change && rest->change->dry_run);
-    return !replica_members(n)->alone && !call->current && handler_of(call)->catches_up &&
-           (dry_run || !read_barrier_is_unnecessary(n)) && cluster_can_serve_reads(n) &&
-           rest_request_modifies_state(rest, &call->http) &&
-           (dry_run || !rest_is_raw_kv_request(rest) ||
-            rest_conditional_write_needs_read_index(rest)) &&
-           rest->request.type != REQUEST_MEMBER_CANCEL;
+    if (call_plan_rest(call))
+        handler_of(call)->start(call);
+}
+
+/* Canceling a membership change is not a write to the store, and must work without a quorum. */
+static bool is_store_write(const struct call *call)
+{
+    return handler_of(call)->submits_writes &&
+           rest_request_modifies_state(call->rest, &call->http) &&
+           call->rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 
 /* True if a read asks for the latest state, and must wait for a read index before its handler
@@ -517,18 +510,10 @@ static void plan_rest_caught_up(struct call *call)
     plan_rest(call);
 }
 
-bool call_retry_rest_after_catching_up(struct call *call)
-{
-    if (call->current || !handler_of(call)->catches_up)
-        return false;
-    call_await_read_index(call, CALL_STRICT, plan_rest_caught_up);
-    return true;
-}
-
 static void rest_parsed(struct call *call)
 {
-    if (validates_on_old_state(call))
-        call_await_read_index(call, CALL_STRICT, plan_rest_caught_up);
+    if (is_store_write(call))
+        call_submit_rest_write(call);
     else if (wants_latest_local_view(call))
         call_await_read_index_unauthenticated(call, plan_rest_caught_up);
     else
