@@ -607,14 +607,15 @@ static struct proposal_observer *await_outcome(struct audit *a, struct audit_not
     return &note->note;
 }
 
-struct proposal_observer *audit_begin_write_record(struct call *call, const struct request *r)
+struct proposal_observer *audit_begin_write_record(struct call *call, const struct request *r,
+                                                   bool overrides_guard)
 {
     struct audit_note *note = begin_record(call, r);
     if (!note)
         return NULL;
     if (call->rest && call->rest->consent.now)
         buf_text(&note->text, ",\"now\":true");
-    if (call->overrides_guard)
+    if (overrides_guard)
         buf_text(&note->text, ",\"override\":true");
     /* In etcd's API, a transaction whose compare fails is a success. */
     note->is_attempt = r->type == REQUEST_TXN && !r->goal && (call->rest || !r->plain);

@@ -51,7 +51,8 @@ void audit_cancellation(struct call *call, const struct call_request *running);
 void audit_reopen_file(struct node *n);
 /* Starts the record of a write that is about to be proposed. Returns NULL if the audit log is
  * off. */
-struct proposal_observer *audit_begin_write_record(struct call *call, const struct request *r);
+struct proposal_observer *audit_begin_write_record(struct call *call, const struct request *r,
+                                                   bool overrides_guard);
 /* Logs that the merge has refused a provisional write of `user` to `key`, for the reason e. */
 void audit_log_refused_merge(struct node *n, struct span user, struct span key, enum err e);
 /* Logs a write that the node itself has just proposed, without a client request. api_name is logged

@@ -572,10 +572,8 @@ inline void call_answer(struct call *call, const struct reply *reply)
         refuse_response(call, reply, e);
 }
 
-static void deliver_reply(struct call *call, const struct reply *reply)
+void call_deliver_reply(struct call *call, const struct reply *reply)
 {
-    if (call_retry_raw_write(call, reply))
-        return;
     if (call->work == &call->handler)
         call_answer(call, reply);
     else
@@ -698,7 +696,7 @@ static void read_now(struct call *call, const struct request *r, struct span mes
         arena_reset(&n->apply);
         return;
     }
-    deliver_reply(call, &reply);
+    call_deliver_reply(call, &reply);
     arena_reset(&n->apply);
 }
 
@@ -721,7 +719,7 @@ void call_read_lease(struct call *call, const struct request *r, int64_t ttl_ms)
     replica_read_local(n, r, &n->apply, &reply);
     if (reply.err == ERR_OK && !replica_is_leader(n))
         reply.look.info.remaining_ms = ttl_ms >= 0 ? ttl_ms : reply.look.info.ttl_s * 1000;
-    deliver_reply(call, &reply);
+    call_deliver_reply(call, &reply);
     arena_reset(&n->apply);
 }
 
@@ -751,7 +749,7 @@ static void on_replied(struct waiter *t, const struct reply *reply)
     else if (reply->err && call->node->subsystems.hooks->regions->moved(call, reply->err))
         return;
     else if (login_on_proposal_reply(call, reply, &filled))
-        deliver_reply(call, &filled);
+        call_deliver_reply(call, &filled);
 }
 
 /* Called when one of the stream's waits is over. After the last one, the JSON gateway reads the
@@ -815,7 +813,7 @@ static void on_lease_renewed(struct waiter *t, int64_t lease, enum err e, int64_
     if (!is_still_open(call))
         return;
     if (!call->method) {
-        deliver_reply(call, &reply);
+        call_deliver_reply(call, &reply);
         return;
     }
     call_answer(call, &reply);
@@ -832,7 +830,7 @@ static void on_lease_ttl(struct waiter *t, enum err e, int64_t ttl_ms)
 static struct proposal_observer *note(struct waiter *t, const struct request *r)
 {
     call_of(t)->proposed = true;
-    return audit_begin_write_record(call_of(t), r);
+    return audit_begin_write_record(call_of(t), r, call_overrides_guard(call_of(t)));
 }
 
 static bool unconfirmed(struct waiter *t)

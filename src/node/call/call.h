@@ -94,14 +94,9 @@ struct call {
     bool asked;    /* a request message has been received */
     bool proposed; /* a write was submitted and may still be committed */
     bool writes;   /* True if the request is a write, so its refusal goes to the audit log. */
-    /* True if the raw write bypasses a guard with the "override" permission. */
-    bool overrides_guard;
     /* The number of times that the write about to be proposed has already failed because of
      * concurrent writes. call_begin_retry sets it. */
     uint8_t conflicts;
-    /* A copy of a raw key-value write, such as an etcd Put, that was checked against the guards. If
-     * a concurrent write makes that check outdated, the copy is checked and proposed again. */
-    struct fenced_write *fenced;
     struct call_audit *audit; /* private to node/audit; in the arena, and may be NULL */
     bool admitted; /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */

@@ -318,6 +318,8 @@ void call_stop_all(struct node *n); /* ends all long-lived calls */
 
 /* Makes the response to a physical compaction wait until the compacted memory has been freed. */
 void call_await_physical_compaction(struct call *call);
+/* Passes a reply to the work item on top of the call's stack. */
+void call_deliver_reply(struct call *call, const struct reply *reply);
 /* Answers an authorized read of the store from the current state. */
 void call_read_now(struct call *call, const struct request *r, struct span message);
 /* Answers REQUEST_LEASE_LOOK with the remaining time that the leader has reported, or with the
@@ -371,6 +373,9 @@ bool member_can_handle_unseal_request(const struct node *n);
  * Later ones wait in a retry queue. */
 void call_retry_conflicting_write(struct call_request *request);
 
+/* Like call_submit, for an operation that has passed the earlier steps in call_dispatch and is
+ * about to be proposed. The pipeline gets the reply, and runs the request only after a conflict. */
+void call_submit_at_commit(struct call *call, struct call_request *request);
 /* Waits for a read index at the given consistency and then calls `resume`. For calls that do not
  * use a struct call_request. */
 void call_await_read_index(struct call *call, enum call_consistency consistency,
@@ -502,10 +507,14 @@ enum err call_apply_read_consistency_level(struct call *call, struct request *r)
 bool call_plan_rest(struct call *call);
 /* Submits a REST write that is one operation on the store. */
 void call_submit_rest_write(struct call *call);
-/* A direct key-value write, such as an etcd Put, is checked against the guards before it is
- * proposed. If it then failed because a concurrent write made that check outdated, this checks and
- * proposes it again. Returns true if it handled the reply. */
-bool call_retry_raw_write(struct call *call, const struct reply *reply);
+/* Two of the functions of struct config_callbacks. Their context is the call. */
+enum err call_permits(void *context, struct request *r) MUST_CHECK;
+bool call_has_provider(void *context, struct span name);
+
+/* ---- raw_write.c ---- */
+
+/* True if the raw write that is being proposed bypasses a guard with the "override" permission. */
+bool call_overrides_guard(const struct call *call);
 
 /* ---- etcd/gateway.c: the JSON gateway ---- */
 

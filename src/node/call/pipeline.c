@@ -771,7 +771,7 @@ static bool route_is_unmetered(const struct call *call)
            !call->node->params.rate_limit_streams;
 }
 
-void call_submit(struct call *call, struct call_request *request)
+static void push_request(struct call *call, struct call_request *request)
 {
     CHECK(request->ops && request->ops->run && !request->call);
     request->call = call;
@@ -784,7 +784,19 @@ void call_submit(struct call *call, struct call_request *request)
         request->unmetered |= route_is_unmetered(call);
     call->writes |= request->writes;
     call_push_work_item(call, &request->work, &busy_ops);
+}
+
+void call_submit(struct call *call, struct call_request *request)
+{
+    push_request(call, request);
     advance(request);
+}
+
+void call_submit_at_commit(struct call *call, struct call_request *request)
+{
+    CHECK(request->op);
+    push_request(call, request);
+    request->stage = CALL_COMMITTING;
 }
 
 void call_detach_request_without_response(struct call_request *request)
