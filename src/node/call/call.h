@@ -94,9 +94,6 @@ struct call {
     bool asked;    /* a request message has been received */
     bool proposed; /* a write was submitted and may still be committed */
     bool writes;   /* True if the request is a write, so its refusal goes to the audit log. */
-    /* The number of times that the write about to be proposed has already failed because of
-     * concurrent writes. call_begin_retry sets it. */
-    uint8_t conflicts;
     struct call_audit *audit; /* private to node/audit; in the arena, and may be NULL */
     bool admitted; /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */
@@ -125,7 +122,6 @@ struct call {
     size_t queue_peak_bytes;     /* most bytes in a push stream's queue since it was empty */
     int64_t retry_ms;            /* delay to suggest before a retry; 0 for none */
     int64_t began_ms;            /* start time of a gRPC call, for metrics */
-    int64_t first_conflict_ms;   /* when the limit CALL_RETRY_MS began; 0 before a conflict */
     struct loop_timer deadline;  /* fires at the gRPC client's timeout */
     const struct cors *cors;     /* in the arena; NULL if the responses need no CORS headers */
     struct caller caller;

@@ -368,11 +368,6 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
  * Such a wait could deadlock. The member needs the leader to catch up. But if its certificate has
  * expired, it cannot reach the leader until it is unsealed. */
 bool member_can_handle_unseal_request(const struct node *n);
-/* Retries a write whose compare failed. By now this member has applied the conflicting write, so
- * the retry is planned from newer state. The first retry usually succeeds, so it runs at once.
- * Later ones wait in a retry queue. */
-void call_retry_conflicting_write(struct call_request *request);
-
 /* Like call_submit, for an operation that has passed the earlier steps in call_dispatch and is
  * about to be proposed. The pipeline gets the reply, and runs the request only after a conflict. */
 void call_submit_at_commit(struct call *call, struct call_request *request);
@@ -510,6 +505,16 @@ void call_submit_rest_write(struct call *call);
 /* Two of the functions of struct config_callbacks. Their context is the call. */
 enum err call_permits(void *context, struct request *r) MUST_CHECK;
 bool call_has_provider(void *context, struct span name);
+
+/* ---- retry.c ---- */
+
+/* Retries a write whose compare failed, or refuses it. By now this member has applied the
+ * conflicting write, so the retry is planned from newer state. The first retry usually succeeds, so
+ * it runs at once. Later ones wait in a queue. */
+void retry_after_conflict(struct call_request *request);
+void retry_on_committed(struct call_request *request);
+/* Removes the request from its queue, if it is in one, and lets the next one retry. */
+void retry_leave_queue(struct call_request *request);
 
 /* ---- raw_write.c ---- */
 

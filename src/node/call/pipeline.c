@@ -3,7 +3,6 @@
 #include "api/rest/admin/region.h"
 #include "base/check.h"
 #include "base/hash.h"
-#include "node/call/retry_queue.h"
 #include "node/call/call_int.h"
 
 /* After this long without a leader, CALL_AVAILABLE requests stop waiting for one. */
@@ -38,14 +37,6 @@ static void stop_waiting(struct call_request *request)
         request->work.ops = &busy_ops;
     }
     request->stage = CALL_RUNNING;
-}
-
-static void leave_retry_queue(struct call_request *request)
-{
-    struct call_request *next =
-        retry_queue_remove_and_get_new_head(&serve_of(request)->retry_queues, request);
-    if (next && next->stage == CALL_QUEUED)
-        set_timer(next, 0);
 }
 
 /* ---- ready, authenticate ---- */
@@ -340,7 +331,7 @@ static void advance(struct call_request *request)
     else if (!request->ops->plan || pass_operation(request))
         request->ops->run(request);
     if (request->stage != CALL_COMMITTING || request->call->ended)
-        leave_retry_queue(request);
+        retry_leave_queue(request);
 }
 
 /* ---- commit ---- */
@@ -382,6 +373,18 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
     return true;
 }
 
+uint8_t call_count_conflicts(const struct call *call)
+{
+    for (const struct work *w = call->work; w; w = w->below) {
+        const struct call_request *request = (const struct call_request *)w;
+        if (w->ops == &busy_ops && request->retrying)
+            return (uint8_t)request->conflicts;
+        if (w->ops->delegated)
+            return w->ops->delegated(call);
+    }
+    return 0;
+}
+
 /* True if the write depends on state that a member read before proposing it, either to build the
  * write or to check guards. It must be retried if that state changes before the commit.
  *
@@ -391,15 +394,7 @@ static bool is_planned(const struct call *call, const struct request *r)
 {
     bool keys = r->type == REQUEST_TXN || r->type == REQUEST_PUT || r->type == REQUEST_DELETE;
     bool by_server = !r->plain && (call->work->ops == &busy_ops || call->rest);
-    return keys && (r->fence || by_server || call->conflicts || call->work->ops->delegated);
-}
-
-static enum err send_proposal(struct call *call, const struct request *r, bool planned)
-{
-    uint8_t conflicts = call->conflicts;
-    call->conflicts = 0;
-    return planned ? replica_propose_planned(call->node, r, &call->waiter, conflicts)
-                   : replica_propose(call->node, r, &call->waiter, 0);
+    return keys && (r->fence || by_server || call->work->ops->delegated);
 }
 
 /* True if the write is needed to start a sink process: the grant of its lease, or the put of its
@@ -454,7 +449,11 @@ static enum err propose(struct call *call, const struct request *r)
         fenced.fence = fence;
         r = &fenced;
     }
-    return call_lacks_leader(call) ? ERR_NO_LEADER : send_proposal(call, r, is_planned(call, r));
+    if (call_lacks_leader(call))
+        return ERR_NO_LEADER;
+    return is_planned(call, r)
+               ? replica_propose_planned(n, r, &call->waiter, call_count_conflicts(call))
+               : replica_propose(n, r, &call->waiter, 0);
 }
 
 void call_propose(struct call *call, const struct request *r)
@@ -512,7 +511,8 @@ enum err call_check_local_write(struct call_request *request, struct request *r)
     return e == ERR_OK && request->is_heartbeat ? call_apply_rate_limits(request) : e;
 }
 
-enum err call_propose_txn_without_waiting(struct call_request *request, const struct kv_txn *txn)
+enum err call_propose_txn_without_waiting(struct call_request *request, const struct kv_txn *txn,
+                                          uint8_t conflicts)
 {
     struct call *call = request->call;
     CHECK(call->work != &request->work);
@@ -528,20 +528,10 @@ enum err call_propose_txn_without_waiting(struct call_request *request, const st
         return ERR_NOSPACE;
     }
     e = replica_dry_run(call->node, &r);
-    return e == ERR_OK ? send_proposal(call, &r, call->conflicts > 0) : e;
-}
-
-void call_retry_conflicting_write(struct call_request *request)
-{
-    if (!call_begin_retry(request->call, ++request->conflicts)) {
-        call_refuse(request, ERR_TOO_MANY_REQUESTS);
-    } else if (request->conflicts == 1 || request->skips_queue ||
-               retry_queue_enqueue_and_check_if_first(&serve_of(request)->retry_queues, request)) {
-        advance(request);
-    } else {
-        request->stage = CALL_QUEUED;
-        set_timer(request, REQUEST_TIMEOUT_MS);
-    }
+    if (e != ERR_OK)
+        return e;
+    return conflicts ? replica_propose_planned(call->node, &r, &call->waiter, conflicts)
+                     : replica_propose(call->node, &r, &call->waiter, 0);
 }
 
 static bool is_conflict(struct call_request *request, const struct reply *reply)
@@ -563,14 +553,14 @@ static void on_reply(struct call *call, const struct reply *reply)
         call_refuse(request, reply->err);
     } else if (is_conflict(request, reply)) {
         audit_begin_attempt(call);
-        call_retry_conflicting_write(request);
+        retry_after_conflict(request);
     } else {
         /* Nothing follows an operation, so its record covers the whole call. */
         if (!request->op)
             audit_begin_attempt(call);
         if (reply->err == ERR_OK)
-            retry_queue_record_progress(request);
-        leave_retry_queue(request);
+            retry_on_committed(request);
+        retry_leave_queue(request);
         request->ops->committed(request, reply);
     }
 }
@@ -595,7 +585,7 @@ void call_refuse(struct call_request *request, enum err e)
     struct call *call = request->call;
     CHECK(e != ERR_OK);
     stop_waiting(request);
-    leave_retry_queue(request);
+    retry_leave_queue(request);
     call_save_forwarded_error_for_audit(call, e);
     if (request->writes)
         audit_log_rejected_write(call, request->resources, request->n_resources, e);
@@ -700,7 +690,7 @@ void call_reauthorize_suspended_requests(struct node *n)
 static void release(struct call_request *request)
 {
     stop_waiting(request);
-    leave_retry_queue(request);
+    retry_leave_queue(request);
     if (request->ops->gone)
         request->ops->gone(request);
 }

@@ -58,12 +58,12 @@ enum {
     CALL_RETRY_MS = 15000,
 };
 
-/* Prepares the call's next proposal after its write has conflicted `attempts` times. Returns false
- * if the write may not be retried. */
-bool call_begin_retry(struct call *call, unsigned attempts);
-/* Like call_begin_retry, but checks only the limits on attempts and time. It is for a large request
- * whose retried write is small. */
-bool call_has_attempts_left(struct call *call, unsigned attempts);
+/* The policy for retries: true if work that has been outdated `conflicts` times may be tried again.
+ * *since_ms must be 0 at first, and keeps the time of the first conflict. The pipeline applies this
+ * to a write of call_commit. Only work that repeats steps of its own has to ask. */
+bool call_may_retry(const struct call *call, unsigned conflicts, int64_t *since_ms) MUST_CHECK;
+/* Returns how often the write that the call is proposing has already conflicted. */
+uint8_t call_count_conflicts(const struct call *call);
 
 /* Called when a wait for the quorum has timed out. Extends the wait by setting `timer` again, and
  * returns true, if both of these hold:
@@ -214,7 +214,9 @@ struct call_request {
     uint64_t auth_revision;
     struct loop_timer timer;
     size_t waiting_place;
-    uint64_t queue; /* Hash of the compared key, which selects the retry queue (retry_queue.h). */
+    bool retrying;          /* The last commit has conflicted. */
+    int64_t retry_since_ms; /* When the limit CALL_RETRY_MS began; 0 before a conflict. */
+    uint64_t queue;         /* Hash of the compared key, which selects the retry queue (retry.c). */
     /* Links in the retry queue; NULL if the request is not queued. */
     struct call_request *queue_next, *queue_before;
 };
@@ -254,9 +256,10 @@ enum err call_check_local_write(struct call_request *request, struct request *r)
  * transactions may be in flight at once.
  *
  * The handler must have pushed its own work item (work.h), which receives the replies. If this
- * function fails, the handler must answer the call. */
-enum err call_propose_txn_without_waiting(struct call_request *request,
-                                          const struct kv_txn *txn) MUST_CHECK;
+ * function fails, the handler must answer the call. `conflicts` says how often this transaction has
+ * failed before. */
+enum err call_propose_txn_without_waiting(struct call_request *request, const struct kv_txn *txn,
+                                          uint8_t conflicts) MUST_CHECK;
 
 /* Waits for a read index in a request that started without one, for example before it reports that
  * something does not exist. Returns true if the state is recent enough to continue. On false the

@@ -6,6 +6,7 @@
  * (call_answer). */
 #pragma once
 #include <stdbool.h>
+#include <stdint.h>
 #include "base/err.h"
 #include "base/span.h"
 
@@ -39,11 +40,13 @@ struct work_ops {
     void (*problem)(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
     /* Protocol handlers only: returns the reason that the caller gave, for the audit log. */
     struct span (*reason)(const struct call *call);
+    /* Set if the work proposes a write that another region has planned. Returns how often that
+     * write has already conflicted. */
+    uint8_t (*delegated)(const struct call *call);
     /* Only for protocol handlers that have `decode`. If true, requests may access the reserved keys
      * below "confman/". The protocol must then build these keys and validate their values
      * itself. */
     bool uses_reserved_keys;
-    bool delegated; /* the work proposes a write that another region has planned */
     bool endless;   /* the work ends only when the client disconnects */
     bool watches;   /* the item is the first field of a struct watch_stream */
     bool stateless; /* the work does not read the store, so it survives a checkpoint load */

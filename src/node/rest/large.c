@@ -68,6 +68,7 @@ struct large {
     size_t at;           /* number of changes stored or in flight */
     int stores;          /* proposals in flight */
     uint8_t lost_starts; /* how often the write that starts the batch has failed its compares */
+    int64_t first_lost_ms;
     bool start_proposed; /* True once the write that starts the batch has been proposed. */
 };
 
@@ -404,7 +405,9 @@ static void check_quotas_of_step(struct large *x)
 
 static bool propose(struct large *x, struct kv_txn *txn)
 {
-    enum err e = call_propose_txn_without_waiting((struct call_request *)x->work.below, txn);
+    struct call_request *request = (struct call_request *)x->work.below;
+    enum err e =
+        call_propose_txn_without_waiting(request, txn, x->start_proposed ? x->lost_starts : 0);
     if (e != ERR_OK) {
         refuse(x, e, NULL);
         return false;
@@ -482,7 +485,6 @@ static bool store(struct large *x)
         config_txn_require_fence_key_unchanged(n->machine.kv, &txn, &n->turn);
         config_txn_force_concurrent_writes_to_retry(&txn, &n->turn);
     }
-    x->call->conflicts = x->lost_starts;
     return propose(x, &txn);
 }
 
@@ -515,7 +517,7 @@ static void on_replied(struct call *call, const struct reply *reply)
          * Check the planned changes again, and retry at once. The leader may have given this member
          * a write turn for the retry, and a turn is short (node/replica/write_turn.h). */
         x->start_proposed = false;
-        if (call_has_attempts_left(call, ++x->lost_starts))
+        if (call_may_retry(call, ++x->lost_starts, &x->first_lost_ms))
             (void)store(x);
         else
             refuse(x, ERR_TOO_MANY_REQUESTS, NULL);

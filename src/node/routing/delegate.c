@@ -26,10 +26,6 @@
 /* Request header with the reason for the audit log. Older releases ignore it. */
 #define REASON_HEADER "x-confman-reason"
 
-/* The limit on attempts to commit a conflicting write, if the link between the regions is too slow
- * for write turns (write_turn.h). Without turns, further attempts are unlikely to succeed. */
-enum { SLOW_ATTEMPTS_MAX = 12 };
-
 struct span routing_encode_write_as_command(struct call *call, const struct request *r)
 {
     struct buf b;
@@ -136,9 +132,6 @@ static void on_replicated(struct routing_call_state *x)
                          "which may have applied it: check there, and free space here");
         return;
     }
-    if (reply.err == ERR_PRECONDITION && !x->fits_in_turn &&
-        call->conflicts + 1 >= SLOW_ATTEMPTS_MAX)
-        reply.err = ERR_TOO_MANY_REQUESTS;
     if (reply.err == ERR_REGION_DELETIONS) {
         routing_reject_call(call, reply.err, "repeat it with confirm_deletions=%zu",
                             x->delegated_deletions);
@@ -201,9 +194,10 @@ static void add_audit_headers(struct call *call, struct http_request *request)
 static void add_conflicts_header(struct routing_call_state *x, struct http_request *request)
 {
     struct call *call = x->call;
-    if (call->conflicts && x->fits_in_turn)
+    uint8_t conflicts = call_count_conflicts(call);
+    if (conflicts && x->fits_in_turn)
         add_header(call, request, CONFLICTS_HEADER,
-                   arena_format_span(&call->arena, "%d", call->conflicts));
+                   arena_format_span(&call->arena, "%d", conflicts));
     x->delegated_ms = loop_now_ms(call->node->loop);
 }
 
@@ -306,9 +300,10 @@ static struct span reason_of(const struct call *call)
     return http_header_find(&call->http, REASON_HEADER, &reason) ? reason : SPAN_NONE;
 }
 
-static const struct work_ops command_ops = {
-    .replied = on_applied, .reason = reason_of, .problem = write_error_code, .delegated = true
-};
+static const struct work_ops command_ops = { .replied = on_applied,
+                                             .reason = reason_of,
+                                             .problem = write_error_code,
+                                             .delegated = conflicts_of };
 
 /* In a forwarded transaction, turns value compares on the seal's keys back into revision compares.
  *
@@ -347,7 +342,6 @@ void routing_run_write_delegated_by_other_region(struct call *call, enum err ref
     struct request r;
     enum err e = refusal ? refusal : machine_command_read(call->http.body, &call->arena, &r);
     call->handler.ops = &command_ops;
-    call->conflicts = conflicts_of(call);
     struct span *owner = ARENA_NEW(&call->arena, struct span);
     if (http_header_find(&call->http, RATE_OWNER_HEADER, owner))
         call->caller.owner = owner;

@@ -135,22 +135,3 @@ bool call_validate_write(struct call *call)
     call_answer_http(call, &a);
     return false;
 }
-
-bool call_has_attempts_left(struct call *call, unsigned attempts)
-{
-    int64_t now_ms = loop_now_ms(call->node->loop);
-    if (attempts == 1 || !call->first_conflict_ms)
-        call->first_conflict_ms = now_ms;
-    return attempts < CALL_ATTEMPTS_MIN ||
-           (attempts < CALL_ATTEMPTS_MAX && now_ms - call->first_conflict_ms < CALL_RETRY_MS);
-}
-
-/* Large writes get fewer attempts, because each attempt uses memory in the call and space in the
- * log. */
-bool call_begin_retry(struct call *call, unsigned attempts)
-{
-    _Static_assert(CALL_ATTEMPTS_MAX <= UINT8_MAX, "the count is sent in one byte");
-    call->conflicts = (uint8_t)attempts;
-    return call_has_attempts_left(call, attempts) &&
-           (attempts < CALL_ATTEMPTS_MIN || attempts * call->http.body.len <= CALL_RETRY_BYTES_MAX);
-}
