@@ -282,11 +282,11 @@ static bool changes_user_or_role(enum access_verb verb)
  * could prevent the revocation. That attempt can still only remove permissions. */
 static void plan_revocation(struct call *call)
 {
-    enum { REVOCATION_ATTEMPTS_MAX = 32 };
     const struct machine *m = &call->node->machine;
     struct access_request *a = call->rest->access;
     bool depends_on_role = access_plan_revocation(a, m->auth, &call->arena);
-    bool is_last = m->level < MACHINE_LEVEL_AUTH_IF || ++a->attempts == REVOCATION_ATTEMPTS_MAX;
+    bool is_last = m->level < MACHINE_LEVEL_AUTH_IF ||
+                   !call_may_retry(call, ++a->attempts, &a->first_attempt_ms);
     a->goal.role_fingerprint =
         depends_on_role && !is_last ? auth_role_fingerprint(m->auth, a->name) : 0;
 }

@@ -25,8 +25,6 @@ enum {
     STEP_KEYS = 20, /* keys processed between two clock checks */
     STORES_MAX = 4, /* transactions in flight while storing a batch */
     MESSAGE_MAX = 600,
-    /* A request is refused once concurrent writes have invalidated its plan this many times. */
-    REPLANS_MAX = 100,
 };
 
 enum phase {
@@ -196,7 +194,8 @@ static void replan(struct call_request *request)
         *c->import = plan->import;
         c->large = !plan->import.document;
     }
-    if (plan->outdated < REPLANS_MAX)
+    /* The time limit of retries does not apply, because one attempt may wait for a whole batch. */
+    if (plan->outdated < CALL_ATTEMPTS_MAX)
         call_resume(request);
     else
         call_refuse_http(request->call, ERR_TOO_MANY_REQUESTS,

@@ -8,10 +8,6 @@
 #include "core/config/change/share.h"
 #include "node/call/pipeline.h"
 
-/* To start a rollout, the server counts the clients and tests the gates. If the rollout's plan
- * changes during that work, the server starts over. This is the maximum number of attempts. */
-enum { START_ATTEMPTS_MAX = 10 };
-
 struct request_state {
     struct call_request request;
     struct call *call;
@@ -24,7 +20,10 @@ struct request_state {
      * that are connected now. */
     struct rollout_plan resolved_plan;
     struct rollout_gate_query gates[ROLLOUT_GATES_MAX];
-    size_t gates_left, attempts;
+    size_t gates_left;
+    unsigned
+        replans; /* how often the plan has changed while clients were counted or gates tested */
+    int64_t first_replan_ms;
     bool gates_passed;
 };
 
@@ -211,9 +210,7 @@ static void count_clients(struct request_state *a)
     a->requested_plan = encode_without_versions(plan, arena);
     a->gates_passed = false;
     client_census_close(&a->census);
-    if (++a->attempts > START_ATTEMPTS_MAX)
-        reject(a, ERR_TOO_MANY_REQUESTS, "the keys or their guards keep changing: try again");
-    else if (!rollout_plan_decode(text, arena, &a->resolved_plan))
+    if (!rollout_plan_decode(text, arena, &a->resolved_plan))
         reject(a, ERR_ROLLOUT_INVALID, "the plan has more than 64 KiB");
     else
         a->census = client_census_open(a->call->node, 0, text, fix_waves, a);
@@ -230,7 +227,10 @@ static void write_start(struct request_state *a)
     if (!span_equal(a->requested_plan, encode_without_versions(&r->plan, &n->turn))) {
         /* The plan has changed since the clients were counted, because a guard or the set of
          * changed keys is different. Count the clients again. */
-        count_clients(a);
+        if (call_may_retry(call, ++a->replans, &a->first_replan_ms))
+            count_clients(a);
+        else
+            reject(a, ERR_TOO_MANY_REQUESTS, "the keys or their guards keep changing: try again");
         return;
     }
     a->resolved_plan.changes = r->plan.changes;

@@ -186,7 +186,8 @@ static void plan_again(struct call *call)
 bool routing_retry_write_after_home_move(struct call *call)
 {
     /* While the home region moves, a write can be refused up to three times: once each by the old
-     * home, this region and the new home. */
+     * home, this region and the new home. A fourth refusal is not a lost race that the pipeline's
+     * further attempts could win, so the client gets it. */
     enum { MOVE_RETRIES_MAX = 3 };
     struct routing_call_state *x = routing_get_call_state(call);
     const struct call_request *request = call_get_running_request(call);

@@ -57,6 +57,7 @@ struct access_request {
     /* Counts the attempts to apply the revocation. It is planned again if the role changes
      * concurrently. */
     unsigned attempts;
+    int64_t first_attempt_ms;
     bool partial; /* ?action=update: fields that the body omits are left unchanged */
     /* True if the user, role or service account must exist already. Set for a partial update,
      * unless its body has "create": true. */
