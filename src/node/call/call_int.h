@@ -371,6 +371,9 @@ bool member_can_handle_unseal_request(const struct node *n);
 /* Like call_submit, for an operation that has passed the earlier steps in call_dispatch and is
  * about to be proposed. The pipeline gets the reply, and runs the request only after a conflict. */
 void call_submit_at_commit(struct call *call, struct call_request *request);
+/* Returns a request that only waits. It is not admitted, because the work after the wait is. */
+struct call_request call_describe_wait(const struct call_ops *ops,
+                                       enum call_consistency consistency);
 /* Waits for a read index at the given consistency and then calls `resume`. For calls that do not
  * use a struct call_request. */
 void call_await_read_index(struct call *call, enum call_consistency consistency,

@@ -152,9 +152,7 @@ static bool retry_after_catching_up(struct call *call, const struct request *r, 
         return true;
     }
     held = hold_first_message(call, message);
-    held->request = (struct call_request){
-        .ops = &ops, .consistency = CALL_LOCAL, .unmetered = true, .runs_if_corrupt = true
-    };
+    held->request = call_describe_wait(&ops, CALL_LOCAL);
     /* Force a new read index. The stream may already have got one, but the permission that the
      * caller needs may have been granted since then. */
     call->current = false;

@@ -795,6 +795,14 @@ void call_detach_request_without_response(struct call_request *request)
     call_pop_work_item(request->call, &request->work);
 }
 
+struct call_request call_describe_wait(const struct call_ops *ops,
+                                       enum call_consistency consistency)
+{
+    return (struct call_request){
+        .ops = ops, .consistency = consistency, .unmetered = true, .runs_if_corrupt = true
+    };
+}
+
 struct catch_up {
     struct call_request request;
     void (*resume)(struct call *call);
@@ -813,12 +821,9 @@ void call_await_read_index(struct call *call, enum call_consistency consistency,
     static const struct call_resource user = { .verb = CALL_USER };
     struct catch_up *c = ARENA_NEW(&call->arena, struct catch_up);
     c->resume = resume;
-    c->request = (struct call_request){ .ops = &ops,
-                                        .resources = &user,
-                                        .n_resources = 1,
-                                        .consistency = consistency,
-                                        .unmetered = true };
-    c->request.runs_if_corrupt = true; /* Safe, because this request only waits. */
+    c->request = call_describe_wait(&ops, consistency);
+    c->request.resources = &user;
+    c->request.n_resources = 1;
     call_submit(call, &c->request);
 }
 
@@ -826,9 +831,7 @@ void call_submit_request_to_await_read_index(struct call *call, struct call_requ
                                              const struct call_ops *ops)
 {
     struct request who = { .type = REQUEST_TXN };
-    *request = (struct call_request){
-        .ops = ops, .consistency = CALL_STRICT, .unmetered = true, .runs_if_corrupt = true
-    };
+    *request = call_describe_wait(ops, CALL_STRICT);
     /* If the caller has a valid credential now, require that it is still valid after the wait. This
      * catches a revocation during the wait. If the caller has none, do not require one, so that
      * public routes keep working. */

@@ -200,8 +200,7 @@ static void submit_change(struct call *call)
                                       .resources = &admin,
                                       .n_resources = 1,
                                       .consistency = CALL_LOCAL,
-                                      .writes = true,
-                                      .unmetered = true };
+                                      .writes = true };
     call_submit(call, request);
 }
 

@@ -7,7 +7,7 @@
 
 struct transaction {
     struct call_request request;
-    struct request read; /* The initial read, whose rate limits have been applied. */
+    struct request read;      /* The initial read, whose rate limits have been applied. */
     struct large_plan *large; /* NULL unless large.c has handled the request */
     struct draft_listing listing;
 };
@@ -165,9 +165,7 @@ void transaction_on_rest_reply(struct call *call, const struct reply *reply)
     }
     struct transaction *t = ARENA_NEW(&call->arena, struct transaction);
     t->read = call->rest->request;
-    t->request = (struct call_request){
-        .ops = &ops, .context = t, .consistency = CALL_LOCAL, .unmetered = true
-    };
+    t->request = (struct call_request){ .ops = &ops, .context = t, .consistency = CALL_LOCAL };
     if (call->rest->change->draft && call->rest->change->draft->verb == DRAFT_LIST)
         t->request.ops = &list_ops;
     call_submit(call, &t->request);

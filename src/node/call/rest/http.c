@@ -415,7 +415,13 @@ void call_answer_rest(struct call *call, const struct reply *reply)
 static void on_reply(struct call *call, const struct reply *reply)
 {
     const struct rest_handler *handler = handler_of(call);
-    (handler->replied ? handler->replied : call_answer_rest)(call, reply);
+    if (!handler->replied) {
+        call_answer_rest(call, reply);
+        return;
+    }
+    /* The store request was admitted, and that covers the requests that the handler submits. */
+    call->admitted |= reply->err == ERR_OK;
+    handler->replied(call, reply);
 }
 
 const struct work_ops call_http_ops = { .known = call_dispatch_rest,
