@@ -744,7 +744,7 @@ static void on_replied(struct waiter *t, const struct reply *reply)
      * may itself have revoked the credential. */
     call->caller.confirmed |= reply->err == ERR_OK;
     call->current |= reply->err == ERR_OK;
-    if (call->reach)
+    if (call->caller.reach)
         auth_reconcile_on_reply(call, reply);
     else if (reply->err && call->node->subsystems.hooks->regions->moved(call, reply->err))
         return;

@@ -27,7 +27,6 @@ struct map;
 struct mcp_call;
 struct node;
 struct subsystem;
-struct reach;
 struct rest_call;
 struct txn;
 struct vault_work;
@@ -75,9 +74,6 @@ struct call {
     struct net_preparsed *preparsed;
     void *protocol;    /* the protocol's own state, in the call's arena; may be NULL */
     enum call_api api; /* the type of `protocol` */
-    /* State of a multi-step update of a user or role, in the call's arena; NULL if none is
-     * running. */
-    struct reach *reach;
     /* Cross-region routing state, in the call's arena; NULL unless regions are involved. */
     struct routing_call_state *regional;
     /* The HTTP request. Over HTTP/2 it is a copy in the call's arena, and the request body is

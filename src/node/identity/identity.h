@@ -179,6 +179,8 @@ struct caller {
      * Empty if the issuer does not support back-channel logout. */
     struct span session;
     struct span refresh; /* OIDC refresh token; empty if none */
+    /* The update of a user or role that is running (reconcile.c), in the call's arena, or NULL. */
+    struct reach *reach;
     struct oidc_proof *proof;
     struct oidc_code *code;             /* the pending request to the issuer */
     struct revoke_session_filter *ends; /* sessions that a back-channel logout revokes */

@@ -161,7 +161,7 @@ static void on_user_reconciled(struct call *call, enum err e)
 {
     struct caller *c = &call->caller;
     c->err = update_roles(call, e);
-    c->waits = call->reach != NULL;
+    c->waits = c->reach != NULL;
     if (!c->waits)
         c->ops->known(call);
 }

@@ -23,7 +23,7 @@ struct reach {
 static enum err propose(struct call *call, struct request r)
 {
     struct node *n = call->node;
-    bool by_node = call->reach->mode == RECONCILE_BY_NODE;
+    bool by_node = call->caller.reach->mode == RECONCILE_BY_NODE;
     enum err e = ERR_OK;
     if (by_node)
         r.author = SPAN("login"), r.auth_revision = REQUEST_BY_NODE;
@@ -40,7 +40,7 @@ static enum err propose(struct call *call, struct request r)
 
 bool auth_reconcile_is_partial(const struct call *call)
 {
-    return call->reach && call->reach->partial;
+    return call->caller.reach && call->caller.reach->partial;
 }
 
 static bool waits_for_turn(const struct reach *r)
@@ -56,7 +56,7 @@ static bool waits_for_turn(const struct reach *r)
 static bool step(struct call *call, enum err *e)
 {
     struct node *n = call->node;
-    struct reach *r = call->reach;
+    struct reach *r = call->caller.reach;
     struct auth_changes changes;
     *e = auth_goal_plan(n->machine.auth, r->goal, &n->turn, &changes);
     if (!changes.n)
@@ -76,7 +76,7 @@ static bool step(struct call *call, enum err *e)
 
 void auth_stop_reconciling(struct call *call)
 {
-    struct reach *r = call->reach;
+    struct reach *r = call->caller.reach;
     if (!r)
         return;
     struct reach **at = &call->node->state.identity->reconciling;
@@ -85,12 +85,12 @@ void auth_stop_reconciling(struct call *call)
     if (*at)
         *at = r->older;
     loop_timer_clear(call->node->loop, &r->pause);
-    call->reach = NULL;
+    call->caller.reach = NULL;
 }
 
 static void finish(struct call *call, enum err e)
 {
-    void (*done)(struct call *, enum err) = call->reach->done;
+    void (*done)(struct call *, enum err) = call->caller.reach->done;
     auth_stop_reconciling(call);
     done(call, e);
 }
@@ -107,15 +107,15 @@ bool auth_start_reconciling(struct call *call, const struct auth_goal *goal,
                             enum err *e)
 {
     struct node *n = call->node;
-    CHECK(!call->reach);
-    call->reach = ARENA_NEW(&call->arena, struct reach);
-    *call->reach = (struct reach){ .goal = goal, .mode = mode, .done = done };
-    call->reach->pause = (struct loop_timer){ .callback = on_pause_over, .context = call };
+    CHECK(!call->caller.reach);
+    call->caller.reach = ARENA_NEW(&call->arena, struct reach);
+    *call->caller.reach = (struct reach){ .goal = goal, .mode = mode, .done = done };
+    call->caller.reach->pause = (struct loop_timer){ .callback = on_pause_over, .context = call };
     /* Logins take no turns: many arrive at once for one user, nearly always with the same roles. */
     if (n->machine.level < MACHINE_LEVEL_AUTH_UPDATE && mode != RECONCILE_BY_NODE &&
         !call->waiter.dry_run) {
-        call->reach->older = n->state.identity->reconciling;
-        n->state.identity->reconciling = call->reach;
+        call->caller.reach->older = n->state.identity->reconciling;
+        n->state.identity->reconciling = call->caller.reach;
     }
     bool over = step(call, e);
     if (over)
@@ -133,7 +133,7 @@ static bool lost_race(enum err e)
 
 void auth_reconcile_on_reply(struct call *call, const struct reply *reply)
 {
-    struct reach *r = call->reach;
+    struct reach *r = call->caller.reach;
     enum err e = reply->err;
     bool unsupported = r->atomic && (e == ERR_FORMAT || e == ERR_LEVEL);
     r->home_is_old |= unsupported;
