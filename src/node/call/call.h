@@ -91,7 +91,7 @@ struct call {
     bool proposed; /* a write was submitted and may still be committed */
     bool writes;   /* True if the request is a write, so its refusal goes to the audit log. */
     struct call_audit *audit; /* private to node/audit; in the arena, and may be NULL */
-    bool admitted; /* True once the call has been counted against the rate limits. */
+    bool admitted;            /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */
     bool current;
     /* Number of outstanding read index requests whose replies the call will ignore. */

@@ -153,7 +153,8 @@ static void committed(struct call_request *request, const struct reply *reply)
 }
 
 /* Called with the result of the initial read, which has already obtained a read index and passed
- * authorization and rate limiting. */
+ * authorization and rate limiting. That read stays with call_dispatch, because the state machine
+ * authorizes it against the state that it reads, and clients see its errors first. */
 void transaction_on_rest_reply(struct call *call, const struct reply *reply)
 {
     static const struct call_ops ops = { .run = plan, .committed = committed };
