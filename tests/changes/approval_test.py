@@ -5,13 +5,12 @@ import http.client
 import json
 import os
 import signal
-import subprocess
 import unittest
 
 import pytest
 
 from lib.fleet import QUICK, SECONDS, Program, ask
-from lib.node import Node, confman_bin, confman_only, wait_until
+from lib.node import Node, confman_only, wait_until
 from lib.protocols import b64
 
 OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
@@ -41,10 +40,6 @@ class ApprovalTest(unittest.TestCase):
                                 **headers)
         self.assertEqual(answer["code"] if status >= 400 else None, code, answer)
         return answer
-
-    def cli(self, *args, user="root"):
-        return subprocess.run([confman_bin(), *args, "--endpoint", self.node.endpoint, "--user",
-                               user + ":pw"], capture_output=True, text=True, timeout=SECONDS)
 
     def put(self, key, value, environment=None):
         self.call("PUT", f"config/{key}?environment={environment or self.base}", {"value": value})
@@ -128,7 +123,8 @@ class ApprovalTest(unittest.TestCase):
         self.guard()
         for change in changes(2**60 + 1):
             self.call("POST", "txn", {"changes": [change]}, "guard_approvals")
-            shown = self.cli("draft", "show", self.propose(change).split("/")[1]).stdout
+            shown = self.node.cli.run("draft", "show", self.propose(change).split("/")[1],
+                                      user="root:pw").stdout
             self.assertRegex(shown, f"(?s){2**60}.*{2**60 + 1}")
 
     def test_large_integers_in_variants(self):
@@ -144,10 +140,12 @@ class ApprovalTest(unittest.TestCase):
             {"kind": "flag", "key": "free", "value": flag(2**60)}]}, "rollout_invalid")
         self.put_flag("pay-id", {"defaultVariant": "a", "kill": True,
                                  "variants": {"a": {"share": 0.1, "ids": [2**60 + 1]}}})
-        done = self.cli("flag", "set", "pay-id", '{"percentage":1,"percentage":2}', "-e", self.prod)
+        done = self.node.cli.run("flag", "set", "pay-id", '{"percentage":1,"percentage":2}', "-e",
+                                 self.prod, user="root:pw")
         self.assertIn("approval", done.stderr)
         self.assertNotIn("not JSON", done.stderr)
-        done = self.cli("flag", "disable", "pay-other", "--environment", self.prod)
+        done = self.node.cli.run("flag", "disable", "pay-other", "--environment", self.prod,
+                                 user="root:pw")
         self.assertEqual(done.returncode, 0, done.stderr)
 
     def test_an_override_hides_half_of_a_draft(self):
@@ -205,12 +203,13 @@ class ApprovalTest(unittest.TestCase):
             self.call("PUT", path, {"title": title, "changes": [change]}, user="rev")
             self.assertEqual(self.call("POST", path + ":approve", {})["approvals"]["given"], [])
         self.call("POST", path + ":publish", {}, "draft_state")
-        self.assertIn("root does not count: authors", self.cli("draft", "show", path[7:]).stdout)
+        self.assertIn("root does not count: authors",
+                      self.node.cli.run("draft", "show", path[7:], user="root:pw").stdout)
 
     def test_an_author_is_told_that_the_approval_does_not_count(self):
         self.guard()
         path = self.propose({"key": "pay/limit", "value": 2})
-        printed = self.cli("draft", "approve", path[7:]).stdout
+        printed = self.node.cli.run("draft", "approve", path[7:], user="root:pw").stdout
         self.assertIn("approvals: 0 of 1", printed)
         self.assertIn("root does not count: authors cannot approve their own draft", printed)
         self.call("POST", path + ":publish", {}, "draft_state")
@@ -226,8 +225,8 @@ class ApprovalTest(unittest.TestCase):
             self.call("POST", f"users/{user}?action=password", {"password": "pw"})
         for _ in "before the approval", "after it":
             self.assertIn(f"the verb publish or write on pay/limit in environment {self.prod}",
-                          self.cli("draft", "publish", path[7:], user="reader").stderr)
-            refusal = self.cli("draft", "publish", path[7:], user="outsider").stderr
+                          self.node.cli.run("draft", "publish", path[7:], user="reader:pw").stderr)
+            refusal = self.node.cli.run("draft", "publish", path[7:], user="outsider:pw").stderr
             self.assertIn("permission denied", refusal)
             self.assertNotIn("pay/", refusal)
             self.call("POST", path + ":approve", {}, user="rev")
@@ -262,7 +261,8 @@ class ApprovalTest(unittest.TestCase):
         self.guard()
         path = self.approved({"key": "pay/url", "value": "${near}"})
         self.put("far", "changed")
-        self.assertIn("inherits has changed since", self.cli("draft", "show", path[7:]).stdout)
+        self.assertIn("inherits has changed since",
+                      self.node.cli.run("draft", "show", path[7:], user="root:pw").stdout)
         self.assert_needs_new_approval(path)
 
     def test_a_target_that_loses_its_override(self):
@@ -414,11 +414,13 @@ class ApprovalTest(unittest.TestCase):
 
     def test_a_mistyped_role(self):
         grant = ("typo", "--environment", "default", "--verbs", "read")
-        self.assertEqual(self.cli("role", "revoke", *grant).returncode, 1)
-        self.assertIn("did not exist and was created", self.cli("role", "grant", *grant).stderr)
-        self.assertEqual(self.cli("role", "grant", *grant).stderr, "")
-        self.assertEqual(self.cli("role", "revoke", *grant).returncode, 0)
+        self.assertEqual(self.node.cli.run("role", "revoke", *grant, user="root:pw").returncode, 1)
+        self.assertIn("did not exist and was created",
+                      self.node.cli.run("role", "grant", *grant, user="root:pw").stderr)
+        self.assertEqual(self.node.cli.run("role", "grant", *grant, user="root:pw").stderr, "")
+        self.assertEqual(self.node.cli.run("role", "revoke", *grant, user="root:pw").returncode, 0)
 
     def test_a_password_that_cannot_be_stored(self):
-        self.assertEqual(self.cli("user", "add", "cert", "--no-password").returncode, 0)
+        self.assertEqual(self.node.cli.run("user", "add", "cert", "--no-password",
+                                           user="root:pw").returncode, 0)
         self.call("POST", "users/cert?action=password", {"password": "pw"}, "no_password_user")

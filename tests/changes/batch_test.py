@@ -305,9 +305,6 @@ class BatchValidation(unittest.TestCase):
         self.assertIn(answer.status, status, (path, answer.body[:300]))
         return answer.json if answer.body else None
 
-    def put(self, key, value):
-        self.call("PUT", "/v1/config/" + key, dict(value=value))
-
     def resolved(self, key):
         return self.call("GET", "/v1/config/%s?resolve=true" % key)["value"]
 
@@ -330,13 +327,13 @@ class BatchValidation(unittest.TestCase):
         self.assertIn(why or "", batch.get("why", ""))
 
     def test_a_target_changes(self):
-        self.put("other", 5)
+        self.node.rest.set_config("other", 5)
         self.call("PUT", "/v1/schemas/app/y", AT_MOST_10)
         self.interrupt(y=dict(p="${other}"))
-        self.put("other", 50)
+        self.node.rest.set_config("other", 50)
         self.resume("app/y")
         self.call("GET", "/v1/config/app/y", status=[404])
-        self.put("other", 7)
+        self.node.rest.set_config("other", 7)
         self.resume()
         self.assertEqual(self.resolved("app/y"), dict(p=7))
 
@@ -347,22 +344,22 @@ class BatchValidation(unittest.TestCase):
             self.assertTrue(self.resolved("app/" + name) == value, name)
 
     def test_a_target_is_deleted(self):
-        self.put("other", 5)
+        self.node.rest.set_config("other", 5)
         self.interrupt(y="${other}")
         self.call("DELETE", "/v1/config/other")
         self.resume("is no config")
 
     def test_a_cycle_is_closed(self):
-        self.put("other", 5)
-        self.put("app/y", 1)
+        self.node.rest.set_config("other", 5)
+        self.node.rest.set_config("app/y", 1)
         self.interrupt(y="${other}")
-        self.put("other", "${app/y}")
+        self.node.rest.set_config("other", "${app/y}")
         self.resume("app/y")
 
     def test_a_write_in_flight_cannot_close_a_cycle(self):
         for i in range(1, 41):
-            self.put("other%d" % i, 1)
-            self.put("app/%d/z" % i, 1)
+            self.node.rest.set_config("other%d" % i, 1)
+            self.node.rest.set_config("app/%d/z" % i, 1)
             configs = dict.fromkeys(list(FILLER)[:130 + 40 * (i % 4)], 1)
             self.call("POST", "/v1/import?format=json&wait=false&prefix=app/%d/" % i,
                       dict(configs, z="${other%d}" % i), status=[202])
@@ -374,48 +371,48 @@ class BatchValidation(unittest.TestCase):
     def test_a_key_to_delete_gets_a_referrer(self):
         for query, why in ("", "refers to it"), ("&force=true", None):
             self.setUp()
-            self.put("app/z", 1)
+            self.node.rest.set_config("app/z", 1)
             self.interrupt(query)
-            self.put("other", "${app/z}")
+            self.node.rest.set_config("other", "${app/z}")
             self.resume(why)
 
     def test_a_value_that_is_invalid_between_steps_must_end_valid(self):
-        self.put("other", 5)
-        self.put("app/z", dict(p=50))
+        self.node.rest.set_config("other", 5)
+        self.node.rest.set_config("app/z", dict(p=50))
         self.call("PUT", "/v1/schemas/app/a", dict(properties=dict(z=AT_MOST_10)))
         self.interrupt(a=dict(z="${app/z}"), z=dict(p="${other}"))
         self.assertEqual(self.resolved("app/a"), dict(z=dict(p=50)))
-        self.put("other", 60)
+        self.node.rest.set_config("other", 60)
         self.resume("app/a")
-        self.put("other", 6)
+        self.node.rest.set_config("other", 6)
         self.resume()
         self.assertEqual(self.resolved("app/a"), dict(z=dict(p=6)))
 
     def test_a_write_breaks_a_value_that_is_invalid_between_steps(self):
         for compacts in False, True:
             self.setUp()
-            self.put("app/z", 50)
-            self.put("other", dict(p="${app/z}"))
+            self.node.rest.set_config("app/z", 50)
+            self.node.rest.set_config("other", dict(p="${app/z}"))
             self.call("PUT", "/v1/schemas/app/b", dict(items=AT_MOST_10))
             valid = {"a%d" % i: "${other}" for i in range(300)}
             self.interrupt(b=["${other}"], z=5, **valid)
-            self.put("other", dict(p=60))
+            self.node.rest.set_config("other", dict(p=60))
             if compacts:
                 revision = self.call("PUT", "/v1/config/x", dict(value=1))["revision"]
                 self.call("POST", "/v3/kv/compaction", dict(revision=revision))
             for _ in range(2):
                 self.resume("app/b in default violates its schema")
-            self.put("other", dict(p=6))
+            self.node.rest.set_config("other", dict(p=6))
             self.resume()
 
     def test_a_write_breaks_the_result_in_an_inheriting_environment(self):
         for name, parent in ("a", "default"), ("b", "a"):
             self.call("PUT", "/v1/environments/" + name, dict(parent=parent))
-        self.put("app/z", 50)
-        self.put("other", dict(p="${app/z}"))
+        self.node.rest.set_config("app/z", 50)
+        self.node.rest.set_config("other", dict(p="${app/z}"))
         self.call("PUT", "/v1/schemas/app/b", dict(items=AT_MOST_10))
         self.interrupt(b=["${other}"], z=5)
-        self.put("other?environment=b", dict(p=60))
+        self.node.rest.set_config("other?environment=b", dict(p=60))
         self.resume("app/b in b violates its schema")
 
     @pytest.mark.check
@@ -430,17 +427,17 @@ class BatchValidation(unittest.TestCase):
         self.assertEqual(self.ended(2)["state"], "done")
 
     def test_force_does_not_excuse_a_config_of_the_batch(self):
-        self.put("app/z", 1)
-        self.put("other", 1)
+        self.node.rest.set_config("app/z", 1)
+        self.node.rest.set_config("other", 1)
         self.interrupt("&force=true", a="${other}")
-        self.put("other", "${app/z}")
+        self.node.rest.set_config("other", "${app/z}")
         self.resume("app/a in default has a reference that does not resolve")
         self.call("POST", "/v1/rollback", dict(batch=1))
         self.assertEqual(str(self.resolved("other")), "1")
 
     def test_a_value_that_was_invalid_before_does_not_stop_the_batch(self):
         self.call("POST", IMPORT, dict(a=50, z=5))
-        self.put("other", ["${app/a}", "${app/z}"])
+        self.node.rest.set_config("other", ["${app/a}", "${app/z}"])
         self.call("PUT", "/v1/schemas/other", dict(items=dict(maximum=10)))
         self.interrupt(a=5, z=60)
         self.call("PUT", "/v1/schemas/other", dict(items=dict(maximum=10)))  # changes nothing
@@ -485,7 +482,7 @@ class BatchValidation(unittest.TestCase):
     def test_an_undone_batch_cannot_be_resumed(self):
         for after in 40, 8000:
             self.setUp()
-            self.put("app/k0001", "1")  # The batch changes only its type.
+            self.node.rest.set_config("app/k0001", "1")  # The batch changes only its type.
             self.interrupt(after=after)
             undo = self.call("POST", "/v1/rollback", dict(batch=1))
             refusal = self.call("POST", "/v1/batches/1:resume", status=[409])

@@ -121,12 +121,8 @@ class DirectoryTest(CommandTest):
         (self.dir / name).parent.mkdir(exist_ok=True)
         (self.dir / name).write_text(yaml.safe_dump(fields) if text is None else text)
 
-    def put(self, path, body):
-        answer = self.http("PUT", path, body)
-        self.assertLess(answer.status, 300, answer.body)
-
     def set(self, key, value, environment="prod"):
-        self.put("/v1/config/%s?environment=%s" % (quote(key), environment), {"value": value})
+        self.node.rest.put("config/%s?environment=%s" % (quote(key), environment), {"value": value})
 
     def configs(self, environment="prod"):
         answer = self.http("GET", "/v1/config?own=true&limit=1000&environment=" + environment)
@@ -167,17 +163,17 @@ class RoundTrip(DirectoryTest):
             {"environment": "prod", "kind": "flagset", "value": {"$evaluators": {"r": True}}}]
         self.assertEqual(self.http("POST", "/v1/txn", changes).status, 200)
         self.cli("secret", "put", "db", "word=hunter2")
-        self.put("/v1/schemas/z/", {"type": "string"})
-        self.put("/v1/schemas/", {})
-        self.put("/v1/guards/z/", {"approvals": 1})
-        self.put("/v1/roles/a%20b", {"permissions": [{"right": "read", "prefix": ""}]})
-        self.put("/v1/roles/dev", {
+        self.node.rest.put("schemas/z/", {"type": "string"})
+        self.node.rest.put("schemas/", {})
+        self.node.rest.put("guards/z/", {"approvals": 1})
+        self.node.rest.put("roles/a%20b", {"permissions": [{"right": "read", "prefix": ""}]})
+        self.node.rest.put("roles/dev", {
             "grants": [{"environment": "prod", "prefix": "app/", "verbs": ["write", "admin"]},
                        {"namespace": "secret", "verbs": ["reveal"]}],
             "permissions": [{"right": "write", "key": {"base64": "/w=="}}]})
-        self.put("/v1/vault/sys/policies/acl/team/app", {"policy": POLICY})
-        self.put("/v1/quotas/prefix/team/", {"max_keys": 10})
-        self.put("/v1/quotas/user/ann", {"rate": 5, "burst": 9})
+        self.node.rest.put("vault/sys/policies/acl/team/app", {"policy": POLICY})
+        self.node.rest.put("quotas/prefix/team/", {"max_keys": 10})
+        self.node.rest.put("quotas/user/ann", {"rate": 5, "burst": 9})
 
     def stored(self, node):
         everything = json.dumps({"key": "AA==", "range_end": "AA=="}).encode()
@@ -247,7 +243,7 @@ class Files(DirectoryTest):
                       self.attempt("validate", "tree", status=2).stderr)
 
     def test_a_key_that_is_not_utf8_is_not_exported(self):
-        self.put("/v1/config/a%FF?environment=prod", {"value": 1})
+        self.node.rest.put("config/a%FF?environment=prod", {"value": 1})
         self.assertIn("not UTF-8", self.attempt("export", "-e", "prod", status=1).stderr)
         self.assertIn("not UTF-8", self.attempt("export", "--dir", "out", status=1).stderr)
         self.set("a\ufffd", 1)
@@ -504,7 +500,7 @@ class Plans(DirectoryTest):
 
     def test_a_rate_limit_only_delays(self):
         self.write(flags={"f%d" % i: {"enabled": True} for i in range(8)})
-        self.put("/v1/quotas/user/", {"rate": 20, "burst": 5})
+        self.node.rest.put("quotas/user/", {"rate": 20, "burst": 5})
         self.cli("apply", "tree")
         self.plan(status=0)
 
@@ -564,14 +560,14 @@ class Plans(DirectoryTest):
         self.assertIn("prod inherits from it", self.cli("apply", "tree", "--force"))
 
     def test_an_export_with_an_undeclared_parent_is_valid(self):
-        self.put("/v1/environments/prod", {"parent": "base"})
+        self.node.rest.put("environments/prod", {"parent": "base"})
         self.export("tree")
         self.cli("validate", "tree")
         self.plan(status=0)
 
     def test_a_rollback_of_everything_restores_an_undeclared_parent(self):
         for others in (0, 130):  # The second rollback is a batch.
-            self.put("/v1/environments/prod", {"parent": "base"})
+            self.node.rest.put("environments/prod", {"parent": "base"})
             before = self.export("before%d" % others)
             revision = max(self.state()[0].values())
             self.write(environments={"base": {"parent": "top"}}, configs=numbered(others))
@@ -581,10 +577,10 @@ class Plans(DirectoryTest):
 
     def test_an_undo_deletes_a_parent_only_if_its_children_are_older(self):
         def interfere():
-            self.put("/v1/environments/new-child", {"parent": "new"})
-            self.put("/v1/guards/late", {"approvals": 1})
+            self.node.rest.put("environments/new-child", {"parent": "new"})
+            self.node.rest.put("guards/late", {"approvals": 1})
 
-        self.put("/v1/environments/old-child", {"parent": "old"})
+        self.node.rest.put("environments/old-child", {"parent": "old"})
         self.write(environments={"new": {"parent": "top"}, "old": {"parent": "top"}},
                    guards={"late": {"approvals": 3}})
         with Tripwire(self.node.port, b'"approvals":3', interfere) as wire:
@@ -638,7 +634,7 @@ class Reports(DirectoryTest):
         self.assertEqual(history[0]["change_log"], "why (commit abc)")
 
     def test_every_format_gives_the_reason_of_a_refusal(self):
-        self.put("/v1/schemas/n", {"type": "number"})
+        self.node.rest.put("schemas/n", {"type": "number"})
         for fields, status, reason in ((dict(configs={"a": "${missing}"}), 1, "${missing}"),
                                        (dict(configs={"n": "x", "o": 1}), 1, "number"),
                                        (dict(typo={}), 2, "line 1, column 1")):
@@ -649,7 +645,7 @@ class Reports(DirectoryTest):
     def test_old_values_that_an_undo_cannot_restore(self):
         self.set("app/k000", 1)
         self.set("app/k001", "valid")
-        self.put("/v1/schemas/app/", {"type": "string"})
+        self.node.rest.put("schemas/app/", {"type": "string"})
         self.write(configs=numbered(2, "x"))
         self.assertEqual(self.plan()["warnings"], [])
         self.write(configs=numbered(121, "x"))
@@ -664,7 +660,7 @@ class Reports(DirectoryTest):
         self.assertNotIn("undone", done.stderr)
 
     def test_a_lost_response_of_a_single_write(self):
-        self.put("/v1/flags/lost?environment=prod", FLAG)
+        self.node.rest.put("flags/lost?environment=prod", FLAG)
         self.write(flags={"lost": dict(FLAG, defaultVariant="on")})
         (self.root / "a.yaml").write_text("lost: 1")
         (self.root / "b.json").write_text('[{"key": "lost", "value": 2}]')
@@ -682,33 +678,33 @@ class Reports(DirectoryTest):
     def test_old_values_that_exceed_a_guard_or_quota(self):
         self.write(configs=numbered(130, "a long value"))
         self.cli("apply", "tree")
-        self.put("/v1/guards/app/", {"max_value_bytes": 5})
-        self.put("/v1/quotas/prefix/confman/config/prod/", {"max_bytes": 100})
+        self.node.rest.put("guards/app/", {"max_value_bytes": 5})
+        self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_bytes": 100})
         self.write(configs=numbered(130, "x"), guards={"late": {"approvals": 3}})
         self.assertRegex("\n".join(self.plan()["warnings"]),
                          "exceed max_bytes of prefix quota .*\n.*max_value_bytes of guard app/")
         with Tripwire(self.node.port, b'"approvals":3',
-                      lambda: self.put("/v1/guards/late", {"approvals": 1})) as wire:
+                      lambda: self.node.rest.put("guards/late", {"approvals": 1})) as wire:
             errors = self.attempt("apply", "tree", "--endpoint", wire.endpoint,
                                   status=PARTLY_APPLIED).stderr
         self.assertLess(len(errors.splitlines()), 40, errors)
 
     def test_steps_that_exceed_a_quota(self):
         self.set("app/old", 1)
-        self.put("/v1/quotas/prefix/confman/config/prod/", {"max_keys": 121})
+        self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_keys": 121})
         self.write(owns={"configs": ["prod/*"]}, configs=numbered(240))
         self.assertRegex(self.plan(status=1)["errors"][0], "need 241 keys.* allows 121; raise")
         self.assertIn("need 241 keys", self.refused("apply", "tree"))
         self.write(owns={"configs": ["prod/*"]}, configs=numbered(150, "x"), flags={"f": FLAG})
         needed = 150 * len("confman/config/prod/app/k000x") + len("confman/config/prod/app/old1")
         self.write("base.yaml", environment="base", configs=numbered(89))
-        self.put("/v1/quotas/prefix/confman/config/prod/", {"max_bytes": needed - 1})
+        self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_bytes": needed - 1})
         self.assertRegex(self.refused("apply", "tree"), "need %d bytes.*deletions come" % needed)
-        self.put("/v1/quotas/prefix/confman/config/prod/", {"max_bytes": needed})
+        self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_bytes": needed})
         self.assertIn("quotas need room", self.cli("apply", "tree"))
 
     def test_quotas_that_the_caller_cannot_read(self):
-        self.put("/v1/quotas/prefix/confman/config/prod/", {"max_keys": 121})
+        self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_keys": 121})
         for line in ("user add root:p", "user grant-role root root", "user add ann:p",
                      "role grant r app/ -e prod --verbs write", "user grant-role ann r",
                      "auth enable"):
@@ -776,7 +772,7 @@ class FlagReferences(DirectoryTest):
                               ({"f": needs("g"), "g": needs("f")}, "cycle")):
             self.write(flags=flags)
             self.assertIn(reason, self.refused("apply", "tree", status=2))
-        self.put("/v1/flags/g?environment=prod", {"enabled": True})
+        self.node.rest.put("flags/g?environment=prod", {"enabled": True})
         self.write(flags={"f": needs("g")})
         self.cli("apply", "tree")
         self.write(flags={"g": {"variants": {"a": 1}, "defaultVariant": "a"}})
@@ -898,7 +894,7 @@ class Order(DirectoryTest):
         # The last step fails, because someone else creates its guard first.
         self.write("guards.yaml", guards={"late": {"approvals": 3}})
         with Tripwire(self.node.port, b'"approvals":3',
-                      lambda: self.put("/v1/guards/late", {"approvals": 1})) as wire:
+                      lambda: self.node.rest.put("guards/late", {"approvals": 1})) as wire:
             done = subprocess.run([confman_bin(), "apply", self.dir, "--endpoint", wire.endpoint],
                                   capture_output=True, text=True, timeout=120, check=False)
         self.assertEqual(done.returncode, 1, done.stderr)
@@ -928,16 +924,16 @@ class Order(DirectoryTest):
 
 class Guards(DirectoryTest):
     def test_a_guard_holds_for_the_apply_that_removes_it(self):
-        self.put("/v1/guards/app/k150", {"approvals": 1})
+        self.node.rest.put("guards/app/k150", {"approvals": 1})
         self.write(owns={"guards": ["*"]}, configs=numbered(200))
         self.assertIn("requires approvals", self.plan(status=1)["errors"][0])
         self.assertIn("needs a draft", self.refused("apply", "tree"))
         self.assertIn("cannot change guards", self.refused("apply", "tree", "--draft"))
 
     def test_only_a_command_that_works_is_advised(self):
-        self.put("/v1/flags/f?environment=prod", FLAG)
-        self.put("/v1/guards/app/", {"approvals": 1})
-        self.put("/v1/guards/f", {"rollout": True, "flags": True})
+        self.node.rest.put("flags/f?environment=prod", FLAG)
+        self.node.rest.put("guards/app/", {"approvals": 1})
+        self.node.rest.put("guards/f", {"rollout": True, "flags": True})
         for fields, advice in (
                 (dict(configs={"app/a": 1}, schemas={"app/a": {}}), "cannot change schemas.*split"),
                 (dict(configs=numbered(121)), "do not fit into one draft.* split"),
@@ -955,8 +951,8 @@ class Guards(DirectoryTest):
         self.cli("apply", "tree")
 
     def test_a_value_that_changes_with_its_schema(self):
-        self.put("/v1/schemas/app/", {"maximum": 50})
-        self.put("/v1/guards/app/k059", {"approvals": 1})
+        self.node.rest.put("schemas/app/", {"maximum": 50})
+        self.node.rest.put("guards/app/k059", {"approvals": 1})
         self.write(configs={"app/k059": 200}, schemas={"app/": {"maximum": 500}})
         plan = self.plan(status=1)
         reaches = [{"environment": "prod",
@@ -967,11 +963,11 @@ class Guards(DirectoryTest):
         # These are more errors than the server lists.
         self.write(configs=numbered(60, 200), schemas={"app/": {"maximum": 500}})
         self.assertIn("needs a draft", self.refused("apply", "tree"))
-        self.put("/v1/guards/app/k059", {"rollout": True})
+        self.node.rest.put("guards/app/k059", {"rollout": True})
         self.assertIn("requires a rollout", self.refused("apply", "tree"))
-        self.put("/v1/guards/app/k059", {"max_value_bytes": 2})
+        self.node.rest.put("guards/app/k059", {"max_value_bytes": 2})
         self.assertIn("guard app/k059 refuses", self.plan(status=1)["errors"][0])
-        self.put("/v1/guards/app/k059", {"max_value_bytes": 3})
+        self.node.rest.put("guards/app/k059", {"max_value_bytes": 3})
         self.cli("apply", "tree")
 
     def test_steps_do_not_evade_a_deletion_limit(self):
@@ -985,7 +981,7 @@ class Guards(DirectoryTest):
 
     def test_drafts_and_rollouts(self):
         self.cli("flag", "set", "f", json.dumps(FLAG), "-e", "prod")
-        self.put("/v1/guards/app/", {"approvals": 1, "author_may_approve": True})
+        self.node.rest.put("guards/app/", {"approvals": 1, "author_may_approve": True})
         self.write(configs=numbered(121))
         self.assertIn("do not fit into one draft", self.refused("apply", "tree", "--draft"))
         self.write(configs={"app/a": 1}, roles={"r": {}})
@@ -1041,7 +1037,7 @@ class Guards(DirectoryTest):
         self.set("a", 1)
         self.write(configs={"a": 2})
         self.assertIn("without --rollout", self.refused("apply", "tree", "--rollout", "--dry-run"))
-        self.put("/v1/guards/a", {"approvals": 1})
+        self.node.rest.put("guards/a", {"approvals": 1})
         self.assertIn("with --draft", self.refused("apply", "tree", "--rollout"))
 
 
@@ -1117,7 +1113,7 @@ class UndoOfPolicies(DirectoryTest):
 
         path = "/v1/vault/sys/policies/acl/deleted"
         deny = POLICY.replace("read", "deny")
-        self.put(path, {"policy": deny})
+        self.node.rest.put(path, {"policy": deny})
         self.assertEqual(self.http("DELETE", path).status, 200)
         before = keys()
         self.assertEqual(list(before), ["confman/vault/deleted-policy/deleted"])
@@ -1210,9 +1206,9 @@ class Undo(DirectoryTest):
 
     def test_a_role_that_has_changed_is_not_overwritten(self):
         theirs = {"permissions": [{"right": "read", "key": "k"}]}
-        errors = self.apply(b'"app/k280"', lambda _: self.put("/v1/roles/old", theirs), 1)
+        errors = self.apply(b'"app/k280"', lambda _: self.node.rest.put("roles/old", theirs), 1)
         self.assertIn("role old was changed by someone else", errors)
-        self.put("/v1/roles/old", {})
+        self.node.rest.put("roles/old", {})
         self.assertEqual(self.export("after"), self.before)
 
 

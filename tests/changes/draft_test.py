@@ -1,6 +1,5 @@
 """Drafts: proposed, reviewed, published at once or at a time; with users, and through a change of
 leader."""
-import base64
 import datetime
 import json
 import os
@@ -10,7 +9,7 @@ import urllib.error
 import urllib.request
 
 from lib.config_history import History
-from lib.node import Node, ServerTest, confman_bin, confman_only, wait_until
+from lib.node import Node, ServerTest, confman_only, wait_until
 
 
 def soon(ms):
@@ -201,21 +200,8 @@ class ReviewTest(ServerTest):
     args = ("--auth-token", "simple")
 
     def ask(self, user, method, path, body=None):
-        r = urllib.request.Request(self.node.url + path, method=method,
-                                   data=None if body is None else json.dumps(body).encode())
-        r.add_header("content-type", "application/json")
-        if user:
-            r.add_header("authorization", "Basic " + base64.b64encode(
-                ("%s:%s" % (user, user)).encode()).decode())
-        try:
-            with urllib.request.urlopen(r, timeout=60) as answer:
-                return answer.status, json.loads(answer.read())
-        except urllib.error.HTTPError as e:
-            return e.code, json.loads(e.read())
-
-    def cli(self, *args):
-        subprocess.run([confman_bin(), *args, "--endpoint", self.node.endpoint], check=True,
-                       capture_output=True, timeout=30)
+        answer = self.node.rest.ask(method, path, body, user=user and user + ":" + user)
+        return answer.status, answer.json
 
     def by_etcd(self, user, *args):
         """Raw access to drafts needs a broad role, which the user has only for this command."""
@@ -283,10 +269,12 @@ class ReviewTest(ServerTest):
     def edited_in_its_environment(self):
         """An edit without ?environment= needs permissions in the draft's environment only."""
         root = ("--user", "root:root")
-        self.cli("user", "add", "tom:tom", *root)
-        self.cli("role", "grant", "qa", "app/", "-e", "qa", "--verbs", "read,propose", *root)
-        self.cli("role", "grant-permission", "qa", "write", "confman/config/qa/hidden", *root)
-        self.cli("user", "grant-role", "tom", "qa", *root)
+        self.node.cli.must("user", "add", "tom:tom", *root)
+        self.node.cli.must("role", "grant", "qa", "app/", "-e", "qa", "--verbs", "read,propose",
+                           *root)
+        self.node.cli.must("role", "grant-permission", "qa", "write", "confman/config/qa/hidden",
+                           *root)
+        self.node.cli.must("user", "grant-role", "tom", "qa", *root)
         body = dict(changes=[dict(key="app/q", value=1)])
         path = "/v1/drafts/%d" % self.ask("tom", "POST", "/v1/drafts?environment=qa", body)[1]["id"]
         self.assertEqual(self.ask("tom", "PUT", path, body)[0], 200)
@@ -296,18 +284,19 @@ class ReviewTest(ServerTest):
 
     def test_review(self):
         for user in ("root", "ann", "bob", "eve"):
-            self.cli("user", "add", "%s:%s" % (user, user))
+            self.node.cli.must("user", "add", "%s:%s" % (user, user))
         for role, prefixes in (("dev", ("confman/draft", "confman/config/default/app/")),
                                ("out", ("confman/draft",))):
-            self.cli("role", "add", role)
+            self.node.cli.must("role", "add", role)
             for prefix in prefixes:
-                self.cli("role", "grant-permission", role, "readwrite", prefix, "--prefix")
-        self.cli("role", "add", "root")
+                self.node.cli.must("role", "grant-permission", role, "readwrite", prefix,
+                                   "--prefix")
+        self.node.cli.must("role", "add", "root")
         for user, role in (("root", "root"), ("ann", "dev"), ("bob", "dev"), ("eve", "out")):
-            self.cli("user", "grant-role", user, role)
+            self.node.cli.must("user", "grant-role", user, role)
         status, _ = self.ask(None, "PUT", "/v1/guards/app/", dict(approvals=1))
         self.assertIn(status, (200, 201))
-        self.cli("auth", "enable")
+        self.node.cli.must("auth", "enable")
         body = dict(changes=[dict(key="app/a", value=1)])
         self.assertEqual(self.ask(None, "POST", "/v1/drafts", body)[0], 401)
         self.assertEqual(self.ask("eve", "POST", "/v1/drafts", body)[0], 403)
@@ -334,7 +323,7 @@ class ReviewTest(ServerTest):
         path = "/v1/drafts/%d" % draft["id"]
         self.ask("bob", "POST", path + ":approve")
         self.assertEqual(self.ask("ann", "POST", path + ":schedule", dict(at=soon(8000)))[0], 200)
-        self.cli("user", "revoke-role", "ann", "dev", "--user", "root:root")
+        self.node.cli.must("user", "revoke-role", "ann", "dev", "--user", "root:root")
         failed = wait_until(lambda: self.ask("bob", "GET", path)[1]["state"] == "failed" and
                             self.ask("bob", "GET", path)[1], 15, "it is not published")
         self.assertIn("permission denied", failed["why"])

@@ -5,13 +5,12 @@ import os
 import re
 import select
 import socket
-import subprocess
 import tempfile
 import unittest
 
 from lib.command import CommandTest, run
 from lib.consul import consul_node
-from lib.node import ROOT, Node, ServerTest, confman_bin, confman_only
+from lib.node import ROOT, Node, ServerTest, confman_only
 from lib.web import curl
 
 FLAG = '{"variants": {"on": true, "off": false}, "defaultVariant": "%s"}'
@@ -249,26 +248,15 @@ class DryRunTest(unittest.TestCase):
         self.assertEqual(evaluated.status, 200)
 
 
-def ask(node, method, path, body=None, token=None):
-    return curl(node.url + (path if path[0] == "/" else "/v1/" + path), "-X", method,
-                "-H", "content-type: application/json",
-                *(["-H", "authorization: Bearer " + token] if token else []),
-                body=None if body is None else json.dumps(body).encode())
-
-
 @confman_only
 class PreviewTest(ServerTest):
     """Looking before changing: dry runs as a draft, inherited differences, unsaved flags, their
     history and usage; and `secret patch`."""
 
     def ok(self, method, path, body=None, node=None):
-        answer = ask(node or self.node, method, path, body)
+        answer = (node or self.node).rest.ask(method, path, body)
         self.assertLess(answer.status, 300, answer)
         return answer.json
-
-    def cli(self, *words, text=""):
-        return subprocess.run([confman_bin(), *words, "--endpoint", self.node.endpoint], input=text,
-                              capture_output=True, text=True, timeout=60, check=True).stdout
 
     def test_dry_run_as_a_draft(self):
         for value in (1, 2):
@@ -281,7 +269,7 @@ class PreviewTest(ServerTest):
             self.assertEqual(plan["items"][0]["to"]["value"], 1)
             self.assertEqual(plan["approvals_needed"], 1)
             for query in ("dry_run=true", "dry_run=draft&dry_run=false"):
-                self.assertIn(ask(self.node, "POST", path + query, body).status, (400, 409))
+                self.assertIn(self.node.rest.ask("POST", path + query, body).status, (400, 409))
         self.assertEqual(self.ok("GET", "config/guarded/a")["value"], 2)
 
     def test_rights(self):
@@ -302,26 +290,27 @@ class PreviewTest(ServerTest):
                                                (proposer, "true", 1, 403),
                                                (proposer, "draft", 1, 200),
                                                (proposer, "draft", 9, 422)):
-                answer = ask(node, "POST", "txn?environment=prod&dry_run=" + mode,
-                             [{"key": "a/b", "value": value}], token)
+                answer = node.rest.ask("POST", "txn?environment=prod&dry_run=" + mode,
+                                       [{"key": "a/b", "value": value}], token=token)
                 self.assertEqual(answer.status, status, answer)
             for own, status in (("true", 200), ("false", 403)):
                 path = "diff?prefix=a/&environment=prod&own=" + own
-                self.assertEqual(ask(node, "GET", path, token=reader).status, status)
+                self.assertEqual(node.rest.ask("GET", path, token=reader).status, status)
             for prefix, status in (("a", 200), ("a&after=0", 200), ("b", 403)):
                 path = "flags?own=true&environment=prod&prefix=" + prefix
-                self.assertEqual(ask(node, "GET", path, token=reader).status, status)
+                self.assertEqual(node.rest.ask("GET", path, token=reader).status, status)
             root = self.ok("POST", "login", {"user": "root", "password": "pw"}, node)["token"]
             for name in ("a1", "b1"):
-                made = ask(node, "PUT", "flags/%s?environment=prod" % name, {"enabled": True}, root)
+                made = node.rest.ask("PUT", "flags/%s?environment=prod" % name, {"enabled": True},
+                                     token=root)
                 self.assertEqual(made.status, 201)
-            listed = ask(node, "GET", "flags?own=true&environment=prod", token=reader).json
+            listed = node.rest.ask("GET", "flags?own=true&environment=prod", token=reader).json
             self.assertTrue(listed["filtered"])
             self.assertEqual([flag["name"] for flag in listed["flags"]], ["a1"])
             for method, path, body in (
                     ("POST", "flags/a:explain?", {"definition": {"enabled": True}}),
                     ("GET", "flags/b?history=true&", None)):
-                answer = ask(node, method, path + "environment=prod", body, reader)
+                answer = node.rest.ask(method, path + "environment=prod", body, token=reader)
                 self.assertEqual(answer.status, 403)
 
     def test_difference_with_inheritance(self):
@@ -338,8 +327,9 @@ class PreviewTest(ServerTest):
         self.assertEqual(found("prefix="), ["a removed", "b added", "d added"])
         self.assertEqual(found("prefix=&own=false"), ["b changed", "d added"])
         self.assertEqual(found("key=a&own=false"), [])
-        self.assertIn("changed", self.cli("diff", "b", "--inherited", "--environment", "left",
-                                          "--to-environment", "right", "--output", "json"))
+        self.assertIn("changed",
+                      self.node.cli.must("diff", "b", "--inherited", "--environment", "left",
+                                         "--to-environment", "right", "--output", "json"))
 
     def test_unsaved_flags_and_usage(self):
         needs = {"target_users": ["u"], "prerequisites": [{"flag": "base", "variant": "on"}]}
@@ -368,9 +358,10 @@ class PreviewTest(ServerTest):
 
     def test_secret_patch(self):
         self.ok("POST", "seal/init", {"shares": 3, "threshold": 2})
-        self.cli("secret", "put", "db", "user=app", "password=one", "note=x")
-        self.assertEqual(self.cli("secret", "patch", "db", "password=-", text="two"), "version 2\n")
-        self.cli("secret", "patch", "db", "-", text='{"note": null}')
+        self.node.cli.must("secret", "put", "db", "user=app", "password=one", "note=x")
+        self.assertEqual(self.node.cli.must("secret", "patch", "db", "password=-", stdin="two"),
+                         "version 2\n")
+        self.node.cli.must("secret", "patch", "db", "-", stdin='{"note": null}')
         for words in (("db", "a=b", "--version", "1"), ("missing", "a=b")):
-            self.assertRaises(subprocess.CalledProcessError, self.cli, "secret", "patch", *words)
+            self.assertNotEqual(self.node.cli.run("secret", "patch", *words).returncode, 0)
         self.assertEqual(self.ok("GET", "secrets/db")["data"], {"user": "app", "password": "two"})

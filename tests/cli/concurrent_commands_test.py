@@ -20,14 +20,10 @@ def http(member, method, path, body=None, status=None):
     return answer
 
 
-def cli(member, line):
-    return run(member.endpoint, member.folder, *line.split())
-
-
 def race(cluster, *lines):
     with ThreadPoolExecutor(2) as pool:
-        return [(done.returncode, done.stderr)
-                for done in pool.map(cli, cluster.followers(), lines)]
+        ended = pool.map(lambda m, line: m.cli.run(*line.split()), cluster.followers(), lines)
+        return [(done.returncode, done.stderr) for done in ended]
 
 
 @pytest.fixture(name="cluster", scope="module")
@@ -126,7 +122,8 @@ def test_revocation_keeps_what_a_concurrent_grant_implies(cluster):
 
 def test_grants_explain_the_prefix_option(cluster):
     for verb in "grant", "revoke":
-        done = cli(cluster.leader(), f"role {verb} a --prefix b -e default --verbs read")
+        done = cluster.leader().cli.run(
+            *f"role {verb} a --prefix b -e default --verbs read".split())
         assert done.returncode == 0 and "always treated as a prefix" in done.stderr
 
 
@@ -143,7 +140,7 @@ def test_disabling_a_busy_flag_keeps_the_latest_edit(cluster):
     with ThreadPoolExecutor(2) as pool:
         editors = pool.map(edit, range(2))
         try:
-            done = cli(slow, "flag disable busy")
+            done = slow.cli.run("flag", "disable", "busy")
         finally:
             stop.set()
         list(editors)
@@ -198,5 +195,5 @@ def test_export_without_a_quorum_exits_like_other_reads():
         leader, (survivor, other) = cluster.leader(), cluster.followers()
         leader.kill()
         other.kill()
-        done = cli(survivor, "export --consistency linearizable")
+        done = survivor.cli.run("export", "--consistency", "linearizable")
         assert done.returncode == 3, done.stderr

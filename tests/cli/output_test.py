@@ -161,10 +161,6 @@ class TerminalTest(ServerTest):
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout.decode()
 
-    def ask(self, path, body, *args):
-        return curl(self.node.url + path, "-H", "Content-Type: application/json", *args,
-                    body=json.dumps(body).encode()).status
-
     def seen(self, *words):
         text = on_terminal(*words, "--endpoint", self.node.endpoint)
         self.assertTrue(text.strip())
@@ -180,7 +176,7 @@ class TerminalTest(ServerTest):
 
     def test_draft(self):
         body = {"title": EVIL, "changes": [{"key": "a", "value": "1"}]}
-        self.assertEqual(self.ask("/v1/drafts", body), 201)
+        self.assertEqual(self.node.rest.ask("POST", "drafts", body).status, 201)
         self.assertIn("x\\x1b]0;owned\\x07\\u009b2J\\nid 7", self.seen("draft", "list"))
         self.seen("draft", "show", "1")
         self.assertIn(EVIL, self.confman("draft", "list"))
@@ -188,7 +184,7 @@ class TerminalTest(ServerTest):
     def test_values_and_keys(self):
         """A value keeps its lines where it stands alone."""
         value = "line 1\nline 2\x1b[2J"
-        self.assertEqual(self.ask("/v1/config/text", {"value": value}, "-X", "PUT"), 201)
+        self.assertEqual(self.node.rest.ask("PUT", "config/text", {"value": value}).status, 201)
         self.assertIn("line 1\nline 2\\x1b[2J", self.seen("config", "get", "text"))
         self.assertIn("line 1\\nline 2\\x1b[2J", self.seen("config", "list", "text"))
         self.assertEqual(self.confman("config", "get", "text"), value + "\n")
@@ -201,7 +197,7 @@ class TerminalTest(ServerTest):
     def test_log(self):
         key = "confman/draft-due/x\nlevel=error message=\"the disk is broken\"\x1b[2J"
         body = {"key": base64.b64encode(key.encode()).decode(), "value": "eA=="}
-        self.assertEqual(self.ask("/v3/kv/put", body), 200)
+        self.assertEqual(self.node.rest.ask("POST", "/v3/kv/put", body).status, 200)
 
         def said():
             with open(self.node.log_path, encoding="utf-8") as f:

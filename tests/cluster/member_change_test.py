@@ -8,7 +8,7 @@ import pytest
 
 from lib.cluster import Cluster
 from lib.etcd_api import pb
-from lib.node import confman_bin, confman_only, free_port, wait_until
+from lib.node import confman_only, free_port, wait_until
 from lib.web import curl
 
 pytestmark = pytest.mark.cluster
@@ -122,10 +122,6 @@ class CancelChangeTest(unittest.TestCase):
         self.cluster.etcdctl("user", "grant-role", "root", "root")
         self.cluster.etcdctl("auth", "enable")
 
-    def cli(self, member, *words):
-        return subprocess.run([confman_bin(), *words, "--endpoint", member.endpoint],
-                              capture_output=True, text=True, timeout=60, check=False)
-
     def leader(self):
         """From the metrics, which need no login."""
         def find():
@@ -139,8 +135,8 @@ class CancelChangeTest(unittest.TestCase):
         leader = self.leader()
         paused, removed = (m for m in self.cluster.running() if m is not leader)
         paused.pause()
-        done = self.cli(leader, "member", "remove", "%x" % removed.id, "--token", token,
-                        "--timeout", "1")
+        done = leader.cli.run("member", "remove", "%x" % removed.id, "--token", token, "--timeout",
+                              "1")
         self.assertNotEqual(done.returncode, 0)
         if "unhealthy cluster" not in done.stderr:
             return leader, removed
@@ -154,19 +150,19 @@ class CancelChangeTest(unittest.TestCase):
         self.assertEqual(curl(leader.url + "/v1/cluster/change", "-X", "DELETE").status, 401)
         self.assertEqual(curl(leader.url + "/v1/cluster/change", "-X", "DELETE",
                               "-u", "root:wrong").status, 401)
-        self.assertIn("member cancel", self.cli(leader, "doctor", "--token", token).stdout)
-        done = self.cli(removed, "member", "cancel", "--user", ROOT)
+        self.assertIn("member cancel", leader.cli.run("doctor", "--token", token).stdout)
+        done = removed.cli.run("member", "cancel", "--user", ROOT)
         self.assertEqual(done.returncode, 0, done.stderr)
-        self.assertIn("%x" % removed.id, self.cli(leader, "member", "list", "--user", ROOT).stdout)
-        self.assertEqual(self.cli(leader, "put", "k", "v", "--user", ROOT).returncode, 0)
+        self.assertIn("%x" % removed.id, leader.cli.run("member", "list", "--user", ROOT).stdout)
+        self.assertEqual(leader.cli.run("put", "k", "v", "--user", ROOT).returncode, 0)
 
         # Other commands for an outage also accept a password without a quorum.
         removed.kill()
         wait_until(lambda: b"\nleader: 0\n" in curl(leader.url + "/health/ready").body, 30,
                    "the leader has stepped down")
-        self.assertIn("reaches 1 of 3", self.cli(leader, "doctor", "--user", ROOT).stdout)
+        self.assertIn("reaches 1 of 3", leader.cli.run("doctor", "--user", ROOT).stdout)
         for words in ("seal", "status"), ("snapshot", "save", leader.folder + "/backup"):
-            self.assertEqual(self.cli(leader, *words, "--user", "root:wrong").returncode, 1)
-            done = self.cli(leader, *words, "--user", ROOT)
+            self.assertEqual(leader.cli.run(*words, "--user", "root:wrong").returncode, 1)
+            done = leader.cli.run(*words, "--user", ROOT)
             self.assertEqual(done.returncode, 0, done.stderr)
         self.assertIn("may lack acknowledged writes", done.stderr)

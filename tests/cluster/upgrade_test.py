@@ -9,7 +9,6 @@ import unittest
 import pytest
 
 from lib.cluster import Cluster
-from lib.command import run
 from lib.node import ROOT, Node, confman_bin, confman_only
 from lib.web import curl
 
@@ -24,25 +23,21 @@ class UpgradeCheck(unittest.TestCase):
     def start(self, level=None):
         self.node = self.enterContext(Node(args=["--hold-level", str(level)] if level else []))
 
-    def cli(self, *words, status=0):
-        done = run(self.node.endpoint, self.node.folder, *words)
-        self.assertEqual(done.returncode, status, done)
-        return done
-
     def findings(self, *words, status=0):
-        report = json.loads(self.cli("doctor", "--upgrade", "--json", *words, status=status).stdout)
+        report = json.loads(self.node.cli.expect(status, "doctor", "--upgrade", "--json",
+                                                 *words).stdout)
         return {f["check"]: f for f in report["findings"]}
 
     def test_names_only_what_the_cluster_has(self):
         self.start(9)
         self.assertEqual(set(self.findings()), {"servers", "scripts"})
-        self.cli("config", "set", "app/a", "1")
-        self.cli("quota", "set", "user", "ann", "--rate", "5")
-        self.cli("quota", "set", "prefix", "app/", "--max-keys", "5")
-        self.cli("role", "add", "both")
-        self.cli("role", "add", "one")
-        self.cli("role", "grant", "both", "app/", "--verbs", "put,delete", "-e", "prod")
-        self.cli("role", "grant", "one", "app/", "--verbs", "put", "-e", "prod")
+        self.node.cli.must("config", "set", "app/a", "1")
+        self.node.cli.must("quota", "set", "user", "ann", "--rate", "5")
+        self.node.cli.must("quota", "set", "prefix", "app/", "--max-keys", "5")
+        self.node.cli.must("role", "add", "both")
+        self.node.cli.must("role", "add", "one")
+        self.node.cli.must("role", "grant", "both", "app/", "--verbs", "put,delete", "-e", "prod")
+        self.node.cli.must("role", "grant", "one", "app/", "--verbs", "put", "-e", "prod")
         found = self.findings()
         self.assertEqual(set(found), {"servers", "scripts", "applications", "run", "rate_limits",
                                       "approving_roles"})
@@ -51,8 +46,8 @@ class UpgradeCheck(unittest.TestCase):
 
     def test_data_that_must_change_is_a_warning(self):
         self.start(9)
-        self.cli("user", "add", "confman-member:p")
-        said = self.cli("doctor", "--upgrade", status=1).stdout
+        self.node.cli.must("user", "add", "confman-member:p")
+        said = self.node.cli.expect(1, "doctor", "--upgrade").stdout
         self.assertIn("release 0.2", said)
         self.assertRegex(said, "warning .*: confman-member\n")
 
@@ -74,16 +69,17 @@ class UpgradeCheck(unittest.TestCase):
     def test_a_newer_cluster_gets_fewer_steps(self):
         for level, checks in ((31, {"applications"}), (None, set())):
             self.start(level)
-            self.cli("config", "set", "app/a", "1")
+            self.node.cli.must("config", "set", "app/a", "1")
             self.assertEqual(set(self.findings()), checks)
 
     def test_needs_root(self):
         self.start(9)
         for words in ("user add root:p", "user grant-role root root", "user add ann:p",
                       "auth enable"):
-            self.cli(*words.split())
-        self.assertIn("root", self.cli("doctor", "--upgrade", "--user", "ann:p", status=1).stderr)
-        self.assertEqual(self.cli("doctor", "--upgrade", status=1).stdout, "")
+            self.node.cli.must(*words.split())
+        self.assertIn("root",
+                      self.node.cli.expect(1, "doctor", "--upgrade", "--user", "ann:p").stderr)
+        self.assertEqual(self.node.cli.expect(1, "doctor", "--upgrade").stdout, "")
         self.assertIn("users", self.findings("--user", "root:p"))
 
 

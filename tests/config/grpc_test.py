@@ -55,15 +55,12 @@ print(next(events).item.key, configs.List(pb.ListConfigsRequest(prefix="stub/"))
         self.assertEqual(told.exception.code(), code, told.exception.details())
         self.assertIn(words, told.exception.details())
 
-    def rest(self, method, path, body=None):
-        more = ["-H", "content-type: application/json", "-d", json.dumps(body)] if body else []
-        return curl(self.node.url + path, "-X", method, *more).json
-
     def test_configs(self):
         made = self.configs.Set(key="a/limit", value=b"30.50", type="number", change_log="slow")
         self.assertEqual((made.key, made.value, made.type, made.version, made.change_log),
                          ("a/limit", b"30.50", "number", 1, "slow"))
-        self.assertEqual(self.rest("GET", "/v1/config/a/limit")["created_at"], made.created_at)
+        self.assertEqual(self.node.rest.ask("GET", "config/a/limit").json["created_at"],
+                         made.created_at)
         values = {"a/text": (b"x \xc3\xa4\n", "string"), "a/raw": (b"\0\xff", "bytes"),
                   "a/json": (b'{"b":[1,2.0]}', "json"), "a/yes": (b"true", "boolean")}
         for key, (value, kind) in values.items():
@@ -76,7 +73,7 @@ print(next(events).item.key, configs.List(pb.ListConfigsRequest(prefix="stub/"))
         self.assertEqual(sorted([*values, "a/limit"]),
                          [c.key for c in [*first.items, *second.items]])
         self.assertEqual((second.next_page_token, second.revision), ("", first.revision))
-        self.rest("PUT", "/v1/environments/prod", dict(parent="default"))
+        self.node.rest.ask("PUT", "environments/prod", dict(parent="default"))
         self.assertEqual(self.configs.Get(key="a/yes", environment="prod").inherited_from,
                          "default")
         self.assertGreater(self.configs.Delete(key="a/yes", change_log="x").revision, 0)
@@ -124,7 +121,7 @@ print(next(events).item.key, configs.List(pb.ListConfigsRequest(prefix="stub/"))
             self.addCleanup(watch.cancel)
             next(watch)
         for n in "123":
-            self.rest("POST", "/v1/txn", [dict(key=k, value=k + n) for k in expected["sh/"]])
+            self.node.rest.ask("POST", "txn", [dict(key=k, value=k + n) for k in expected["sh/"]])
             for prefix, keys in expected.items():
                 self.assertEqual([next(watches[prefix]).item.value.decode() for _ in keys],
                                  [k + n for k in keys])
@@ -145,7 +142,7 @@ print(next(events).item.key, configs.List(pb.ListConfigsRequest(prefix="stub/"))
         self.refused(bad, "JSON object", self.secrets.Set, path="c", data="[]")
 
     def test_schemas_hold(self):
-        self.rest("PUT", "/v1/schemas/s/", dict(type="number", maximum=5))
+        self.node.rest.ask("PUT", "schemas/s/", dict(type="number", maximum=5))
         self.configs.Set(key="s/a", value=b"5", type="number")
         self.refused(grpc.StatusCode.INVALID_ARGUMENT, "", self.configs.Set, key="s/a",
                      value=b"6", type="number")
@@ -153,7 +150,7 @@ print(next(events).item.key, configs.List(pb.ListConfigsRequest(prefix="stub/"))
 
     def test_errors_have_their_details(self):
         bad, write = grpc.StatusCode.INVALID_ARGUMENT, self.configs.Set
-        self.rest("PUT", "/v1/schemas/e/", dict(additionalProperties=dict(maximum=5)))
+        self.node.rest.ask("PUT", "schemas/e/", dict(additionalProperties=dict(maximum=5)))
         write(key="e/a", value=b"{}", type="json")
         self.refused(grpc.StatusCode.FAILED_PRECONDITION, "; version: 1", write, key="e/a",
                      value=b"{}", type="json", if_version=7)

@@ -1,17 +1,15 @@
 """Configs, environments, guards and drafts of releases 0.1 and 0.2 keep their meaning after an
 upgrade."""
 import json
-import subprocess
 from contextlib import closing
 
 import grpc
 import pytest
 
-from lib.command import run
 from lib.fleet import SECONDS, ask
 from lib.grpc_client import Service
 from lib.libconfman import OK, Driver
-from lib.node import Node, confman_bin, target, wait_until
+from lib.node import Node, target, wait_until
 from lib.seal import sealed_node
 from lib.web import curl
 
@@ -30,10 +28,6 @@ class Server:
         answer = ask(self.node.endpoint, method, path, body, user=user)
         assert answer[0] in status, answer[1]
         return answer[1]
-
-    def cli(self, *words):
-        done = run(self.node.endpoint, self.node.folder, *words)
-        assert done.returncode == 0, done.stderr
 
     def set(self, environment, key, value, status=(200, 201)):
         self.call("PUT", f"/v1/config/{key}?environment={environment}", {"value": value}, status)
@@ -73,7 +67,7 @@ def test_an_environment_gains_nothing_from_default(old):
     old.upgrade()
     assert old.sources("prod") == own
     assert old.sources("pro") == [("confman:shop (inherited)", {"debug": True})]
-    old.cli("put", "confman/legacy-environments", "default")
+    old.node.cli.must("put", "confman/legacy-environments", "default")
     assert [name for name, _ in old.sources("prod")] == ["confman:shop-prod",
                                                          "confman:shop (inherited)"]
 
@@ -131,7 +125,7 @@ def test_a_guard_covers_what_spring_clients_of_newer_environments_get(old):
     old.set("default", "shop/debug", False, status=(409,))
     old.call("PUT", "/v1/guards/shop/", APPROVAL)
     old.set("default", "shop/debug", False)
-    old.cli("put", "confman/legacy-environments", "default")
+    old.node.cli.must("put", "confman/legacy-environments", "default")
     old.set("default", "shop/debug", True, status=(409,))
 
 
@@ -154,9 +148,9 @@ def test_authors_delete_reviewed_drafts(old):
         grant = {"environment": "prod", "verbs": ["read", verb]}
         old.call("PUT", "/v1/roles/" + user, {"grants": [grant]})
     for user in "root", "ann", "bob":
-        old.cli("user", "add", user + ":pw")
+        old.node.cli.must("user", "add", user + ":pw")
         old.call("PUT", "/v1/users/" + user, {"roles": [user]})
-    old.cli("auth", "enable")
+    old.node.cli.must("auth", "enable")
 
     def delete_after(*actions, status=(200,)):
         body = {"changes": [{"key": "shop/host", "value": "-".join(actions) + str(status)}]}
@@ -178,26 +172,18 @@ def test_authors_delete_reviewed_drafts(old):
 # Configs from before release 0.3 keep the meaning of text that looks like a reference.
 
 
-def cli(node, *words):
-    subprocess.run([confman_bin(), *words, "--endpoint", node.endpoint], input="", text=True,
-                   capture_output=True, check=True, timeout=120)
-
-
-def put(node, key, value):
-    cli(node, "put", "confman/config/default/" + key, value)
-
-
 @pytest.fixture(scope="module")
 def node():
     server = sealed_node()
     server.args += ["--hold-level", "9"]
     with server:
         for key, value in TEXTS.items():
-            put(server, "shop/" + key, value)
-        put(server, "vault/key", "${user}:${secret:secret/db#password}")
+            server.etcd.put("confman/config/default/shop/" + key, value)
+        server.etcd.put("confman/config/default/vault/key", "${user}:${secret:secret/db#password}")
         curl(server.url + "/v1/secrets/db", "-X", "PUT", "-H", "Content-Type: application/json",
              body=json.dumps({"data": {"password": "p", "unset": None}}).encode())
-        cli(server, "config", "set", "db", '{"a": "${secret:secret/db#unset}"}', "--type", "json")
+        server.cli.must("config", "set", "db", '{"a": "${secret:secret/db#unset}"}', "--type",
+                        "json")
         server.stop()
         del server.args[-2:]
         server.start()
@@ -210,7 +196,8 @@ def spring(node, application, *more):
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no references")
 def test_every_reader_gets_the_text(node):
-    put(node, "shop/greeting", TEXTS["greeting"])  # The old program still writes its key.
+    # The old program still writes its key.
+    node.etcd.put("confman/config/default/shop/greeting", TEXTS["greeting"])
     assert spring(node, "shop").json["propertySources"][0]["source"] == TEXTS
     assert b"Hello ${user}" in curl(node.url + "/v1/export?format=env&prefix=shop/").body
     with grpc.insecure_channel(node.endpoint) as channel:
@@ -246,11 +233,11 @@ def test_a_reader_with_a_narrow_grant_gets_only_text_that_names_nothing(node):
                  "role grant app application/ --environment default --verbs read",
                  "user add app:pw", "user grant-role app app", "user add root:pw",
                  "user grant-role root root", "auth enable"):
-        cli(node, *line.split())
+        node.cli.must(*line.split())
     try:
         assert spring(node, "shop", "-u", "app:pw").json["propertySources"][0]["source"] == TEXTS
-        cli(node, "config", "set", "user", "ann", "--user", "root:pw")
+        node.cli.must("config", "set", "user", "ann", "--user", "root:pw")
         assert spring(node, "shop", "-u", "app:pw").status == 403
     finally:
-        cli(node, "auth", "disable", "--user", "root:pw")
-    cli(node, "config", "delete", "user", "--force")
+        node.cli.must("auth", "disable", "--user", "root:pw")
+    node.cli.must("config", "delete", "user", "--force")

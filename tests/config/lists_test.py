@@ -121,18 +121,13 @@ class PagingTest(unittest.TestCase):
 
 @confman_only
 class ListsLargerThanTheResponseLimit(unittest.TestCase):
-    def ask(self, method, path, body=None):
-        answer = Exchange(self.node.port, method, "/v1/" + path, body, {}, 60).read()
-        self.assertLess(answer.status, 300, (path, answer.body[:300]))
-        return answer.json
-
     def check_pages(self, route, field, count, body):
         self.node = self.enterContext(Node(args=["--answer-bytes-max", "100000"]))
         names, listed, token = ["n%03d" % i for i in range(count)], [], ""
         for name in names:
-            self.ask("PUT", f"{route}/{name}", body)
+            self.node.rest.put(f"{route}/{name}", body)
         while token is not None:
-            page = self.ask("GET", f"{route}?page_size=2&page_token={token}")
+            page = self.node.rest.get(f"{route}?page_size=2&page_token={token}")
             listed += [item[field] for item in page["items"]]
             token = page.get("next_page_token")
         self.assertEqual(listed, names)

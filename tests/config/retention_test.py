@@ -11,7 +11,6 @@ from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.seal import sealed_node
 from lib.web import curl
 
-JSON = ("-H", "content-type: application/json")
 FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
 
 
@@ -21,15 +20,9 @@ class Retention(unittest.TestCase):
         self.addCleanup(node.close)
         return node.start()
 
-    def ask(self, node, method, path, body=None, status=(200, 201), headers=()):
-        a = curl(node.url + "/v1/" + path, *JSON, *headers, "-X", method,
-                 body=None if body is None else json.dumps(body).encode())
-        self.assertIn(a.status, status if isinstance(status, tuple) else (status,), a)
-        return a.json if a.body else None
-
     def put(self, node, key, value, why=None):
-        told = self.ask(node, "POST", "txn", dict(changes=[dict(key=key, value=value)],
-                                                  **({"change_log": why} if why else {})))
+        told = node.rest.post("txn", dict(changes=[dict(key=key, value=value)],
+                                          **({"change_log": why} if why else {})))
         return told["revision"]
 
     def etcdctl(self, node, *args, code=0):
@@ -40,13 +33,13 @@ class Retention(unittest.TestCase):
         return done.stdout if code == 0 else done.stderr
 
     def compact(self, node):
-        revision = self.ask(node, "GET", "status")["revision"]
+        revision = node.rest.get("status")["revision"]
         self.etcdctl(node, "compact", "--physical", str(revision))
         return revision
 
     def history(self, node, key):
         return [(i.get("version"), i.get("value"), i.get("change_log"))
-                for i in self.ask(node, "GET", "history/" + key)["items"]]
+                for i in node.rest.get("history/" + key)["items"]]
 
     def restored(self, node):
         """Another server, from a backup of this one."""
@@ -65,14 +58,14 @@ class SurvivalTest(Retention):
         """Three versions of things that a rollback reads; the revision of the first ones."""
         self.put(node, "limit", 1, "first")
         self.put(node, "gone", "there")
-        self.ask(node, "PUT", "environments/prod", dict(parent="staging"))
-        self.ask(node, "PUT", "config/inherited?environment=staging", dict(value="from staging"))
-        self.ask(node, "PUT", "flags/f", FLAG)
-        first = self.ask(node, "GET", "status")["revision"]
+        node.rest.put("environments/prod", dict(parent="staging"))
+        node.rest.put("config/inherited?environment=staging", dict(value="from staging"))
+        node.rest.put("flags/f", FLAG)
+        first = node.rest.get("status")["revision"]
         self.put(node, "limit", 2, "second")
-        self.ask(node, "DELETE", "config/gone")
-        self.ask(node, "PUT", "environments/prod", {})
-        self.ask(node, "PUT", "flags/f", dict(FLAG, defaultVariant="off"))
+        node.rest.delete("config/gone")
+        node.rest.put("environments/prod", {})
+        node.rest.put("flags/f", dict(FLAG, defaultVariant="off"))
         self.put(node, "limit", 3, "third")
         return first
 
@@ -81,14 +74,14 @@ class SurvivalTest(Retention):
         self.assertEqual(self.history(node, "limit"),
                          [(3, 3, "third"), (2, 2, "second"), (1, 1, "first")])
         self.assertEqual(self.history(node, "gone"), [(None, None, None), (1, "there", None)])
-        old = self.ask(node, "GET", "config/limit?revision=%d" % first)
+        old = node.rest.get("config/limit?revision=%d" % first)
         self.assertEqual((old["version"], old["value"]), (1, 1))
-        old = self.ask(node, "GET", "config/inherited?environment=prod&revision=%d" % first)
+        old = node.rest.get("config/inherited?environment=prod&revision=%d" % first)
         self.assertEqual(old["value"], "from staging")
-        self.ask(node, "GET", "config/inherited?environment=prod", status=404)
-        page = self.ask(node, "GET", "config?revision=%d" % first)["items"]
+        node.rest.expect(404, "GET", "config/inherited?environment=prod")
+        page = node.rest.get("config?revision=%d" % first)["items"]
         self.assertEqual([i["key"] for i in page], ["gone", "limit"])
-        told = self.ask(node, "GET", "diff?prefix=&from=%d" % first)["items"]
+        told = node.rest.get("diff?prefix=&from=%d" % first)["items"]
         self.assertEqual([(i["key"], i["change"]) for i in told],
                          [("gone", "removed"), ("limit", "changed")])
         for key in ("confman/config/default/limit", "plain"):
@@ -109,18 +102,18 @@ class SurvivalTest(Retention):
         self.compact(node)
         self.assertEqual(node.stop(), 0)
         self.serve(node)
-        self.ask(node, "DELETE", "config/other")
+        node.rest.delete("config/other")
         self.check(node, first)
         other = self.restored(node)
         self.check(other, first)
         for server in (node, other):
-            done = self.ask(server, "POST", "rollback", dict(revision=first, everything=True))
+            done = server.rest.post("rollback", dict(revision=first, everything=True))
             self.assertEqual(sorted((i["kind"], i["key"], i["change"]) for i in done["items"]), [
                 ("config", "gone", "added"), ("config", "limit", "changed"),
                 ("environment", "prod", "changed"), ("flag", "f", "changed")])
-            self.assertEqual(self.ask(server, "GET", "config/limit")["value"], 1)
-            self.assertEqual(self.ask(server, "GET", "config/gone")["version"], 2)
-            self.assertEqual(self.ask(server, "GET", "flags/f")["definition"], FLAG)
+            self.assertEqual(server.rest.get("config/limit")["value"], 1)
+            self.assertEqual(server.rest.get("config/gone")["version"], 2)
+            self.assertEqual(server.rest.get("flags/f")["definition"], FLAG)
 
     def test_a_past_read_is_complete_or_refused(self):
         node = self.serve(Node(args=["--history-keep", "2"]))
@@ -130,28 +123,28 @@ class SurvivalTest(Retention):
                             "confman/flagset/default", '{"$evaluators":{"r":{"var":"%d"}}}' % n],
                            check=True, capture_output=True)
 
-        self.ask(node, "PUT", "environments/prod", dict(parent="default"))
-        self.ask(node, "PUT", "flags/f", FLAG)
+        node.rest.put("environments/prod", dict(parent="default"))
+        node.rest.put("flags/f", FLAG)
         set_rules(1)
         then = self.put(node, "app/limit", 1)
         query = "?environment=prod&revision=%d" % then
         flags = "flags" + query
-        before = self.ask(node, "GET", flags + "&rules=true")
-        self.ask(node, "DELETE", "flags/f")
+        before = node.rest.get(flags + "&rules=true")
+        node.rest.delete("flags/f")
         set_rules(2)
         self.compact(node)
-        self.assertEqual(self.ask(node, "GET", flags + "&rules=true"), before)
+        self.assertEqual(node.rest.get(flags + "&rules=true"), before)
         set_rules(3)
         self.compact(node)
-        self.ask(node, "GET", flags + "&rules=true", status=410)
-        self.assertEqual(self.ask(node, "GET", flags)["flags"], before["flags"])
+        node.rest.expect(410, "GET", flags + "&rules=true")
+        self.assertEqual(node.rest.get(flags)["flags"], before["flags"])
         for parent in "a", "b":
-            self.ask(node, "PUT", "environments/" + parent, dict(parent="default"))
-            self.ask(node, "PUT", "environments/prod", dict(parent=parent))
+            node.rest.put("environments/" + parent, dict(parent="default"))
+            node.rest.put("environments/prod", dict(parent=parent))
         self.compact(node)
         for path, own in ("config", 200), ("config/app/limit", 404), ("flags", 200):
-            self.ask(node, "GET", path + query, status=410)
-            self.ask(node, "GET", path + query + "&own=true", status=own)
+            node.rest.expect(410, "GET", path + query)
+            node.rest.expect(own, "GET", path + query + "&own=true")
         self.assertEqual(curl(f"{node.url}/spring/app/prod/{then}").status, 410)
 
     def test_as_many_as_are_asked_for(self):
@@ -159,8 +152,7 @@ class SurvivalTest(Retention):
         revisions = [self.put(node, "limit", i) for i in range(1, 6)]
         self.compact(node)
         self.assertEqual([v[0] for v in self.history(node, "limit")], [5, 4])
-        self.assertEqual(self.ask(node, "GET", "config/limit?revision=%d" % revisions[3])["value"],
-                         4)
+        self.assertEqual(node.rest.get("config/limit?revision=%d" % revisions[3])["value"], 4)
         for at in (revisions[0], revisions[2]):
             for method, path, body in (
                     ("GET", "config/limit?revision=%d" % at, None),
@@ -168,7 +160,7 @@ class SurvivalTest(Retention):
                     ("GET", "diff?key=limit&from=%d" % at, None),
                     ("POST", "rollback", dict(revision=at, key="limit")),
                     ("POST", "rollback", dict(revision=at, prefix=""))):
-                self.assertEqual(self.ask(node, method, path, body, status=410)["code"],
+                self.assertEqual(node.rest.expect(410, method, path, body).json["code"],
                                  "compacted")
 
 
@@ -176,35 +168,30 @@ class TargetTest(Retention):
     """Back to a time, or to a version, after a compaction."""
 
     def rollback(self, node, status=(200,), **body):
-        return self.ask(node, "POST", "rollback", body, status=status)
-
-    def cli(self, node, *args):
-        done = subprocess.run([confman_bin(), "rollback", *args, "--endpoint", node.endpoint],
-                              capture_output=True, text=True, timeout=30)
-        self.assertEqual(done.returncode, 0, done.stderr)
+        return node.rest.expect(status, "POST", "rollback", body).json
 
     def test_time_and_version(self):
         node = self.serve(Node())
         self.put(node, "app/a", 1)
         self.put(node, "app/gone", "x")
-        then = self.ask(node, "GET", "config/app/gone")["updated_at"]
-        wait_until(lambda: self.ask(node, "PUT", "config/clock", dict(value=1))["updated_at"]
-                   > then, 5, "the clock goes on")
+        then = node.rest.get("config/app/gone")["updated_at"]
+        wait_until(lambda: node.rest.put("config/clock", dict(value=1))["updated_at"] > then, 5,
+                   "the clock goes on")
         self.put(node, "app/a", 2)
         self.put(node, "app/new", 1)
-        self.ask(node, "DELETE", "config/app/gone")
+        node.rest.delete("config/app/gone")
         self.compact(node)
         done = self.rollback(node, time=then, prefix="app/")
         self.assertEqual([(i["key"], i["change"]) for i in done["items"]],
                          [("app/a", "changed"), ("app/gone", "added"), ("app/new", "removed")])
-        self.assertEqual(self.ask(node, "GET", "config/app/a")["value"], 1)
+        self.assertEqual(node.rest.get("config/app/a")["value"], 1)
         self.rollback(node, version=2, key="app/a")
-        self.assertEqual(self.ask(node, "GET", "config/app/a")["value"], 2)
-        self.cli(node, "v1", "app/a")
-        self.assertEqual(self.ask(node, "GET", "config/app/a")["value"], 1)
-        self.cli(node, then, "app/new", "app/gone")
+        self.assertEqual(node.rest.get("config/app/a")["value"], 2)
+        node.cli.must("rollback", "v1", "app/a")
+        self.assertEqual(node.rest.get("config/app/a")["value"], 1)
+        node.cli.must("rollback", then, "app/new", "app/gone")
         self.rollback(node, time="1999-01-01T00:00:00Z", key="app/a")
-        self.ask(node, "GET", "config/app/a", status=404)
+        node.rest.expect(404, "GET", "config/app/a")
         self.rollback(node, version=77, key="app/a", status=410)
         for body in (dict(time="soon", key="k"), dict(time=then, revision=3, key="k"),
                      dict(version=1, prefix="app/"), dict(version=1, keys=["a"]), dict(key="k")):
@@ -214,19 +201,18 @@ class TargetTest(Retention):
     def test_time_with_more_keys_than_one_page(self):
         node = self.serve(Node())
         values = {f"k{i}": i for i in range(1001)}
-        self.ask(node, "POST", "import?format=json&prefix=app/", values)
-        then = self.ask(node, "PUT", "config/clock", dict(value=1))["updated_at"]
-        wait_until(lambda: self.ask(node, "PUT", "config/clock", dict(value=1))["updated_at"]
-                   > then, 5, "the clock advances")
+        node.rest.post("import?format=json&prefix=app/", values)
+        then = node.rest.put("config/clock", dict(value=1))["updated_at"]
+        wait_until(lambda: node.rest.put("config/clock", dict(value=1))["updated_at"] > then, 5,
+                   "the clock advances")
         for scope, edits in ((dict(prefix="app/"), 1), (dict(everything=True), 200)):
-            self.ask(node, "POST", "import?format=json&prefix=app/",
-                     {f"k{i}": -1 for i in range(edits)})
+            node.rest.post("import?format=json&prefix=app/", {f"k{i}": -1 for i in range(edits)})
             self.put(node, "app/new", 1)
             self.compact(node)
             self.assertEqual(self.rollback(node, time=then, **scope)["changed"], edits + 1)
-            self.assertEqual(self.ask(node, "GET", "export?format=json&prefix=app/"), values)
-        plan = self.ask(node, "POST", "rollback?dry_run=true",
-                        dict(time="1999-01-01T00:00:00Z", prefix="app/"))
+            self.assertEqual(node.rest.get("export?format=json&prefix=app/"), values)
+        plan = node.rest.post("rollback?dry_run=true",
+                              dict(time="1999-01-01T00:00:00Z", prefix="app/"))
         self.assertEqual(plan["removed"], len(values))
 
 
@@ -235,7 +221,7 @@ class SecretTest(Retention):
         """What a destroyed secret was, sealed as it is, leaves the store with the next
         compaction."""
         node = self.serve(sealed_node())
-        self.ask(node, "PUT", "secrets/s", dict(data=dict(a="x" * 100)))
+        node.rest.put("secrets/s", dict(data=dict(a="x" * 100)))
         (key,) = self.etcdctl(node, "get", "--prefix", "confman/secret/", "--keys-only").split()
         record = self.etcdctl(node, "get", key.decode(), "--print-value-only")
         sealed = record[-80:-8]
@@ -247,7 +233,7 @@ class SecretTest(Retention):
                 return sealed in f.read()
 
         self.assertTrue(in_backup())
-        self.ask(node, "POST", "secrets/s?action=destroy&versions=1", {})
+        node.rest.post("secrets/s?action=destroy&versions=1", {})
         self.compact(node)
         self.assertFalse(in_backup())
 
@@ -256,14 +242,14 @@ class VersionTest(Retention):
     """A version of a name never comes twice."""
 
     def check(self, node, path, body):
-        self.assertEqual(self.ask(node, "PUT", path, body)["version"], 1)
-        self.assertEqual(self.ask(node, "PUT", path, body)["version"], 2)
-        self.ask(node, "DELETE", path)
-        again = self.ask(node, "PUT", path, body, status=201)
+        self.assertEqual(node.rest.put(path, body)["version"], 1)
+        self.assertEqual(node.rest.put(path, body)["version"], 2)
+        node.rest.delete(path)
+        again = node.rest.expect(201, "PUT", path, body).json
         self.assertEqual(again["version"], 3)
         for old in ("1", "2"):
-            self.ask(node, "PUT", path, body, status=412, headers=("-H", 'If-Match: "%s"' % old))
-        self.ask(node, "PUT", path, body, headers=("-H", 'If-Match: "3"'))
+            node.rest.expect(412, "PUT", path, body, headers={"If-Match": '"%s"' % old})
+        node.rest.expect((200, 201), "PUT", path, body, headers={"If-Match": '"3"'})
         return again["revision"]
 
     def test_deleted_and_made_again(self):
@@ -273,9 +259,8 @@ class VersionTest(Retention):
         for path, body in paths.items():
             if not path.startswith("environments"):
                 self.check(node, path, body)
-        self.ask(node, "POST", "txn", dict(changes=[dict(key="c", value=5, if_version=1)]),
-                 status=412)
-        self.ask(node, "POST", "txn", dict(changes=[dict(key="c", value=5, if_version=4)]))
+        node.rest.expect(412, "POST", "txn", dict(changes=[dict(key="c", value=5, if_version=1)]))
+        node.rest.post("txn", dict(changes=[dict(key="c", value=5, if_version=4)]))
         self.assertEqual([v[0] for v in self.history(node, "c")], [5, 4, 3, None, 2, 1])
         # etcd's clients see etcd's count.
         kv = json.loads(self.etcdctl(node, "get", "confman/config/default/c", "-w", "json"))
@@ -283,7 +268,7 @@ class VersionTest(Retention):
         self.compact(node)
         self.assertEqual(node.stop(), 0)
         self.serve(node)
-        self.assertEqual(self.ask(node, "GET", "config/c")["version"], 5)
-        self.ask(node, "DELETE", "config/c")
+        self.assertEqual(node.rest.get("config/c")["version"], 5)
+        node.rest.delete("config/c")
         self.compact(node)
-        self.assertEqual(self.ask(node, "PUT", "config/c", dict(value=1))["version"], 6)
+        self.assertEqual(node.rest.put("config/c", dict(value=1))["version"], 6)

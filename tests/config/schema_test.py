@@ -10,7 +10,7 @@ import unittest
 import urllib.error
 import urllib.request
 
-from lib.node import Node, confman_bin, target
+from lib.node import Node, target
 
 ETCD = dict(os.environ, ETCDCTL_API="3")
 PORT = {"type": "object", "required": ["host"], "additionalProperties": False,
@@ -232,31 +232,27 @@ class SchemaTest(Door):
                 self.assertEqual(self.put("seen/a", 1, 200, "?dry_run=true")["watchers_here"], 2)
                 self.assertEqual(self.put("seen/b", 1, 200, "?dry_run=true")["watchers_here"], 1)
 
-    def cli(self, *args, code=0, stdin=None):
-        done = subprocess.run([confman_bin(), *args, "--endpoint", self.node.endpoint], text=True,
-                              input=stdin, capture_output=True, timeout=30)
-        self.assertEqual(done.returncode, code, done.stdout + done.stderr)
-        return done.stdout + done.stderr
-
     def test_cli(self):
         self.put("cli/a", "text")
-        out = self.cli("schema", "check", "cli/", stdin='{"type": "number"}')
+        out = self.node.cli.expect(0, "schema", "check", "cli/", stdin='{"type": "number"}').output
         self.assertIn("1 of 1 values are not so", out)
         self.assertIn("default:cli/a", out)
         self.ask("GET", "schemas/cli/", status=404)
-        self.cli("schema", "set", "cli/", "-", stdin='{"type": "string", "maxLength": 4}')
-        self.assertEqual(json.loads(self.cli("schema", "get", "cli/"))["maxLength"], 4)
-        self.assertIn("cli/\tversion 1", self.cli("schema", "list"))
-        out = self.cli("config", "set", "cli/a", "too long", code=1)
+        self.node.cli.must("schema", "set", "cli/", "-", stdin='{"type": "string", "maxLength": 4}')
+        self.assertEqual(json.loads(self.node.cli.expect(0, "schema", "get",
+                                                         "cli/").output)["maxLength"], 4)
+        self.assertIn("cli/\tversion 1", self.node.cli.expect(0, "schema", "list").output)
+        out = self.node.cli.expect(1, "config", "set", "cli/a", "too long").output
         self.assertIn("4", out)
-        self.assertIn("/items", self.cli("schema", "set", "x", stdin='{"items": 1}', code=1))
-        self.cli("guard", "set", "cli/", stdin='{"max_value_bytes": 3}')
-        self.assertIn('{"max_value_bytes":3}', self.cli("guard", "list"))
-        self.cli("config", "set", "cli/a", "four", code=1)
-        self.cli("guard", "delete", "cli/")
-        self.cli("schema", "delete", "cli/")
-        self.cli("schema", "check", code=2)
-        self.cli("guard", "check", "x", code=2)
+        self.assertIn("/items",
+                      self.node.cli.expect(1, "schema", "set", "x", stdin='{"items": 1}').output)
+        self.node.cli.must("guard", "set", "cli/", stdin='{"max_value_bytes": 3}')
+        self.assertIn('{"max_value_bytes":3}', self.node.cli.expect(0, "guard", "list").output)
+        self.node.cli.expect(1, "config", "set", "cli/a", "four")
+        self.node.cli.must("guard", "delete", "cli/")
+        self.node.cli.must("schema", "delete", "cli/")
+        self.node.cli.expect(2, "schema", "check")
+        self.node.cli.expect(2, "guard", "check", "x")
 
     def test_records(self):
         first = self.schema("rec/a", {"type": "number"}, 201)
@@ -459,12 +455,6 @@ class RightsTest(Door):
     @classmethod
     def setUpClass(cls):
         cls.node = Node(args=("--bcrypt-cost", "4")).start()
-
-    def cli(self, *args, stdin=None):
-        done = subprocess.run([confman_bin(), *args, "--endpoint", self.node.endpoint], text=True,
-                              input=stdin, capture_output=True, timeout=30)
-        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
-        return done.stdout
 
     def test_rights(self):
         self.etcdctl("user", "add", "root:r")

@@ -20,25 +20,18 @@ ONLY = "---\nspring.config.activate.on-profile: %s\n"
 class SpringTest(ServerTest):
     """Spring Cloud Config's endpoint. Its client runs in `make conformance` (spring.py)."""
 
-    def put(self, key, value, environment="default", **more):
-        answer = curl(self.node.url + "/v1/config/%s?environment=%s" % (key, environment), "-X",
-                      "PUT", "-H", "Content-Type: application/json",
-                      body=json.dumps({"value": value, **more}).encode())
-        self.assertIn(answer.status, (200, 201), answer.body)
-
     def ask(self, path, status=200):
-        answer = curl(self.node.url + "/spring/" + path)
-        self.assertEqual(answer.status, status, answer.body)
-        return json.loads(answer.body)
+        return self.node.rest.expect(status, "GET", "/spring/" + path).json
 
     def test_properties(self):
-        self.put("application/level", "INFO")
-        self.put("shop/db/host", "h1")
-        self.put("shop/db/url", "jdbc:${shop/db/host}")
-        self.put("shop/server", {"port": 8081, "tags": ["a", {"b": True}], "none": []})
+        self.node.rest.set_config("application/level", "INFO")
+        self.node.rest.set_config("shop/db/host", "h1")
+        self.node.rest.set_config("shop/db/url", "jdbc:${shop/db/host}")
+        self.node.rest.set_config("shop/server",
+                                  {"port": 8081, "tags": ["a", {"b": True}], "none": []})
         curl(self.node.url + "/v1/environments/spring", "-X", "PUT", "-H",
              "Content-Type: application/json", body=b'{"parent": "default"}')
-        self.put("shop/db/host", "h2", "spring")
+        self.node.rest.set_config("shop/db/host", "h2", "spring")
         found = self.ask("shop/spring")
         self.assertEqual((found["name"], found["profiles"], found["label"]),
                          ("shop", ["spring"], None))
@@ -55,17 +48,12 @@ class SpringTest(ServerTest):
         self.assertEqual(self.ask("none/nowhere")["propertySources"][0]["source"], {})
 
     def test_a_source_over_the_limit_fails_the_request(self):
-        def send(method, path, body):
-            answer = curl(self.node.url + path, "-X", method, "-H",
-                          "Content-Type: application/json", body=json.dumps(body).encode())
-            self.assertIn(answer.status, (200, 201), answer.body)
-
-        send("PUT", "/v1/environments/large", {})
-        send("PUT", "/v1/environments/larger", {"parent": "large"})
-        send("POST", "/v1/import?format=json&prefix=many/&environment=large",
-             {"k%d" % i: i for i in range(10000)})
+        self.node.rest.put("environments/large", {})
+        self.node.rest.put("environments/larger", {"parent": "large"})
+        self.node.rest.post("import?format=json&prefix=many/&environment=large",
+                            {"k%d" % i: i for i in range(10000)})
         self.assertEqual(len(self.ask("many/larger")["propertySources"][2]["source"]), 10000)
-        self.put("many/extra", 1, "large")
+        self.node.rest.set_config("many/extra", 1, "large")
         self.assertEqual(self.ask("many/larger", 413)["code"], "answer_too_large")
         self.ask("many/large", 413)
 

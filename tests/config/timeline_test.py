@@ -26,65 +26,57 @@ class TimelineTest(ServerTest):
         cls.args = ("--seal-key-file", make_key(folder))
         super().setUpClass()
 
-    def ask(self, **query):
-        answer = curl(self.node.url + "/v1/timeline?" + urllib.parse.urlencode(query))
-        self.assertEqual(answer.status, 200, answer.body)
-        return answer.json
-
-    def run_cli(self, *words):
-        done = subprocess.run([confman_bin(), *words, "--endpoint", self.node.endpoint],
-                              capture_output=True, text=True, timeout=30)
-        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
-        return done.stdout
+    def timeline(self, **query):
+        return self.node.rest.get("timeline?" + urllib.parse.urlencode(query))
 
     def test_versions_of_a_secret(self):
         path = self.name("db")
         for value in "abc":
-            self.run_cli("secret", "put", path, "password=" + value)
+            self.node.cli.must("secret", "put", path, "password=" + value)
         for verb, versions in (("delete", "1,2"), ("undelete", "1"), ("destroy", "2")):
-            self.run_cli("secret", verb, path, "--versions", versions)
-        self.run_cli("secret", "configure", path, "max_versions=5")
-        changes = [e["changes"][0] for e in self.ask(prefix=path)["items"]]
+            self.node.cli.must("secret", verb, path, "--versions", versions)
+        self.node.cli.must("secret", "configure", path, "max_versions=5")
+        changes = [e["changes"][0] for e in self.timeline(prefix=path)["items"]]
         self.assertEqual([(c.get("about"), c.get("version")) for c in changes], [
             ("settings", 3), ("version 2 destroyed", 3), ("version 1 undeleted", 3),
             ("version 1 deleted, version 2 deleted", 3), (None, 3), (None, 2), (None, 1)])
 
     def test_events_and_undo(self):
         for value, why in (("1", "begin"), ("2", "more")):
-            self.run_cli("config", "set", self.name("a"), value, "--type", "number",
-                         "--environment", "prod", "--change-log", why)
-        found = self.ask(prefix=self.name())["items"]
+            self.node.cli.must("config", "set", self.name("a"), value, "--type", "number",
+                               "--environment", "prod", "--change-log", why)
+        found = self.timeline(prefix=self.name())["items"]
         self.assertEqual(kinds(found), ["config changed", "config created"])
         self.assertEqual([e["change_log"] for e in found], ["more", "begin"])
         self.assertEqual(found[0]["changes"][0]["version"], 2)
         self.assertNotIn("undo", found[1])
         undone = curl(self.node.url + "/v1/rollback", "-d", json.dumps(found[0]["undo"]))
         self.assertEqual(undone.status, 200, undone.body)
-        self.assertEqual(self.run_cli("config", "get", self.name("a"), "--environment", "prod"),
-                         "1\n")
-        self.assertEqual(self.ask(prefix=self.name(), environment="dev")["items"], [])
+        self.assertEqual(self.node.cli.must("config", "get", self.name("a"), "--environment",
+                                            "prod"), "1\n")
+        self.assertEqual(self.timeline(prefix=self.name(), environment="dev")["items"], [])
 
     def test_one_transaction_is_one_event(self):
         changes = [dict(key=self.name("c%02d" % i), value=i) for i in range(30)]
         curl(self.node.url + "/v1/txn", "-d", json.dumps(dict(changes=changes)))
-        (event,) = self.ask(prefix=self.name())["items"]
+        (event,) = self.timeline(prefix=self.name())["items"]
         self.assertEqual((len(event["changes"]), event["more"]), (20, 10))
 
     def test_kinds(self):
-        self.run_cli("config", "set", self.name("a"), "x")
-        self.run_cli("role", "add", self.name("role"))
-        self.run_cli("user", "add", self.name("user"), "--no-password")
+        self.node.cli.must("config", "set", self.name("a"), "x")
+        self.node.cli.must("role", "add", self.name("role"))
+        self.node.cli.must("user", "add", self.name("user"), "--no-password")
         for kind in "config", "role", "config,user":
-            found = self.ask(kind=kind, limit=500)["items"]
+            found = self.timeline(kind=kind, limit=500)["items"]
             self.assertEqual({c["kind"] for e in found for c in e["changes"]}, set(kind.split(",")))
         self.assertEqual(curl(self.node.url + "/v1/timeline?kind=config,configs").status, 400)
 
     def test_pages_have_each_event_once(self):
         for i in range(7):
-            self.run_cli("config", "set", self.name("p%d" % i), "x")
+            self.node.cli.must("config", "set", self.name("p%d" % i), "x")
         seen, before = [], {}
         while before is not None:
-            page = self.ask(prefix=self.name(), limit=2, **before)
+            page = self.timeline(prefix=self.name(), limit=2, **before)
             seen += [e["changes"][0]["name"] for e in page["items"]]
             before = {"before": page["next_before"]} if "next_before" in page else None
         self.assertEqual(seen, [self.name("p%d" % i) for i in range(6, -1, -1)])
@@ -94,8 +86,8 @@ class TimelineTest(ServerTest):
         answer = curl(self.node.url + "/v1/roles/paged", "-X", "PUT",
                       body=json.dumps({"permissions": permissions}).encode())
         self.assertEqual(answer.status, 200)
-        self.run_cli("role", "grant", "paged", "app/", "-e", "prod", "--verbs", "write")
-        whole = self.ask(kind="role", limit=500)["items"]
+        self.node.cli.must("role", "grant", "paged", "app/", "-e", "prod", "--verbs", "write")
+        whole = self.timeline(kind="role", limit=500)["items"]
         self.assertLess(len({(e["time"], e.get("revision")) for e in whole}), len(whole))
         self.assert_pages_equal(whole, kind="role")
 
@@ -106,7 +98,7 @@ class TimelineTest(ServerTest):
         events = self.enterContext(client.getresponse())
         self.assertTrue(any(line.startswith(b"event: subscribed") for line in events))
         for i in range(6):
-            self.run_cli("config", "set", self.name("r%d" % i), "old")
+            self.node.cli.must("config", "set", self.name("r%d" % i), "old")
             body = dict(changes=[dict(key=self.name("r%d" % i), value="new")], waves=[{}],
                         bake_s=3600)
             started = curl(self.node.url + "/v1/rollouts", "--json", json.dumps(body))
@@ -114,22 +106,22 @@ class TimelineTest(ServerTest):
             url = "%s/v1/rollouts/%s:abort" % (self.node.url, started.json["id"])
             self.assertEqual(curl(url, "--json", "{}").status, 200)
         query = dict(kind="rollout", prefix=self.name())
-        whole = self.ask(limit=500, **query)["items"]
+        whole = self.timeline(limit=500, **query)["items"]
         self.assertGreaterEqual(len(whole), 12)
         self.assert_pages_equal(whole, **query)
 
     def assert_pages_equal(self, whole, **query):
         for size in (1, 2):
-            page = self.ask(page_size=size, **query)
+            page = self.timeline(page_size=size, **query)
             seen = page["items"]
             while "next_page_token" in page:
-                page = self.ask(page_size=size, page_token=page["next_page_token"], **query)
+                page = self.timeline(page_size=size, page_token=page["next_page_token"], **query)
                 seen += page["items"]
             self.assertEqual(seen, whole)
 
     def test_a_key_never_becomes_an_option_of_the_undo_command(self):
         curl(self.node.url + "/v1/config/--prefix", "-X", "PUT", "-d", '{"value": 1}')
-        out = self.run_cli("timeline", "--limit", "1")
+        out = self.node.cli.must("timeline", "--limit", "1")
         self.assertIn("default/--prefix created", out)
         self.assertNotIn("undo:", out)
 
@@ -138,24 +130,24 @@ class TimelineTest(ServerTest):
         changes = [{"key": "%s/%d" % (prefix, i), "value": 1} for i in range(21)]
         done = curl(self.node.url + "/v1/txn", "-d", json.dumps({"changes": changes}))
         self.assertIn("back to revision %d" % (json.loads(done.body)["revision"] - 1),
-                      self.run_cli("timeline", prefix))
+                      self.node.cli.must("timeline", prefix))
 
     def test_command(self):
         odd = self.name("it's $HOME")
-        self.run_cli("config", "set", odd, "x")
-        self.run_cli("role", "add", self.name("role"))
-        out = self.run_cli("timeline", odd)
+        self.node.cli.must("config", "set", odd, "x")
+        self.node.cli.must("role", "add", self.name("role"))
+        out = self.node.cli.must("timeline", odd)
         self.assertIn("config default/%s created, version 1" % odd, out)
         undo = next(line for line in out.splitlines() if "undo: " in line).split("undo: ")[1]
         script = "%s --endpoint %s" % (undo.replace("confman", confman_bin(), 1),
                                        self.node.endpoint)
         subprocess.run(["sh", "-c", script], check=True, stdout=subprocess.DEVNULL)
-        self.assertIn("deleted", self.run_cli("timeline", odd).splitlines()[0])
-        self.assertIn("role %s added" % self.name("role"), self.run_cli("timeline"))
-        roles = self.run_cli("timeline", "--kind", "role,service account")
+        self.assertIn("deleted", self.node.cli.must("timeline", odd).splitlines()[0])
+        self.assertIn("role %s added" % self.name("role"), self.node.cli.must("timeline"))
+        roles = self.node.cli.must("timeline", "--kind", "role,service account")
         self.assertIn("role %s added" % self.name("role"), roles)
         self.assertNotIn(odd, roles)
-        self.assertIn("nothing was changed", self.run_cli("timeline", self.name("none")))
+        self.assertIn("nothing was changed", self.node.cli.must("timeline", self.name("none")))
 
     def test_figures_of_the_last_hour(self):
         """None yet: a step takes 20 s. The shape is there from the start on."""

@@ -2,7 +2,6 @@
 its environment."""
 import json
 import signal
-import subprocess
 from base64 import b64decode as unb64
 from contextlib import closing
 
@@ -16,9 +15,8 @@ from lib.eureka import info
 from lib.events import Events
 from lib.fleet import ask
 from lib.grpc_client import Service
-from lib.node import Node, confman_bin, target, wait_until
+from lib.node import Node, target, wait_until
 from lib.seal import sealed_node
-from lib.web import curl
 
 APP = "/eureka/apps/SHOP"
 INSTANCE = APP + "/one"
@@ -449,31 +447,17 @@ def test_harmless_fields_of_other_writes(call):
 @pytest.fixture(scope="module")
 def node():
     with Node() as server:
-        cli(server, "environment", "set", "prod", "--parent", "default")
+        server.cli.must("environment", "set", "prod", "--parent", "default")
         yield server
 
 
-def cli(node, *words, stdin=""):
-    done = subprocess.run([confman_bin(), *words, "--endpoint", node.endpoint], text=True,
-                          input=stdin, capture_output=True, check=False, timeout=120)
-    assert done.returncode == 0, done
-    return done.stderr
-
-
-def http(node, method, path, body=None):
-    answer = curl(node.url + "/v1/" + path, "-X", method, "-H", "Content-Type: application/json",
-                  body=None if body is None else json.dumps(body).encode())
-    assert answer.status < 300, answer
-    return answer.json
-
-
 def by_put(node, key, text):
-    return http(node, "PUT", f"config/{key}?environment=prod", {"value": text}).get("warning", "")
+    return node.rest.put(f"config/{key}?environment=prod", {"value": text}).get("warning", "")
 
 
 def by_txn(node, key, text):
     changes = [dict(key=key, value=text)]
-    return http(node, "POST", "txn?environment=prod", changes).get("warning", "")
+    return node.rest.post("txn?environment=prod", changes).get("warning", "")
 
 
 def by_grpc(node, key, text):
@@ -483,17 +467,18 @@ def by_grpc(node, key, text):
 
 
 def by_set(node, key, text):
-    return cli(node, "config", "set", key, text, "-e", "prod")
+    return node.cli.expect(0, "config", "set", key, text, "-e", "prod").stderr
 
 
 def by_import(node, key, text):
-    return cli(node, "import", "-", "--format", "json", "-e", "prod", stdin=json.dumps({key: text}))
+    return node.cli.expect(0, "import", "-", "--format", "json", "-e", "prod",
+                           stdin=json.dumps({key: text})).stderr
 
 
 def by_draft(node, key, text):
-    said = cli(node, "draft", "propose", "-", "-e", "prod",
-               stdin=json.dumps({"title": "t", "changes": [dict(key=key, value=text)]}))
-    http(node, "POST", "drafts/%d:publish" % http(node, "GET", "drafts")["items"][0]["id"], {})
+    said = node.cli.expect(0, "draft", "propose", "-", "-e", "prod", stdin=json.dumps(
+        {"title": "t", "changes": [dict(key=key, value=text)]})).stderr
+    node.rest.post("drafts/%d:publish" % node.rest.get("drafts")["items"][0]["id"], {})
     return said
 
 
@@ -506,18 +491,18 @@ def test_every_way_of_writing(node, write, environment):
             (True, "no", "no", "from boolean to string"), (30, "3O", "3O", "from number to string"),
             ({"a": 5}, '{"a": 6,}', '{"a": 6,}', "from json to string"))):
         key = f"{write.__name__}/{environment}/{n}"
-        http(node, "PUT", f"config/{key}?environment={environment}", {"value": before})
+        node.rest.put(f"config/{key}?environment={environment}", {"value": before})
         said = write(node, key, text)
         assert warning in said and bool(said) == bool(warning)
-        value = http(node, "GET", f"config/{key}?environment=prod")["value"]
+        value = node.rest.get(f"config/{key}?environment=prod")["value"]
         assert json.dumps(value) == json.dumps(after)
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no types")
 def test_a_named_type_is_stored_without_a_warning(node):
-    http(node, "PUT", "config/named", {"value": True})
-    assert cli(node, "config", "set", "named", "False", "--type", "string") == ""
-    assert http(node, "GET", "config/named")["value"] == "False"
+    node.rest.put("config/named", {"value": True})
+    assert node.cli.expect(0, "config", "set", "named", "False", "--type", "string").stderr == ""
+    assert node.rest.get("config/named")["value"] == "False"
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no types")
@@ -525,30 +510,33 @@ def test_a_named_type_is_stored_without_a_warning(node):
 @pytest.mark.parametrize("kind, value, typo", [("boolean", False, "flase"), ("number", 30, "3O")])
 def test_a_typo_and_its_correction_name_the_way_back(node, environment, kind, value, typo):
     key = f"typo/{environment}/{kind}"
-    http(node, "PUT", f"config/{key}?environment={environment}", {"value": value})
+    node.rest.put(f"config/{key}?environment={environment}", {"value": value})
     for text in typo, json.dumps(value):
-        assert "--type " + kind in cli(node, "config", "set", key, text, "-e", "prod")
-    assert cli(node, "config", "set", key, json.dumps(value), "-e", "prod", "--type", kind) == ""
-    assert http(node, "GET", f"config/{key}?environment=prod")["type"] == kind
+        assert "--type " + kind in node.cli.expect(0, "config", "set", key, text, "-e",
+                                                   "prod").stderr
+    assert node.cli.expect(0, "config", "set", key, json.dumps(value), "-e", "prod", "--type",
+                           kind).stderr == ""
+    assert node.rest.get(f"config/{key}?environment=prod")["type"] == kind
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no types")
 def test_a_dry_run_warns(node):
-    http(node, "PUT", "config/dry", {"value": 30})
-    assert "from number to string" in cli(node, "config", "set", "dry", "3O", "--dry-run")
-    assert http(node, "GET", "config/dry")["value"] == 30
+    node.rest.put("config/dry", {"value": 30})
+    assert "from number to string" in node.cli.expect(0, "config", "set", "dry", "3O",
+                                                      "--dry-run").stderr
+    assert node.rest.get("config/dry")["value"] == 30
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no types")
 def test_rollouts(node):
     for key, before in ("rolled/debug", True), ("rolled/size", 30):
-        http(node, "PUT", "config/" + key, {"value": before})
+        node.rest.put("config/" + key, {"value": before})
     labels = {"X-Confman-Client": "shop; instance=1; host=a"}
     with closing(Events(node.port, "/v1/subscribe?prefix=rolled/", labels)) as events:
         events.next()
-        said = cli(node, "rollout", "start", "rolled/size", "3O", "--dry-run")
-        plan = http(node, "POST", "rollouts?dry_run=true",
-                    {"changes": [dict(key="rolled/debug", value="False")]})
+        said = node.cli.expect(0, "rollout", "start", "rolled/size", "3O", "--dry-run").stderr
+        plan = node.rest.post("rollouts?dry_run=true",
+                              {"changes": [dict(key="rolled/debug", value="False")]})
     assert "from number to string" in said
     assert "warning" not in plan and plan["changes"][0]["to"] is False
 
@@ -557,12 +545,13 @@ def test_rollouts(node):
 @pytest.mark.parametrize("count", [2, 300])
 def test_a_file_of_strings_keeps_inherited_types(node, count):
     prefix = f"file{count}/"
-    http(node, "POST", f"import?format=json&prefix={prefix}",
-         {"SIZE": 1, "DEBUG": True, **{f"N{i}": i for i in range(count)}})
+    node.rest.post(f"import?format=json&prefix={prefix}",
+                   {"SIZE": 1, "DEBUG": True, **{f"N{i}": i for i in range(count)}})
     text = "SIZE=2\nDEBUG=False\n" + "".join(f"N{i}=x\n" for i in range(count))
-    said = cli(node, "import", "-", "--format", "env", "--below", prefix, "-e", "prod", stdin=text)
+    said = node.cli.expect(0, "import", "-", "--format", "env", "--below", prefix, "-e", "prod",
+                           stdin=text).stderr
     assert "from number to string" in said and f"({count} configs have such a warning)" in said
-    assert [http(node, "GET", f"config/{prefix}{key}?environment=prod")["type"]
+    assert [node.rest.get(f"config/{prefix}{key}?environment=prod")["type"]
             for key in ("SIZE", "DEBUG")] == ["number", "boolean"]
 
 

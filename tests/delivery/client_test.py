@@ -77,11 +77,6 @@ class ClientTest(ServerTest):
         self.addCleanup(d.close)
         return d
 
-    def put(self, path, body):
-        answer = curl(self.node.url + "/v1/" + path, "-X", "PUT", "-H",
-                      "Content-Type: application/json", body=body.encode())
-        self.assertIn(answer.status, (200, 201), answer)
-
     @unittest.skipIf("CONFMAN_DRIVER" in os.environ, "not of the library as installed")
     @pytest.mark.check
     def test_header(self):
@@ -132,10 +127,10 @@ class ClientTest(ServerTest):
         follow = subprocess.Popen([os.path.join(lib, "follow"), environment, "app/", cache],
                                   env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self.assertIn(b"live at revision", follow.stdout.readline())
-        self.put("config/app/a?environment=" + environment, '{"value":{"b":[1,2.50]}}')
+        self.node.rest.put("config/app/a?environment=" + environment, b'{"value":{"b":[1,2.50]}}')
         lines = iter(follow.stdout.readline, b"")
         self.assertTrue(any(b' app/a={"b":[1,2.5' in line for line in lines))
-        self.put("flags/new-checkout?environment=" + environment, '{"percentage":100}')
+        self.node.rest.put("flags/new-checkout?environment=" + environment, b'{"percentage":100}')
         self.assertTrue(any(b"new-checkout=true(SPLIT)" in line for line in lines))
         follow.stdin.close()
         follow.stdout.close()
@@ -143,7 +138,7 @@ class ClientTest(ServerTest):
         loop = subprocess.Popen([os.path.join(lib, "loop"), environment, "app/"], env=env,
                                 stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self.assertIn(b'1: app/a={"b":[1,2.5', loop.stdout.readline())
-        self.put("config/app/limit?environment=" + environment, '{"value":0}')
+        self.node.rest.put("config/app/limit?environment=" + environment, b'{"value":0}')
         self.assertIn(b"2: ", loop.stdout.readline())
         self.runs("example", state="failed", error="a limit is a number above 0")
         loop.stdin.close()
@@ -212,20 +207,20 @@ class ClientTest(ServerTest):
     def test_copy(self):
         environment = self.name("e").replace("/", "-")
         cache = os.path.join(self.node.folder, self.name("cache").replace("/", "-"))
-        self.put("environments/" + environment, '{"parent":"default"}')
+        self.node.rest.put("environments/" + environment, b'{"parent":"default"}')
         base, own = self.name("k/base"), self.name("k/own")
-        self.put("config/" + base, '{"value":"from above"}')
+        self.node.rest.put("config/" + base, b'{"value":"from above"}')
         d = self.driver()
         self.assertEqual(d.ask("copy", environment, self.name("k/"), 1, cache), OK + " " + OK)
         self.assertEqual(d.ask("wait", 2, 10000), OK)
         self.assertEqual(d.ask("cget", base), "%s %s 0 1 default from above" % (OK, base))
-        self.put("config/%s?environment=%s" % (own, environment), '{"value":true}')
+        self.node.rest.put("config/%s?environment=%s" % (own, environment), b'{"value":true}')
         d.until("%s %s 2 1 %s true" % (OK, own, environment), "cget", own)
-        self.put("config/%s?environment=%s" % (base, environment), '{"value":"here"}')
+        self.node.rest.put("config/%s?environment=%s" % (base, environment), b'{"value":"here"}')
         d.until("%s %s 0 1 %s here" % (OK, base, environment), "cget", base)
         curl("%s/v1/config/%s?environment=%s" % (self.node.url, base, environment), "-X", "DELETE")
         d.until("%s %s 0 1 default from above" % (OK, base), "cget", base)
-        self.put("environments/" + environment, "{}")
+        self.node.rest.put("environments/" + environment, {})
         d.until("CONFMAN_NOT_FOUND", "cget", base)
         self.assertTrue(d.ask("state").endswith(" CONFMAN_MISUSE"))  # called in on_change
         wait_until(lambda: own in read(cache) and base not in read(cache), 10, "it is written")
@@ -360,7 +355,7 @@ class ClientTest(ServerTest):
         self.assertEqual(d.ask("wait", 2, 10000), OK)
         self.assertEqual(d.ask("cget", key), "%s %s 1 1 default 1" % (OK, key))
         self.assertTrue(d.ask("state").endswith(" CONFMAN_MISUSE"))
-        self.put("config/" + key, '{"value":2}')
+        self.node.rest.put("config/" + key, b'{"value":2}')
         self.runs(name, state="running")           # with no call at all
         self.assertEqual(d.ask("cget", key), "%s %s 1 2 default 2" % (OK, key))
         self.assertEqual(d.ask("fork"), "CONFMAN_MISUSE")
@@ -373,9 +368,9 @@ class ClientTest(ServerTest):
         self.assertEqual(d.ask("wait", 2, 10000), OK)
         self.assertEqual(d.ask("flag", "boolean", "f"),
                          "CONFMAN_NOT_FOUND -1 - ERROR FLAG_NOT_FOUND")
-        self.put("flags/f?environment=" + environment,
-                 '{"variants":{"a":"one","b":"two"},"defaultVariant":"a",'
-                 '"targeting":{"if":[{"==":[{"var":"plan.name"},"gold"]},"b",null]}}')
+        self.node.rest.put("flags/f?environment=" + environment, (
+            '{"variants":{"a":"one","b":"two"},"defaultVariant":"a",'
+            '"targeting":{"if":[{"==":[{"var":"plan.name"},"gold"]},"b",null]}}').encode())
         d.until(OK + " one a DEFAULT ", "flag", "string", "f")
         self.assertEqual(d.ask("flag", "string", "f", 'plan={"name":"gold"}'),
                          OK + " two b TARGETING_MATCH ")
@@ -383,16 +378,17 @@ class ClientTest(ServerTest):
         self.assertEqual(d.ask("flag", "boolean", "f"), "CONFMAN_TYPE -1 a ERROR TYPE_MISMATCH")
         self.assertEqual(d.ask("flag", "string", "f", "plan={"),
                          "CONFMAN_INVALID own - ERROR INVALID_CONTEXT")
-        self.put("flags/f?environment=" + environment, '{"state":"DISABLED","percentage":1}')
+        self.node.rest.put("flags/f?environment=" + environment,
+                           b'{"state":"DISABLED","percentage":1}')
         d.until(OK + " -1 - DISABLED ", "flag", "boolean", "f")
-        self.put("flags/f?environment=" + environment,
-                 '{"variants":{"on":true,"off":false},"defaultVariant":"on"}')
+        self.node.rest.put("flags/f?environment=" + environment,
+                           b'{"variants":{"on":true,"off":false},"defaultVariant":"on"}')
         curl(self.node.url + "/v1/txn?environment=" + environment, "-H",
              "Content-Type: application/json",
              body=b'[{"op":"switch_off","kind":"flag","key":"f"}]')
         d.until(OK + " 0 off DISABLED ", "flag", "boolean", "f")
         users = ["user-%d" % i for i in range(40)]
-        self.put("flags/half?environment=" + environment, '{"percentage":50}')
+        self.node.rest.put("flags/half?environment=" + environment, b'{"percentage":50}')
         wait_until(lambda: d.ask("flag", "boolean", "half", "targetingKey=u").endswith(" SPLIT "),
                    10, "the flag is here")
         for user in users:
@@ -412,10 +408,11 @@ class ClientTest(ServerTest):
         base = self.name("b").replace("/", "-")
         own, d = base + "-heir", self.driver()
         at, there = "?environment=" + own, "?environment=" + base
-        self.put("environments/" + own, json.dumps({"parent": base}))
+        self.node.rest.put("environments/" + own, {"parent": base})
         self.rules(base, {"staff": {"==": [{"var": "role"}, "staff"]}})
-        self.put("flags/f" + there, '{"variants":{"a":"one","b":"two"},"defaultVariant":"a",'
-                 '"targeting":{"if":[{"$ref":"staff"},"b",null]}}')
+        self.node.rest.put("flags/f" + there,
+                           ('{"variants":{"a":"one","b":"two"},"defaultVariant":"a",'
+                            '"targeting":{"if":[{"$ref":"staff"},"b",null]}}').encode())
         d.ask("copy", own, "-", 1)
         self.assertEqual(d.ask("wait", 2, 10000), OK)
         self.assertEqual(d.ask("flag", "string", "f"), OK + " one a DEFAULT ")
@@ -423,11 +420,11 @@ class ClientTest(ServerTest):
         self.rules(own, {"staff": {"==": [{"var": "role"}, "boss"]}})   # the nearest counts
         d.until(OK + " one a DEFAULT ", "flag", "string", "f", "role=staff")
         d.until(OK + " two b TARGETING_MATCH ", "flag", "string", "f", "role=boss")
-        self.put("flags/f" + at, '{"variants":{"c":"three"},"defaultVariant":"c"}')
+        self.node.rest.put("flags/f" + at, b'{"variants":{"c":"three"},"defaultVariant":"c"}')
         d.until(OK + " three c STATIC ", "flag", "string", "f")
         curl(self.node.url + "/v1/flags/f" + at, "-X", "DELETE")
         d.until(OK + " one a DEFAULT ", "flag", "string", "f")
-        self.put("environments/" + own, "{}")
+        self.node.rest.put("environments/" + own, {})
         d.until("CONFMAN_NOT_FOUND own - ERROR FLAG_NOT_FOUND", "flag", "string", "f")
 
     def remote(self, environment, flag, user):

@@ -1,6 +1,5 @@
 """/v1/subscribe and /v1/deliveries, by python3-websockets, python3-aiohttp and curl."""
 import asyncio
-import http.client
 import json
 import os
 import subprocess
@@ -53,14 +52,8 @@ class Client:
 class Pushing(ServerTest):
     def ask(self, method, path, body=None):
         """(status, the body as bytes)"""
-        connection = http.client.HTTPConnection("127.0.0.1", self.node.port, timeout=SECONDS)
-        try:
-            connection.request(method, path, None if body is None else json.dumps(body),
-                               {"Content-Type": "application/json"})
-            answer = connection.getresponse()
-            return answer.status, answer.read()
-        finally:
-            connection.close()
+        answer = self.node.rest.ask(method, path, body)
+        return answer.status, answer.body
 
     def done(self, method, path, body=None):
         status, answer = self.ask(method, path, body)

@@ -24,10 +24,7 @@ async def told_next(socket):
 @unittest.skipIf(target() != "confman", "a door that only confman has")
 class Watching(ServerTest):
     def put(self, rest, value):
-        answer = curl(self.node.url + "/v1/config/" + self.name(rest), "-X", "PUT", "-H",
-                      "Content-Type: application/json", body=json.dumps(dict(value=value)).encode())
-        self.assertEqual(answer.status in (200, 201), True, answer)
-        return answer.json
+        return self.node.rest.set_config(self.name(rest), value)
 
     def delete(self, rest):
         answer = curl(self.node.url + "/v1/config/" + self.name(rest), "-X", "DELETE")

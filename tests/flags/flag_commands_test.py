@@ -38,25 +38,15 @@ class FlagCommandsTest(ServerTest):
     """History, diff, rollback and export of flags, and the refusal of rules with a missing
     variant."""
 
-    def cli(self, *words, status=0, stdin=None):
-        done = subprocess.run([confman_bin(), *words, "--endpoint", self.node.endpoint], text=True,
-                              input=stdin or "", capture_output=True, check=False, timeout=120)
-        self.assertEqual(done.returncode, status, done.stdout + done.stderr)
-        return done.stderr if status else done.stdout
-
-    def http(self, method, path, body=None):
-        return curl(self.node.url + path, "-X", method, "-H", "Content-Type: application/json",
-                    body=None if body is None else json.dumps(body).encode())
-
     def put(self, env, name, definition):
-        return self.http("PUT", f"/v1/flags/{name}?environment={env}", definition)
+        return self.node.rest.ask("PUT", f"flags/{name}?environment={env}", definition)
 
     def share(self, env, rules):
         change = {"kind": "flagset", "environment": env, "value": {"$evaluators": rules}}
-        return self.http("POST", "/v1/txn", [change])
+        return self.node.rest.ask("POST", "txn", [change])
 
     def history(self, env, name):
-        return json.loads(self.cli("flag", "history", name, "-e", env, "--json"))["items"]
+        return json.loads(self.node.cli.must("flag", "history", name, "-e", env, "--json"))["items"]
 
     def test_a_flag_with_repeated_fields_can_be_disabled(self):
         text = rb"""{"state": "ENABLED", "defaultVariant": "a", "state": "ENABLED", "variants": {
@@ -67,70 +57,71 @@ class FlagCommandsTest(ServerTest):
             curl(self.node.url + path, "-X", "PUT", "-H", "Content-Type: application/json",
                  body=text)
             guard = dict(flags=True, approvals=1, environments=["repeated"])
-            self.assertEqual(self.http("PUT", "/v1/guards/" + name, guard).status, 201)
-            self.assertIn(name, self.cli("flag", "list", "-e", "repeated"))
+            self.assertEqual(self.node.rest.ask("PUT", "guards/" + name, guard).status, 201)
+            self.assertIn(name, self.node.cli.must("flag", "list", "-e", "repeated"))
             if name == "cli":
-                self.cli("flag", "disable", name, "-e", "repeated", "--dry-run")
-                self.cli("flag", "disable", name, "-e", "repeated")
+                self.node.cli.must("flag", "disable", name, "-e", "repeated", "--dry-run")
+                self.node.cli.must("flag", "disable", name, "-e", "repeated")
             else:
                 change = dict(op="disable", kind="flag", key=name, environment="repeated")
-                self.assertEqual(self.http("POST", "/v1/txn", [change]).status, 200)
-            self.assertEqual(self.http("GET", path).json["definition"],
+                self.assertEqual(self.node.rest.ask("POST", "txn", [change]).status, 200)
+            self.assertEqual(self.node.rest.ask("GET", path).json["definition"],
                              dict(json.loads(text), state="DISABLED"))
-            self.cli("flag", "history", name, "-e", "repeated")
-            self.http("DELETE", "/v1/guards/" + name)
+            self.node.cli.must("flag", "history", name, "-e", "repeated")
+            self.node.rest.ask("DELETE", "guards/" + name)
 
     def test_a_kill_switch_cannot_add_a_repeated_field_to_a_guarded_flag(self):
         path = "/v1/flags/shadow?environment=shadow"
         flag = dict(variants=dict(a=dict(x=1)), defaultVariant="a")
-        self.http("PUT", path, flag)
-        self.http("PUT", "/v1/guards/shadow", dict(flags=True, approvals=1))
-        self.addCleanup(self.http, "DELETE", "/v1/guards/shadow")
+        self.node.rest.ask("PUT", path, flag)
+        self.node.rest.ask("PUT", "guards/shadow", dict(flags=True, approvals=1))
+        self.addCleanup(self.node.rest.ask, "DELETE", "guards/shadow")
         for fields, version in (b'"x": 2, "x": 1', 1), (b'"x": 1', 2):
             curl(self.node.url + path, "-X", "PUT", "-H", "Content-Type: application/json",
                  body=b'{"variants": {"a": {%s}}, "defaultVariant": "a", "kill": true}' % fields)
-            self.assertEqual(self.http("GET", path).json["version"], version)
+            self.assertEqual(self.node.rest.ask("GET", path).json["version"], version)
 
     def test_disable_must_be_the_only_change(self):
         changes = [dict(key="a", value=1), dict(op="disable", kind="flag", key="a")]
         for order in changes, changes[::-1]:
-            self.assertIn("only change", self.http("POST", "/v1/txn", order).json["detail"])
+            self.assertIn("only change", self.node.rest.ask("POST", "txn", order).json["detail"])
 
     def test_history_diff_and_rollback(self):
-        self.cli("flag", "set", "a-b", '{"percentage": 10}', "-e", "h", "--change-log", "start")
-        self.cli("flag", "disable", "a-b", "-e", "h", "--change-log", "stop")
+        self.node.cli.must("flag", "set", "a-b", '{"percentage": 10}', "-e", "h", "--change-log",
+                           "start")
+        self.node.cli.must("flag", "disable", "a-b", "-e", "h", "--change-log", "stop")
         first = str(self.history("h", "a-b")[1]["revision"])
         self.assertIn('~ a-b\n  /kill\n  + true',
-                      self.cli("flag", "diff", "-e", "h", "--from", first))
+                      self.node.cli.must("flag", "diff", "-e", "h", "--from", first))
         for version in "v1", first:
             self.assertIn("confman flag rollback",
-                          self.cli("rollback", version, "a-b", "-e", "h", status=1))
+                          self.node.cli.expect(1, "rollback", version, "a-b", "-e", "h").stderr)
         self.assertIn("version 9 is not in the history of flag a-b",
-                      self.cli("flag", "rollback", "v9", "a-b", "-e", "h", status=1))
+                      self.node.cli.expect(1, "flag", "rollback", "v9", "a-b", "-e", "h").stderr)
         self.assertIn("confman flag rollback v3 NAME",
-                      self.cli("flag", "rollback", "a-b", "v1", "-e", "h", status=2))
-        self.cli("flag", "rollback", "v1", "a-b", "-e", "h", "--dry-run")
-        self.cli("flag", "rollback", "v1", "a-b", "-e", "h", "--change-log", "back")
-        self.assertEqual(self.cli("flag", "diff", "a-b", "-e", "h", "--from", first), "")
-        self.cli("flag", "delete", "a-b", "-e", "h", "--change-log", "end")
+                      self.node.cli.expect(2, "flag", "rollback", "a-b", "v1", "-e", "h").stderr)
+        self.node.cli.must("flag", "rollback", "v1", "a-b", "-e", "h", "--dry-run")
+        self.node.cli.must("flag", "rollback", "v1", "a-b", "-e", "h", "--change-log", "back")
+        self.assertEqual(self.node.cli.must("flag", "diff", "a-b", "-e", "h", "--from", first), "")
+        self.node.cli.must("flag", "delete", "a-b", "-e", "h", "--change-log", "end")
         self.assertEqual([v["change_log"] for v in self.history("h", "a-b")],
                          ["end", "back", "stop", "start"])
-        self.assertEqual(len(json.loads(self.cli(
+        self.assertEqual(len(json.loads(self.node.cli.must(
             "flag", "history", "a-b", "-e", "h", "--json", "--revision", "999999"))["items"]), 4)
-        self.assertIn("no history", self.cli("flag", "history", "none", status=1))
+        self.assertIn("no history", self.node.cli.expect(1, "flag", "history", "none").stderr)
 
     def test_switching_prints_json(self):
         self.put("json", "f", {"percentage": 1})
         for verb in "disable", "enable":
-            self.assertEqual(json.loads(self.cli("flag", verb, "f", "-e", "json", "--json"))[
-                "changed"], 1)
+            self.assertEqual(json.loads(self.node.cli.must("flag", verb, "f", "-e", "json",
+                                                           "--json"))["changed"], 1)
 
     def test_concurrent_disables_all_succeed(self):
         with ThreadPoolExecutor(12) as pool:
             for _ in range(5):
                 self.put("race", "f", {"percentage": 1})
-                outputs = pool.map(lambda _: self.cli("flag", "disable", "f", "-e", "race"),
-                                   range(12))
+                outputs = pool.map(lambda _: self.node.cli.must("flag", "disable", "f", "-e",
+                                                                "race"), range(12))
                 self.assertEqual(set(outputs), {"OK\n"})
 
     def test_long_history(self):
@@ -142,38 +133,40 @@ class FlagCommandsTest(ServerTest):
         self.put("guarded", "f", {"percentage": 1})
         self.put("guarded", "f", {"percentage": 2})
         guard = {"approvals": 1, "environments": ["guarded"], "flags": True}
-        self.cli("guard", "set", "f", "-", stdin=json.dumps(guard))
-        self.addCleanup(self.cli, "guard", "delete", "f")
+        self.node.cli.must("guard", "set", "f", "-", stdin=json.dumps(guard))
+        self.addCleanup(self.node.cli.must, "guard", "delete", "f")
         for words in ("rollback", "v1", "f"), ("set", "f", '{"percentage": 3}'), ("import", "-"):
-            self.assertIn("approval", self.cli("flag", *words, "-e", "guarded", "--change-log", "x",
-                                               stdin='{"flags": {"f": {"percentage": 4}}}',
-                                               status=1))
+            self.assertIn("approval", self.node.cli.expect(
+                1, "flag", *words, "-e", "guarded", "--change-log", "x",
+                stdin='{"flags": {"f": {"percentage": 4}}}').stderr)
         self.assertEqual(len(self.history("guarded", "f")), 2)
 
     def test_export_and_import(self):
-        self.cli("environment", "set", "child", "--parent", "base")
+        self.node.cli.must("environment", "set", "child", "--parent", "base")
         self.share("base", {"staff": {"==": [WHO, "ann"]}})
         self.share("child", {"beta": {"==": [WHO, "bob"]}})
         self.put("base", "inherited", {"enabled": True})
         self.put("child", "both", flag({"if": [{"$ref": "staff"}, "on", {"$ref": "beta"}, "on"]}))
-        self.cli("flag", "set", "exact", '{"variants": {"a": 1.10, "b": 12345678901234567890}}',
-                 "-e", "child")
+        self.node.cli.must("flag", "set", "exact",
+                           '{"variants": {"a": 1.10, "b": 12345678901234567890}}', "-e", "child")
         many = {"flags": {f"f{i}": {"percentage": 5} for i in range(1001)}}
-        self.cli("flag", "import", "-e", "child", stdin=json.dumps(many))
-        text = self.cli("flag", "export", "-e", "child")
+        self.node.cli.must("flag", "import", "-e", "child", stdin=json.dumps(many))
+        text = self.node.cli.must("flag", "export", "-e", "child")
         self.assertEqual(len(json.loads(text)["flags"]), 1003)
         self.assertEqual(list(json.loads(text)["$evaluators"]), ["beta"])
         self.assertIn("12345678901234567890", text)
-        result = json.loads(self.cli("flag", "import", "-e", "child", "--json", stdin=text))
+        result = json.loads(self.node.cli.must("flag", "import", "-e", "child", "--json",
+                                               stdin=text))
         self.assertEqual(result["changed"], 0)
-        whole = self.cli("flag", "export", "-e", "child", "--inherited")
-        self.cli("flag", "import", "-e", "copy", stdin=whole)
-        self.assertEqual(self.cli("flag", "export", "-e", "copy"), whole)
+        whole = self.node.cli.must("flag", "export", "-e", "child", "--inherited")
+        self.node.cli.must("flag", "import", "-e", "copy", stdin=whole)
+        self.assertEqual(self.node.cli.must("flag", "export", "-e", "copy"), whole)
         revision = str(self.history("child", "both")[0]["revision"])
-        old = json.loads(self.cli("flag", "export", "-e", "child", "--revision", revision))
+        old = json.loads(self.node.cli.must("flag", "export", "-e", "child", "--revision",
+                                            revision))
         self.assertEqual(list(old["flags"]), ["both"])
-        self.cli("flag", "export", "--inherited", "--revision", "999999", status=1)
-        self.assertEqual(self.http("GET", "/v1/flags?rules=true&prefix=a").status, 400)
+        self.node.cli.expect(1, "flag", "export", "--inherited", "--revision", "999999")
+        self.assertEqual(self.node.rest.ask("GET", "flags?rules=true&prefix=a").status, 400)
 
     def test_switching_off_a_flag_with_a_missing_rule(self):
         for switch in {"kill": True}, {"enabled": False}, {"state": "DISABLED"}:
@@ -182,13 +175,14 @@ class FlagCommandsTest(ServerTest):
                                    "--endpoint", self.node.endpoint],
                                   text=True, capture_output=True, check=True, timeout=120)
             self.assertIn("no shared rule", done.stderr)
-            self.assertIn("DISABLED", self.cli("flag", "eval", "f", "-e", "off"))
+            self.assertIn("DISABLED", self.node.cli.must("flag", "eval", "f", "-e", "off"))
 
     def test_missing_attribute_is_not_a_substring(self):
         self.put("in", "f", flag({"if": [{"in": [WHO, "ann,7"]}, "on", "off"]}))
         for context, value in (({}, False), ({"who": None}, False), ({"who": ["bob"]}, False),
                                ({"who": {}}, False), ({"who": "ann"}, True), ({"who": 7}, True)):
-            answer = self.http("POST", "/v1/flags/f:evaluate?environment=in", {"context": context})
+            answer = self.node.rest.ask("POST", "flags/f:evaluate?environment=in",
+                                        {"context": context})
             self.assertIs(answer.json["value"], value, context)
 
     def test_missing_variants(self):
@@ -255,14 +249,14 @@ class FlagCommandsTest(ServerTest):
     def test_stored_flag_with_decimal_weights(self):
         split = {"fractional": [["on", 99.5], ["off", 0.5]]}
         stored = flag({"if": [{"!": WHO}, "on", split]})
-        self.cli("put", "confman/flag/decimal/f", json.dumps(stored))
-        self.assertRegex(self.cli("flag", "eval", "f", "-e", "decimal"), "^true\t")
+        self.node.cli.must("put", "confman/flag/decimal/f", json.dumps(stored))
+        self.assertRegex(self.node.cli.must("flag", "eval", "f", "-e", "decimal"), "^true\t")
         self.assertEqual(self.put("decimal", "f", dict(stored, kill=True)).status, 200)
-        self.assertRegex(self.cli("flag", "eval", "f", "-e", "decimal"), "^false\t")
-        self.cli("flag", "rollback", "v1", "f", "-e", "decimal")
-        self.cli("flag", "disable", "f", "-e", "decimal")
+        self.assertRegex(self.node.cli.must("flag", "eval", "f", "-e", "decimal"), "^false\t")
+        self.node.cli.must("flag", "rollback", "v1", "f", "-e", "decimal")
+        self.node.cli.must("flag", "disable", "f", "-e", "decimal")
         self.assertIn("weights must be integers",
-                      self.cli("flag", "enable", "f", "-e", "decimal", status=1))
+                      self.node.cli.expect(1, "flag", "enable", "f", "-e", "decimal").stderr)
 
     def test_every_way_of_writing(self):
         bad = flag({"if": [WHO, "onn"]})
@@ -270,18 +264,18 @@ class FlagCommandsTest(ServerTest):
         changes = [{"kind": "flag", "environment": "w", "key": "f", "value": bad}]
         for path, body in (("/v1/txn", changes), ("/v1/drafts", {"title": "t", "changes": changes}),
                            ("/v1/import?format=flags&environment=w", {"flags": {"f": bad}})):
-            self.assertEqual(self.http("POST", path, body).status, 422, path)
-        self.assertIn("onn", self.cli("rollout", "start", "f", json.dumps(bad), "--flag", "-e", "w",
-                                      status=1))
+            self.assertEqual(self.node.rest.ask("POST", path, body).status, 422, path)
+        self.assertIn("onn", self.node.cli.expect(1, "rollout", "start", "f", json.dumps(bad),
+                                                  "--flag", "-e", "w").stderr)
         for count in 1, 200:
             file = {"flags": {"f": bad, **{f"g{i}": flag({}) for i in range(count)}}}
-            self.assertIn("f is left out", self.cli("flag", "import", "-e", "w", status=1,
-                                                    stdin=json.dumps(file)))
+            self.assertIn("f is left out", self.node.cli.expect(1, "flag", "import", "-e", "w",
+                                                                stdin=json.dumps(file)).stderr)
         self.assertEqual(len(self.history("w", "f")), 1)
         self.assertEqual(len(self.history("w", "g199")), 1)
 
     def test_shared_rules(self):
-        self.cli("environment", "set", "heir", "--parent", "s")
+        self.node.cli.must("environment", "set", "heir", "--parent", "s")
         rules = {"pick": {"$ref": "inner"}, "inner": {"if": [WHO, "on"]}, "x": {"if": [WHO, "x"]}}
         self.assertEqual(self.share("s", rules).status, 200)
         self.assertEqual(self.put("heir", "f", flag({"$ref": "x"})).status, 422)
@@ -293,21 +287,23 @@ class FlagCommandsTest(ServerTest):
         self.assertEqual(self.share("s", {**rules, "inner": {"if": [WHO, "off"]}}).status, 200)
 
     def test_stored_flag_with_a_missing_variant(self):
-        self.cli("put", "confman/flag/old/f", json.dumps(flag({"if": [WHO, "onn"]})))
-        self.assertEqual(self.cli("flag", "eval", "f", "-e", "old"), "false\toff\tDEFAULT\n")
-        self.cli("flag", "disable", "f", "-e", "old")
-        self.cli("flag", "enable", "f", "-e", "old")
+        self.node.cli.must("put", "confman/flag/old/f", json.dumps(flag({"if": [WHO, "onn"]})))
+        self.assertEqual(self.node.cli.must("flag", "eval", "f", "-e", "old"),
+                         "false\toff\tDEFAULT\n")
+        self.node.cli.must("flag", "disable", "f", "-e", "old")
+        self.node.cli.must("flag", "enable", "f", "-e", "old")
         self.assertEqual(self.put("old", "f", flag({"if": [WHO, "of"]})).status, 422)
         self.assertEqual(self.put("old", "f", flag({"if": [WHO, "on"]})).status, 200)
-        self.cli("flag", "rollback", "v1", "f", "-e", "old")
+        self.node.cli.must("flag", "rollback", "v1", "f", "-e", "old")
 
     def test_enabled_needs_no_targeting_key(self):
         for word, shown in ("true", "true"), ("on", "true"), ("off", "false"):
             self.assertIn(f"""confman flag set x '{{"enabled": {shown}}}'""",
-                          self.cli("flag", "set", "x", word, status=2))
-        self.cli("flag", "set", "x", '{"enabled": true}')
-        self.assertRegex(self.cli("flag", "eval", "x"), "^true\ton\t")
-        self.assertIs(self.http("POST", "/ofrep/v1/evaluate/flags/x", {}).json["value"], True)
+                          self.node.cli.expect(2, "flag", "set", "x", word).stderr)
+        self.node.cli.must("flag", "set", "x", '{"enabled": true}')
+        self.assertRegex(self.node.cli.must("flag", "eval", "x"), "^true\ton\t")
+        self.assertIs(self.node.rest.ask("POST", "/ofrep/v1/evaluate/flags/x", {}).json["value"],
+                      True)
 
 
 # A flag that is switched off serves its off variant, and gets its rules back when it is on.
@@ -319,45 +315,32 @@ def node():
         yield server
 
 
-def cli(node, *words, status=0):
-    done = subprocess.run([confman_bin(), *words, "--endpoint", node.endpoint], text=True,
-                          input="", capture_output=True, check=False, timeout=120)
-    assert done.returncode == status, done
-    return done
-
-
-def http(node, method, path, body=None, *more):
-    return curl(node.url + path, "-X", method, "-H", "Content-Type: application/json", *more,
-                body=None if body is None else json.dumps(body).encode())
-
-
-def switch(node, op, name, query="", *more, **fields):
-    return http(node, "POST", "/v1/txn" + query, [dict(op=op, kind="flag", key=name, **fields)],
-                *more)
+def switch(node, op, name, query="", user=None, **fields):
+    return node.rest.ask("POST", "txn" + query, [dict(op=op, kind="flag", key=name, **fields)],
+                         user=user)
 
 
 def served(node, name, environment="default"):
     """Returns what Go's OFREP provider uses: it ignores a value whose reason is DISABLED."""
-    one, every = (http(node, "POST", "/ofrep/v1/evaluate/flags" + rest,
-                       {"context": {"targetingKey": "ann"}},
-                       "-H", "X-Confman-Environment: " + environment).json
+    one, every = (node.rest.ask("POST", "/ofrep/v1/evaluate/flags" + rest, {
+        "context": {"targetingKey": "ann"}}, headers={"X-Confman-Environment": environment}).json
                   for rest in ("/" + name, ""))
     assert one in every["flags"]
     return None if one["reason"] == "DISABLED" else one["value"]
 
 
 def stored(node, name, environment="default"):
-    return http(node, "GET", f"/v1/flags/{name}?environment={environment}").json["definition"]
+    return node.rest.ask("GET", f"flags/{name}?environment={environment}").json["definition"]
 
 
 def is_inherited(node, name, environment):
-    return "from" in http(node, "GET", f"/v1/flags/{name}?environment={environment}").json
+    return "from" in node.rest.ask("GET", f"flags/{name}?environment={environment}").json
 
 
 def family(node, name, definition):
     """Writes the flag in the environment `name`, and returns the name of a new child of that."""
-    http(node, "PUT", f"/v1/environments/{name}-prod", {"parent": name})
-    http(node, "PUT", f"/v1/flags/{name}?environment={name}", definition)
+    node.rest.ask("PUT", f"environments/{name}-prod", {"parent": name})
+    node.rest.ask("PUT", f"flags/{name}?environment={name}", definition)
     return name + "-prod"
 
 
@@ -366,24 +349,24 @@ def family(node, name, definition):
 def test_off_and_on_again_in_a_guarded_environment_that_inherits_the_flag(node, name):
     definition, off = FLAGS[name]
     base, prod = "base-" + name, "prod-" + name
-    http(node, "PUT", "/v1/environments/" + prod, {"parent": base})
-    assert http(node, "PUT", f"/v1/flags/{name}?environment={base}", definition).status == 201
+    node.rest.ask("PUT", "environments/" + prod, {"parent": base})
+    assert node.rest.ask("PUT", f"flags/{name}?environment={base}", definition).status == 201
     guard = {"flags": True, "approvals": 1, "environments": [prod]}
-    assert http(node, "PUT", "/v1/guards/" + name, guard).status == 201
+    assert node.rest.ask("PUT", "guards/" + name, guard).status == 201
 
-    cli(node, "flag", "disable", name, "-e", prod, "--dry-run")
+    node.cli.must("flag", "disable", name, "-e", prod, "--dry-run")
     assert stored(node, name, prod) == definition
-    assert cli(node, "flag", "disable", name, "-e", prod).stderr == ""
+    assert node.cli.expect(0, "flag", "disable", name, "-e", prod).stderr == ""
     assert json.dumps(served(node, name, prod)) == json.dumps(off)
-    assert "KILLED" in cli(node, "flag", "list", "-e", prod).stdout
+    assert "KILLED" in node.cli.expect(0, "flag", "list", "-e", prod).stdout
     assert switch(node, "switch_off", name, environment=prod).json["changed"] == 0
     assert stored(node, name, base) == definition
 
     assert switch(node, "switch_on", name, environment=prod).json["code"] == "guard_approvals"
-    http(node, "DELETE", "/v1/guards/" + name)
-    cli(node, "flag", "enable", name, "-e", prod)
+    node.rest.ask("DELETE", "guards/" + name)
+    node.cli.must("flag", "enable", name, "-e", prod)
     assert stored(node, name, prod) == definition
-    cli(node, "flag", "delete", name, "-e", prod)
+    node.cli.must("flag", "delete", name, "-e", prod)
     assert is_inherited(node, name, prod)
 
 
@@ -393,15 +376,15 @@ def test_switching_off_names_the_environments_where_the_flag_stays_on(node):
     for child, parent, definition in (("wide-eu", prod, {"percentage": 1}),
                                       ("wide-off", "wide", {"enabled": False}),
                                       ("unrelated", None, {"percentage": 1})):
-        http(node, "PUT", "/v1/environments/" + child, {"parent": parent})
-        http(node, "PUT", "/v1/flags/wide?environment=" + child, definition)
+        node.rest.ask("PUT", "environments/" + child, {"parent": parent})
+        node.rest.ask("PUT", "flags/wide?environment=" + child, definition)
     for _ in "changed", "unchanged":
-        assert "stays on in wide-eu, which has" in cli(node, "flag", "disable", "wide",
-                                                       "-e", "wide").stderr
+        assert "stays on in wide-eu, which has" in node.cli.expect(0, "flag", "disable", "wide",
+                                                                   "-e", "wide").stderr
     for i in range(9):
-        http(node, "PUT", f"/v1/environments/{i}{'x' * 49}", {"parent": "wide"})
-        http(node, "PUT", f"/v1/flags/wide?environment={i}{'x' * 49}", {"percentage": 1})
-    http(node, "PUT", "/v1/flags/wide?environment=wide", COLORS)
+        node.rest.ask("PUT", f"environments/{i}{'x' * 49}", {"parent": "wide"})
+        node.rest.ask("PUT", f"flags/wide?environment={i}{'x' * 49}", {"percentage": 1})
+    node.rest.ask("PUT", "flags/wide?environment=wide", COLORS)
     warning = switch(node, "switch_off", "wide", environment="wide").json["warning"]
     assert "offVariant" in warning and " more, which have their own" in warning
 
@@ -411,18 +394,18 @@ def test_switching_off_names_the_environments_where_the_flag_stays_on(node):
 def test_a_guarded_flag_is_switched_on_by_a_draft(node, name, own):
     prod = family(node, name, FLAGS["static"][0])
     where = name if own else prod
-    http(node, "PUT", "/v1/guards/" + name,
-         {"flags": True, "approvals": 1, "author_may_approve": True, "environments": [prod]})
+    node.rest.ask("PUT", "guards/" + name, {"flags": True, "approvals": 1,
+                                            "author_may_approve": True, "environments": [prod]})
     enable = "flag", "enable", name, "-e", where
-    cli(node, "flag", "disable", name, "-e", where)
-    assert "add --draft" in cli(node, *enable, status=1).stderr
-    drafts = http(node, "GET", "/v1/drafts").json
-    cli(node, *enable, "--draft", "--dry-run")
-    assert http(node, "GET", "/v1/drafts").json == drafts
-    draft = cli(node, *enable, "--draft").stdout.split()[-1]
+    node.cli.must("flag", "disable", name, "-e", where)
+    assert "add --draft" in node.cli.expect(1, *enable).stderr
+    drafts = node.rest.ask("GET", "drafts").json
+    node.cli.must(*enable, "--draft", "--dry-run")
+    assert node.rest.ask("GET", "drafts").json == drafts
+    draft = node.cli.expect(0, *enable, "--draft").stdout.split()[-1]
     assert served(node, name, prod) is False
     for verb in "approve", "publish":
-        cli(node, "draft", verb, draft)
+        node.cli.must("draft", verb, draft)
     assert served(node, name, prod) is True
     assert stored(node, name, prod) == FLAGS["static"][0]
 
@@ -430,28 +413,28 @@ def test_a_guarded_flag_is_switched_on_by_a_draft(node, name, own):
 @pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
 def test_a_guard_that_requires_a_rollout_gets_a_draft_that_can_be_rolled_out(node):
     prod = family(node, "waves", FLAGS["static"][0])
-    http(node, "PUT", "/v1/guards/waves", {"flags": True, "rollout": True, "environments": [prod]})
-    cli(node, "flag", "disable", "waves", "-e", prod)
-    assert "rollout start --draft" in cli(node, "flag", "enable", "waves", "-e", prod,
-                                          status=1).stderr
-    draft = cli(node, "flag", "enable", "waves", "-e", prod, "--draft").stdout.split()[-1]
-    cli(node, "rollout", "start", "--draft", draft, "--dry-run")
+    node.rest.ask("PUT", "guards/waves", {"flags": True, "rollout": True, "environments": [prod]})
+    node.cli.must("flag", "disable", "waves", "-e", prod)
+    assert "rollout start --draft" in node.cli.expect(1, "flag", "enable", "waves", "-e",
+                                                      prod).stderr
+    draft = node.cli.expect(0, "flag", "enable", "waves", "-e", prod, "--draft").stdout.split()[-1]
+    node.cli.must("rollout", "start", "--draft", draft, "--dry-run")
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
 def test_a_killed_flag_whose_default_is_on_is_not_presented_as_off(node):
     definition = {"variants": ON_OFF, "defaultVariant": "on", "enabled": False}
-    assert "flag disable" in cli(node, "flag", "set", "f", json.dumps(definition),
-                                 "-e", "seeming").stderr
+    assert "flag disable" in node.cli.expect(0, "flag", "set", "f", json.dumps(definition), "-e",
+                                             "seeming").stderr
     assert "flag disable" in switch(node, "set", "g", value=definition).json["warning"]
     assert served(node, "f", "seeming") is True
-    assert "KILLED" in cli(node, "flag", "list", "-e", "seeming").stdout
+    assert "KILLED" in node.cli.expect(0, "flag", "list", "-e", "seeming").stdout
     ours, theirs = pty.openpty()
     with open(ours, "rb", buffering=0) as screen, open(theirs, "wb") as terminal:
         subprocess.run([confman_bin(), "flag", "list", "-e", "seeming", "--own", "--endpoint",
                         node.endpoint], stdout=terminal, check=True, timeout=120)
         assert b"STATE" in screen.readline() and b"ON FOR ALL" in screen.readline()
-    assert cli(node, "flag", "disable", "f", "-e", "seeming").stderr == ""
+    assert node.cli.expect(0, "flag", "disable", "f", "-e", "seeming").stderr == ""
     assert served(node, "f", "seeming") is False
 
 
@@ -459,32 +442,33 @@ def test_a_killed_flag_whose_default_is_on_is_not_presented_as_off(node):
 def test_switching_respects_permissions_on_other_definitions():
     with Node() as node:
         prod = family(node, "f", {"percentage": 100})
-        http(node, "PUT", "/v1/environments/secret", {"parent": prod})
-        http(node, "PUT", "/v1/flags/f?environment=secret", {"percentage": 100})
+        node.rest.ask("PUT", "environments/secret", {"parent": prod})
+        node.rest.ask("PUT", "flags/f?environment=secret", {"percentage": 100})
         for line in ("role add ops", "user add ann:pw", "user grant-role ann ops",
                      "role grant ops -e f-prod --verbs read,put",
                      "role grant ops -e f --verbs read",
                      "user add root:pw", "user grant-role root root", "auth enable"):
-            cli(node, *line.split())
+            node.cli.must(*line.split())
         for op, change in ("switch_off", "added"), ("switch_on", "changed"):
-            answer = switch(node, op, "f", "?environment=" + prod, "-u", "ann:pw").json
+            answer = switch(node, op, "f", "?environment=" + prod, user="ann:pw").json
             assert answer["items"][0]["change"] == change and "warning" not in answer
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
 def test_a_flag_without_an_off_variant_is_disabled_with_a_warning(node):
-    http(node, "PUT", "/v1/flags/color?environment=none", COLORS)
+    node.rest.ask("PUT", "flags/color?environment=none", COLORS)
     for more in ["--dry-run"], []:
-        assert "offVariant" in cli(node, "flag", "disable", "color", "-e", "none", *more).stderr
+        assert "offVariant" in node.cli.expect(0, "flag", "disable", "color", "-e", "none",
+                                               *more).stderr
     assert stored(node, "color", "none") == dict(COLORS, state="DISABLED")
-    assert "DISABLED" in cli(node, "flag", "list", "-e", "none").stdout
+    assert "DISABLED" in node.cli.expect(0, "flag", "list", "-e", "none").stdout
     typo = dict(COLORS, metadata={"offVariant": "green"})
-    assert "offVariant" in http(node, "PUT", "/v1/flags/typo", typo).json["detail"]
+    assert "offVariant" in node.rest.ask("PUT", "flags/typo", typo).json["detail"]
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
 def test_disable_keeps_its_meaning(node):
-    http(node, "PUT", "/v1/flags/old", {"percentage": 100})
+    node.rest.ask("PUT", "flags/old", {"percentage": 100})
     for op, value in (("disable", None), ("switch_off", False), ("disable", None),
                       ("switch_on", True)):
         assert switch(node, op, "old").status == 200
@@ -499,8 +483,8 @@ def test_disable_keeps_its_meaning(node):
              "metadata": {"offVariant": "a"}}),
 ])
 def test_switching_off_cannot_turn_a_guarded_feature_on(node, name, definition):
-    http(node, "PUT", "/v1/flags/" + name, definition)
-    http(node, "PUT", "/v1/guards/" + name, {"flags": True, "approvals": 1})
+    node.rest.ask("PUT", "flags/" + name, definition)
+    node.rest.ask("PUT", "guards/" + name, {"flags": True, "approvals": 1})
     assert switch(node, "switch_off", name).json["code"] == "guard_approvals"
     assert switch(node, "disable", name).status == 200
 
@@ -508,29 +492,30 @@ def test_switching_off_cannot_turn_a_guarded_feature_on(node, name, definition):
 @pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
 def test_removing_kill_alone_is_refused_if_the_default_was_replaced(node):
     assert switch(node, "switch_off", "by-hand", value=FLAGS["static"][0]).status == 200
-    answer = http(node, "PUT", "/v1/flags/by-hand", dict(stored(node, "by-hand"), kill=False))
+    answer = node.rest.ask("PUT", "flags/by-hand", dict(stored(node, "by-hand"), kill=False))
     assert "confman flag enable" in answer.json["detail"]
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
 def test_an_inherited_flag_needs_read_in_its_environment():
     with Node() as node:
-        http(node, "PUT", "/v1/environments/prod", {"parent": "default"})
-        http(node, "PUT", "/v1/flags/f", {"percentage": 5})
+        node.rest.ask("PUT", "environments/prod", {"parent": "default"})
+        node.rest.ask("PUT", "flags/f", {"percentage": 5})
         for line in ("role add ops", "user add ann:pw", "user grant-role ann ops",
                      "role grant-permission ops readwrite confman/flag/prod/ --prefix",
                      "user add root:pw", "user grant-role root root", "auth enable"):
-            cli(node, *line.split())
-        assert switch(node, "switch_off", "f", "?environment=prod", "-u", "ann:pw").status == 403
-        cli(node, *"role grant-permission ops read confman/flag/default/f --user root:pw".split())
-        assert switch(node, "switch_off", "f", "?environment=prod", "-u", "ann:pw").status == 200
+            node.cli.must(*line.split())
+        assert switch(node, "switch_off", "f", "?environment=prod", user="ann:pw").status == 403
+        node.cli.must(
+            *"role grant-permission ops read confman/flag/default/f --user root:pw".split())
+        assert switch(node, "switch_off", "f", "?environment=prod", user="ann:pw").status == 200
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
 def test_an_older_cluster_version_disables_the_flag_with_a_warning():
     with Node(args=["--hold-level", "31"]) as node:
-        http(node, "PUT", "/v1/flags/f", {"percentage": 100})
-        assert "release 0.4" in cli(node, "flag", "disable", "f").stderr
+        node.rest.ask("PUT", "flags/f", {"percentage": 100})
+        assert "release 0.4" in node.cli.expect(0, "flag", "disable", "f").stderr
         assert stored(node, "f") == {"percentage": 100, "state": "DISABLED"}
-        cli(node, "flag", "enable", "f")
+        node.cli.must("flag", "enable", "f")
         assert served(node, "f") is True

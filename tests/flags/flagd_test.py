@@ -72,10 +72,7 @@ class FlagdTest(ServerTest):
             self.put(name, flag)
 
     def put(self, name, flag):
-        answer = curl("%s/v1/flags/%s?environment=%s" % (self.node.url, name, self.environment),
-                      "-X", "PUT", "-H", "Content-Type: application/json",
-                      body=json.dumps(flag).encode())
-        self.assertIn(answer.status, (200, 201), answer)
+        self.node.rest.put("flags/%s?environment=%s" % (name, self.environment), flag)
 
     def put_key(self, key, value):
         body = {"key": base64.b64encode(key.encode()).decode(),

@@ -101,20 +101,15 @@ class CommandTest(Commands):
 
 @confman_only
 class AuditTest(Commands):
-    def ask(self, query=""):
-        answer = curl(self.node.url + "/v1/audit" + query)
-        self.assertEqual(answer.status, 200, answer)
-        return answer.json
-
     def keys(self, query):
-        return [i["put"] for i in self.ask(query)["items"]]
+        return [i["put"] for i in self.node.rest.get("audit" + query)["items"]]
 
     def test_each_change_of_a_role_has_a_line(self):
         for key in "ab":
             body = {"permissions": [{"right": "read", "key": key}]}
             Request(self.node.port, "PUT", "/v1/roles/replaced", body).result()
-        lines = [(i["request"], i.get("key")) for i in self.ask()["items"]
-                 if i.get("about_role") == "replaced"]
+        lines = [(i["request"], i.get("key"))
+                 for i in self.node.rest.get("audit")["items"] if i.get("about_role") == "replaced"]
         self.assertEqual(lines[::-1], [
             ("role_add", None), ("role_grant", "a"), ("auth_update", None),
             ("role_revoke", "a"), ("role_grant", "b"), ("auth_update", None)])
@@ -123,7 +118,7 @@ class AuditTest(Commands):
         for i in range(5):
             self.put("k%d" % i, i)
         mine = "confman/config/default/" + self.name()
-        told = self.ask("?limit=3&prefix=" + mine)
+        told = self.node.rest.get("audit?limit=3&prefix=" + mine)
         self.assertEqual([i["put"] for i in told["items"]], [[mine + "k%d" % i] for i in (4, 3, 2)])
         # Pages go on with until: newest first, nothing twice.
         rest = self.keys("?prefix=%s&until=%s" % (mine, told["next_until"]))
@@ -157,7 +152,7 @@ class AuditTest(Commands):
 
     def test_values_are_not_told(self):
         self.put("v", "a-marker")
-        self.assertNotIn("a-marker", json.dumps(self.ask()))
+        self.assertNotIn("a-marker", json.dumps(self.node.rest.get("audit")))
 
     def test_more_than_a_block(self):
         """Lines that lie across the blocks in which the file is read from its end."""
@@ -170,7 +165,7 @@ class AuditTest(Commands):
             answer = curl(self.node.url + "/v1/txn", "-X", "POST",
                           body=json.dumps(changes).encode())
             self.assertEqual(answer.status, 200, answer)
-        told = self.ask("?limit=1000&prefix=" + mine)["items"]
+        told = self.node.rest.get("audit?limit=1000&prefix=" + mine)["items"]
         # The search has waited for the thread that writes the file.
         size = os.path.getsize(self.node.args[1])
         self.assertGreater(size, 300000)
@@ -197,8 +192,8 @@ class AuditTest(Commands):
             for user, limit, wanted in (("rare", 100, 1), ("twin", 7, 30)):
                 found, until, asked = [], "", 0
                 while until is not None and asked < 5:
-                    told = self.ask("?user=%s&limit=%d%s" % (user, limit,
-                                                             until and "&until=" + until))
+                    told = self.node.rest.get("audit?user=%s&limit=%d%s" % (user, limit, until
+                                                                            and "&until=" + until))
                     found += told["items"]
                     until, asked = told.get("next_until"), asked + 1
                 self.assertEqual((len(found), until), (wanted, None))

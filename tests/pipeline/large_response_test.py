@@ -7,7 +7,6 @@ import socket
 import struct
 import time
 import unittest
-import urllib.request
 
 import grpc
 import pytest
@@ -153,13 +152,8 @@ HTTP2 = (http2.PREFACE + http2.frame(http2.SETTINGS, 0, 0) + window(0, 1 << 30) 
 class UnreadResponses(unittest.TestCase):
     """Slow or stalled clients cannot keep the memory of --answer-bytes-max from other clients."""
 
-    def metric(self, name: str) -> float:
-        with urllib.request.urlopen(self.node.url + "/metrics", timeout=SECONDS) as response:
-            lines = response.read().decode().splitlines()
-        return next(float(line.split()[1]) for line in lines if line.startswith(name + " "))
-
     def held(self) -> int:
-        return round(self.metric("confman_answer_bytes") / SIZE)
+        return round(self.node.rest.metric("confman_answer_bytes") / SIZE)
 
     def send(self, request: bytes) -> socket.socket:
         before = self.held()
@@ -203,7 +197,7 @@ class UnreadResponses(unittest.TestCase):
             return self.held() <= 2
         self.assertEqual(self.status("127.0.0.2"), 429)
         wait_until(holds_its_share, SECONDS, "the slow reader holds at most half")
-        self.assertEqual(self.metric("confman_answers_aborted_total"), 3)
+        self.assertEqual(self.node.rest.metric("confman_answers_aborted_total"), 3)
         self.assertEqual([self.status("127.0.0.1"), self.status("127.0.0.2")], [429, 200])
 
     def check(self, threads: int) -> None:
@@ -228,7 +222,7 @@ class UnreadResponses(unittest.TestCase):
 
         def all_are_aborted() -> bool:
             read_slowly()
-            return self.metric("confman_answers_aborted_total") == 3
+            return self.node.rest.metric("confman_answers_aborted_total") == 3
         self.assertFalse(range_succeeds())
         wait_until(range_succeeds, SECONDS, "another client gets a large response")
         wait_until(all_are_aborted, SECONDS, "the unread responses are aborted")

@@ -64,24 +64,15 @@ def etcdctl(node, *args):
                           env=dict(os.environ, ETCDCTL_API="3"), capture_output=True)
 
 
-def cli(node, *args):
-    return subprocess.run([confman_bin(), *args, "--endpoint", node.endpoint], text=True,
-                          capture_output=True, timeout=30)
-
-
 @unittest.skipIf(target() != "confman", "etcd has no quotas of prefixes")
 class QuotaTest(ServerTest):
-    def cli(self, *args, code=0):
-        done = cli(self.node, *args)
-        self.assertEqual(done.returncode, code, done.stdout + done.stderr)
-        return done.stdout + done.stderr
-
     def quota(self, *args):
-        self.cli("quota", "set", "prefix", self.name(), *args)
-        self.addCleanup(self.cli, "quota", "delete", "prefix", self.name())
+        self.node.cli.must("quota", "set", "prefix", self.name(), *args)
+        self.addCleanup(self.node.cli.must, "quota", "delete", "prefix", self.name())
 
     def listed(self, name):
-        quotas = json.loads(self.cli("quota", "list", "--output", "json"))["quotas"]
+        quotas = json.loads(self.node.cli.expect(0, "quota", "list", "--output",
+                                                 "json").output)["quotas"]
         return next((q for q in quotas if name in (q.get("prefix"), q.get("user"))), None)
 
     def put(self, rest, value="v"):
@@ -122,17 +113,17 @@ class QuotaTest(ServerTest):
         with Node() as node:
             node.stop()
             node.start()
-            done = cli(node, "quota", "set", "prefix", "k", "--max-keys", "1")
+            done = node.cli.run("quota", "set", "prefix", "k", "--max-keys", "1")
             self.assertEqual(done.returncode, 0)
-            self.assertEqual(cli(node, "put", "k1", "v").returncode, 0)
+            self.assertEqual(node.cli.run("put", "k1", "v").returncode, 0)
             node.kill()
             node.start()    # from the log
-            self.assertEqual(cli(node, "put", "k2", "v").returncode, 1)
+            self.assertEqual(node.cli.run("put", "k2", "v").returncode, 1)
             node.stop()
             node.start()    # from a checkpoint
-            self.assertEqual(cli(node, "put", "k2", "v").returncode, 1)
-            self.assertEqual(cli(node, "quota", "delete", "prefix", "k").returncode, 0)
-            self.assertEqual(cli(node, "put", "k2", "v").returncode, 0)
+            self.assertEqual(node.cli.run("put", "k2", "v").returncode, 1)
+            self.assertEqual(node.cli.run("quota", "delete", "prefix", "k").returncode, 0)
+            self.assertEqual(node.cli.run("put", "k2", "v").returncode, 0)
 
     def test_rest(self):
         url = self.node.url + "/v1/quotas"
@@ -155,17 +146,17 @@ class QuotaTest(ServerTest):
     def test_words(self):
         for words in (("set",), ("set", "prefix"), ("set", "thing", "x"), ("drop", "prefix", "x"),
                       ("list", "prefix")):
-            self.cli("quota", *words, code=2)
-        said = self.cli("quota", "set", "prefix", "x", code=1)
+            self.node.cli.expect(2, "quota", *words)
+        said = self.node.cli.expect(1, "quota", "set", "prefix", "x").output
         self.assertIn("a quota needs a limit", said)
 
 
 @unittest.skipIf(target() != "confman", "etcd has no such limits")
 class RateTest(ServerTest):
     def set(self, *words):
-        done = cli(self.node, "quota", "set", *words)
+        done = self.node.cli.run("quota", "set", *words)
         self.assertEqual(done.returncode, 0, done.stderr)
-        self.addCleanup(cli, self.node, "quota", "delete", *words[:2])
+        self.addCleanup(self.node.cli.run, "quota", "delete", *words[:2])
 
     def refusal(self, *words):
         """Returns etcdctl's error. Another client uses up the rate, which etcdctl may be too slow
@@ -217,14 +208,14 @@ class RateTest(ServerTest):
 
     def test_the_command_line_mentions_the_quota(self):
         self.set("prefix", self.name(), "--rate", "1")
-        refusal = wait_until(lambda: cli(self.node, "put", self.name("k"), "v").stderr, 60,
+        refusal = wait_until(lambda: self.node.cli.run("put", self.name("k"), "v").stderr, 60,
                              "a write is refused")
         self.assertIn("rate quota", refusal)
 
     def test_user(self):
         self.set("user", "", "--rate", "1")     # who is not known
         self.assertIn("too many requests", self.refusal("get", "k"))
-        done = cli(self.node, "lease", "grant", "60")   # it may have to wait for a token
+        done = self.node.cli.run("lease", "grant", "60")   # it may have to wait for a token
         self.assertEqual(etcdctl(self.node, "endpoint", "status").returncode, 0, done)
 
 
@@ -235,14 +226,14 @@ class LoadTest(unittest.TestCase):
     def test_pending(self):
         with Node(args=("--pending-max", "4")) as node, \
                 grpc.insecure_channel(node.endpoint) as channel:
-            lease = cli(node, "lease", "grant", "60").stdout.split()[1]
+            lease = node.cli.run("lease", "grant", "60").stdout.split()[1]
             put = channel.unary_unary("/etcdserverpb.KV/Put")
             codes = collections.Counter()
             for _ in range(20):
                 calls = [put.future(b"\x0a\x01k") for _ in range(200)]
                 for call in calls:
                     codes[call.code()] += 1
-                self.assertEqual(cli(node, "lease", "keep-alive", lease, "--once").returncode, 0)
+                self.assertEqual(node.cli.run("lease", "keep-alive", lease, "--once").returncode, 0)
                 self.assertEqual(curl(node.url + "/health").json["health"], "true")
                 if len(codes) > 1:
                     break
@@ -250,7 +241,7 @@ class LoadTest(unittest.TestCase):
             self.assertGreater(codes[grpc.StatusCode.RESOURCE_EXHAUSTED], 0)
             self.assertEqual(len(codes), 2, codes)
             self.assertGreater(samples(node.url)["confman_requests_overloaded_total", ""], 0)
-            self.assertEqual(cli(node, "lease", "revoke", lease).returncode, 0)
+            self.assertEqual(node.cli.run("lease", "revoke", lease).returncode, 0)
 
     def test_answers(self):
         with Node(args=("--answer-bytes-max", "20000000")) as node, \
@@ -365,14 +356,14 @@ class AuditTest(unittest.TestCase):
             subprocess.run([confman_bin(), "txn", "--endpoint", node.endpoint], text=True,
                            input='mod("a") > "0"\n\nput b %s\ndel a\n\nput c x\n' % self.SECRET,
                            capture_output=True, timeout=30)
-            cli(node, "quota", "set", "prefix", "b", "--max-keys", "1")
-            cli(node, "put", "b2", "x")
+            node.cli.run("quota", "set", "prefix", "b", "--max-keys", "1")
+            node.cli.run("put", "b2", "x")
             etcdctl(node, "put", "b", "--lease", "77", "x")
             etcdctl(node, "get", "b")
             node.stop()
             lines = self.lines(path)
             node.start()    # goes on in the same file
-            cli(node, "del", "--prefix", "")
+            node.cli.run("del", "--prefix", "")
             node.stop()
             more = self.lines(path)[len(lines):]
             node.start()

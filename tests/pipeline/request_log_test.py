@@ -17,7 +17,7 @@ from lib.command import run
 from lib.discovery import Request, b64
 from lib.etcd_api import Api, pb
 from lib.events import read_until
-from lib.node import Node, confman_bin, confman_only, free_port, wait_until
+from lib.node import Node, confman_only, free_port, wait_until
 from lib.web import curl
 
 GENERATED = r"^[0-9a-f]{32}$"
@@ -182,13 +182,10 @@ class SlowLogTest(unittest.TestCase):
         self.assertGreater(wait_until(omitted, 30, "a count of further requests")[0]["count"], 0)
 
     def test_the_user_is_named(self):
-        def cli(*words):
-            subprocess.run([confman_bin(), *words, "--endpoint", self.node.endpoint], check=True,
-                           capture_output=True, timeout=60)
-        cli("user", "add", "root:hunter2")
-        cli("user", "grant-role", "root", "root")
-        cli("auth", "enable")
-        self.addCleanup(cli, "auth", "disable", "--user", "root:hunter2")
+        self.node.cli.must("user", "add", "root:hunter2")
+        self.node.cli.must("user", "grant-role", "root", "root")
+        self.node.cli.must("auth", "enable")
+        self.addCleanup(self.node.cli.must, "auth", "disable", "--user", "root:hunter2")
         header = "Authorization: Basic " + base64.b64encode(b"root:hunter2").decode()
         self.logged(lambda: curl(self.node.url + "/v1/config/mine", "-H", header),
                     user="root", request="GET /v1/config/mine")

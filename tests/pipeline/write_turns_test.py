@@ -13,6 +13,7 @@ import pytest
 
 from lib.cluster import Cluster, Member
 from lib.discovery import SECONDS, Request, b64
+from lib.http_client import ConsulClient
 from lib.node import free_port, wait_until
 from lib.pipelined import encode, read_answer
 from lib.protocols import Exchange
@@ -25,35 +26,30 @@ serial = itertools.count()
 consul_ports: dict[int, int] = {}
 
 
-def put(port: int, path: str, body: object) -> None:
-    status, answer = Request(port, "PUT", "/v1/" + path, body).result()
-    assert status < 300, (path, answer)
-
-
 def config(member: Member) -> None:
-    put(member.port, "config/plain/%d" % next(serial), {"value": 1})
+    member.rest.put("config/plain/%d" % next(serial), {"value": 1})
 
 
 def reference(member: Member) -> None:
-    put(member.port, "config/url", {"value": "${host}/%d" % next(serial)})
+    member.rest.put("config/url", {"value": "${host}/%d" % next(serial)})
 
 
 def flag(member: Member) -> None:
-    put(member.port, "flags/f", {"variants": {"a": next(serial)}, "defaultVariant": "a"})
+    member.rest.put("flags/f", {"variants": {"a": next(serial)}, "defaultVariant": "a"})
 
 
 def environment(member: Member) -> None:
-    put(member.port, "environments/e%d" % next(serial), {"parent": "default"})
+    member.rest.put("environments/e%d" % next(serial), {"parent": "default"})
 
 
 def secret(member: Member) -> None:
-    put(member.port, "secrets/s", {"data": {"a": str(next(serial))}})
+    member.rest.put("secrets/s", {"data": {"a": str(next(serial))}})
 
 
 def consul_txn(member: Member) -> None:
-    put(consul_ports[member.number], "txn",
-        [{"KV": {"Verb": "set", "Key": "t/a", "Value": b64(str(next(serial)))}},
-         {"KV": {"Verb": "get-tree", "Key": "t/"}}])
+    ConsulClient(consul_ports[member.number]).put(
+        "txn", [{"KV": {"Verb": "set", "Key": "t/a", "Value": b64(str(next(serial)))}},
+                {"KV": {"Verb": "get-tree", "Key": "t/"}}])
 
 
 @pytest.fixture(name="cluster", scope="module")
@@ -67,8 +63,8 @@ def start_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]
         port = consul_ports[member.number] = free_port()
         member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % port]
     with cluster:
-        put(cluster.leader().port, "schemas/port", {"type": "integer"})
-        put(cluster.leader().port, "config/host", {"value": "db"})
+        cluster.leader().rest.put("schemas/port", {"type": "integer"})
+        cluster.leader().rest.put("config/host", {"value": "db"})
         yield cluster
 
 
@@ -192,7 +188,7 @@ def test_a_batch_starts_despite_steady_writers(cluster: Cluster) -> None:
 def test_ordinary_writes_below_the_prefix_do_not_outdate_an_import(cluster: Cluster) -> None:
     """A write of a reference puts the fence key, as an import does."""
     def write(member: Member) -> None:
-        put(member.port, "config/busy/url", {"value": "${host}/%d" % next(serial)})
+        member.rest.put("config/busy/url", {"value": "${host}/%d" % next(serial)})
 
     slow = cluster.followers()[0]
     cluster.delay([slow.number], 15)
@@ -247,7 +243,7 @@ def test_many_raw_writes_under_a_guard_commit(cluster: Cluster) -> None:
     """A raw write of a reference conflicts with every other, whatever its key."""
     slow = cluster.followers()[0]
     cluster.delay([slow.number], 0)
-    put(slow.port, "guards/guarded/", {"refuse_raw": True})
+    slow.rest.put("guards/guarded/", {"refuse_raw": True})
     sent = [Exchange(slow.port, "POST", "/v3/kv/put",
                      dict(key=b64(f"confman/config/default/raw/{i}"), value=b64("${host}")), {},
                      SECONDS) for i in range(300)]

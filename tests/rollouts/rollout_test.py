@@ -118,12 +118,6 @@ class Base(unittest.TestCase):
                    "one program had it, and is back")
         self.assertEqual(self.get()["version"], 1)
 
-    def cli(self, *words, status=0):
-        done = subprocess.run([confman_bin(), *map(str, words), "--endpoint", self.node.endpoint],
-                              capture_output=True, text=True, timeout=SECONDS)
-        self.assertEqual(done.returncode, status, done.stdout + done.stderr)
-        return done.stdout + done.stderr
-
 
 class WavesTest(Base):
     def test_default_waves(self):
@@ -448,8 +442,9 @@ class DoorsTest(Base):
                 self.call("POST", "/v1/rollback?$E", dict(scope, revision=then),
                           "rollout_under_way")
         command = "rollback", then, "app/", "--prefix", "--environment", self.env
-        self.assertIn("rollout %d is changing it" % self.number, self.cli(*command, status=1))
-        self.assertNotIn("warning", self.cli(*command, "--now"))
+        self.assertIn("rollout %d is changing it" % self.number,
+                      self.node.cli.expect(1, *command).output)
+        self.assertNotIn("warning", self.node.cli.expect(0, *command, "--now").output)
         self.until("undone")
 
     def test_a_request_for_the_stored_state_warns(self):
@@ -467,10 +462,10 @@ class DoorsTest(Base):
                            ("rollback?dry_run=draft&", dict(key="app/a", revision=then)),
                            ("rollback?", dict(prefix="app/c", revision=then))):
             self.assertIn(warning, self.call("POST", "/v1/%s$E" % path, body)["warning"])
-        self.assertIn(warning, self.cli("rollback", then, "app/c", "app/d",
-                                        "--environment", self.env))
+        self.assertIn(warning, self.node.cli.expect(0, "rollback", then, "app/c", "app/d",
+                                                    "--environment", self.env).output)
         draft = self.call("POST", "/v1/drafts?$E", dict(changes=[*stored, dict(key="y", value=1)]))
-        self.assertIn(warning, self.cli("draft", "publish", draft["id"]))
+        self.assertIn(warning, self.node.cli.expect(0, "draft", "publish", draft["id"]).output)
         numbers = dict.fromkeys(large, 2)   # a change of type would have a warning of its own
         self.assertNotIn("warning", self.call("POST", "/v1/import?$E&format=json", numbers))
         self.until("held", 1)
@@ -528,7 +523,7 @@ class DoorsTest(Base):
         self.call("PUT", "/v1/flags/f?$E", old)
         # The child's rule fits into a definition once, but not twice.
         child = "large-rule"
-        self.cli("environment", "set", child, "--parent", self.env)
+        self.node.cli.must("environment", "set", child, "--parent", self.env)
         share(child, {"or": [{"==": [{"var": "a"}, i]} for i in range(9000)]})
         self.start(changes=changes, code="rollout_invalid")
         self.call("PUT", "/v1/flags/f?environment=" + child, OFF)
@@ -563,7 +558,8 @@ class DoorsTest(Base):
         self.assertEqual((len(self.users_on()), len(self.users_on(plan="staff"))), (0, 100))
         few, half = (self.wave(n) and self.users_on() for n in (2, 3))
         self.assertTrue(few < half and 3 < len(few) < 20 and 35 < len(half) < 65, (few, half))
-        self.assertEqual(json.loads(self.cli("flag", "get", "f", "--environment", self.env)), OFF)
+        self.assertEqual(json.loads(self.node.cli.expect(0, "flag", "get", "f", "--environment",
+                                                         self.env).output), OFF)
         self.call("PUT", "/v1/flags/f?$E", ON, "rollout_under_way")
         self.assertTrue(self.call("GET", "/v1/flags/f?$E")["staged"])
         self.call("PUT", "/v1/flags/f?$E", dict(OFF, kill=True), if_match=self.headers["etag"])
@@ -579,10 +575,10 @@ class DoorsTest(Base):
             self.call("POST", "/v1/drafts/%d:publish" % draft, dict(at=2 ** 41), "bad_request")
             self.call("POST", "/v1/drafts/%d:publish" % draft, {})
 
-        for end in (lambda: self.cli("flag", "disable", "f", "--environment", self.env),
-                    lambda: self.call("POST", "/v1/txn?$E", [disabled]), publish,
-                    lambda: self.call("POST", "/v1/rollback?$E",
-                                      dict(kind="flag", key="f", version=1))):
+        for end in (lambda: self.node.cli.expect(0, "flag", "disable", "f", "--environment",
+                                                 self.env).output,
+                    lambda: self.call("POST", "/v1/txn?$E", [disabled]), publish, lambda: self.call(
+                        "POST", "/v1/rollback?$E", dict(kind="flag", key="f", version=1))):
             self.call("POST", "/v1/txn?$E", [disabled])
             self.start(changes=[dict(disabled, value=ON)], gates=PERSON, waves=[dict(percent=50)])
             self.wave(1)
@@ -897,36 +893,40 @@ class CommandTest(Base):
         self.put("app/limit", "high", "environment=shared")
         start = ("rollout", "start", "app/limit", "low", "--environment", self.env)
         change = 'app/limit "high" (from shared) -> "low"'
-        self.assertIn(change, self.cli(*start, "--dry-run"))
-        out = self.cli(*start, "--approvals", 1)
+        self.assertIn(change, self.node.cli.expect(0, *start, "--dry-run").output)
+        out = self.node.cli.expect(0, *start, "--approvals", 1).output
         self.assertIn(change, out)
-        self.cli("rollout", "abort", out.split(":")[0])
+        self.node.cli.must("rollout", "abort", out.split(":")[0])
         self.put("app/limit", "later", "environment=shared")
-        self.assertIn(change, self.cli("rollout", "status", out.split(":")[0]))
+        self.assertIn(change,
+                      self.node.cli.expect(0, "rollout", "status", out.split(":")[0]).output)
 
     def test_verbs(self):
         self.fleet(3)
         start = ("rollout", "start", "app/a", "new", "--environment", self.env)
-        self.assertIn("50% of zone b", self.cli(*start, "--waves", "1, 50%@zone=b,zone,ALL",
-                                                "--dry-run"))
-        self.assertIn("is not a wave", self.cli(*start, "--waves", "1x", status=2))
-        self.assertIn("--max", self.cli(*start, "--query", "up", status=2))
-        out = self.cli(*start, "--approvals", 1, "--hook", "deploy", "--query", "up", "--max", 0.5)
+        self.assertIn("50% of zone b", self.node.cli.expect(
+            0, *start, "--waves", "1, 50%@zone=b,zone,ALL", "--dry-run").output)
+        self.assertIn("is not a wave", self.node.cli.expect(2, *start, "--waves", "1x").output)
+        self.assertIn("--max", self.node.cli.expect(2, *start, "--query", "up").output)
+        out = self.node.cli.expect(0, *start, "--approvals", 1, "--hook", "deploy", "--query", "up",
+                                   "--max", 0.5).output
         self.assertIn('app/a "old" -> "new"', out)
         self.number = int(out.split(":")[0])
-        self.cli("rollout", "approve", self.number)
+        self.node.cli.must("rollout", "approve", self.number)
         self.until("going", 1, lambda r: r.get("bake_left_ms"))
-        out = self.cli("rollout", "status", self.number)
+        out = self.node.cli.expect(0, "rollout", "status", self.number).output
         self.assertIn("going in wave 1 of 4; 1 of 3 units have it, 1 run it; baking", out)
         self.assertIn("0 (max 0.5)", out)
-        self.assertEqual(self.cli("rollout", "clients", self.number).count("new\trunning"), 1)
-        self.cli("rollout", "pause", self.number, "lunch")
-        self.assertRegex(self.cli("rollout", "status"), "paused.*lunch")
-        self.cli("rollout", "resume", self.number)
-        self.assertIn("--now", self.cli("config", "set", *start[2:], status=1))
-        self.cli("config", "set", *start[2:], "--now")
-        self.assertIn("undone", self.cli("rollout", "status", self.number, "--wait", status=1))
-        self.assertIn("needs an ID", self.cli("rollout", "status", "--wait", status=2))
+        self.assertEqual(self.node.cli.expect(0, "rollout", "clients",
+                                              self.number).output.count("new\trunning"), 1)
+        self.node.cli.must("rollout", "pause", self.number, "lunch")
+        self.assertRegex(self.node.cli.expect(0, "rollout", "status").output, "paused.*lunch")
+        self.node.cli.must("rollout", "resume", self.number)
+        self.assertIn("--now", self.node.cli.expect(1, "config", "set", *start[2:]).output)
+        self.node.cli.must("config", "set", *start[2:], "--now")
+        self.assertIn("undone",
+                      self.node.cli.expect(1, "rollout", "status", self.number, "--wait").output)
+        self.assertIn("needs an ID", self.node.cli.expect(2, "rollout", "status", "--wait").output)
 
     def test_confman_run(self):
         """Only programs that use the key count, also through a reference. One that fails with the

@@ -24,14 +24,9 @@ def run(*command):
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
 
-def metric(node, name):
-    lines = curl(node.url + "/metrics").body.decode().splitlines()
-    return next(float(line.split()[1]) for line in lines if line.startswith(name + " "))
-
-
 def await_backups(node, more):
-    count = metric(node, "confman_backups_total") + more
-    wait_until(lambda: metric(node, "confman_backups_total") >= count, SECONDS, "backups")
+    count = node.rest.metric("confman_backups_total") + more
+    wait_until(lambda: node.rest.metric("confman_backups_total") >= count, SECONDS, "backups")
 
 
 @confman_only
@@ -98,30 +93,31 @@ class BackupTest(unittest.TestCase):
             part = os.path.join(node.data, "checkpoint.part")
             wait_until(lambda: os.path.exists(part), SECONDS, "a checkpoint begins")
             # At this rate, the checkpoint takes 30 s. It outlasts the time to the alarm.
-            wait_until(lambda: metric(node, "confman_backup_overdue"), SECONDS, "the alarm")
-            self.assertEqual((os.path.exists(part), metric(node, "confman_backups_total")),
+            wait_until(lambda: node.rest.metric("confman_backup_overdue"), SECONDS, "the alarm")
+            self.assertEqual((os.path.exists(part), node.rest.metric("confman_backups_total")),
                              (True, 0))
             self.assertEqual(node.stop(), 0, node.log_tail())
 
     def test_next_leader_goes_by_the_folder(self):
         newest = "confman_backup_newest_timestamp_seconds"
         with Cluster(3, args=self.args("3600")) as cluster:
-            taken = wait_until(lambda: metric(cluster.leader(), newest), SECONDS, "a backup")
+            taken = wait_until(lambda: cluster.leader().rest.metric(newest), SECONDS, "a backup")
             cluster.leader().stop()
-            wait_until(lambda: metric(cluster.leader(), newest) == taken, SECONDS, "it has looked")
+            wait_until(lambda: cluster.leader().rest.metric(newest) == taken, SECONDS,
+                       "it has looked")
         self.assertEqual(len(self.files()), 1)
 
     def test_alarm_ends_by_itself(self):
         blocker = os.path.dirname(self.folder)
         open(blocker, "wb").close()
         with Node(args=self.args("1")) as node:
-            wait_until(lambda: metric(node, "confman_backup_overdue"), SECONDS, "the alarm")
+            wait_until(lambda: node.rest.metric("confman_backup_overdue"), SECONDS, "the alarm")
             ready = curl(node.url + "/health/ready")
             self.assertEqual((ready.status, b"backup: overdue" in ready.body), (200, True))
             self.assertIn("Not a directory", node.log_tail())
             os.remove(blocker)
             await_backups(node, 1)
-            wait_until(lambda: not metric(node, "confman_backup_overdue"), SECONDS, "its end")
+            wait_until(lambda: not node.rest.metric("confman_backup_overdue"), SECONDS, "its end")
 
     def test_backups_leave_space_for_the_member(self):
         mount = ["mount", "-t", "tmpfs", "-o", "size=400m", "tmpfs", self.top]
@@ -134,7 +130,7 @@ class BackupTest(unittest.TestCase):
 
         with Node(args=self.args("3600") + ["--data-dir", self.top + "/data"]) as node:
             first = wait_until(lambda: glob.glob(self.folder + "/*.snap"), SECONDS, "a backup")[0]
-            wait_until(lambda: metric(node, "confman_backups_total"), SECONDS, "its end")
+            wait_until(lambda: node.rest.metric("confman_backups_total"), SECONDS, "its end")
             old = first.rsplit("-", 1)[0] + "-20200101T000000Z.snap"
             leave_100_mib(old)
             wait_until(lambda: self.files() == [first], SECONDS, "the old backup makes way")
@@ -142,10 +138,10 @@ class BackupTest(unittest.TestCase):
             os.rename(first, old)
             leave_100_mib(self.top + "/other")
             node.start()
-            wait_until(lambda: metric(node, "confman_backup_overdue"), SECONDS, "the alarm")
+            wait_until(lambda: node.rest.metric("confman_backup_overdue"), SECONDS, "the alarm")
             self.assertIn("move backup-dir to another disk", node.log_tail())
             self.assertEqual(self.files(), [old])
-            self.assertGreater(metric(node, "confman_backups_failed_total"), 0)
+            self.assertGreater(node.rest.metric("confman_backups_failed_total"), 0)
 
 
 def put_secret(node, path):

@@ -28,16 +28,13 @@ FILL_SECONDS = 300  # Filling a log segment takes dozens of large requests.
 MISSING = dict(key=b64("x" * 1000000))
 
 
-def ask(member, method, path, body=None, **headers):
-    return Exchange(member.port, method, path, body, headers, SECONDS).read()
-
-
 def evaluate(member, **headers):
-    return ask(member, "POST", "/ofrep/v1/evaluate/flags/checkout", dict(context={}), **headers)
+    return member.rest.ask("POST", "/ofrep/v1/evaluate/flags/checkout", dict(context={}),
+                           headers=headers)
 
 
 def login(member):
-    answer = ask(member, "POST", "/v1/login", dict(user="root", password="secret"))
+    answer = member.rest.ask("POST", "login", dict(user="root", password="secret"))
     return dict(Authorization="Bearer " + answer.json["token"])
 
 
@@ -72,10 +69,10 @@ class SmallStore(unittest.TestCase):
                             timeout=SECONDS)
             self.assertLess(cluster.leader().status(SECONDS).dbSize, 2 << 20)
             for _ in range(10):
-                last = ask(cluster.leader(), "PUT", "/v1/keys/k", bytes(1 << 19))
+                last = cluster.leader().rest.ask("PUT", "keys/k", bytes(1 << 19))
             self.assertEqual(last.status, 507)
             for m in cluster.members.values():
-                ask(m, "GET", "/v1/config?consistency=linearizable")
+                m.rest.ask("GET", "config?consistency=linearizable")
                 self.assertEqual(m.metrics()["confman_nospace"], 1)
 
 
@@ -86,7 +83,7 @@ class SlowCheckpoint(unittest.TestCase):
 
     def fill(self, member):
         for key in range(17):
-            ask(member, "PUT", "/v1/keys/k%d" % key, os.urandom(1 << 20))
+            member.rest.ask("PUT", "keys/k%d" % key, os.urandom(1 << 20))
 
     def test_a_new_member_catches_up(self):
         with Cluster(1, args=self.ARGS) as cluster:
@@ -97,7 +94,7 @@ class SlowCheckpoint(unittest.TestCase):
                        "--peer", new.peer)
             self.assertEqual(done.returncode, 0, done.stderr)
             new.start().wait_ready()
-            self.assertEqual(ask(new, "GET", "/v1/keys/k16").status, 200)
+            self.assertEqual(new.rest.ask("GET", "keys/k16").status, 200)
 
     @pytest.mark.check
     @isolated
@@ -141,10 +138,10 @@ class FullDisks(unittest.TestCase):
             m.small_disk, m.data = True, m.folder + "/disk/data"
         self.cluster = self.enterContext(cluster)
         for name in ("checkout", "search"):
-            self.assertEqual(ask(cluster.leader(), "PUT", "/v1/flags/" + name, FLAG).status, 201)
+            self.assertEqual(cluster.leader().rest.ask("PUT", "flags/" + name, FLAG).status, 201)
 
     def switch_off(self, member, name):
-        answer = ask(member, "PUT", "/v1/flags/" + name, dict(FLAG, state="DISABLED"))
+        answer = member.rest.ask("PUT", "flags/" + name, dict(FLAG, state="DISABLED"))
         self.assertEqual(answer.status, 200, answer.body)
 
     def all_disks_are_full(self):
@@ -154,11 +151,11 @@ class FullDisks(unittest.TestCase):
             resize(m, FULL)
         await_metric([leader, *followers], "confman_nospace", 1)
         for m in (leader, *followers):
-            self.assertEqual(ask(m, "PUT", "/v1/keys/k", b"v").status, 507)
-            self.assertEqual(ask(m, "POST", "/v1/register", dict(service="a", port=80)).status, 507)
-            self.assertEqual(ask(m, "GET", "/health").json["reason"], "ALARM NOSPACE")
-            await_event(lambda m=m: ask(m, "PUT", "/v1/config/a?dry_run=true",
-                                        dict(value=1)).status == 507, "a dry run is refused")
+            self.assertEqual(m.rest.ask("PUT", "keys/k", b"v").status, 507)
+            self.assertEqual(m.rest.ask("POST", "register", dict(service="a", port=80)).status, 507)
+            self.assertEqual(m.rest.ask("GET", "/health").json["reason"], "ALARM NOSPACE")
+            await_event(lambda m=m: m.rest.ask("PUT", "config/a?dry_run=true",
+                                               dict(value=1)).status == 507, "a dry run is refused")
         resize(leader, FULL)
         time.sleep(4)  # nothing must happen; a handover would take two seconds
         self.assertNotIn("the disk is full: transferring", leader.log())
@@ -168,11 +165,11 @@ class FullDisks(unittest.TestCase):
 
     def the_leader_hands_over(self, full):
         await_event(lambda: self.cluster.leader() is not full, "a member with space leads")
-        await_event(lambda: ask(self.cluster.leader(), "PUT", "/v1/keys/k", b"v").status < 300,
+        await_event(lambda: self.cluster.leader().rest.ask("PUT", "keys/k", b"v").status < 300,
                     "writes work")
-        await_event(lambda: ask(full, "PUT", "/v1/keys/k", b"v").status < 300,
+        await_event(lambda: full.rest.ask("PUT", "keys/k", b"v").status < 300,
                     "the full follower forwards writes")
-        report = ask(full, "GET", "/v1/doctor").body
+        report = full.rest.ask("GET", "doctor").body
         self.assertIn(b"has no space", report)
         self.assertIn(b'"writable":true', report)
 
@@ -182,28 +179,28 @@ class FullDisks(unittest.TestCase):
         self.addCleanup(stream.close)
         self.assertEqual(stream.answer.status, 200)
         for _ in range(145):
-            self.assertLess(ask(leader, "PUT", "/v1/keys/k", bytes(1 << 20)).status, 300)
+            self.assertLess(leader.rest.ask("PUT", "keys/k", bytes(1 << 20)).status, 300)
         self.switch_off(leader, "checkout")
         await_event(lambda: not full.ready(), "the full member is not ready")
-        page = ask(full, "GET", "/health/ready").body.decode()
+        page = full.rest.ask("GET", "/health/ready").body.decode()
         print(page)
         self.assertIn("has stopped following", page)
         applied = [m.status(SECONDS).raftAppliedIndex for m in (leader, full)]
         self.assertIn("lag: %d\n" % (applied[0] - applied[1]), page)
         self.assertEqual(full.metrics()["confman_stalled"], 1)
-        self.assertEqual(ask(full, "POST", "/v3/kv/deleterange", dict(key="aw==")).status, 503)
-        self.assertEqual(ask(leader, "GET", "/v1/keys/k").status, 200)
-        for answer in (evaluate(full), *(ask(full, "GET", path) for path in (
+        self.assertEqual(full.rest.ask("POST", "/v3/kv/deleterange", dict(key="aw==")).status, 503)
+        self.assertEqual(leader.rest.ask("GET", "keys/k").status, 200)
+        for answer in (evaluate(full), *(full.rest.ask("GET", path) for path in (
                 "/v1/flags/checkout", "/v1/config", "/v1/config?consistency=linearizable",
-                "/v1/search?q=checkout", "/v1/timeline",
-                "/spring/shop/default", "/v1/watch?prefix=shop/", "/readyz", "/health"))):
+                "/v1/search?q=checkout", "/v1/timeline", "/spring/shop/default",
+                "/v1/watch?prefix=shop/", "/readyz", "/health"))):
             self.assertEqual(answer.status, 503, answer.body)
-        self.assertIn(b"has stopped following", ask(full, "GET", "/v1/doctor").body)
+        self.assertIn(b"has stopped following", full.rest.ask("GET", "doctor").body)
         while stream.next():
             pass
         for path in ("/livez", "/v1/status", "/v1/services", "/v1/search?kind=service",
                      "/v1/flags/checkout?max_staleness_ms=3600000"):
-            self.assertEqual(ask(full, "GET", path).status, 200, path)
+            self.assertEqual(full.rest.ask("GET", path).status, 200, path)
 
     def the_command_line_knows_of_the_stall(self, full):
         leader = self.cluster.leader()
@@ -234,11 +231,11 @@ class FullDisks(unittest.TestCase):
             self.assertNotEqual(done.returncode, 0)
             self.assertIn("unhealthy cluster", done.stderr)
         self.assertIn("(%s) is stalled" % full.name, done.stderr)
-        self.assertLess(ask(leader, "PUT", "/v1/keys/k", b"v").status, 300)
+        self.assertLess(leader.rest.ask("PUT", "keys/k", b"v").status, 300)
 
     def a_heartbeat_needs_no_disk(self, full, instance):
         full.fill_disk()
-        self.assertEqual(ask(full, "POST", "/v1/heartbeat", dict(instance_id=instance)).status, 204)
+        self.assertEqual(full.rest.ask("POST", "heartbeat", dict(instance_id=instance)).status, 204)
         full.free_disk()
 
     def a_restart_does_not_hide_the_stall(self, full):
@@ -251,29 +248,29 @@ class FullDisks(unittest.TestCase):
 
     def a_newer_token_is_refused_without_a_wait(self, full, headers):
         request = Exchange(full.port, "GET", "/v1/services", None, headers, SECONDS)
-        ask(full, "GET", "/livez")
+        full.rest.ask("GET", "/livez")
         resize(full, ROOMY)  # A request that waited would now succeed.
         self.assertEqual(request.read().status, 503)
 
     def the_leader_cannot_commit(self, full, instance):
         leader = self.cluster.leader()
         other = next(m for m in self.cluster.members.values() if m not in (leader, full))
-        ask(leader, "POST", "/v3/lease/grant", dict(ID=1, TTL=3))
+        leader.rest.ask("POST", "/v3/lease/grant", dict(ID=1, TTL=3))
         other.kill()
         await_metric([leader], "confman_nospace", 1)
-        answer = ask(leader, "POST", "/v1/register", dict(service="late", port=80))
+        answer = leader.rest.ask("POST", "register", dict(service="late", port=80))
         self.assertLess(answer.status, 300, answer.body)
         await_metric([leader], "confman_stalled", 1)  # The lease's expiry is not committed.
-        self.assertIn(b"timed out", ask(leader, "POST", "/v3/lease/keepalive", dict(ID=1)).body)
+        self.assertIn(b"timed out", leader.rest.ask("POST", "/v3/lease/keepalive", dict(ID=1)).body)
         self.assertEqual(evaluate(leader).status, 200)
         self.a_heartbeat_needs_no_disk(full, instance)
         other.start().wait_ready()
-        await_event(lambda: b'"port"' in ask(other, "GET", "/v1/services/late").body,
+        await_event(lambda: b'"port"' in other.rest.ask("GET", "services/late").body,
                     "the provisional registration is committed")
 
     def repeat_until_refused(self, member, path, bodies):
         for body in bodies:
-            answer = ask(member, "POST", path, body)
+            answer = member.rest.ask("POST", path, body)
             if answer.status != 200:
                 break
         self.assertIn(b"database space exceeded", answer.body)
@@ -284,11 +281,11 @@ class FullDisks(unittest.TestCase):
         leader, followers = self.cluster.leader(), self.cluster.followers()
         keys, padding = ["k%03d" % i for i in range(150)], "x" * 1000000
         for key in keys:
-            ask(leader, "PUT", "/v1/keys/" + key, b"v")
-        ask(leader, "POST", "/v3/lease/grant", dict(ID=1, TTL=600))
-        ask(leader, "POST", "/v3/auth/role/add", dict(name="r"))
+            leader.rest.ask("PUT", "keys/" + key, b"v")
+        leader.rest.ask("POST", "/v3/lease/grant", dict(ID=1, TTL=600))
+        leader.rest.ask("POST", "/v3/auth/role/add", dict(name="r"))
         for _ in range(10):  # A checkpoint must not fit, or it would free the old log.
-            ask(leader, "PUT", "/v1/keys/large", os.urandom(1 << 20))
+            leader.rest.ask("PUT", "keys/large", os.urandom(1 << 20))
         missing = [MISSING] * 150
         existing = (dict(success=[dict(request_delete_range=dict(
             key=b64(key), range_end=b64(key + padding)))]) for key in keys)
@@ -297,9 +294,9 @@ class FullDisks(unittest.TestCase):
         for m in followers:
             resize(m, FULL)
         await_metric([leader], "confman_nospace", 1)
-        await_event(lambda: ask(followers[0], "POST", "/v3/kv/deleterange", MISSING).status != 200
-                    and not any(map(spares, followers)), "the followers run short of log",
-                    FILL_SECONDS)
+        await_event(
+            lambda: followers[0].rest.ask("POST", "/v3/kv/deleterange", MISSING).status != 200
+            and not any(map(spares, followers)), "the followers run short of log", FILL_SECONDS)
         self.switch_off(followers[0], "search")
         await_event(lambda: spares(leader), "the leader has a new spare")
         # A restart must not renew the allowance for deletes.
@@ -316,12 +313,12 @@ class FullDisks(unittest.TestCase):
         leader = self.cluster.leader()
         self.repeat_until_refused(leader, "/v3/kv/deleterange", missing)
         self.repeat_until_refused(leader, "/v3/kv/txn", existing)
-        self.assertEqual(ask(leader, "GET", "/v1/keys/k000").status, 404)
+        self.assertEqual(leader.rest.ask("GET", "keys/k000").status, 404)
         self.assertGreater(leader.metrics()["confman_log_left_bytes"], 31 << 20)
         self.repeat_until_refused(leader, "/v3/lease/revoke", [dict(ID=2)])
         for path, body in (("lease/revoke", dict(ID=1)), ("kv/compaction", dict(revision=9)),
                            ("auth/role/delete", dict(role="r"))):
-            self.assertEqual(ask(leader, "POST", "/v3/" + path, body).status, 200, path)
+            self.assertEqual(leader.rest.ask("POST", "/v3/" + path, body).status, 200, path)
         self.switch_off(leader, "checkout")
 
     @isolated
@@ -333,9 +330,9 @@ class FullDisks(unittest.TestCase):
             resize(m, FULL)
         await_metric([leader], "confman_nospace", 1)
         for _ in range(110):
-            wait_until(lambda: ask(leader, "POST", "/v3/kv/deleterange", MISSING).status == 200,
+            wait_until(lambda: leader.rest.ask("POST", "/v3/kv/deleterange", MISSING).status == 200,
                        SECONDS, "the delete is accepted")
-        self.assertEqual(ask(leader, "PUT", "/v1/keys/k", b"v").status, 507)
+        self.assertEqual(leader.rest.ask("PUT", "keys/k", b"v").status, 507)
         self.switch_off(leader, "checkout")
 
     @isolated
@@ -348,7 +345,7 @@ class FullDisks(unittest.TestCase):
             self.cluster.etcdctl(*words.split())
         headers = login(leader)
         for _ in range(140):
-            ask(leader, "PUT", "/v1/keys/k", bytes(1000000), **headers)
+            leader.rest.ask("PUT", "keys/k", bytes(1000000), headers=headers)
         await_metric([full], "confman_stalled", 1)
         self.a_restart_does_not_hide_the_stall(full)
         self.a_newer_token_is_refused_without_a_wait(full, login(leader))
@@ -361,14 +358,14 @@ class FullDisks(unittest.TestCase):
         resize(full, FULL)
         full.fill_disk()
         for _ in range(135):
-            ask(leader, "PUT", "/v1/keys/k", bytes(1000000))
+            leader.rest.ask("PUT", "keys/k", bytes(1000000))
         for m in (other, full, leader):
             m.kill()
         # The full member has space for its vote, but not for the next entry.
         for m in (full, leader):
             m.start()
         await_metric([self.cluster.leader()], "confman_nospace", 1)
-        self.assertEqual(ask(leader, "GET", "/v1/config?consistency=linearizable").status, 504)
+        self.assertEqual(leader.rest.ask("GET", "config?consistency=linearizable").status, 504)
         await_metric([leader], "confman_stalled", 1)
 
     @isolated
@@ -379,7 +376,7 @@ class FullDisks(unittest.TestCase):
         await_event(lambda: all(map(spares, members)), "the logs are allocated")
         # It misses the quota, and so cannot lead. A kill could lose the new cluster version too.
         alone.stop()
-        quota = ask(others[1], "PUT", "/v1/quotas/prefix/confman/service/", dict(max_bytes=1))
+        quota = others[1].rest.ask("PUT", "quotas/prefix/confman/service/", dict(max_bytes=1))
         self.assertLess(quota.status, 300, quota.body)
         for m in others:
             m.kill()
@@ -397,24 +394,24 @@ class FullDisks(unittest.TestCase):
                         "the registration is accepted")
 
         def passing(service):
-            return [b'"port"' in ask(m, "GET", "/v1/services/" + service).body for m in members]
+            return [b'"port"' in m.rest.ask("GET", "services/" + service).body for m in members]
 
         register("probed", TCP="%s:%d" % listener.getsockname(), Interval="1s")
         register("dies", TTL="2s")
-        leaves = ask(alone, "POST", "/v1/register", dict(service="leaves", port=80, ttl_s=600))
-        self.assertIn(b'"port"', ask(alone, "GET", "/v1/services/dies").body)
+        leaves = alone.rest.ask("POST", "register", dict(service="leaves", port=80, ttl_s=600))
+        self.assertIn(b'"port"', alone.rest.ask("GET", "services/dies").body)
         for m in others:
             m.start()
         for m in others:
             m.wait_ready()
         await_event(lambda: all(passing("probed") + passing("leaves")), "all members list them")
         listener.close()
-        gone = ask(others[0], "POST", "/v1/deregister",
-                   dict(instance_id=leaves.json["instance_id"]))
+        gone = others[0].rest.ask("POST", "deregister",
+                                  dict(instance_id=leaves.json["instance_id"]))
         self.assertLess(gone.status, 300, gone.body)
         for name in ("leaves", "probed", "dies"):
             await_event(lambda name=name: not any(passing(name)), "no member lists " + name)
-        self.assertEqual(ask(alone, "PUT", "/v1/keys/k", b"v").status, 507)
+        self.assertEqual(alone.rest.ask("PUT", "keys/k", b"v").status, 507)
 
     @isolated
     def test_the_audit_log_keeps_only_whole_lines(self):
@@ -423,7 +420,7 @@ class FullDisks(unittest.TestCase):
         self.addCleanup(subprocess.run, ["umount", folder], check=True)
         with Cluster(1, args=("--audit-log", folder + "/log")) as cluster:
             member = cluster.leader()
-            await_event(lambda: ask(member, "PUT", "/v1/keys/k", b"v").status < 300
+            await_event(lambda: member.rest.ask("PUT", "keys/k", b"v").status < 300
                         and member.metrics()["confman_audit_dropped_total"], "the disk is full")
             member.stop()
         with open(folder + "/log", encoding="utf-8") as log:
@@ -433,14 +430,14 @@ class FullDisks(unittest.TestCase):
     def test_full_disks(self):
         self.start()
         full = self.cluster.leader()
-        instance = ask(full, "POST", "/v1/register", dict(service="web", port=80, ttl_s=600))
+        instance = full.rest.ask("POST", "register", dict(service="web", port=80, ttl_s=600))
         self.all_disks_are_full()
         self.the_leader_hands_over(full)
         self.the_follower_stalls(full)
         self.the_command_line_knows_of_the_stall(full)
         self.changes_that_need_the_stalled_member_are_refused(full)
         heartbeat = dict(instance_id=instance.json["instance_id"])
-        self.assertEqual(ask(full, "POST", "/v1/heartbeat", heartbeat).status, 503)
+        self.assertEqual(full.rest.ask("POST", "heartbeat", heartbeat).status, 503)
         self.the_leader_cannot_commit(full, instance.json["instance_id"])
         resize(full, ROOMY)
         await_event(full.ready, "the member is ready again")
@@ -453,7 +450,7 @@ class FullDisks(unittest.TestCase):
         cluster = self.enterContext(Cluster(1))
         leader = cluster.leader()
         for key in range(12):
-            ask(leader, "PUT", "/v1/keys/k%d" % key, os.urandom(1 << 20))
+            leader.rest.ask("PUT", "keys/k%d" % key, os.urandom(1 << 20))
         leader.stop()  # after a restart, the leader has only a checkpoint to send
         leader.start().wait_ready()
         cluster.small_disks = True
@@ -472,4 +469,4 @@ class FullDisks(unittest.TestCase):
         await_event(lambda: "it needs 13 MiB" in new.log(), "the download is not repeated")
         resize(new, ROOMY)
         new.wait_ready()
-        self.assertLess(ask(new, "PUT", "/v1/keys/k", b"v").status, 300)
+        self.assertLess(new.rest.ask("PUT", "keys/k", b"v").status, 300)

@@ -17,53 +17,49 @@ pytestmark = pytest.mark.cluster
 SECONDS = 60
 
 
-def ask(member, method, path, body=None):
-    return Exchange(member.port, method, path, body, {}, SECONDS).read()
-
-
 @pytest.mark.check
 @confman_only
 class HungDisk(unittest.TestCase):
     def test_the_leader_stops_serving_and_hands_over(self):
         cluster = self.enterContext(Cluster(3))
         leader, follower = cluster.leader(), cluster.followers()[0]
-        self.assertEqual(ask(leader, "PUT", "/v1/config/a", dict(value=1)).status, 201)
+        self.assertEqual(leader.rest.ask("PUT", "config/a", dict(value=1)).status, 201)
         with hung_disk(leader):
-            self.assertEqual(ask(follower, "PUT", "/v1/config/a", dict(value=2)).status, 200)
+            self.assertEqual(follower.rest.ask("PUT", "config/a", dict(value=2)).status, 200)
             wait_until(lambda: not leader.ready(), SECONDS, "the member is not ready")
-            wait_until(lambda: ask(leader, "GET", "/v1/config/a").status == 503, SECONDS,
+            wait_until(lambda: leader.rest.ask("GET", "config/a").status == 503, SECONDS,
                        "the member refuses reads")
             wait_until(lambda: not leader.metrics()["etcd_server_is_leader"], SECONDS,
                        "another member leads")
         wait_until(leader.ready, SECONDS, "the member is ready again")
-        wait_until(lambda: ask(leader, "GET", "/v1/config/a").json.get("value") == 2, SECONDS,
+        wait_until(lambda: leader.rest.ask("GET", "config/a").json.get("value") == 2, SECONDS,
                    "it serves the new value")
 
     def test_a_lease_that_the_leader_has_not_applied_is_not_reported_as_expired(self):
         def ttl(lease):
-            answer = ask(follower, "POST", "/v3/lease/timetolive", dict(ID=lease))
+            answer = follower.rest.ask("POST", "/v3/lease/timetolive", dict(ID=lease))
             return answer.status == 200 and int(answer.json["TTL"])  # The leader may change.
 
         cluster = self.enterContext(Cluster(3))
         leader, follower = cluster.leader(), cluster.followers()[0]
-        self.assertEqual(ask(leader, "PUT", "/v1/config/a", dict(value=1)).status, 201)
+        self.assertEqual(leader.rest.ask("PUT", "config/a", dict(value=1)).status, 201)
         with hung_disk(leader):
-            granted = ask(follower, "POST", "/v3/lease/grant", dict(ID=7, TTL=3600))
+            granted = follower.rest.ask("POST", "/v3/lease/grant", dict(ID=7, TTL=3600))
             self.assertEqual(granted.status, 200)
             self.assertIn(wait_until(lambda: ttl(7), SECONDS, "a TTL"), range(1, 3700))
             self.assertEqual(wait_until(lambda: ttl(8), SECONDS, "a TTL"), -1)
 
     def test_a_lease_does_not_expire_while_its_renewal_waits_for_the_leaders_disk(self):
         def leases():
-            answer = ask(follower, "POST", "/v3/lease/leases", {})
+            answer = follower.rest.ask("POST", "/v3/lease/leases", {})
             return answer.status == 200 and [x["ID"] for x in answer.json.get("leases", [])]
 
         cluster = self.enterContext(Cluster(3))
         leader, follower = cluster.leader(), cluster.followers()[0]
         for lease in 7, 8:
-            ask(leader, "POST", "/v3/lease/grant", dict(ID=lease, TTL=4))
+            leader.rest.ask("POST", "/v3/lease/grant", dict(ID=lease, TTL=4))
         with hung_disk(leader):
-            self.assertEqual(ask(follower, "PUT", "/v1/config/a", dict(value=1)).status, 201)
+            self.assertEqual(follower.rest.ask("PUT", "config/a", dict(value=1)).status, 201)
             renewal = Exchange(follower.port, "POST", "/v3/lease/keepalive", dict(ID=7), {},
                                SECONDS)
             wait_until(lambda: leases() == ["7"], SECONDS, "only the other lease expires")
@@ -71,10 +67,10 @@ class HungDisk(unittest.TestCase):
 
     def test_a_stalled_follower_refuses_registry_writes_while_the_others_have_a_quorum(self):
         def register(member, name, **more):
-            return ask(member, "POST", "/v1/register", dict(service=name, id=name, port=80, **more))
+            return member.rest.ask("POST", "register", dict(service=name, id=name, port=80, **more))
 
         def passing(name):
-            return bool(ask(leader, "GET", "/v1/services/" + name).json)
+            return bool(leader.rest.ask("GET", "services/" + name).json)
 
         def only_the_failing_instance_has_expired():
             for body in alive, dict(failing, status="critical"):
@@ -94,7 +90,7 @@ class HungDisk(unittest.TestCase):
             dict(instance_id=register(stalled, name, ttl_s=ttl).json["instance_id"])
             for name, ttl in (("web", 60), ("alive", 4), ("failing", 5)))
         with hung_disk(stalled):
-            self.assertEqual(ask(leader, "POST", "/v1/deregister", web).status, 204)
+            self.assertEqual(leader.rest.ask("POST", "deregister", web).status, 204)
             new = dict(instance_id=register(leader, "new", ttl_s=60).json["instance_id"])
             # After this change, the stalled member's writes of the instance fail their compares.
             register(leader, "failing", ttl_s=5, tags=["changed"])
@@ -104,7 +100,7 @@ class HungDisk(unittest.TestCase):
                             ("POST", "/v1/deregister", new), ("PUT", "/eureka/apps/WEB/web"),
                             ("PUT", "/eureka/apps/PLAIN/plain"), ("DELETE", "/eureka/apps/NEW/new"),
                             ("DELETE", "/eureka/apps/WEB/web/status")):
-                self.assertEqual(ask(stalled, *request).status, 503, request)
+                self.assertEqual(stalled.rest.ask(*request).status, 503, request)
             for name in "web", "late":
                 self.assertEqual(register(stalled, name, ttl_s=60).status, 503)
             for path in ("check/pass/service:web", "service/deregister/new",

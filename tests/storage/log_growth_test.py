@@ -12,7 +12,7 @@ import pytest
 
 from lib.isolated import isolated
 from lib.node import Node, confman_bin, confman_only, free_port, wait_until
-from lib.protocols import Exchange, b64
+from lib.protocols import b64
 
 MIB, SECONDS = 1 << 20, 60
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
@@ -34,15 +34,12 @@ class NewNode(Node):
     def await_sizes(self, *sizes):
         wait_until(lambda: self.sizes() == list(sizes), SECONDS, "the files have %s MiB" % (sizes,))
 
-    def ask(self, method, path, body=None):
-        return Exchange(self.port, method, path, body, {}, SECONDS).read()
-
     def log_left_bytes(self):
-        metrics = self.ask("GET", "/metrics").body
+        metrics = self.rest.ask("GET", "/metrics").body
         return float(metrics.split(b"\nconfman_log_left_bytes ")[1].split()[0])
 
     def put(self, key, size):
-        return self.ask("PUT", "/v1/keys/" + key, bytes(size)).status
+        return self.rest.ask("PUT", "keys/" + key, bytes(size)).status
 
 
 @confman_only
@@ -59,7 +56,7 @@ class LogGrowth(unittest.TestCase):
                 node.start()
                 self.assertEqual(node.sizes(), list(sizes))
             for i in range(1, written + 1):
-                self.assertEqual(node.ask("GET", "/v1/keys/k%d" % i).body, bytes(MIB))
+                self.assertEqual(node.rest.ask("GET", "keys/k%d" % i).body, bytes(MIB))
 
     def test_the_checkpoint_after_a_crash_covers_the_replayed_log(self):
         def is_large(path):
@@ -94,7 +91,7 @@ class LogGrowth(unittest.TestCase):
             self.assertEqual(node.put("k", 9 * MIB), 201)
             node.await_sizes(8, 16, 32)
             node.kill()
-            self.assertEqual(len(node.start().ask("GET", "/v1/keys/k").body), 9 * MIB)
+            self.assertEqual(len(node.start().rest.ask("GET", "keys/k").body), 9 * MIB)
 
     def test_an_added_member_brings_the_full_size(self):
         with NewNode(args=["--listen-peers", "127.0.0.1:%d" % free_port()]) as node:
@@ -118,14 +115,14 @@ class LogGrowth(unittest.TestCase):
         return node, disk
 
     def delete_and_recover(self, node):
-        self.assertLess(node.ask("DELETE", "/v1/keys/k").status, 300)
-        revision = json.loads(node.ask("GET", "/v1/status").body)["revision"]
+        self.assertLess(node.rest.ask("DELETE", "keys/k").status, 300)
+        revision = json.loads(node.rest.ask("GET", "status").body)["revision"]
         subprocess.run([confman_bin(), "compact", str(revision), "--physical",
                         "--endpoint", node.endpoint], check=True, timeout=SECONDS)
         wait_until(lambda: node.put("again", 1) == 201, SECONDS, "writes resume")
         node.kill()
         node.start()
-        self.assertEqual([node.ask("GET", "/v1/keys/" + key).status
+        self.assertEqual([node.rest.ask("GET", "keys/" + key).status
                           for key in ("kept", "k", "again")], [200, 404, 200])
 
     @pytest.mark.check
@@ -165,8 +162,8 @@ class LogGrowth(unittest.TestCase):
             subprocess.run(["mount", "-o", "remount,size=135m", disk], check=True)
             wait_until(lambda: node.put("k", 1) == 507, SECONDS, "the disk is full")
             for _ in range(135):
-                wait_until(lambda: node.ask("POST", "/v3/kv/deleterange", missing).status == 200,
-                           SECONDS, "the delete is accepted")
+                wait_until(lambda: node.rest.ask("POST", "/v3/kv/deleterange", missing).status
+                           == 200, SECONDS, "the delete is accepted")
             self.assertEqual(node.put("k", 1), 507)
 
     @pytest.mark.check
@@ -177,18 +174,18 @@ class LogGrowth(unittest.TestCase):
         instance = dict(service="shop", id="one", port=80)
         with node:
             node.await_sizes(8, 8)
-            self.assertEqual(node.ask("PUT", "/v1/flags/checkout", FLAG).status, 201)
-            self.assertLess(node.ask("POST", "/v1/register", instance).status, 300)
+            self.assertEqual(node.rest.ask("PUT", "flags/checkout", FLAG).status, 201)
+            self.assertLess(node.rest.ask("POST", "register", instance).status, 300)
             for _ in range(7):
                 self.assertLess(node.put("k", MIB), 300)
             subprocess.run(["mount", "-o", "remount,size=17m", disk], check=True)
-            wait_until(lambda: b"\nconfman_nospace 1\n" in node.ask("GET", "/metrics").body,
+            wait_until(lambda: b"\nconfman_nospace 1\n" in node.rest.ask("GET", "/metrics").body,
                        SECONDS, "the disk counts as full")
             for accepted in range(3000):
-                answer = node.ask("POST", "/v1/register", dict(instance, port=81 + accepted))
+                answer = node.rest.ask("POST", "register", dict(instance, port=81 + accepted))
                 if answer.status >= 300:
                     break
             self.assertEqual(answer.status, 507, answer.body)
             self.assertTrue(100 < accepted < 2000, accepted)  # 7 of 9 MiB, at 4 KiB each
-            answer = node.ask("PUT", "/v1/flags/checkout", dict(FLAG, state="DISABLED"))
+            answer = node.rest.ask("PUT", "flags/checkout", dict(FLAG, state="DISABLED"))
             self.assertEqual(answer.status, 200, answer.body)

@@ -17,7 +17,7 @@ from lib.cluster import Cluster
 from lib.etcd_api import pb
 from lib.node import Node, confman_only, target, wait_until
 from lib.users import PASSWORD, Users
-from lib.web import Answer, curl
+from lib.web import curl
 
 VALUE = b"the last write " * 1000
 LAST_INDEX = "confman_raft_last_index"
@@ -115,19 +115,14 @@ class RestartWithoutQuorumTest(unittest.TestCase):
         self.cluster = self.enterContext(Cluster(2, args=ARGS))
         self.member, self.other = self.cluster.leader(), self.cluster.followers()[0]
         Users(self.member.endpoint)
-        self.ask("PUT", ACCOUNT, {"roles": ["root"]})
-        self.key = self.ask("POST", ACCOUNT + "?action=key", {}).json["key"]
-
-    def ask(self, method: str, path: str, body: object = None, key: str = "") -> Answer:
-        login = ("-H", "Authorization: Bearer " + key) if key else ("-u", "root:" + PASSWORD)
-        return curl("http://%s/v1/%s" % (self.member.endpoint, path), "-X", method, *login,
-                    "-H", "Content-Type: application/json",
-                    body=None if body is None else json.dumps(body).encode())
+        self.root = self.member.rest.using(user="root:" + PASSWORD)
+        self.root.ask("PUT", ACCOUNT, {"roles": ["root"]})
+        self.key = self.root.ask("POST", ACCOUNT + "?action=key", {}).json["key"]
 
     def restart_alone(self) -> None:
         def serves() -> bool:
-            with contextlib.suppress(subprocess.CalledProcessError):  # starting
-                return self.ask("GET", "services").status == 200
+            with contextlib.suppress(OSError, http.client.HTTPException):  # starting
+                return self.root.ask("GET", "services").status == 200
             return False
 
         self.other.kill()
@@ -138,16 +133,17 @@ class RestartWithoutQuorumTest(unittest.TestCase):
         wait_until(serves, 30, "the member answers lookups")
 
     def test_a_revoked_key_stays_revoked(self) -> None:
-        new = self.ask("POST", ACCOUNT + "?action=rotate", {"grace_s": 0}).json["key"]
-        self.ask("PUT", "config/a", {"value": 1})
+        new = self.root.ask("POST", ACCOUNT + "?action=rotate", {"grace_s": 0}).json["key"]
+        self.root.ask("PUT", "config/a", {"value": 1})
         self.restart_alone()
-        self.assertEqual(self.ask("GET", "config/a", key=self.key).status, 401)
-        self.assertEqual(self.ask("GET", "config/a", key=new).json["value"], 1)
+        self.assertEqual(self.member.rest.ask("GET", "config/a", token=self.key).status, 401)
+        self.assertEqual(self.member.rest.ask("GET", "config/a", token=new).json["value"], 1)
 
     def test_an_auth_command_that_changes_nothing(self) -> None:
-        self.assertEqual(self.ask("PUT", ACCOUNT, {"roles": ["root"]}).status, 200)
+        self.assertEqual(self.root.ask("PUT", ACCOUNT, {"roles": ["root"]}).status, 200)
         self.restart_alone()
-        answer = self.ask("POST", "register", {"service": "web", "port": 80}, self.key)
+        answer = self.member.rest.ask("POST", "register", {"service": "web", "port": 80},
+                                      token=self.key)
         self.assertEqual(answer.status, 200)
 
 
