@@ -239,44 +239,40 @@ static bool responds_with_404(const struct options *o, struct buf *path)
     return missing;
 }
 
-static const char *explain_failed_catch_up(int http, struct span response, struct arena *arena)
+struct catch_up door_catch_up(struct client *c, const char *route, struct arena *arena)
 {
     char why[JSONR_WHY_MAX];
+    struct span response = SPAN_NONE;
+    struct catch_up result = { .answered = true };
     json_t *problem;
+    bool muted = cli_mute_errors(true);
+    int status = client_http(c, "GET", arena_format(arena, "%s?consistency=home", route), SPAN_NONE,
+                             &response);
+    cli_mute_errors(muted);
+    if (status == EXIT_UNREACHABLE)
+        return (struct catch_up){ .why_stale = "the check for the latest writes got no response" };
     /* The home region answers 401 if it has authentication enabled and this region does not. */
+    int http = client_http_status(c);
     if (http < 500 && http != 401 && http != 409 && http != 429)
-        return NULL;
+        return result;
     if (jsonr_read(response, &problem, why) != ERR_OK)
         problem = NULL;
     const char *detail = jsonr_get_string(problem, "detail");
-    const char *message =
-        err_from_code(jsonr_get_string(problem, "code")) == ERR_REGION_UNREACHABLE
+    enum err e = err_from_code(jsonr_get_string(problem, "code"));
+    result.rate_limited = e == ERR_RATE_LIMITED;
+    result.why_stale =
+        e == ERR_REGION_UNREACHABLE
             ? "the home region is unavailable"
             : arena_format(arena, "the check for the latest writes failed (HTTP %d%s%s)", http,
                            *detail ? ": " : "", detail);
     json_decref(problem);
-    return message;
-}
-
-/* The route is exempt from rate limits, and exists in every release that supports regions. Only the
- * session token matters, which a 403 or 404 carries too. */
-bool door_catch_up(struct client *c, struct arena *arena, const char **why_stale)
-{
-    struct span response = SPAN_NONE;
-    bool muted = cli_mute_errors(true);
-    bool answered = client_http(c, "GET", "/v1/roles/root?consistency=home", SPAN_NONE,
-                                &response) != EXIT_UNREACHABLE;
-    cli_mute_errors(muted);
-    *why_stale = answered ? explain_failed_catch_up(client_http_status(c), response, arena)
-                          : "the check for the latest writes got no response";
-    return answered;
+    return result;
 }
 
 static void try_to_catch_up(const struct options *o)
 {
     struct options brief = optional_home_read(o);
     struct arena arena;
-    const char *why_stale;
     brief.consistency = NULL;
     bool muted = cli_mute_errors(true);
     struct client *c = client_open(&brief);
@@ -284,7 +280,7 @@ static void try_to_catch_up(const struct options *o)
     if (!c)
         return;
     arena_open(&arena, &cli_heap);
-    door_catch_up(c, &arena, &why_stale);
+    door_catch_up(c, "/v1/roles/root", &arena); /* This route is exempt from rate limits. */
     arena_close(&arena);
     client_close(c);
 }

@@ -47,11 +47,15 @@ json_t *door_try_latest(const struct options *o, struct buf *path);
 /* Sends one GET of a polling loop. Prints no error, and returns NULL on failure. Sets
  * *credential_is_invalid if the server has refused the password or token permanently. */
 json_t *door_poll(const struct options *o, struct buf *path, bool *credential_is_invalid);
-/* Makes later reads wait for all writes that the home region has acknowledged, by fetching its
- * session token. A cluster that is not a region sends no token. The client must have the option
- * `quiet`, and no consistency level. Prints nothing. Sets *why_stale to NULL, or to the reason why
- * this region's data may be stale. Returns false if no response arrived. */
-bool door_catch_up(struct client *c, struct arena *arena, const char **why_stale);
+struct catch_up {
+    bool answered, rate_limited;
+    const char *why_stale; /* the reason why this region's data may be stale, or NULL */
+};
+/* Makes later reads wait for all writes that the home region has acknowledged. It reads `route`
+ * there only for the session token, which a 403 or 404 carries too. A cluster that is not a region
+ * sends no token. The client must have the option `quiet`, and no consistency level. Prints
+ * nothing. */
+struct catch_up door_catch_up(struct client *c, const char *route, struct arena *arena);
 /* True if a GET request ends with status 404. This region may be behind the home region, so a 404
  * is confirmed by catching up and repeating the request. If the home region is unreachable, the
  * first 404 decides. Prints nothing. */

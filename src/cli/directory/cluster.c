@@ -96,6 +96,7 @@ static int get_path(struct directory_command *r, const char *text, const struct 
  * cannot tell which those are, sets *why_stale instead. */
 int directory_catch_up_with_home_region(struct directory_command *r, const char **why_stale)
 {
+    static const char route[] = "/v1/environments/default";
     const struct jdoc *answer;
     *why_stale = NULL;
     if (has_chosen_consistency(r))
@@ -103,10 +104,16 @@ int directory_catch_up_with_home_region(struct directory_command *r, const char 
     int status = connect_once(r) ? client_log_in(r->client) : EXIT_UNREACHABLE;
     if (status != EXIT_DONE)
         return status;
-    if (!door_catch_up(r->client, r->arena, why_stale))
+    struct catch_up home = door_catch_up(r->client, route, r->arena);
+    for (int i = 0; home.rate_limited && i < RATE_RETRIES; i++) {
+        directory_sleep_before_retry();
+        home = door_catch_up(r->client, route, r->arena);
+    }
+    if (!home.answered)
         directory_disconnect(r);
+    *why_stale = home.why_stale;
     if (!*why_stale && cli_get_session_token(&r->options)[0]) {
-        if (get_path(r, "/v1/environments/default", &answer) == EXIT_UNREACHABLE)
+        if (get_path(r, route, &answer) == EXIT_UNREACHABLE)
             return EXIT_UNREACHABLE;
         if (span_is(r->error_code, err_code(ERR_SESSION_NOT_READY)))
             return cli_error(EXIT_UNREACHABLE,
