@@ -195,7 +195,7 @@ static enum err read_segment_size(const struct storage *s, const char *path, uin
 }
 
 /* Keeps one spare and renames it to number 1, so that the numbers that the threads assign next are
- * unused. A directory without a log also keeps a spare of the disk thread, for its first segment. */
+ * unused. A directory without a log also keeps a spare of the disk thread for its first segment. */
 static enum err tidy_spares(struct storage *s)
 {
     char path[PATH_BYTES], first[PATH_BYTES];
