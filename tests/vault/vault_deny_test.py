@@ -348,3 +348,36 @@ class DenyTest(unittest.TestCase):
         self.assertIn("Vault's API only",
                       self.root.ask("PUT", "sys/policy/staff", body)[1]["warnings"][0])
         self.assertEqual(self.root.ask("PUT", "sys/policy/no-role", body), (204, {}))
+
+
+@confman_only
+class OrderOfRefusalsTest(unittest.TestCase):
+    """The user "ann" may read app/ and nothing else, through Vault's API and through REST."""
+
+    def setUp(self):
+        self.root = root = Confman()
+        self.addCleanup(root.close)
+        root.native("PUT", "roles/reader",
+                    grants=[dict(namespace="secret", prefix="app/", verbs=["reveal"])])
+        root.native("PUT", "users/ann", roles=["reader"])
+        root.native("POST", "users/ann?action=password", password="pw")
+        self.ann = root.login("userpass/login/ann", password="pw")
+
+    def rest(self, method, path, body=None):
+        return Client(self.root.node.port).ask(method, "secrets/%s?namespace=secret" % path, body,
+                                               {"Authorization": "Bearer " + self.ann.token})
+
+    def test_a_denial_counts_against_the_rate_limit_only_in_rest(self):
+        self.assertEqual(self.rest("GET", "other")[0], 403)
+        self.root.native("PUT", "quotas/user/ann", rate=1, burst=1)
+        self.assertEqual({self.ann.ask("GET", "secret/data/other")[0] for _ in range(10)}, {403})
+        self.assertEqual(self.ann.ask("GET", OPEN)[0], 404)
+        wait_until(lambda: self.rest("GET", "other")[0] == 429, 30, "the rate limit")
+
+    def test_the_corrupt_alarm_and_denials(self):
+        self.assertEqual(self.rest("PUT", "app/a", dict(data={}))[0], 403)
+        self.root.native("POST", "/v3/maintenance/alarm", alarm="CORRUPT", memberID="1",
+                         action="ACTIVATE")
+        self.assertIn("corrupt cluster", str(self.ann.ask("GET", "secret/data/other")))
+        self.assertEqual(self.rest("GET", "other")[0], 403)
+        self.assertIn("corrupt cluster", str(self.rest("PUT", "app/a", dict(data={}))))

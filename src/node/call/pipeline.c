@@ -208,7 +208,8 @@ static bool counts_against_prefix(const struct call_request *request, struct cal
                                kv_prefix_end(item.key, &n->turn), &n->turn, &part);
 }
 
-enum err call_apply_rate_limits(struct call_request *request)
+/* Counts the call once, however often it runs. */
+static enum err call_apply_rate_limits(struct call_request *request)
 {
     struct call *call = request->call;
     if (call->admitted)

@@ -279,9 +279,6 @@ void call_yield(struct call_request *request);
  * read index or for its commit. */
 void call_resume(struct call_request *request);
 
-/* Applies the rate limits to a request that was exempt from them. Fails with ERR_RATE_LIMITED or
- * ERR_TOO_MANY_REQUESTS. */
-enum err call_apply_rate_limits(struct call_request *request) MUST_CHECK;
 /* Charges the write `r` to the rate limits of its key prefixes. Use it if the keys were not yet
  * known when the request was admitted. Fails with ERR_RATE_LIMITED.
  *

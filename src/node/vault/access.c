@@ -106,7 +106,7 @@ static enum err authenticate(struct vault_work *w)
                                 .path = SPAN("auth/confman"),
                                 .origin = w->origin };
     t->display = t->user.len ? t->user : SPAN("anonymous");
-    return enabled ? auth_login(auth_of(w), r.author, r.auth_revision) : ERR_OK;
+    return call_reauthorize_kv_request(w->call, &r);
 }
 
 /* Returns the user name under which the token appears in the audit log and in quotas. */
