@@ -1044,3 +1044,21 @@ class TlsTest(unittest.TestCase):
             "GET", "agent/checks").get("a", {}).get("Status") == "passing", SECONDS, "it passes")
         status, text = doubting.call("GET", "catalog/nodes")
         self.assertEqual((status, "certificate" in text), (500, True), text)
+
+    def test_checks_keep_their_cas_if_the_file_becomes_unusable(self):
+        node = consul_node(tls=True)
+        self.addCleanup(node.close)
+        node.start()
+        files = {"a.json": {"check": {"name": "a", "http": node.url + "/health", "interval": "1s",
+                                      "status": "passing"}}}
+        agent = Agent("https://localhost:%d" % node.consul_port, files=files)
+        self.addCleanup(agent.close)
+        ca_file = shutil.copy(node.cert, agent.folder)
+        agent.args = ["--cacert", node.cert, "--check-cacert", ca_file]
+        agent.start()
+        wait_until(lambda: agent.metric("check_runs_total") > 1, SECONDS, "the check has run")
+        os.replace(agent.write("broken", "no certificate"), ca_file)
+        agent.wait_for_log("checks keep their earlier CA certificates")
+        runs = agent.metric("check_runs_total")
+        wait_until(lambda: agent.metric("check_runs_total") > runs + 1, SECONDS, "it runs again")
+        self.assertNotIn("is critical", agent.log())

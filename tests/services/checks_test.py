@@ -222,6 +222,21 @@ class ProbeTest(unittest.TestCase):
         rpc.server.stop(None)
         deaf.close()
 
+    def test_cas_stay_if_their_file_becomes_unusable(self):
+        ca_file = shutil.copy(self.certificate[0], self.folder + "/ca")
+        self.node = consul_node(args=["--probe-ca-file", ca_file])
+        self.addCleanup(self.node.close)
+        self.node.start()
+        port = Service(self.certificate).server_address[1]
+        self.register("early", port, HTTP="https://localhost:%d/ready" % port)
+        self.until("early", "passing")
+        with open(self.folder + "/broken", "w", encoding="utf-8") as broken:
+            broken.write("no certificate")
+        os.replace(broken.name, ca_file)
+        self.register("late", port, HTTP="https://localhost:%d/ready" % port)
+        self.until("late", "passing")
+        wait_until(lambda: "keep their earlier CA" in self.node.log_tail(), SOON, "it is logged")
+
     def test_failures_in_a_row(self):
         service = Service()
         self.register("often", service.server_address[1], FailuresBeforeCritical=3,
