@@ -71,6 +71,8 @@ size_t admit_get_stream_queue_limit_bytes(const struct node *n);
 /* True if the stream may be sent an update now. Every push stream must call this before it builds
  * one, and try again later if the result is false. */
 bool admit_stream_has_space(struct call *call);
+/* Frees call->push, which admit_stream_has_space has made. */
+void admit_free_stream(struct call *call);
 /* Like admit_stream_has_space, but also needs the queue to be half empty, so that a lagging stream
  * does not pause and resume for every message. Includes admit_stream_is_within_iteration_budget. */
 bool admit_stream_has_drained(struct call *call);

@@ -22,6 +22,14 @@ enum { STREAM_DRAIN_S = 60 };
  * once for each of them. */
 enum { WATCH_ITERATION_BYTES = 16 << 20, SUBSCRIPTION_ITERATION_BYTES = 128 << 20 };
 
+/* The accounting of one push stream's send queue. It is not in the call's arena, which many streams
+ * never need. */
+struct push_queue {
+    size_t peak_bytes; /* the most bytes in the queue since it was empty */
+    /* Seconds that the queue has had unsent data while the member was short of memory. */
+    unsigned undrained_s;
+};
+
 /* True if the send queues use at most `percent` of --queue-bytes-max.
  *
  * The queues' size is estimated as all network memory minus non_queue_bytes, the part that serves
@@ -50,12 +58,19 @@ size_t admit_get_stream_queue_limit_bytes(const struct node *n)
 inline bool admit_stream_has_space(struct call *call)
 {
     size_t queued = call_queued_bytes(call), limit = admit_get_stream_queue_limit_bytes(call->node);
-    if (!call->pushes)
-        call->pushes = call->conn->pushes = true;
+    if (!call->push) {
+        call->push = mem_zero(&call->node->mem.pool.alloc, sizeof(*call->push));
+        call->conn->pushes = true;
+    }
     if (!queued)
-        call->queue_peak_bytes = call->undrained_s = 0;
+        *call->push = (struct push_queue){ 0 };
     return queued < limit &&
            (limit > 1 || queues_are_below(call->node->state.serve, percent_for(call)));
+}
+
+void admit_free_stream(struct call *call)
+{
+    mem_free(&call->node->mem.pool.alloc, call->push, sizeof(*call->push));
 }
 
 inline void admit_count_stream_bytes_toward_iteration_limit(struct call *call, size_t bytes)
@@ -106,8 +121,8 @@ static size_t own_queued_bytes(const struct call *call)
 inline void admit_record_stream_send_queue_size(struct call *call)
 {
     size_t queued = own_queued_bytes(call);
-    if (queued > call->queue_peak_bytes)
-        call->queue_peak_bytes = queued;
+    if (queued > call->push->peak_bytes)
+        call->push->peak_bytes = queued;
 }
 
 /* Returns the memory that a push stream's send queue holds. A queue releases no memory until it is
@@ -115,14 +130,14 @@ inline void admit_record_stream_send_queue_size(struct call *call)
  * size. The queue may still hold that memory after its call has ended. */
 static size_t held_by_call(const struct call *call)
 {
-    return call->pushes && call->conn && own_queued_bytes(call) ? call->queue_peak_bytes : 0;
+    return call->push && call->conn && own_queued_bytes(call) ? call->push->peak_bytes : 0;
 }
 
 /* Returns the unsent bytes that push streams have moved from their own queues to their connection's
  * output buffer. */
 static size_t held_by_conn(const struct conn *c)
 {
-    return c->pushes && !(c->call && c->call->pushes) ? net_conn_unsent_bytes(&c->net) : 0;
+    return c->pushes && !(c->call && c->call->push) ? net_conn_unsent_bytes(&c->net) : 0;
 }
 
 static size_t held_by_all(const struct serve *s)
@@ -145,7 +160,7 @@ static void abort_unread_streams(struct serve *s)
         if (!held_by_call(call))
             continue;
         enum net_eviction evict =
-            ++call->undrained_s > STREAM_DRAIN_S ? NET_EVICT_UNSENT : NET_EVICT_STALLED;
+            ++call->push->undrained_s > STREAM_DRAIN_S ? NET_EVICT_UNSENT : NET_EVICT_STALLED;
         if (call->stream)
             net_stream_evict_if_slow_reader(call->stream, evict);
         else

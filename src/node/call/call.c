@@ -52,6 +52,8 @@ static void call_free(struct call *call)
     CHECK(call->work == &call->handler && call->waiter.waiting == 0 && !call->conn);
     if (call_gateway(call))
         call_gateway_free(call);
+    if (call->push)
+        admit_free_stream(call);
     if (call->preparsed)
         net_release_preparsed_request(call->preparsed);
     arena_close(&call->arena);
@@ -167,7 +169,7 @@ inline void call_message_end(struct call *call)
         call_gateway_message_end(call);
     else if (call->stream)
         net_grpc_end_message(call->stream);
-    if (call->pushes)
+    if (call->push)
         admit_record_stream_send_queue_size(call);
 }
 
@@ -469,7 +471,7 @@ void call_write_text(struct call *call, struct span text)
         net_stream_write(call->stream, text, false);
     else
         net_send_chunk_or_ws_message(&call->conn->net, text, SPAN_NONE);
-    if (call->pushes)
+    if (call->push)
         admit_record_stream_send_queue_size(call);
 }
 
@@ -481,7 +483,7 @@ bool call_is_websocket(const struct call *call)
 void call_send_websocket_text(struct call *call, struct span head, struct span tail)
 {
     net_send_chunk_or_ws_message(&call->conn->net, head, tail);
-    if (call->pushes)
+    if (call->push)
         admit_record_stream_send_queue_size(call);
 }
 

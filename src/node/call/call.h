@@ -79,13 +79,10 @@ struct call {
     /* The HTTP request. Over HTTP/2 it is a copy in the call's arena, and the request body is
      * collected in `body`. */
     struct http_request http;
-    struct buf body; /* the REST request body, or buffered gRPC messages */
-    bool begun;      /* the response headers have been sent */
-    bool ended;      /* the response is complete */
-    bool pushes;     /* the call is a push stream; admit_stream.c limits its send queue */
-    /* Seconds that this push stream has had unsent data while the member was short of memory. Reset
-     * when its send queue is empty. */
-    uint8_t undrained_s;
+    struct buf body;         /* the REST request body, or buffered gRPC messages */
+    bool begun;              /* the response headers have been sent */
+    bool ended;              /* the response is complete */
+    struct push_queue *push; /* NULL unless the call is a push stream (admit_stream.c) */
     bool input_over;
     bool asked;    /* a request message has been received */
     bool proposed; /* a write was submitted and may still be committed */
@@ -115,7 +112,6 @@ struct call {
     uint32_t standing_place;     /* 1-based index in the list of long-lived calls; 0 if absent */
     struct reservation reserved; /* for a large response */
     size_t copied_bytes;         /* bytes of stored values that the pending write copies */
-    size_t queue_peak_bytes;     /* most bytes in a push stream's queue since it was empty */
     int64_t retry_ms;            /* delay to suggest before a retry; 0 for none */
     int64_t began_ms;            /* start time of a gRPC call, for metrics */
     struct loop_timer deadline;  /* fires at the gRPC client's timeout */

@@ -21,7 +21,7 @@ void call_send_grpc_with_deferred_encoding(struct call *call, const struct defer
     call->node->metrics.methods[call->method->number].sent++;
     net_grpc_send_deferred_message(call->stream, !call->begun, message);
     call->begun = true;
-    if (call->pushes)
+    if (call->push)
         admit_record_stream_send_queue_size(call);
 }
 
