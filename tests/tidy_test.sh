@@ -10,7 +10,7 @@ failed=0
 for folder in tests tools contrib web .ci src/base src/core src/node/params src/node/server; do
     mkdir -p "$copy/$folder"
 done
-cp tools/tidy.sh tools/layers tools/pure tools/pipeline_exceptions "$copy/tools/"
+cp tools/tidy.sh tools/layers tools/pure tools/pipeline_* "$copy/tools/"
 cp src/base/span.[ch] "$copy/src/base/"
 empty=$copy/empty.o
 gcc -c -x c -o "$empty" /dev/null
@@ -67,14 +67,28 @@ mkdir -p "$copy/src/core/broken" && echo 'int x;' >"$copy/src/core/broken/broken
 refuses 'a folder nobody knows' 'folder core/broken has no line in tools/layers'
 
 protocol=$copy/src/node/server/notes.c
-printf '    %s\n' 'machine_permits(m, r);' 'admit_request(call, r);' \
+printf '    %s\n' 'machine_permits(m, r);' 'limit_take(limits, user);' \
     'replica_propose(n, r, &call->waiter, 0);' >"$protocol"
 refuses 'a permission check of its own' 'notes.c:1: machine_permits bypasses the request pipeline'
-refuses 'a rate limit of its own' 'notes.c:2: admit_request bypasses'
+refuses 'a rate limit of its own' 'notes.c:2: limit_take bypasses'
 refuses 'a proposal of its own' 'notes.c:3: replica_propose bypasses'
-echo 'server/notes.c limit_take' >>"$copy/tools/pipeline_exceptions"
-refuses 'an exception that is not needed' 'remove src/node/server/notes.c limit_take'
-rm "$protocol"
+echo 'server/notes.c auth_may' >>"$copy/tools/pipeline_exceptions"
+refuses 'an exception that is not needed' 'remove src/node/server/notes.c auth_may'
+# function_calling HEAD STATEMENT
+function_calling() { printf '%s\n{\n    %s\n}\n' "$1" "$2"; }
+mkdir -p "$copy/src/node/call/rest"
+{
+    function_calling 'static bool ask(void)' 'return machine_permits(m, r);'
+    function_calling 'bool call_new_check(void)' 'return ask();'
+    function_calling 'void call_submit(void)' 'call_new_check();'
+    function_calling 'void call_new_wait(void)' 'call_submit();'
+} >"$copy/src/node/call/new.c"
+function_calling 'bool rest_new_check(void)' 'call_new_check();' >"$copy/src/node/call/rest/new.c"
+printf '    %s\n' 'call_new_check();' '.resume = call_new_wait,' 'rest_new_check();' >"$protocol"
+refuses 'a wrapper of a step' 'notes.c:1: call_new_check bypasses'
+refuses 'a wrapper of an entry point, as a callback' 'notes.c:2: call_new_wait bypasses'
+refuses 'a wrapper in an API below node/call' 'notes.c:3: rest_new_check bypasses'
+rm -r "$protocol" "$copy/src/node/call"
 
 broken '#include <time.h>' 'long broken_now(void);' 'long broken_now(void)' '{' \
     '    return time(NULL);' '}'

@@ -178,28 +178,8 @@ check complexity
 
 # 9. Only the request pipeline checks permissions, applies rate limits, and waits for a read index
 # or proposes on behalf of a call. tools/pipeline_exceptions lists the files that still do so.
-grep -E '^src/node/.*\.c$' "$work/src" |
-    grep -vE '_(test|fuzz)\.c$|^src/node/call/(pipeline|dispatch|authorize|admit)\.c$' |
-    xargs awk '
-    function found(name,  key) {
-        key = FILENAME " " name; used[key] = 1
-        if (!(key in allowed))
-            print FILENAME ":" FNR ": " name " bypasses the request pipeline; see pipeline.h"
-    }
-    BEGIN {
-        while ((getline line < "tools/pipeline_exceptions") > 0)
-            if (split(line, w, " ") >= 2 && line !~ /^#/) allowed["src/node/" w[1] " " w[2]] = w[1]
-        steps = "machine_permits|auth_(may|admin|login)|limit_take"
-        steps = steps "|admit_(request|key_access|check_rate_limit)"
-        steps = "(" steps "|call_propose)\\("
-    }
-    { seen[FILENAME] = 1 }
-    /^[ \t]/ && match($0, steps) { found(substr($0, RSTART, RLENGTH - 1)) }
-    /call->waiter/ && match($0, /(replica_propose(_planned)?|forward_await_read_index)\(/) {
-        found(substr($0, RSTART, RLENGTH - 1)) }
-    END { for (key in allowed) if (("src/node/" allowed[key]) in seen && !(key in used))
-        print "tools/pipeline_exceptions: remove " key ", which is no longer needed" }' \
-    /dev/null >"$work/out"
+grep -E '^src/node/.*\.c$' "$work/src" | grep -vE '_(test|fuzz)\.c$' |
+    xargs awk -f tools/pipeline_rule.awk /dev/null | sort >"$work/out"
 check pipeline
 
 echo "$passed passed, $failed failed"
