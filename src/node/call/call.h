@@ -82,7 +82,7 @@ struct call {
     struct buf body;         /* the REST request body, or buffered gRPC messages */
     bool begun;              /* the response headers have been sent */
     bool ended;              /* the response is complete */
-    struct push_queue *push; /* NULL unless the call is a push stream (admit_stream.c) */
+    struct push_queue *push; /* NULL unless this is a push stream; see admit_stream.c */
     bool input_over;
     bool asked;    /* a request message has been received */
     bool proposed; /* a write was submitted and may still be committed */
