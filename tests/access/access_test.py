@@ -328,28 +328,21 @@ class AccessTest(unittest.TestCase):
         self.ask_of("POST", "login", {"user": "nobody", "password": "wrong"}, 401)
 
     def test_cli(self):
-        def cli(*args, code=0):
-            done = subprocess.run([confman_bin(), *args, "--endpoint", self.node.endpoint,
-                                   "--user", "root:root!"], capture_output=True, timeout=30)
-            self.assertEqual(done.returncode, code, done)
-        cli("role", "grant", "cli", "a/", "--environment", "prod", "--verbs", "read,write")
-        cli("role", "grant", "cli", "--namespace", "n", "--verbs", "reveal")
+        cli = self.node.cli.using(user="root:root!")
+        cli.must("role", "grant", "cli", "a/", "--environment", "prod", "--verbs", "read,write")
+        cli.must("role", "grant", "cli", "--namespace", "n", "--verbs", "reveal")
         self.assertEqual(self.ask("GET", "roles/cli")["grants"], [
             {"environment": "prod", "prefix": "a/", "verbs": ["read", "write"]},
             {"namespace": "n", "prefix": "", "verbs": ["reveal"]}])
-        cli("role", "revoke", "cli", "--namespace", "n", "--verbs", "reveal")
-        cli("role", "revoke", "cli", "a/", "--environment", "prod", "--verbs", "read,write")
+        cli.must("role", "revoke", "cli", "--namespace", "n", "--verbs", "reveal")
+        cli.must("role", "revoke", "cli", "a/", "--environment", "prod", "--verbs", "read,write")
         self.assertEqual(self.ask("GET", "roles/cli")["grants"], [])
-        cli("role", "grant", "cli", "--namespace", "n", "--verbs", "read", code=1)
-        cli("role", "grant", "cli", "--verbs", "read", code=2)
+        cli.expect(1, "role", "grant", "cli", "--namespace", "n", "--verbs", "read")
+        cli.expect(2, "role", "grant", "cli", "--verbs", "read")
 
     def test_cli_of_service_accounts(self):
         def cli(*args, code=0):
-            done = subprocess.run([confman_bin(), "service-account", *args, "--endpoint",
-                                   self.node.endpoint, "--user", "root:root!"], text=True,
-                                  capture_output=True, timeout=30)
-            self.assertEqual(done.returncode, code, done)
-            return done.stdout
+            return self.node.cli.expect(code, "service-account", *args, user="root:root!").stdout
         self.assertEqual(cli("set", "robot", "--roles", "dev"), "OK\n")
         key = cli("key", "add", "robot", "--key-ttl", "600").strip()
         self.assertRegex(key, "^cmk_robot_[0-9a-f]{8}_")

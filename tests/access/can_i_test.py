@@ -1,5 +1,4 @@
 """`confman auth can-i` and GET /v1/can-i agree with what the real requests do."""
-import http.client
 import itertools
 import json
 import unittest
@@ -8,8 +7,8 @@ from urllib.parse import urlencode
 import pytest
 
 from lib.command import run
+from lib.http_client import Http, b64
 from lib.node import confman_only, free_port
-from lib.protocols import b64
 from lib.vault import vault_node
 
 CONFIG_VERBS = ("read", "propose", "approve", "put", "delete", "publish", "write", "admin")
@@ -81,19 +80,11 @@ class CanI(unittest.TestCase):
 
     @classmethod
     def send(cls, user, method, path, body=None, port=None):
-        token = cls.tokens.get(user)
-        headers = {"Content-Type": "application/json"}
-        if token:
-            headers["Authorization"] = "Bearer " + token
-        connection = http.client.HTTPConnection("127.0.0.1", port or cls.node.port, timeout=60)
+        answer = Http(port or cls.node.port).ask(method, path, body, token=cls.tokens.get(user))
         try:
-            connection.request(method, path, None if body is None else json.dumps(body), headers)
-            response = connection.getresponse()
-            return response.status, json.loads(response.read() or "null")
+            return answer.status, answer.json
         except json.JSONDecodeError:
-            return response.status, None
-        finally:
-            connection.close()
+            return answer.status, None
 
     @classmethod
     def must(cls, *request):

@@ -9,10 +9,10 @@ import unittest
 import grpc
 import pytest
 
-from lib.discovery import DiscoveryTest, Request
-from lib.http_client import b64
+from lib.discovery import DiscoveryTest
+from lib.http_client import Http, b64
 from lib.node import Node, confman_bin, confman_only, wait_until
-from lib.protocols import Exchange, add_listeners
+from lib.protocols import add_listeners
 from lib.seal import make_key
 from lib.vault import vault_node
 from lib.web import curl
@@ -29,10 +29,8 @@ VISIBLE = [name for name in NAMES if "hidden" not in name]
 class FilteredLists(unittest.TestCase):
     @classmethod
     def ask(cls, user, method, path, body=None, client=None):
-        headers = {"X-Confman-Client": client} if client else {}
-        if user in cls.keys:
-            headers["Authorization"] = "Bearer " + cls.keys[user]
-        return Exchange(cls.node.port, method, path, body, headers, 60).read()
+        return cls.node.rest.ask(method, path, body, token=cls.keys.get(user),
+                                 headers={"X-Confman-Client": client})
 
     @classmethod
     def root(cls, *request):
@@ -202,10 +200,8 @@ class HiddenItemsCountAgainstNoLimit(unittest.TestCase):
         self.node = self.enterContext(node)
 
     def ask(self, api, method, path, body=None, key=None, status=None):
-        headers = {"Authorization": "Bearer " + key} if key else {}
-        answer = Exchange(self.node.ports[api], method, path, body, headers, 60).read()
-        self.assertIn(answer.status, [status] if status else [200, 201], answer.body[:300])
-        return answer
+        return Http(self.node.ports[api]).expect(status or (200, 201), method, path, body,
+                                                 token=key)
 
     def enable_auth(self, *prefixes):
         """Returns the keys of root, and of an account that may read only below the prefixes."""
@@ -335,7 +331,7 @@ class LargeLists(unittest.TestCase):
 
         def put_nine(value):
             for i in range(9):
-                answer = Exchange(node.port, "PUT", f"/v1/config/big{i}", dict(value=value), {}, 60)
+                answer = node.rest.send("PUT", f"config/big{i}", dict(value=value))
                 self.assertLess(answer.read().status, 300)
 
         put_nine([0] * 30000)
@@ -383,6 +379,6 @@ class VaultListTest(unittest.TestCase):
     def test_a_list_counts_for_its_folder(self):
         with vault_node() as node:
             quota = "/v1/quotas/prefix/confman/secret/secret/team/"
-            self.assertEqual(Request(node.port, "PUT", quota, SLOW).result()[0], 200)
+            self.assertEqual(node.rest.ask("PUT", quota, SLOW).status, 200)
             folder = node.vault + "/v1/secret/metadata/team?list=true"
             wait_until(lambda: curl(folder).status == 429, 60, "a refusal")

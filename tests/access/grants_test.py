@@ -56,9 +56,7 @@ class GrantScopeTest(unittest.TestCase):
 
     @classmethod
     def cli(cls, line):
-        done = run(cls.node.endpoint, cls.node.folder, *line.split())
-        assert done.returncode == 0, done
-        return " ".join(done.stdout.split())
+        return " ".join(cls.node.cli.must(*line.split()).split())
 
     def test_the_admin_of_one_environment(self):
         for path, body, users in (
@@ -128,7 +126,7 @@ class GrantScopeTest(unittest.TestCase):
     @pytest.mark.check
     def test_one_user_gets_half_of_the_sessions(self):
         def create(user):
-            return curl(self.node.consul + "session/create", "-X", "PUT", "-u", user + ":pw").status
+            return self.node.consul_api.ask("PUT", "session/create", user=user + ":pw").status
         self.raw_puts("many", [("confman/session/%d" % i, "") for i in range(49999)])
         self.raw_puts("few", [])
         self.assertEqual([create(user) for user in ("many", "many", "few", "root")],
@@ -148,8 +146,7 @@ class GrantScopeTest(unittest.TestCase):
         entry = {"Node": "db-7", "Address": "127.0.0.1", "Service": {"Service": "web"}}
 
         def register():
-            return curl(self.node.consul + "catalog/register", "-X", "PUT", "-u", "web:pw",
-                        body=json.dumps(entry).encode()).status
+            return self.node.consul_api.ask("PUT", "catalog/register", entry, user="web:pw").status
         self.assertEqual(register(), 403)
         for kind in ("service", "health", "maintenance"):
             self.cli(f"role grant-permission web readwrite confman/{kind}/default// --prefix "

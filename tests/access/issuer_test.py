@@ -14,7 +14,6 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from lib.cluster import Cluster, Member
-from lib.discovery import Request
 from lib.etcd_api import pb
 from lib.events import read_until
 from lib.hung_disk import hung_disk
@@ -309,12 +308,12 @@ class RolesTest(RolesCase):
 
         def serves_lookups() -> bool:
             with contextlib.suppress(ConnectionError):
-                return Request(member.port, "GET", "/v1/services", None, known).result()[0] == 200
+                return member.rest.ask("GET", "services", token=known).status == 200
             return False
 
         roles(member, known)
         self.follower.kill()
-        with contextlib.closing(Request(member.port, "GET", "/v1/services", None, new).connection):
+        with contextlib.closing(member.rest.send("GET", "services", token=new).connection):
             wait_until(lambda: not member.metrics()["etcd_server_has_leader"], 30, "no leader")
         member.stop()
         member.start()

@@ -8,7 +8,6 @@ import itertools
 import json
 import os
 import pty
-import re
 import secrets
 import select
 import ssl
@@ -24,7 +23,6 @@ import grpc
 from lib import oidc
 from lib.etcd_api import pb
 from lib.node import Node, ServerTest, confman_bin, confman_only, free_port, wait_until
-from lib.protocols import Exchange
 from lib.web import curl
 
 SECONDS = 60
@@ -110,8 +108,7 @@ class TokenExpiry(WithUsers):
     args = CHEAP + ("--auth-token-ttl", "4")
 
     def revoked(self):
-        metrics = curl(self.node.url + "/metrics").body.decode()
-        return int(re.search(r"^confman_revoked (\d+)$", metrics, re.M).group(1))
+        return self.node.rest.metric("confman_revoked")
 
     def test_slides_and_ends(self):
         early, token = self.door.login("ann", "ann"), self.door.login("ann", "ann")
@@ -262,18 +259,14 @@ class Tokens(WithUsers):
             process.kill()
 
     def test_metrics(self):
-        def value(name):
-            with urllib.request.urlopen(self.node.url + "/metrics", timeout=SECONDS) as page:
-                return next(float(line.split()[1]) for line in page.read().decode().splitlines()
-                            if line.startswith(name + " "))
         names = ["confman_logins_total", "confman_logins_failed_total",
                  "confman_tokens_refused_total"]
-        before = [value(name) for name in names]
+        before = [self.node.rest.metric(name) for name in names]
         token = self.door.login("ann", "ann")
         refusal(self.door.login, "ann", "no")
         refusal(self.door.get, b"a", "no token")
-        self.assertEqual([value(name) for name in names], [n + 1 for n in before])
-        self.assertGreaterEqual(value("confman_tokens"), 1)
+        self.assertEqual([self.node.rest.metric(name) for name in names], [n + 1 for n in before])
+        self.assertGreaterEqual(self.node.rest.metric("confman_tokens"), 1)
         self.assertIsNotNone(token)
 
 
@@ -352,10 +345,7 @@ class RoleChanges(unittest.TestCase):
             door.enable()
             root = door.login("root", "root")
             with concurrent.futures.ThreadPoolExecutor(1) as pool:
-                read = pool.submit(Exchange(
-                    node.port, "GET", "/v1/me", None,
-                    {"Authorization": "Basic " + base64.b64encode(b"ann:ann").decode()},
-                    SECONDS).read)
+                read = pool.submit(node.rest.send("GET", "me", user="ann:ann").read)
                 while not read.done():
                     door.auth("RoleAdd", pb.AuthRoleAddRequest(name="changing"), root)
                     door.auth("RoleDelete", pb.AuthRoleDeleteRequest(role="changing"), root)

@@ -12,8 +12,8 @@ import pytest
 
 from lib.cluster import Cluster
 from lib.consul import consul_node
-from lib.discovery import Request, b64
 from lib.fleet import QUICK, SECONDS, Gates, Program, ask, vector
+from lib.http_client import Http, b64
 from lib.node import Node, confman_only, wait_until
 
 FAST_LOGIN = ("--bcrypt-cost", "4")
@@ -307,18 +307,17 @@ class DraftTest(Base):
 
 class DiscoveryTest(Base):
     def consul(self, user, path, body=None, status=200, method="PUT"):
-        token = self.call(None, "POST", "/v1/login", dict(user=user, password="pw"))["token"]
-        got, answer = Request(self.node.consul_port, method, "/v1/" + path, body, token).result()
-        self.assertEqual(got, status, answer)
-        return answer
+        token = self.node.rest.login(user)
+        return self.node.consul_api.expect(status, method, path, body, token=token).parsed
 
     def test_one_user_cannot_displace_the_recent_events_of_another(self):
         for user in "quiet", "loud":
             self.user(user, readwrite=["confman/event/"])
         self.consul("quiet", "event/fire/deploy")
         token = self.call(None, "POST", "/v1/login", dict(user="loud", password="pw"))["token"]
-        statuses = [Request(self.node.consul_port, "PUT", "/v1/event/fire/noise%d" % (i % 2), None,
-                            token).result()[0] for i in range(257)]
+        statuses = [
+            Http(self.node.consul_port).ask("PUT", "event/fire/noise%d" % (i % 2),
+                                            token=token).status for i in range(257)]
         self.assertEqual(statuses, [200] * 255 + [429] * 2)
         self.assertEqual(self.consul("quiet", "event/list", method="GET")[0]["Name"], "deploy")
         self.consul("quiet", "event/fire/deploy")
@@ -376,7 +375,7 @@ class DiscoveryTest(Base):
     def test_a_session_without_an_owner(self):
         self.user("eve", readwrite=["confman/session/"])
         self.call("root", "POST", "/v3/auth/disable", {})
-        session = Request(self.node.consul_port, "PUT", "/v1/session/create").result()[1]["ID"]
+        session = self.node.consul_api.ask("PUT", "session/create").parsed["ID"]
         self.call(None, "POST", "/v3/auth/enable", {})
         self.consul("eve", "session/renew/" + session)
         self.consul("eve", "session/destroy/" + session)
@@ -428,9 +427,11 @@ class DiscoveryTest(Base):
                      dict(Check=dict(Name="c", ServiceID="absent")),
                      dict(Check=dict(Name="c", ServiceID="hidden"))):
             with self.subTest(more):
-                right, wrong = (Request(self.node.consul_port, "PUT", "/v1/catalog/register",
-                                        dict(more, Node="hidden", Address=address), token).result()
-                                for address in ("127.0.0.21", "127.0.0.22"))
+                right, wrong = (
+                    Http(self.node.consul_port).ask("PUT", "catalog/register",
+                                                    dict(more, Node="hidden", Address=address),
+                                                    token=token).outcome
+                    for address in ("127.0.0.21", "127.0.0.22"))
                 self.assertEqual(right, wrong)
 
     def test_anonymous_catalog_writes_reveal_nothing(self):
@@ -438,7 +439,7 @@ class DiscoveryTest(Base):
         for verb, body in (("register", dict(Node=member["Name"], Address="127.0.0.22")),
                            ("register", dict(Node=member["Name"], Address=member["Addr"])),
                            ("deregister", dict(Node="absent"))):
-            answer = Request(self.node.consul_port, "PUT", "/v1/catalog/" + verb, body).result()
+            answer = self.node.consul_api.ask("PUT", "catalog/" + verb, body).outcome
             self.assertEqual(answer, (403, "Permission denied"))
 
     def test_an_instance_id_of_another_service(self):
@@ -456,9 +457,11 @@ class DiscoveryTest(Base):
             tokens[app] = self.call(None, "POST", "/v1/login", dict(user=app, password="pw"))
         self.node.process.send_signal(signal.SIGSTOP)
         try:
-            sent = {app: Request(self.node.consul_port, "PUT", "/v1/catalog/register",
-                                 dict(Node="raced", Address=address, Service=dict(Service=app)),
-                                 tokens[app]["token"]) for app, address in addresses.items()}
+            sent = {
+                app: Http(self.node.consul_port).send(
+                    "PUT", "catalog/register",
+                    dict(Node="raced", Address=address, Service=dict(Service=app)),
+                    token=tokens[app]["token"]) for app, address in addresses.items()}
         finally:
             self.node.process.send_signal(signal.SIGCONT)
         statuses = {app: request.result()[0] for app, request in sent.items()}

@@ -10,10 +10,10 @@ import tempfile
 
 import pytest
 
-from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.discovery import SECONDS, DiscoveryTest
+from lib.http_client import b64
 from lib.hung_disk import cpu_ticks, find_thread, hung_thread
 from lib.node import wait_until
-from lib.protocols import Exchange
 
 CHECKS = "confman_password_checks_total"
 QUEUE_MAX = 1000
@@ -39,7 +39,7 @@ class PasswordTest(DiscoveryTest):
 
     def start(self, password="pw", scheme="Basic", user="ann"):
         headers = {"Authorization": scheme + " " + b64(user + ":" + password)}
-        return Exchange(self.node.port, "GET", "/v1/services", None, headers, SECONDS)
+        return self.node.rest.send("GET", "services", headers=headers)
 
     def status(self, *args, **more):
         return self.start(*args, **more).read().status

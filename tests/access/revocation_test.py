@@ -217,19 +217,13 @@ class AccountLimitsTest(unittest.TestCase):
             ask(cls.node.endpoint, "PUT", "/v1/users/" + user, {"roles": [user]})
             ask(cls.node.endpoint, "POST", f"/v1/users/{user}?action=password", {"password": "pw"})
         assert ask(cls.node.endpoint, "POST", "/v3/auth/enable", {})[0] == 200
+        cls.cli = cls.node.cli.using(user="root:pw")
 
     def call(self, method, path, body=None, code=None, user="root", **headers):
         status, answer, _ = ask(self.node.endpoint, method, "/v1/" + path, body, user=user,
                                 **headers)
         self.assertEqual(answer["code"] if status >= 400 else None, code, answer)
         return answer
-
-    def cli(self, *args, status=0, user="root:pw", stdin=""):
-        """Returns standard error."""
-        done = subprocess.run([confman_bin(), *args, "--endpoint", self.node.endpoint, "--user",
-                               user], capture_output=True, text=True, input=stdin, timeout=SECONDS)
-        self.assertEqual(done.returncode, status, done)
-        return done.stderr
 
     def login(self, user):
         token = self.call("POST", "login", {"user": user, "password": "pw"}, user=None)["token"]
@@ -305,12 +299,14 @@ class AccountLimitsTest(unittest.TestCase):
     def test_no_password_excludes_a_password_file(self):
         path = self.node.folder + "/new-password"
         write_private(path, "pw")
-        self.assertIn("--no-password", self.cli("user", "add", "both", "--no-password",
-                                                "--new-password-file", path, status=2))
+        self.assertIn(
+            "--no-password",
+            self.cli.expect(2, "user", "add", "both", "--no-password", "--new-password-file",
+                            path).stderr)
 
     def test_a_password_that_cannot_be_stored(self):
-        self.cli("user", "add", "cert", "--no-password")
-        self.assertIn("cannot get one", self.cli("user", "passwd", "cert:pw", status=1))
+        self.cli.must("user", "add", "cert", "--no-password")
+        self.assertIn("cannot get one", self.cli.expect(1, "user", "passwd", "cert:pw").stderr)
         self.call("POST", "users/cert?action=password", {"password": "pw"}, "permission_denied",
                   user="dev")
         status, answer, _ = ask(self.node.endpoint, "POST", "/v3/auth/user/changepw",
@@ -318,27 +314,30 @@ class AccountLimitsTest(unittest.TestCase):
         self.assertEqual((status, "cannot get one" in answer["message"]), (400, True), answer)
 
     def test_a_name_with_a_colon(self):
-        self.cli("user", "add", "service:pw")
+        self.cli.must("user", "add", "service:pw")
         self.call("PUT", "service-accounts/web", {"roles": ["dev"]})
-        self.cli("user", "passwd", "service:web:a:b")
+        self.cli.must("user", "passwd", "service:web:a:b")
         self.call("POST", "login", {"user": "service:web", "password": "a:b"}, user=None)
-        self.cli("user", "passwd", "service:web", status=2)     # There is no terminal to ask on.
+        self.cli.expect(2, "user", "passwd", "service:web")     # There is no terminal to ask on.
         self.login("service")
 
     def test_a_wrong_password_is_reported_once(self):
-        said = self.cli("config", "set", "a", "1", user="dev:wrong", status=1)
+        said = self.cli.expect(1, "config", "set", "a", "1", user="dev:wrong").stderr
         self.assertEqual(said.count("authentication failed"), 1, said)
 
     def test_deleting_a_parent_by_force(self):
-        self.cli("environment", "set", "mid", "--parent", "default")
-        self.cli("environment", "set", "leaf", "--parent", "mid")
-        self.assertIn("--force", self.cli("environment", "delete", "mid", status=1))
-        self.cli("environment", "delete", "mid", "--force")
+        self.cli.must("environment", "set", "mid", "--parent", "default")
+        self.cli.must("environment", "set", "leaf", "--parent", "mid")
+        self.assertIn("--force", self.cli.expect(1, "environment", "delete", "mid").stderr)
+        self.cli.must("environment", "delete", "mid", "--force")
 
     def test_mistyped_names(self):
-        self.cli("environment", "set", "prod", "--parent", "base")
+        self.cli.must("environment", "set", "prod", "--parent", "base")
         for name, noted in (("prod", False), ("base", False), ("prd", True)):
-            for said in (self.cli("role", "grant", "qa", "-e", name, "--verbs", "read"),
-                         self.cli("guard", "set", "pay/", stdin='{"environments": ["%s"]}' % name)):
+            for said in (self.cli.expect(0, "role", "grant", "qa", "-e", name, "--verbs",
+                                         "read").stderr,
+                         self.cli.expect(0, "guard", "set", "pay/",
+                                         stdin='{"environments": ["%s"]}' % name).stderr):
                 self.assertEqual(f"environment {name} does not exist" in said, noted, said)
-        self.assertIn("covers only the key pay", self.cli("guard", "set", "pay", stdin="{}"))
+        self.assertIn("covers only the key pay",
+                      self.cli.expect(0, "guard", "set", "pay", stdin="{}").stderr)

@@ -7,8 +7,9 @@ import grpc
 import pytest
 
 from lib.cluster import Cluster
-from lib.discovery import SECONDS, Request, b64
+from lib.discovery import SECONDS
 from lib.etcd_api import pb
+from lib.http_client import Http, b64
 from lib.hung_disk import hung_disk
 from lib.node import free_port, wait_until
 from lib.users import PASSWORD, Users
@@ -39,8 +40,8 @@ class AuthenticatedCluster(unittest.TestCase):
         self.root = self.login("root", "pw")
 
     def must(self, method, path, body=None, token=None, port=None):
-        status, answer = Request(port or self.leader.port, method, path, body,
-                                 token or self.root).result()
+        status, answer = Http(port or self.leader.port).ask(method, path, body, token=token
+                                                            or self.root).outcome
         self.assertLess(status, 300, (path, answer))
         return answer
 
@@ -60,7 +61,7 @@ class ExpiredTokenTest(AuthenticatedCluster):
         come_back()
         self.follower.wait_ready()
         self.must("POST", "/v1/login", {"user": "app", "password": "pw"}, port=self.follower.port)
-        self.assertEqual(Request(self.follower.port, "GET", "/v1/me", None, token).result()[0], 401)
+        self.assertEqual(self.follower.rest.ask("GET", "me", token=token).status, 401)
 
     def test_a_member_that_was_down(self):
         self.check_after_absence(self.follower.kill, self.follower.start)
@@ -76,7 +77,7 @@ def test_a_higher_ttl_does_not_bring_back_an_expired_token():
 
         def login():
             body = {"user": "root", "password": PASSWORD}
-            return Request(member.port, "POST", "/v1/login", body).result()[1]["token"]
+            return member.rest.ask("POST", "login", body).parsed["token"]
 
         def restart(ttl_s):
             member.kill()
@@ -91,8 +92,9 @@ def test_a_higher_ttl_does_not_bring_back_an_expired_token():
         expired = login()
         time.sleep(1.1)  # Asking whether the token has expired would renew it.
         restart(3600)
-        assert [Request(member.port, "GET", "/v1/me", None, token).result()[0]
-                for token in (without_ttl, valid, expired)] == [200, 200, 401]
+        assert [
+            member.rest.ask("GET", "me", token=token).status
+            for token in (without_ttl, valid, expired)] == [200, 200, 401]
 
 
 @pytest.mark.check
@@ -103,16 +105,17 @@ class RenewedTokenTest(AuthenticatedCluster):
                              port=self.leader.vault_port)["auth"]["client_token"]
 
         def read(member, token):
-            return Request(member.port, "GET", "/v1/me", None, token).result()[0]
+            return member.rest.ask("GET", "me", token=token).status
 
         member, lock = self.follower, {"name": b64("lock")}
         self.must("POST", "/v3/lock/lock", lock)
         renewed, expired = vault("create", ttl="1h"), vault("create", ttl="1h")
-        requests = [Request(member.port, "GET", path, None, renewed)
-                    for path in ("/v1/watch?prefix=a", "/v1/subscribe?prefix=a")]
+        requests = [
+            member.rest.send("GET", path, token=renewed)
+            for path in ("/v1/watch?prefix=a", "/v1/subscribe?prefix=a")]
         streams = [request.connection.getresponse() for request in requests]
         self.assertEqual([stream.status for stream in streams], [200, 200])
-        waiter = Request(member.port, "POST", "/v3/lock/lock", lock, renewed)
+        waiter = member.rest.send("POST", "/v3/lock/lock", lock, token=renewed)
         keys = {"key": b64("lock/"), "range_end": b64("lock0")}
         wait_until(lambda: len(self.must("POST", "/v3/kv/range", keys)["kvs"]) == 2, SECONDS,
                    "the second contender waits")
@@ -128,7 +131,7 @@ class RenewedTokenTest(AuthenticatedCluster):
         for stream in streams:
             self.assertNotIn(b"denied", stream.read())
         self.assertEqual(read(member, renewed), 503)
-        self.assertEqual(Request(member.port, "GET", ticket).result()[0], 503)
+        self.assertEqual(member.rest.ask("GET", ticket).status, 503)
         self.cluster.proxy.tell("heal")
         wait_until(lambda: read(member, renewed) == 200, SECONDS, "the member catches up")
         wait_until(lambda: read(member, expired) == 401, SECONDS, "the other token is refused")
@@ -141,9 +144,9 @@ class NewCredentialTest(AuthenticatedCluster):
         self.must("PUT", "/v1/service-accounts/ci", {"roles": ["root"]}, port=member.port)
         with hung_disk(member):
             key = self.must("POST", "/v1/service-accounts/ci?action=key", {})["key"]
-            wait_until(lambda: Request(member.port, "GET", "/v1/me", None, key).result()[0] == 503,
-                       SECONDS, "the member knows that it is behind")
-            status, _ = Request(member.consul_port, "GET", "/v1/kv/a", None, key).result()
+            wait_until(lambda: member.rest.ask("GET", "me", token=key).status == 503, SECONDS,
+                       "the member knows that it is behind")
+            status, _ = Http(member.consul_port).ask("GET", "kv/a", token=key).outcome
             self.assertEqual(status, 500)  # Consul's status for an unavailable server
             channel = self.enterContext(grpc.insecure_channel(member.endpoint))
             for method, message in (("Watch/Watch", pb.WatchRequest(create_request={"key": b"a"})),
@@ -162,7 +165,7 @@ class LogoutTest(AuthenticatedCluster):
         self.follower.start().wait_ready()
         self.must("PUT", "/v1/config/a", {"value": 2}, token)
         self.must("POST", "/v1/logout", None, token, self.follower.port)
-        status, _ = Request(self.leader.port, "PUT", "/v1/config/a", {"value": 3}, token).result()
+        status, _ = self.leader.rest.ask("PUT", "config/a", {"value": 3}, token=token).outcome
         self.assertEqual(status, 401)
 
     @pytest.mark.check
@@ -171,8 +174,9 @@ class LogoutTest(AuthenticatedCluster):
         self.must("PUT", "/v1/config/a", {"value": 1}, token)
         with hung_disk(self.leader):
             self.must("POST", "/v1/logout", None, token, self.follower.port)
-            writes = [Request(self.leader.port, "PUT", "/v1/config/a", {"value": 2}, token),
-                      Request(self.leader.port, "POST", "/v3/kv/put", {"key": b64("b")}, token)]
+            writes = [
+                self.leader.rest.send("PUT", "config/a", {"value": 2}, token=token),
+                self.leader.rest.send("POST", "/v3/kv/put", {"key": b64("b")}, token=token)]
             self.must("GET", "/version")  # By now the leader has read the writes.
         for write in writes:
             self.assertIn(write.result()[0], (401, 503))  # 503 if it gave up its leadership
@@ -187,7 +191,7 @@ class MissedChangeTest(AuthenticatedCluster):
         self.must("POST", "/v1/logout", token="old", port=self.follower.port)
         self.cluster.separate([self.follower.number], list(self.cluster.members))
         self.must("POST", "/v3/auth/enable", {})
-        logout = Request(self.follower.port, "POST", "/v1/logout", None, self.login("app", "pw"))
+        logout = self.follower.rest.send("POST", "logout", token=self.login("app", "pw"))
         self.assertEqual(logout.result()[0], 503)
 
     def test_a_password_change_does_not_overwrite_a_reset(self):
@@ -195,8 +199,8 @@ class MissedChangeTest(AuthenticatedCluster):
         self.must("PUT", "/v1/config/a", {"value": 1}, port=self.follower.port)
         self.cluster.proxy.tell("delay", self.leader.number, self.follower.number, 500)
         before = self.leader.metrics()[COMMITTED]
-        change = Request(self.follower.port, "POST", "/v1/users/app?action=password",
-                         {"password": "own", "old_password": "pw"})
+        change = self.follower.rest.send("POST", "users/app?action=password",
+                                         {"password": "own", "old_password": "pw"})
         wait_until(lambda: self.leader.metrics()[COMMITTED] > before, SECONDS, "the login")
         self.must("POST", "/v3/auth/user/changepw", {"name": "app", "password": "reset"})
         change.result()
@@ -212,8 +216,9 @@ class FrozenLeaderTest(AuthenticatedCluster):
         ports = [m.port for m in self.cluster.members.values() if m is not self.leader]
         self.leader.pause()     # Its connections stay open.
         self.addCleanup(self.leader.resume)
-        writes = [Request(port, "POST", "/v3/kv/put", {"key": b64("a")}, self.root)
-                  for port in ports]
+        writes = [
+            Http(port).send("POST", "/v3/kv/put", {"key": b64("a")}, token=self.root)
+            for port in ports]
         self.assertEqual([write.result()[0] for write in writes], [200, 200])
 
 
@@ -228,22 +233,24 @@ class StaleCredentialsTest(AuthenticatedCluster):
     def send_all(self, token, value):
         rest, consul = self.follower.port, self.follower.consul_port
         vault, policy = self.follower.vault_port, 'path "%s" { capabilities = ["read"] }' % value
-        return [Request(rest, "PUT", "/v1/config/a", {"value": value}, token),
-                Request(rest, "POST", "/v3/kv/put", {"key": b64("a"), "value": b64(value)}, token),
-                Request(rest, "PUT", "/v1/roles/" + value, {"permissions": []}, token),
-                Request(consul, "PUT", "/v1/kv/a", value.encode(), token),
-                Request(vault, "PUT", "/v1/sys/policies/acl/a", {"policy": policy}, token),
-                Request(rest, "GET", "/v1/config/a?consistency=linearizable", None, token),
-                Request(rest, "POST", "/v3/kv/range", {"key": b64("a")}, token),
-                Request(consul, "GET", "/v1/kv/a?consistent", None, token),
-                Request(vault, "GET", "/v1/sys/policies/acl/a", None, token)]
+        return [
+            Http(rest).send("PUT", "config/a", {"value": value}, token=token),
+            Http(rest).send("POST", "/v3/kv/put", {"key": b64("a"), "value": b64(value)},
+                            token=token),
+            Http(rest).send("PUT", "roles/" + value, {"permissions": []}, token=token),
+            Http(consul).send("PUT", "kv/a", value.encode(), token=token),
+            Http(vault).send("PUT", "sys/policies/acl/a", {"policy": policy}, token=token),
+            Http(rest).send("GET", "config/a?consistency=linearizable", token=token),
+            Http(rest).send("POST", "/v3/kv/range", {"key": b64("a")}, token=token),
+            Http(consul).send("GET", "kv/a?consistent", token=token),
+            Http(vault).send("GET", "sys/policies/acl/a", token=token)]
 
     def wait_until_served(self, token):
         wait_until(lambda: max([r.result()[0] for r in self.send_all(token, "good")]) < 300,
                    SECONDS, "the follower serves the user")
 
     def heal(self):
-        Request(self.follower.port, "GET", "/health/live").result()     # It has read all by now.
+        self.follower.rest.ask("GET", "/health/live")     # It has read all by now.
         self.cluster.proxy.tell("heal")
 
     def check_refused(self, token, revoke):
@@ -251,9 +258,9 @@ class StaleCredentialsTest(AuthenticatedCluster):
         self.cluster.cut([self.leader.number], [self.follower.number])
         revoke()
         requests = self.send_all(token, "stale")
-        requests.append(Request(self.follower.port, "POST", "/v3/cluster/member/add",
-                                {"peerURLs": ["http://127.0.0.1:%d" % free_port()],
-                                 "isLearner": True}, token))
+        requests.append(
+            self.follower.rest.send("POST", "/v3/cluster/member/add", {
+                "peerURLs": ["http://127.0.0.1:%d" % free_port()], "isLearner": True}, token=token))
         self.heal()
         self.assertEqual([r.result()[0] >= 400 for r in requests], [True] * len(requests))
         self.assertEqual(self.must("GET", "/v1/config/a")["value"], "good")
@@ -289,8 +296,8 @@ class StaleCredentialsTest(AuthenticatedCluster):
         self.wait_until_served(token)
         self.cluster.cut([self.leader.number], [self.follower.number])
         self.must("POST", "/v3/auth/user/revoke", {"name": "app", "role": "root"})
-        add = Request(self.follower.port, "POST", "/v3/cluster/member/add",
-                      {"peerURLs": ["http://127.0.0.1:%d" % free_port()], "isLearner": True}, token)
+        add = self.follower.rest.send("POST", "/v3/cluster/member/add", {
+            "peerURLs": ["http://127.0.0.1:%d" % free_port()], "isLearner": True}, token=token)
         self.heal()
         self.assertGreaterEqual(add.result()[0], 400)
         self.assertEqual(len(self.must("POST", "/v3/cluster/member/list", {})["members"]), 3)
@@ -305,8 +312,7 @@ class StaleCredentialsTest(AuthenticatedCluster):
         others = [n for n in self.cluster.members if n != self.follower.number]
         self.cluster.separate([self.follower.number], others)
         wrong = key[:-1] + ("a" if key[-1] != "a" else "b")
-        self.assertEqual(Request(self.follower.port, "GET", "/v1/services", None, wrong)
-                         .result()[0], 401)
+        self.assertEqual(self.follower.rest.ask("GET", "services", token=wrong).status, 401)
         self.must("GET", "/v1/services", token=key, port=self.follower.port)
         self.must("PUT", "/v1/agent/service/register", {"Name": "web"}, key,
                   self.follower.consul_port)

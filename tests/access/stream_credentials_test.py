@@ -3,7 +3,6 @@ loses its signing key."""
 import contextlib
 import http.client
 import itertools
-import json
 import os
 import pathlib
 import queue
@@ -431,9 +430,8 @@ class WithdrawnKey(unittest.TestCase):
         return response
 
     def ticket(self) -> str:
-        flags = curl(self.node.url + "/ofrep/v1/evaluate/flags", "-H",
-                     "authorization: Bearer " + self.token, "-H", "content-type: application/json",
-                     body=json.dumps({"context": {}}).encode())
+        flags = self.node.rest.ask("POST", "/ofrep/v1/evaluate/flags", {"context": {}},
+                                   token=self.token)
         return str(flags.json["eventStreams"][0]["endpoint"]["requestUri"])
 
     def fetch_keys(self) -> None:

@@ -6,10 +6,10 @@ import grpc
 import pytest
 
 from lib.cluster import Cluster
-from lib.discovery import SECONDS, DiscoveryTest, Request
+from lib.discovery import SECONDS, DiscoveryTest
 from lib.etcd_api import pb
 from lib.fleet import ask
-from lib.http_client import b64
+from lib.http_client import Http, b64
 from lib.node import confman_only, target, wait_until
 from lib.races import http, race, server
 
@@ -98,10 +98,11 @@ class ConcurrentRolesTest(unittest.TestCase):
             ports = [member.port for member in cluster.members.values()]
             wanted = [[{"right": "read", "prefix": "%s%02d/" % (p, i)} for i in range(30)]
                       for p in "abc"]
-            sent = [Request(port, "PUT", "/v1/roles/r", {"permissions": permissions})
-                    for port, permissions in zip(ports, wanted)]
+            sent = [
+                Http(port).send("PUT", "roles/r", {"permissions": permissions})
+                for port, permissions in zip(ports, wanted)]
             self.assertEqual([request.result()[0] for request in sent], [200] * 3)
-            role = Request(ports[0], "GET", "/v1/roles/r").result()[1]
+            role = Http(ports[0]).ask("GET", "roles/r").parsed
             self.assertIn(role["permissions"], wanted)
 
 
@@ -214,8 +215,8 @@ class ResetTest(DiscoveryTest):
         self.node.start()
         self.root = self.login("root")
         logins = self.metric("confman_logins_total")
-        change = Request(self.node.port, "POST", "/v1/users/ann?action=password",
-                         dict(password="own", old_password="pw"))
+        change = self.node.rest.send("POST", "users/ann?action=password",
+                                     dict(password="own", old_password="pw"))
         wait_until(lambda: self.metric("confman_logins_total") > logins, SECONDS,
                    "the old password is verified")
         self.must("DELETE", "/v1/users/ann")

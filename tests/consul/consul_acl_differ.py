@@ -15,7 +15,7 @@ import uuid
 from urllib.parse import quote
 
 from lib.consul import consul_node
-from lib.discovery import Request
+from lib.http_client import Http
 from lib.node import confman_bin, free_port, wait_until
 from lib.sink_targets import PEERS, SECONDS, Server
 
@@ -50,7 +50,7 @@ class Consul(Server):
 
 
 def call(port, method, path, body=None, token=MASTER):
-    return Request(port, method, path if path[0] == "/" else "/v1/" + path, body, token).result()
+    return Http(port).ask(method, path, body, token=token).outcome
 
 
 def must(*request):

@@ -28,7 +28,7 @@ import dns.rdatatype
 
 from lib import dns_client
 from lib.consul import consul_node
-from lib.discovery import Request, b64
+from lib.http_client import Http, b64
 from lib.node import confman_bin, free_port, wait_until
 from lib.sink_targets import PEERS, SECONDS, Server
 
@@ -66,7 +66,7 @@ class Difference(Exception):
 
 
 def call(port, method, path, body=None, token=MASTER):
-    return Request(port, method, path if path[0] == "/" else "/v1/" + path, body, token).result()
+    return Http(port).ask(method, path, body, token=token).outcome
 
 
 def must(*request):
@@ -195,7 +195,7 @@ class Side:
             return
         target = "/v1/%s%sindex=%d&wait=10m" % (self.fill(path), "&" if "?" in path else "?", index)
         self.watches.append((token, path, result, index,
-                             Request(self.port, "GET", target, None, self.client.tokens[token])))
+                             Http(self.port).send("GET", target, token=self.client.tokens[token])))
         if len(self.watches) > WATCHES:
             self.watches.pop(0)[-1].connection.close()
 

@@ -6,7 +6,8 @@ import unittest
 import uuid
 
 from lib.agent import Agent
-from lib.discovery import SECONDS, DiscoveryTest, Request, b64
+from lib.discovery import SECONDS, DiscoveryTest
+from lib.http_client import b64
 from lib.node import Node, confman_only, free_port, wait_until
 from lib.regions import Federation, request
 from lib.sink_targets import Web, cli
@@ -229,7 +230,7 @@ class ImportTest(DiscoveryTest):
         for name, secret in tokens.items():
             self.assertIn("left out: token " + name, said)
             self.assertEqual(self.rights(secret, "a"), "", name)
-        self.assertEqual(Request(self.node.consul_port, "GET", "/v1/kv/a").result()[0], 403)
+        self.assertEqual(self.node.consul_api.ask("GET", "kv/a").status, 403)
         [account] = self.must("GET", "/v1/service-accounts")["service_accounts"]
         self.assertEqual(account["keys"][0]["expires_at_ms"], 7258118400000)
         s.token("hidden", SecretID="<hidden>")

@@ -1,6 +1,7 @@
 """Consul's keys: transactions, blocking queries on a prefix, and the locks of ended sessions."""
 import base64
 import unittest
+from contextlib import closing
 
 import pytest
 
@@ -111,14 +112,14 @@ class PrefixWaitTest(DiscoveryTest):
     def index_of(self, path):
         request = self.send("GET", path)
         request.result()
-        return int(request.headers["x-consul-index"])
+        return int(request.read().headers["x-consul-index"])
 
     def test_an_empty_prefix_wakes_for_a_change_beside_it(self):
         """Spring Cloud Consul watches its prefixes in turn, and most of them are empty."""
         query, = self.block(["kv/config/application/?recurse"])
         self.must("PUT", "kv/config/shop/timeout", b"1")
         self.assertEqual(query.result()[0], 404)
-        self.assertEqual(int(query.headers["x-consul-index"]),
+        self.assertEqual(int(query.read().headers["x-consul-index"]),
                          self.index_of("kv/config/shop/timeout"))
 
     def test_what_is_missing_does_not_wait_with_an_old_index(self):
@@ -144,9 +145,9 @@ class PrefixWaitTest(DiscoveryTest):
 
     def test_headers_are_spelled_as_in_consul(self):
         """nginx-upsync-module compares the names case-sensitively."""
-        request = self.send("GET", "kv/app/?recurse")
-        request.result()
-        self.assertLessEqual({"X-Consul-Index", "X-Consul-Knownleader"}, set(request.headers))
+        request = self.enterContext(closing(self.send("GET", "kv/app/?recurse")))
+        names = set(request.connection.getresponse().headers)
+        self.assertLessEqual({"X-Consul-Index", "X-Consul-Knownleader"}, names)
 
 
 class SweepTest(DiscoveryTest):

@@ -1,7 +1,6 @@
 """Nodes in Consul's API: their sessions, queries that select by node, the caller's own node, and
 the nodes of the cluster's members."""
 import contextlib
-import http.client
 import json
 import os
 import socket
@@ -293,14 +292,8 @@ class NodesTest(DiscoveryTest):
         self.assertNotIn("TCPUseTLS", check["Definition"])
 
     def from_another_host(self, method, path, body=None):
-        connection = http.client.HTTPConnection("127.0.0.1", self.node.consul_port, timeout=SECONDS)
-        self.addCleanup(connection.close)
-        connection.request(method, "/v1/" + path, body and json.dumps(body),
-                           {"X-Forwarded-For": "192.0.2.9"})
-        response = connection.getresponse()
-        text = response.read()
-        self.assertEqual(response.status, 200, text)
-        return text and json.loads(text)
+        return self.node.consul_api.expect(200, method, path, body,
+                                           headers={"X-Forwarded-For": "192.0.2.9"}).parsed
 
     def test_agent_self_describes_the_caller(self):
         own = self.from_another_host("GET", "agent/self")

@@ -29,8 +29,7 @@ class QuorumTest(unittest.TestCase):
             alone = cluster.followers()[0]
 
             def ask(path, method="GET", body=None):
-                return curl("http://127.0.0.1:%d/v1/%s" % (alone.consul_port, path), "-X", method,
-                            body=body)
+                return alone.consul_api.ask(method, path, body)
 
             self.assertEqual(ask("kv/a", "PUT", b"1").status, 200)
             self.assertEqual(ask("agent/service/deregister/missed", "PUT").status, 404)
@@ -137,13 +136,9 @@ class QuorumTest(unittest.TestCase):
         with cluster:
             alone, other = cluster.leader(), cluster.followers()[0]
 
-            def ask(member, method, path, body=None):
-                return curl("http://127.0.0.1:%d/v1/%s" % (member.consul_port, path), "-X", method,
-                            body=body)
-
             def shows(**statuses):
-                with contextlib.suppress(subprocess.CalledProcessError):  # starting
-                    answer = ask(other, "GET", "health/checks/web?consistent")
+                with contextlib.suppress(OSError):  # starting
+                    answer = other.consul_api.ask("GET", "health/checks/web?consistent")
                     return answer.status == 200 and statuses == {
                         c["CheckID"]: c["Status"] for c in answer.json}
 
@@ -151,7 +146,7 @@ class QuorumTest(unittest.TestCase):
                 return all(m.metrics()["confman_service_provisional_entries"] == 0
                            for m in (alone, other))
 
-            ask(alone, "PUT", "agent/service/register", b"""{"Name": "web", "Checks": [
+            alone.consul_api.ask("PUT", "agent/service/register", b"""{"Name": "web", "Checks": [
                 {"CheckID": "a", "TTL": "1h", "Status": "passing"}, {"CheckID": "b", "TTL": "1h"},
                 {"CheckID": "c", "TTL": "1h"}]}""")
             wait_until(lambda: shows(a="passing", b="critical", c="critical") and merged(), 30,
@@ -159,7 +154,7 @@ class QuorumTest(unittest.TestCase):
             other.kill()
             # The first update may also enter the Raft log. The others are only in the journal.
             for update in ("warn/c", "fail/a", "pass/b"):
-                self.assertEqual(ask(alone, "PUT", "agent/check/" + update).status, 200)
+                self.assertEqual(alone.consul_api.ask("PUT", "agent/check/" + update).status, 200)
             alone.kill()
             alone.start()
             other.start()
@@ -173,13 +168,9 @@ class QuorumTest(unittest.TestCase):
             member.consul_port = free_port()
             member.args = ["--listen-consul", "127.0.0.1:%d" % member.consul_port]
 
-        def ask(member, method, path, body=None):
-            return curl("http://127.0.0.1:%d/v1/%s" % (member.consul_port, path), "-X", method,
-                        body=body)
-
         def wait_for(member, *statuses):
             def shows():
-                answer = ask(member, "GET", "health/checks/web?consistent")
+                answer = member.consul_api.ask("GET", "health/checks/web?consistent")
                 return (answer.status == 200 and statuses == tuple(c["Status"] for c in answer.json)
                         and not member.metrics()["confman_service_provisional_entries"])
             wait_until(shows, 60, str(statuses))
@@ -188,7 +179,7 @@ class QuorumTest(unittest.TestCase):
             def is_done():  # A slow majority can also accept a write provisionally.
                 if member is not alone and member.metrics()["confman_service_provisional_entries"]:
                     return False
-                answer = ask(member, "PUT", "agent/" + path, body)
+                answer = member.consul_api.ask("PUT", "agent/" + path, body)
                 self.assertEqual(answer.status, 200)
                 return member is alone or "x-confman-provisional" not in answer.headers
             wait_until(is_done, 60, path)
@@ -204,7 +195,7 @@ class QuorumTest(unittest.TestCase):
             repeated_check = b'{"Name": "y", "ServiceID": "3", "TTL": "1h", "Status": "passing"}'
             write(leader, "check/register", repeated_check)
             write(leader, "check/fail/y")
-            ask(leader, "PUT", "agent/service/register", b"""{"Name": "web", "Checks": [
+            leader.consul_api.ask("PUT", "agent/service/register", b"""{"Name": "web", "Checks": [
                 {"CheckID": "a", "TTL": "1h"},
                 {"CheckID": "b", "TTL": "1h", "Status": "passing"},
                 {"CheckID": "c", "TTL": "1h", "Status": "passing"}]}""")
@@ -213,18 +204,19 @@ class QuorumTest(unittest.TestCase):
                              [i for i, m in cluster.members.items() if m is not alone])
             write(leader, "service/maintenance/0?enable=true")
             # A write in the first second without a leader is also proposed, and can commit late.
-            wait_until(lambda: not ask(alone, "GET", "status/leader").json, 60, "no leader")
+            wait_until(lambda: not alone.consul_api.ask("GET", "status/leader").json, 60,
+                       "no leader")
             write(alone, "service/register", b'{"Name": "first"}')
             write(alone, "service/maintenance/1?enable=true")
             write(alone, "check/register", b'{"Name": "x", "ServiceID": "1", "TTL": "1h"}')
             write(alone, "check/deregister/service:2")
             write(alone, "service/maintenance/2?enable=true")
             register(alone, 3)
-            ask(leader, "PUT", "agent/check/pass/a")
-            ask(leader, "PUT", "agent/check/fail/c")
+            leader.consul_api.ask("PUT", "agent/check/pass/a")
+            leader.consul_api.ask("PUT", "agent/check/fail/c")
             wait_for(leader, "passing", "passing", "critical")
             for update in ("fail/b", "fail/a", "pass/c"):
-                self.assertEqual(ask(alone, "PUT", "agent/check/" + update).status, 200)
+                self.assertEqual(alone.consul_api.ask("PUT", "agent/check/" + update).status, 200)
             register(alone, 0)
             register(leader, 1)
             register(leader, 2, "")
@@ -235,10 +227,10 @@ class QuorumTest(unittest.TestCase):
             for member in (alone, leader):
                 wait_for(member, "critical", "critical", "passing")
             self.assertEqual(
-                sorted(c["CheckID"] for c in ask(leader, "GET", "health/checks/db?leader").json),
-                ["_service_maintenance:2", "_service_maintenance:3",
-                 "service:0", "service:1", "service:2", "service:3", "y"])
-            self.assertEqual(ask(leader, "GET", "agent/checks").json["y"]["Status"], "critical")
+                sorted(c["CheckID"] for c in leader.consul_api.get("health/checks/db?leader")), [
+                    "_service_maintenance:2", "_service_maintenance:3", "service:0", "service:1",
+                    "service:2", "service:3", "y"])
+            self.assertEqual(leader.consul_api.get("agent/checks")["y"]["Status"], "critical")
 
     @pytest.mark.soak
     def test_the_index_rises_when_a_client_leaves_provisional_writes_behind(self):

@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from lib.as_code import TOFU, Project
 from lib.consul_servers import CONSUL, Confman, Consul, consul_differences
-from lib.discovery import Request
+from lib.http_client import Http
 
 HERE = pathlib.Path(__file__).resolve().parent
 PATHS = """kv/billing/?recurse catalog/node/ledger-1 catalog/node/archive-1 catalog/service/ledger
@@ -36,7 +36,7 @@ class Relay(http.server.BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         refused = set()
         while True:
-            request = Request(self.server.consul_port, self.command, self.path, body)
+            request = Http(self.server.consul_port).send(self.command, self.path, body)
             response = request.connection.getresponse()
             answer = response.read()
             request.connection.close()

@@ -48,22 +48,11 @@ class ConsulTest(unittest.TestCase):
         cls.node = consul_node(args=["--probe-allow", "127.0.0.0/8"])
         cls.node.start()
         cls.client = consul.Consul(port=cls.node.consul_port)
+        cls.api = cls.node.consul_api
 
     @classmethod
     def tearDownClass(cls):
         cls.node.close()
-
-    def get(self, path, *args):
-        return curl(self.node.consul + path, *args)
-
-    def put(self, path, body=b"", *args):
-        if not isinstance(body, bytes):
-            body = json.dumps(body).encode()
-        return curl(self.node.consul + path, "-X", "PUT", *args, body=body)
-
-    def register(self, name, port=80, **more):
-        answer = self.put("agent/service/register", dict(Name=name, Port=port, **more))
-        self.assertEqual((answer.status, answer.body), (200, b""))
 
     def ports(self, name, **more):
         return sorted(one["Service"]["Port"] for one in
@@ -72,8 +61,8 @@ class ConsulTest(unittest.TestCase):
     def wait_for(self, path, answer):
         """A query that waits for another answer than this one."""
         mark = "&" if "?" in path else "?"
-        waiting = Waiting(lambda: self.get("%s%sindex=%s&wait=5m" % (
-            path, mark, answer.headers["x-consul-index"])))
+        waiting = Waiting(lambda: self.api.ask(
+            "GET", "%s%sindex=%s&wait=5m" % (path, mark, answer.headers["x-consul-index"])))
         self.assertRaises(AssertionError, waiting.result, 0.3)
         return waiting
 
@@ -82,11 +71,12 @@ class ConsulTest(unittest.TestCase):
     def test_durations_fit_into_go(self):
         check = dict(Name="c", Definition=dict(TCP=self.node.endpoint, Interval="1h",
                                                Timeout=2 ** 63 - 1))
-        answer = self.put("catalog/register", dict(Node="long", Address="127.0.0.1", Check=check))
+        answer = self.api.ask("PUT", "catalog/register",
+                              dict(Node="long", Address="127.0.0.1", Check=check))
         self.assertEqual(answer.status, 200, answer)
-        self.addCleanup(self.put, "catalog/deregister", dict(Node="long"))
-        self.assertEqual(self.get("health/node/long").json[0]["Definition"]["Timeout"],
-                         "2562047h47m16.854s")
+        self.addCleanup(self.api.put, "catalog/deregister", dict(Node="long"))
+        self.assertEqual(
+            self.api.get("health/node/long")[0]["Definition"]["Timeout"], "2562047h47m16.854s")
 
     def test_python_consul_registers_and_finds(self):
         agent = self.client.agent
@@ -107,39 +97,40 @@ class ConsulTest(unittest.TestCase):
         self.assertEqual(self.ports("shop"), [])
 
     def test_a_change_wakes_those_who_wait_for_it(self):
-        self.register("woken")
-        self.register("other")
-        waits = [self.wait_for("health/service/" + name, self.get("health/service/" + name))
-                 for name in ("woken", "other", "missing")]
-        self.register("woken", 81)
+        self.api.register("woken", Port=80)
+        self.api.register("other", Port=80)
+        waits = [
+            self.wait_for("health/service/" + name, self.api.ask("GET", "health/service/" + name))
+            for name in ("woken", "other", "missing")]
+        self.api.register("woken", Port=81)
         self.assertEqual(waits[0].result().json[0]["Service"]["Port"], 81)
-        self.register("missing")
+        self.api.register("missing", Port=80)
         self.assertEqual(len(waits[2].result().json), 1)
         self.assertTrue(waits[1].is_alive())
-        self.register("other", 81)
+        self.api.register("other", Port=81)
         self.assertEqual(waits[1].result().json[0]["Service"]["Port"], 81)
 
     def test_the_same_again_wakes_nobody(self):
-        self.register("same", Tags=["a"])
-        before = self.get("health/service/same")
+        self.api.register("same", Port=80, Tags=["a"])
+        before = self.api.ask("GET", "health/service/same")
         waiting = self.wait_for("health/service/same", before)
-        self.register("same", Tags=["a"])
-        timed_out = self.get("health/service/same?wait=100ms&index=" +
-                             before.headers["x-consul-index"])
+        self.api.register("same", Port=80, Tags=["a"])
+        timed_out = self.api.ask(
+            "GET", "health/service/same?wait=100ms&index=" + before.headers["x-consul-index"])
         self.assertEqual((timed_out.headers["x-consul-index"], timed_out.json),
                          (before.headers["x-consul-index"], before.json))
-        self.register("same", Tags=["b"])
+        self.api.register("same", Port=80, Tags=["b"])
         self.assertEqual(waiting.result().json[0]["Service"]["Tags"], ["b"])
 
     def test_an_index_from_elsewhere_does_not_wait(self):
         for index in (99999999999, 2 ** 63 - 1, 2 ** 64 - 1):
-            answer = self.get("health/service/none?wait=5m&index=%d" % index)
+            answer = self.api.ask("GET", "health/service/none?wait=5m&index=%d" % index)
             self.assertLess(int(answer.headers["x-consul-index"]), 2 ** 63 - 1)
 
     def test_changes_do_not_delay_the_answer_to_an_index_from_elsewhere(self):
-        for path, change in (("health/service/busy", lambda n: self.register("busy", n)),
+        for path, change in (("health/service/busy", lambda n: self.api.register("busy", Port=n)),
                              ("kv/busy", lambda n: self.client.kv.put("busy", str(n)))):
-            waiting = Waiting(lambda: self.get(path + "?index=99999999999"))
+            waiting = Waiting(lambda: self.api.ask("GET", path + "?index=99999999999"))
             for n in range(1, 100):
                 change(n)
                 waiting.join(0.05)
@@ -151,60 +142,64 @@ class ConsulTest(unittest.TestCase):
         def index(answer):
             return int(answer.headers["x-consul-index"])
         for i, path in enumerate(("health/service/rises0", "catalog/services")):
-            plain = self.get(path)
-            ahead = self.get("%s?wait=5m&index=%d" % (path, index(plain) + 300))
+            plain = self.api.ask("GET", path)
+            ahead = self.api.ask("GET", "%s?wait=5m&index=%d" % (path, index(plain) + 300))
             self.assertGreater(index(ahead), index(plain) + 300)
-            self.assertEqual((ahead.json, index(self.get(path))), (plain.json, index(plain)))
-            self.assertEqual(index(self.get("%s?wait=10ms&index=%d" % (path, index(ahead)))),
-                             index(ahead))
+            self.assertEqual((ahead.json, index(self.api.ask("GET", path))),
+                             (plain.json, index(plain)))
+            self.assertEqual(
+                index(self.api.ask("GET", "%s?wait=10ms&index=%d" % (path, index(ahead)))),
+                index(ahead))
             waiting = self.wait_for(path, ahead)
             self.assertRaises(AssertionError, waiting.result, 0.3)
-            self.register("rises%d" % i)
+            self.api.register("rises%d" % i, Port=80)
             changed = waiting.result()
             self.assertGreater(index(changed), index(ahead))
-            self.assertEqual(changed.json, self.get(path).json)
-            again = self.get("%s?wait=5m&index=%d" % (path, index(changed) + 1))
+            self.assertEqual(changed.json, self.api.get(path))
+            again = self.api.ask("GET", "%s?wait=5m&index=%d" % (path, index(changed) + 1))
             self.assertGreater(index(again), index(changed) + 1)
 
     def test_one_instance_is_asked_for_by_its_hash(self):
-        self.register("hashed")
-        told = self.get("agent/service/hashed").headers["x-consul-contenthash"]
-        waiting = Waiting(lambda: self.get("agent/service/hashed?wait=5m&hash=" + told))
+        self.api.register("hashed", Port=80)
+        told = self.api.ask("GET", "agent/service/hashed").headers["x-consul-contenthash"]
+        waiting = Waiting(lambda: self.api.ask("GET", "agent/service/hashed?wait=5m&hash=" + told))
         self.assertRaises(AssertionError, waiting.result, 0.3)
-        self.register("hashed", 99)
+        self.api.register("hashed", Port=99)
         self.assertEqual(waiting.result().json["Port"], 99)
-        self.assertEqual(self.get("agent/service/hashed?hash=x").json["Port"], 99)
+        self.assertEqual(self.api.get("agent/service/hashed?hash=x")["Port"], 99)
 
     def test_large_answers_are_compressed_for_who_takes_it(self):
         for i in range(5):
-            self.register("wide", 80 + i, ID="wide-%d" % i)
-        plain = self.get("health/service/wide")
-        zipped = self.get("health/service/wide", "-H", "Accept-Encoding: gzip")
+            self.api.register("wide", Port=80 + i, ID="wide-%d" % i)
+        plain = self.api.ask("GET", "health/service/wide")
+        zipped = self.api.ask("GET", "health/service/wide", headers={"Accept-Encoding": "gzip"})
         self.assertNotIn("content-encoding", plain.headers)
         self.assertEqual(zipped.headers["content-encoding"], "gzip")
         self.assertEqual(gzip.decompress(zipped.body), plain.body)
 
     def test_what_is_not_offered_says_so(self):
         for path in ("connect/ca/roots", "acl/tokens", "operator/raft/configuration"):
-            answer = self.get(path)
+            answer = self.api.ask("GET", path)
             self.assertEqual(answer.status, 501)
             self.assertIn(path, answer.body.decode())
-        self.assertEqual(self.get("nope").status, 404)
-        self.assertEqual(self.get("catalog/nodes?dc=elsewhere").body, b"No path to datacenter")
+        self.assertEqual(self.api.ask("GET", "nope").status, 404)
+        self.assertEqual(
+            self.api.ask("GET", "catalog/nodes?dc=elsewhere").body, b"No path to datacenter")
 
     def test_no_page_of_another_site_writes(self):
         """python-consul sends a GET for this, which any page can make a browser send."""
-        self.register("kept")
-        answer = self.get("agent/service/deregister/kept", "-H", "Sec-Fetch-Site: cross-site")
+        self.api.register("kept", Port=80)
+        answer = self.api.ask("GET", "agent/service/deregister/kept",
+                              headers={"Sec-Fetch-Site": "cross-site"})
         self.assertEqual(answer.status, 403)
         self.assertEqual(self.ports("kept"), [80])
-        self.assertEqual(self.get("agent/service/deregister/kept").status, 200)
+        self.assertEqual(self.api.ask("GET", "agent/service/deregister/kept").status, 200)
         self.assertEqual(self.ports("kept"), [])
 
     # ---- keys and sessions ----
 
     def entry(self, path, body, **want):
-        answer = self.put("catalog/" + path, dict(Node="far", **body))
+        answer = self.api.ask("PUT", "catalog/" + path, dict(Node="far", **body))
         self.assertEqual((answer.status, answer.body), want.get("answer", (200, b"true")))
 
     def test_hosts_that_do_not_call_themselves(self):
@@ -212,18 +207,18 @@ class ConsulTest(unittest.TestCase):
         self.entry("register", dict(Address="10.7.0.1", NodeMeta=dict(rack="r1"),
                                     Service=dict(ID="far-1", Service="remote", Port=80),
                                     Check=check))
-        one = self.get("health/service/remote?passing&node-meta=rack:r1").json[0]
+        one = self.api.get("health/service/remote?passing&node-meta=rack:r1")[0]
         self.assertEqual((one["Node"]["Node"], one["Node"]["Meta"], one["Service"]["Address"]),
                          ("far", dict(rack="r1"), "10.7.0.1"))
         self.assertEqual([(c["CheckID"], c["Output"]) for c in one["Checks"]], [("up", "fine")])
-        self.assertEqual(self.get("health/service/remote?node-meta=rack:r2").json, [])
-        self.assertEqual(self.get("catalog/services?node-meta=rack:r1").json, dict(remote=[]))
+        self.assertEqual(self.api.get("health/service/remote?node-meta=rack:r2"), [])
+        self.assertEqual(self.api.get("catalog/services?node-meta=rack:r1"), dict(remote=[]))
         self.entry("register", dict(Address="10.7.0.2", SkipNodeUpdate=False))
         self.assertEqual(self.ports("remote"), [80])
-        self.assertEqual(self.get("catalog/service/remote").json[0]["ServiceAddress"], "10.7.0.2")
+        self.assertEqual(self.api.get("catalog/service/remote")[0]["ServiceAddress"], "10.7.0.2")
         self.entry("register", dict(SkipNodeUpdate=True, Check=dict(
             check, Status="critical", Output="\u00e4" * 5000)))
-        output = self.get("health/checks/remote").json[0]["Output"]
+        output = self.api.get("health/checks/remote")[0]["Output"]
         self.assertTrue(output.endswith("\u00e4 ... (captured 4096 of 10000 bytes)"), output[-50:])
         self.assertEqual(self.ports("remote", passing=True), [])
         self.entry("register", dict(SkipNodeUpdate=True, Check=dict(Name="x", ServiceID="none")),
@@ -234,12 +229,12 @@ class ConsulTest(unittest.TestCase):
         self.assertEqual(self.ports("remote", passing=True), [80])
         self.entry("deregister", {})
         self.entry("deregister", {})
-        self.assertEqual(self.get("catalog/node/far").json, None)
+        self.assertEqual(self.api.get("catalog/node/far"), None)
 
     def test_members_make_checks_of_the_catalog(self):
         backend = Backend()
         self.addCleanup(backend.close)
-        self.put("catalog/register", checked_host(backend, "critical"))
+        self.api.ask("PUT", "catalog/register", checked_host(backend, "critical"))
         wait_until(lambda: self.client.health.service("checked", passing=True)[1], 10, "it passes")
 
     def test_keys(self):
@@ -261,13 +256,14 @@ class ConsulTest(unittest.TestCase):
         kv = self.client.kv
         for path in ("kv/gone/a", "kv/gone/?recurse"):
             kv.put("gone/a", "x")
-            before = self.get(path)
+            before = self.api.ask("GET", path)
             waiting = self.wait_for(path, before)
             kv.delete("gone/a")
             self.assertEqual(waiting.result().status, 404)
             index = before.headers["x-consul-index"]
             mark = "&" if "?" in path else "?"
-            again = Waiting(lambda p=path + mark, i=index: self.get(p + "wait=5m&index=" + i))
+            again = Waiting(
+                lambda p=path + mark, i=index: self.api.ask("GET", p + "wait=5m&index=" + i))
             self.assertEqual(again.result().status, 404)
 
     def test_a_lock_passes_on_when_its_session_ends(self):
@@ -277,7 +273,7 @@ class ConsulTest(unittest.TestCase):
         self.assertTrue(kv.put("lock", "1", acquire=first))
         self.assertFalse(kv.put("lock", "2", acquire=second))
         self.assertEqual(kv.get("lock")[1]["Session"], first)
-        waiting = self.wait_for("kv/lock", self.get("kv/lock"))
+        waiting = self.wait_for("kv/lock", self.api.ask("GET", "kv/lock"))
         self.assertTrue(session.destroy(first))
         self.assertNotIn("Session", waiting.result().json[0])
         self.assertTrue(kv.put("lock", "2", acquire=second))
@@ -299,23 +295,25 @@ class ConsulTest(unittest.TestCase):
 
     def test_transactions(self):
         value = base64.b64encode(b"x").decode()
-        done = self.put("txn", [dict(KV=dict(Verb="set", Key="t/a", Value=value)),
-                                dict(KV=dict(Verb="get", Key="t/a"))])
+        done = self.api.ask("PUT", "txn", [
+            dict(KV=dict(Verb="set", Key="t/a", Value=value)),
+            dict(KV=dict(Verb="get", Key="t/a"))])
         told = [one["KV"] for one in done.json["Results"]]
         self.assertEqual([one["Value"] for one in told], [None, value])
-        self.assertEqual(told[0]["ModifyIndex"], self.get("kv/t/a").json[0]["ModifyIndex"])
-        failed = self.put("txn", [dict(KV=dict(Verb="delete", Key="t/a")),
-                                  dict(KV=dict(Verb="check-index", Key="t/a", Index=1))])
+        self.assertEqual(told[0]["ModifyIndex"], self.api.get("kv/t/a")[0]["ModifyIndex"])
+        failed = self.api.ask("PUT", "txn", [
+            dict(KV=dict(Verb="delete", Key="t/a")),
+            dict(KV=dict(Verb="check-index", Key="t/a", Index=1))])
         self.assertEqual((failed.status, failed.json["Errors"][0]["OpIndex"]), (409, 1))
-        self.assertEqual(self.get("kv/t/a?raw").body, b"x")
+        self.assertEqual(self.api.ask("GET", "kv/t/a?raw").body, b"x")
 
     def test_all_is_there_after_a_restart(self):
-        self.register("lasting", Tags=["a"])
+        self.api.register("lasting", Port=80, Tags=["a"])
         self.client.kv.put("lasting", "x")
-        before = self.get("health/service/lasting")
+        before = self.api.ask("GET", "health/service/lasting")
         self.node.stop()
         self.node.start()
-        after = self.get("health/service/lasting")
+        after = self.api.ask("GET", "health/service/lasting")
         self.assertEqual((after.json, after.headers["x-consul-index"]),
                          (before.json, before.headers["x-consul-index"]))
         self.assertEqual(self.client.kv.get("lasting")[1]["Value"], b"x")

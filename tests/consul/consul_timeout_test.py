@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from lib.cluster import Cluster, Member
-from lib.discovery import Request
+from lib.http_client import Pending
 from lib.node import confman_only, wait_until
 from lib.protocols import add_listeners
 
@@ -36,7 +36,7 @@ def lose_the_quorum_during_a_write(cluster: Cluster) -> object:
     """Returns the write's response. The followers may stop too early or too late for UNKNOWN."""
     leader, followers = cluster.leader(), cluster.followers()
     cluster.delay([leader.number], 500)
-    write = Request(leader.ports["consul"], "PUT", "/v1/kv/a", b"1")
+    write = leader.consul_api.send("PUT", "kv/a", b"1")
     wait_until(lambda: leader.metrics()["etcd_server_proposals_pending"]
                or select.select([write.connection.sock], [], [], 0)[0], 30, "a proposal")
     for member in followers:
@@ -55,14 +55,14 @@ def test_a_proposed_write_may_still_have_been_applied(cluster: Cluster) -> None:
                "a write has an unknown outcome")
 
 
-def register(member: Member, name: str) -> Request:
+def register(member: Member, name: str) -> Pending:
     """All services use one check ID. A registration that moves it cannot be provisional."""
-    return Request(member.ports["consul"], "PUT", REGISTER,
-                   dict(Name=name, Check=dict(CheckID="shared", TTL="1h")))
+    return member.consul_api.send("PUT", REGISTER,
+                                  dict(Name=name, Check=dict(CheckID="shared", TTL="1h")))
 
 
 def is_registered(member: Member, name: str) -> bool:
-    status, names = Request(member.ports["consul"], "GET", "/v1/catalog/services").result()
+    status, names = member.consul_api.ask("GET", "catalog/services").outcome
     return status == 200 and name in names
 
 
@@ -81,7 +81,7 @@ def register_before_a_checkpoint(cluster: Cluster, name: str) -> Attempt:
     loads = follower.log().count(LOADING)
     cluster.cut([leader.number], [follower.number])
     for _ in range(64):  # more than the entries in flight plus the log that the leader keeps
-        Request(leader.ports["consul"], "PUT", "/v1/kv/fill", os.urandom(400 << 10)).result()
+        leader.consul_api.ask("PUT", "kv/fill", os.urandom(400 << 10))
     write = register(follower, name)
     wait_until(lambda: is_registered(leader, name)
                or select.select([write.connection.sock], [], [], 0)[0], 60, "a commit")
@@ -122,7 +122,7 @@ def test_a_provisional_write_that_cannot_be_saved_may_still_be_applied(cluster: 
     eureka = dict(instance=dict(hostName="h", app="b", ipAddr="127.0.0.1",
                                 dataCenterInfo=dict(name="MyOwn")))
     for path, body in (("/v1/register", dict(service="a", port=80)), ("/eureka/apps/b", eureka)):
-        status, text = Request(alone.port, "POST", path, body).result()
+        status, text = alone.rest.ask("POST", path, body).outcome
         assert status == 504 and UNSAVED in str(text), path
     assert register(alone, "c").result() == (500, UNSAVED)
     assert all(is_registered(alone, name) for name in "abc")

@@ -1,7 +1,6 @@
 """What etcd's clients and dashboards rely on: error texts, deadlines, watches and metrics."""
 import contextlib
 import itertools
-import json
 import queue
 import random
 import re
@@ -18,7 +17,6 @@ from lib import http2
 from lib.cluster import Cluster
 from lib.etcd_api import Api, pb
 from lib.node import Node, ServerTest, confman_bin, confman_only, free_port, wait_until
-from lib.web import curl
 
 CANCEL = 8
 NOT_ENOUGH = "etcdserver: re-configuration failed due to not enough started members"
@@ -83,7 +81,7 @@ class ClientsTest(ServerTest):
         self.api = self.enterContext(contextlib.closing(Api(self.node.endpoint)))
 
     def gateway(self, path, **body):
-        return curl(self.node.url + "/v3/" + path, body=json.dumps(body).encode())
+        return self.node.rest.ask("POST", "/v3/" + path, body)
 
     def stalled(self, path, *headers):
         return self.enterContext(contextlib.closing(StalledCall(self.node.port, path, *headers)))
@@ -231,7 +229,7 @@ class MixinTest(unittest.TestCase):
     """The metrics that etcd's stock dashboard and alerts (contrib/mixin in its repository) read."""
 
     def check_types_and_labels(self, member):
-        page = curl(member.url + "/metrics").body.decode()
+        page = member.rest.get("/metrics")
         for name, (kind, labels) in MIXIN.items():
             self.assertIn("# TYPE %s %s\n" % (name, kind), page)
             series = name + "_bucket" if kind == "histogram" else name

@@ -70,7 +70,7 @@ class EtcdBackup(unittest.TestCase):
         node.args += ["--seal-key-file", key]
         self.enterContext(node)
         confman("mesh", "init", "--endpoint", node.endpoint)
-        roots = curl(node.url + "/v1/mesh/trust").json["roots"]
+        roots = node.rest.get("mesh/trust")["roots"]
         self.assertTrue(roots)
         copy = self.restored(node, node.args)
         self.assertEqual(curl(copy.url + "/v1/mesh/trust").json["roots"], roots)
@@ -95,7 +95,7 @@ class MirrorTarget(CommandTest):
     def compact(self, node):
         self.cli("put", "other", "1", node=node)
         self.cli("put", "other", "2", node=node)
-        answer = curl(node.url + "/v3/kv/range", "-X", "POST", body=b'{"key": "AA=="}')
+        answer = node.rest.ask("POST", "/v3/kv/range", b'{"key": "AA=="}')
         self.cli("compact", answer.json["header"]["revision"], node=node)
 
     def delete_and_compact(self):

@@ -1,7 +1,6 @@
 """Large reads, deletions and transactions: each sees or makes one revision, and has a limit."""
 import base64
 import json
-import re
 import socket
 import subprocess
 import threading
@@ -9,6 +8,7 @@ import threading
 import grpc
 
 from lib.etcd_api import Api, pb
+from lib.grpc_client import put_op
 from lib.libconfman import Driver
 from lib.node import Node, ServerTest, confman_only, wait_until
 from lib.web import curl
@@ -18,11 +18,6 @@ ALL = dict(key=b"k", range_end=b"l")
 
 
 # Long reads go on in steps at one revision, while others write, delete and compact.
-
-
-def metric(node, name):
-    text = curl(node.url + "/metrics").body.decode()
-    return float(re.search(r"^%s (\S+)$" % name, text, re.M)[1])
 
 
 def key_of(i):
@@ -63,10 +58,10 @@ class LongTest(ServerTest):
     def test_alike_in_pages(self):
         want = self.pages()
         self.assertEqual(len(want), KEYS)
-        steps = metric(self.node, "confman_long_read_steps_total")
+        steps = self.node.rest.metric("confman_long_read_steps_total")
         whole = self.range(revision=self.revision, **ALL)
         self.assertEqual((list(whole.kvs), whole.count, whole.more), (want, KEYS, False))
-        self.assertGreater(metric(self.node, "confman_long_read_steps_total"), steps + 10)
+        self.assertGreater(self.node.rest.metric("confman_long_read_steps_total"), steps + 10)
         some = self.range(limit=7000, revision=self.revision, **ALL)
         self.assertEqual((list(some.kvs), some.count, some.more), (want[:7000], KEYS, True))
         names = self.range(keys_only=True, revision=self.revision, **ALL)
@@ -102,21 +97,17 @@ class LongTest(ServerTest):
             self.assertEqual(inner.header.revision, got.header.revision)
             self.assertEqual((list(inner.kvs), inner.count, inner.more),
                              (list(alone.kvs), alone.count, alone.more))
-        answer = self.ask("/v3/kv/txn", {"success": [{"request_range": self.json_range()}]})
+        answer = self.node.rest.expect(200, "POST", "/v3/kv/txn",
+                                       {"success": [{"request_range": self.json_range()}]}).json
         self.assertEqual(len(answer["responses"][0]["response_range"]["kvs"]), KEYS)
 
     def json_range(self, **more):
         return dict({k: base64.b64encode(v).decode() for k, v in ALL.items()}, **more)
 
-    def ask(self, path, body):
-        answer = curl(self.node.url + path, "-H", "content-type: application/json",
-                      body=json.dumps(body).encode())
-        self.assertEqual(answer.status, 200)
-        return answer.json
-
     def test_as_json(self):
         want = self.range(revision=self.revision, **ALL)
-        got = self.ask("/v3/kv/range", self.json_range(revision=self.revision))
+        got = self.node.rest.expect(200, "POST", "/v3/kv/range",
+                                    self.json_range(revision=self.revision)).json
         self.assertEqual(got["count"], str(KEYS))
         self.assertEqual([(kv["key"], kv["value"], kv["mod_revision"]) for kv in got["kvs"]],
                          [(base64.b64encode(kv.key).decode(), base64.b64encode(kv.value).decode(),
@@ -157,15 +148,15 @@ class BoundTest(ServerTest):
             for i in range(20):
                 api.Put(pb.PutRequest(key=b"confman/config/default/c%02d" % i, value=b'"' * 30000))
                 api.Put(pb.PutRequest(key=b"confman/config/few/c%02d" % i, value=b"x" * 4000))
-            self.assertEqual(curl(node.url + "/v1/config?environment=few").status, 200)
-            self.assertEqual(curl(node.url + "/v1/export?environment=few&format=json").status, 200)
+            self.assertEqual(node.rest.ask("GET", "config?environment=few").status, 200)
+            self.assertEqual(node.rest.ask("GET", "export?environment=few&format=json").status, 200)
             # 600 kB of quotes are 1,200 kB of JSON.
             for path in ("/v1/config", "/v1/export?format=json"):
                 refused = curl(node.url + path)
                 self.assertEqual((refused.status, refused.json["code"]),
                                  (413, "answer_too_large"), path)
-            self.assertEqual(metric(node, "confman_answers_refused_total"), 2)
-            wait_until(lambda: metric(node, "confman_answer_bytes") == 0, 60, "all is released")
+            self.assertEqual(node.rest.metric("confman_answers_refused_total"), 2)
+            wait_until(lambda: node.rest.metric("confman_answer_bytes") == 0, 60, "all is released")
             # So does the value that a put replaces; the put is made all the same.
             api.Put(pb.PutRequest(key=b"large", value=bytes(1000000)))
             with self.assertRaises(grpc.RpcError) as refused:
@@ -197,14 +188,10 @@ class FlagsTest(ServerTest):
             dict(state="ENABLED", variants=dict(on=i, off=-i), defaultVariant="off",
                  targeting=rule)).encode())
 
-    def ask(self, **context):
-        return curl(self.node.url + "/ofrep/v1/evaluate/flags", "-H",
-                    "content-type: application/json",
-                    body=json.dumps(dict(context=context)).encode())
-
     def test_values(self):
         for plan, sign in (("gold", 1), ("other", -1)):
-            answer = self.ask(plan=plan)
+            answer = self.node.rest.ask("POST", "/ofrep/v1/evaluate/flags",
+                                        dict(context=dict(plan=plan)))
             self.assertEqual([(f["key"], f["value"]) for f in answer.json["flags"]],
                              [("f%04d" % i, sign * i) for i in range(self.FLAGS)])
             self.assertEqual(answer.json["eventStreams"][0]["endpoint"]["requestUri"],
@@ -238,13 +225,17 @@ class FlagsTest(ServerTest):
         self.api.Put(self.flag(7, "plan"))
 
     def counts(self):
-        return [metric(self.node, "confman_flag_%s_total" % name)
-                for name in ("evaluations", "evaluation_callers")]
+        return [
+            self.node.rest.metric("confman_flag_%s_total" % name)
+            for name in ("evaluations", "evaluation_callers")]
 
     def test_changes_are_seen(self):
         for by, value in (("tier", -7), ("plan", 7)):
             self.api.Put(self.flag(7, by))
-            self.assertEqual(self.ask(plan="gold").json["flags"][7]["value"], value)
+            self.assertEqual(
+                self.node.rest.ask("POST", "/ofrep/v1/evaluate/flags",
+                                   dict(context=dict(plan="gold"))).json["flags"][7]["value"],
+                value)
 
 
 LARGE_KEYS = 12000
@@ -376,10 +367,6 @@ def get(key, **options):
     return pb.RequestOp(request_range=pb.RangeRequest(key=key, **options))
 
 
-def put(key, value=b""):
-    return pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))
-
-
 def nested(ops):
     return pb.RequestOp(request_txn=pb.TxnRequest(success=ops))
 
@@ -406,7 +393,7 @@ class RepetitionTest(ServerTest):
         sort = get(b"b", range_end=b"c", keys_only=True, sort_target=4)
         for reads in ([get(b"big")] * 100, [nested([get(b"big")] * 10)] * 10, [sort] * 100):
             self.assertIn("in pages", self.error(reads))
-            self.assertIn("in pages", self.error([put(b"written")] + reads))
+            self.assertIn("in pages", self.error([put_op(b"written", b"")] + reads))
         self.assertFalse(self.exists(b"written"))
 
     def test_puts_that_keep_their_values(self):
@@ -421,7 +408,8 @@ class RepetitionTest(ServerTest):
 
     def test_long_values_and_range_ends_count_as_more_keys(self):
         for i in range(20):
-            self.api.Txn(pb.TxnRequest(success=[put(b"c/%d/%d" % (i, j)) for j in range(100)]))
+            self.api.Txn(
+                pb.TxnRequest(success=[put_op(b"c/%d/%d" % (i, j), b"") for j in range(100)]))
 
         def compares(end, value):
             one = pb.Compare(key=b"c/", range_end=end, target=pb.Compare.VALUE, value=value)
@@ -436,12 +424,12 @@ class RepetitionTest(ServerTest):
         self.assertEqual(curl(self.node.url + "/v3/kv/txn", body=body.encode()).json["code"], 8)
 
     def test_only_returned_data_counts(self):
-        ops = [put(b"allowed")] + [get(b"big")] * 3 + [get(b"big", keys_only=True)] * 100
+        ops = [put_op(b"allowed", b"")] + [get(b"big")] * 3 + [get(b"big", keys_only=True)] * 100
         result = self.api.Txn(pb.TxnRequest(success=ops, failure=[get(b"big")] * 100))
         self.assertEqual(len(result.responses), len(ops))
 
     def test_an_applied_write_is_reported(self):
-        error = self.error([put(b"own", MEBIBYTE)] + [get(b"own")] * 100)
+        error = self.error([put_op(b"own", MEBIBYTE)] + [get(b"own")] * 100)
         self.assertIn("the write was applied", error)
         self.assertTrue(self.exists(b"own"))
 
@@ -460,11 +448,13 @@ class RepetitionTest(ServerTest):
 
     def test_repeated_scans_in_a_write(self):
         for i in range(3):
-            self.api.Txn(pb.TxnRequest(success=[
-                nested([put(b"k%d/%d/%d" % (i, j, k)) for k in range(60)]) for j in range(60)]))
+            self.api.Txn(
+                pb.TxnRequest(success=[
+                    nested([put_op(b"k%d/%d/%d" % (i, j, k), b"") for k in range(60)])
+                    for j in range(60)]))
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
         self.assertIn("scan too many keys", self.error([delete] * 128))
         scans = [get(b"k", range_end=b"l", max_mod_revision=1)] * 128
-        self.assertIn("scan too many keys", self.error(scans, failure=[put(b"unused")]))
+        self.assertIn("scan too many keys", self.error(scans, failure=[put_op(b"unused", b"")]))
         self.api.Txn(pb.TxnRequest(success=[delete] * 3))
         self.assertFalse(self.exists(b"k0/0/0"))

@@ -209,11 +209,10 @@ class LockTest(Locks):
     def test_over_http_as_json(self):
         name = base64.b64encode(self.name("lock").encode()).decode()
         body = json.dumps({"name": name, "lease": str(self.lease())}).encode()
-        answer = curl(self.node.url + "/v3/lock/lock", "-X", "POST", body=body)
+        answer = self.node.rest.ask("POST", "/v3/lock/lock", body)
         self.assertEqual(answer.status, 200)
         key = json.dumps({"key": answer.json["key"]}).encode()
-        self.assertEqual(curl(self.node.url + "/v3/lock/unlock", "-X", "POST", body=key).status,
-                         200)
+        self.assertEqual(self.node.rest.ask("POST", "/v3/lock/unlock", key).status, 200)
 
 
 class ElectionTest(Locks):
@@ -309,7 +308,7 @@ class BoundTest(Locks):
                    for _ in range(3)]
         self.assertEqual(self.refused(self.api.Lock, pb.LockRequest(name=name)),
                          ("RESOURCE_EXHAUSTED", "etcdserver: too many requests"))
-        metrics = curl(self.node.url + "/metrics").body.decode()
+        metrics = self.node.rest.get("/metrics")
         self.assertIn("\nconfman_lock_waiters 3\n", metrics)
         self.assertIn("\nconfman_locks_refused_total 1\n", metrics)
         waiting[0].cancel()
@@ -324,7 +323,7 @@ class BoundTest(Locks):
         leader = api.Campaign(pb.CampaignRequest(name=b"e"), timeout=SECONDS).leader
         held = api.Lock(pb.LockRequest(name=b"l"), timeout=SECONDS)
         waiter = api.Lock.future(pb.LockRequest(name=b"l"), timeout=60)
-        wait_until(lambda: b"\nconfman_lock_waiters 1\n" in curl(node.url + "/metrics").body,
+        wait_until(lambda: b"\nconfman_lock_waiters 1\n" in node.rest.ask("GET", "/metrics").body,
                    SECONDS, "the limit is reached")
         api.Proclaim(pb.ProclaimRequest(leader=leader, value=b"v"), timeout=SECONDS)
         api.Resign(pb.ResignRequest(leader=leader), timeout=SECONDS)
@@ -338,7 +337,7 @@ class BoundTest(Locks):
         api.Lock(pb.LockRequest(name=b"l"), timeout=SECONDS)
         call = api.Lock.future(pb.LockRequest(name=b"l"), timeout=60)
         stream = api.Observe(pb.LeaderRequest(name=b"e"), timeout=60)
-        wait_until(lambda: b"\nconfman_lock_waiters 2\n" in curl(node.url + "/metrics").body,
+        wait_until(lambda: b"\nconfman_lock_waiters 2\n" in node.rest.ask("GET", "/metrics").body,
                    SECONDS, "both wait")
         self.assertEqual(node.stop(), 0)
         with self.assertRaises(grpc.RpcError) as e:

@@ -80,12 +80,12 @@ class AlarmTest(Maintenance):
         self.assertEqual(self.api.DeleteRange(pb.DeleteRangeRequest(key=b"k")).deleted, 1)
         errors = self.api.Status(pb.StatusRequest()).errors
         self.assertEqual([" ".join(e.split()) for e in errors], ["memberID:7 alarm:NOSPACE"])
-        health = curl(self.node.url + "/health")
+        health = self.node.rest.ask("GET", "/health")
         self.assertEqual(health.status, 503)
         self.assertEqual(self.alarm(DEACTIVATE, pb.NOSPACE, 8), [])
         self.assertEqual(self.alarm(DEACTIVATE, pb.NOSPACE, 7), [(7, pb.NOSPACE)])
         self.assertIsNone(self.put(b"k"))
-        self.assertEqual(curl(self.node.url + "/health").status, 200)
+        self.assertEqual(self.node.rest.ask("GET", "/health").status, 200)
 
     def test_corrupt(self):
         self.assertIsNone(self.put(b"k"))
@@ -161,7 +161,7 @@ class QuotaTest(Maintenance):
         self.assertEqual(self.put(b"small"), FULL)
         self.assertIn("alarm:NOSPACE", self.ctl("alarm", "disarm"))
         wait_until(lambda: self.put(b"small") is None, 10, "there is room")
-        metric = curl(self.node.url + "/metrics").body.decode()
+        metric = self.node.rest.get("/metrics")
         self.assertNotIn("\nconfman_quota_refused_total 0\n", metric)
 
 
@@ -194,7 +194,7 @@ class OtherTest(Maintenance):
                 if code == grpc.StatusCode.OK}
         self.assertEqual(len(made), 1)
         self.api.Compact(pb.CompactionRequest(revision=revision, physical=True), timeout=60)
-        metrics = curl(self.node.url + "/metrics").body.decode()
+        metrics = self.node.rest.get("/metrics")
         self.assertIn("\nconfman_hashes_refused_total %d\n"
                       % codes.count(grpc.StatusCode.RESOURCE_EXHAUSTED), metrics)
 
@@ -232,7 +232,7 @@ class LevelTest(Maintenance):
     args = ("--hold-level", "3")
 
     def level(self):
-        return curl(self.node.url + "/v1/cluster").json["level"]
+        return self.node.rest.ask("GET", "cluster").json["level"]
 
     def restart(self, *args):
         self.node.stop()
@@ -248,7 +248,7 @@ class LevelTest(Maintenance):
         self.assertGreater(newest, 3)
         self.restart("--hold-level", "3")
         self.assertEqual(self.level(), newest)  # never down
-        self.assertIn(b"confman_level %d\n" % newest, curl(self.node.url + "/metrics").body)
+        self.assertIn(b"confman_level %d\n" % newest, self.node.rest.ask("GET", "/metrics").body)
 
 
 @confman_only

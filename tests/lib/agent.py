@@ -6,7 +6,8 @@ import signal
 import subprocess
 import tempfile
 
-from lib.discovery import SECONDS, Request
+from lib.discovery import SECONDS
+from lib.http_client import Http
 from lib.node import confman_bin, free_port, wait_until
 
 
@@ -66,7 +67,7 @@ class Agent:
         return done.stderr
 
     def send(self, method, path, body=None, token=None):
-        return Request(self.port, method, path if path[0] == "/" else "/v1/" + path, body, token)
+        return Http(self.port).send(method, path, body, token=token)
 
     def call(self, method, path, body=None, token=None):
         return self.send(method, path, body, token).result()

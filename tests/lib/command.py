@@ -1,13 +1,11 @@
 """The command line as a client (node.cli), and a base class for tests of commands."""
 import base64
-import json
 import os
 import subprocess
 import unittest
 
 from lib.node import confman_bin, confman_only
 from lib.seal import sealed_node
-from lib.web import curl
 
 
 def run(endpoint, folder, *words, text=""):
@@ -69,9 +67,7 @@ class CommandTest(unittest.TestCase):
         return self.attempt(*words, status=0, node=node, text=text).stdout
 
     def http(self, method, path, body=None):
-        data = None if body is None else json.dumps(body).encode()
-        return curl(self.node.url + path, "-X", method, "-H", "Content-Type: application/json",
-                    body=data)
+        return self.node.rest.ask(method, path, body)
 
     def state(self):
         """All keys, users, roles and quotas, without the keys that the server writes by itself

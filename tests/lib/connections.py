@@ -1,19 +1,16 @@
 """A base class for tests of client connections."""
-import re
 import socket
 import struct
 
 from lib.node import wait_until
 from lib.raw_client import Raw
-from lib.web import curl
 
 SECONDS = 10
 
 
 class ConnTest(Raw):
     def metric(self, name):
-        text = curl(self.node.url + "/metrics").body.decode()
-        return float(re.search(r"^%s (\S+)$" % name, text, re.M).group(1))
+        return self.node.rest.metric(name)
 
     def wait_for_connections(self, count):
         """Until so many are open, without the one that asks."""

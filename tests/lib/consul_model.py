@@ -2,7 +2,7 @@
 import copy
 import random
 
-from lib.discovery import Request, b64
+from lib.http_client import Http, b64
 
 KEYS = ("a", "a/1", "a/2", "a/2/x", "ab", "b/1")
 TREES = ("", "a", "a/", "a/2", "b/")
@@ -74,23 +74,24 @@ def draw(rng, keys, root, sessions):
 def compare(test, port, seed, rounds):
     """Sends random transactions to the Consul API at `port`, and checks answers and state."""
     rng, root, keys, newest = random.Random(seed), "model-%d/" % seed, {}, 0
-    sessions = [Request(port, "PUT", "/v1/session/create", {"Behavior": b, "LockDelay": "0s"})
-                .result()[1]["ID"] for b in ("release", "delete")]
+    sessions = [
+        Http(port).ask("PUT", "session/create", {"Behavior": b, "LockDelay": "0s"}).parsed["ID"]
+        for b in ("release", "delete")]
     for _ in range(rounds):
         ops = [draw(rng, keys, root, sessions) for _ in range(rng.randint(1, 6))]
         after = copy.deepcopy(keys)
         results = [apply(after, op) for op in ops]
         failed = [i for i, result in enumerate(results) if result is None]
         story = "seed %d: %s on %s" % (seed, ops, keys)
-        status, answer = Request(port, "PUT", "/v1/txn", [{"KV": op} for op in ops]).result()
+        status, answer = Http(port).ask("PUT", "txn", [{"KV": op} for op in ops]).outcome
         test.assertEqual(status, 409 if failed else 200, (answer, story))
         test.assertEqual([e["OpIndex"] for e in answer["Errors"] or []], failed, story)
         if not failed:
             floor = newest - (after == keys)    # Without a net change there is no new index.
             test.assertEqual(normal([r["KV"] for r in answer["Results"] or []], floor),
                              normal([e for result in results for e in result], floor), story)
-        listing = Request(port, "GET", "/v1/kv/%s?recurse&consistent" % root)
-        stored = listing.result()[1] or []
+        listing = Http(port).ask("GET", "kv/%s?recurse&consistent" % root)
+        stored = listing.parsed or []
         expected = keys if failed else after
         test.assertEqual(normal(stored, newest), [expected[k] for k in sorted(expected)], story)
         keys = {e["Key"]: {"Session": "", **e} for e in stored}

@@ -7,7 +7,7 @@ import tempfile
 
 from lib.as_code import ABSENT, differences
 from lib.consul import consul_node
-from lib.discovery import Request
+from lib.http_client import Http
 from lib.node import ROOT, free_port, wait_until
 
 CONSUL = os.path.join(os.environ.get("CONFMAN_PEERS", ROOT + "/build/peers"), "consul/bin/consul")
@@ -43,7 +43,7 @@ class Client:
 
     def read(self, path):
         """The answer, or None for 404."""
-        status, answer = Request(self.port, "GET", "/v1/" + path).result()
+        status, answer = Http(self.port).ask("GET", path).outcome
         assert status in (200, 404), (path, status, answer)
         return answer if status == 200 else None
 

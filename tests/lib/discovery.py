@@ -1,18 +1,14 @@
 """A server with the Consul API and DNS, and a small HTTP client for its discovery APIs."""
-import base64
 import http.client
 import json
 import unittest
 
 from lib.consul import consul_node
 from lib.dns_client import free_both
+from lib.http_client import Http, b64
 from lib.node import confman_only, wait_until
 
 SECONDS = 60
-
-
-def b64(data):
-    return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
 
 
 class Request:
@@ -54,9 +50,8 @@ class DiscoveryTest(unittest.TestCase):
 
     def send(self, method, path, body=None, token=None):
         """Paths that begin with a slash go to the REST API, others to the Consul API."""
-        if path.startswith("/"):
-            return Request(self.node.port, method, path, body, token or self.root)
-        return Request(self.node.consul_port, method, "/v1/" + path, body, token or self.root)
+        port = self.node.port if path.startswith("/") else self.node.consul_port
+        return Http(port).send(method, path, body, token=token or self.root)
 
     def call(self, method, path, body=None, token=None):
         return self.send(method, path, body, token).result()
@@ -93,15 +88,13 @@ class DiscoveryTest(unittest.TestCase):
         return self.login(name)
 
     def metric(self, name):
-        lines = self.must("GET", "/metrics").splitlines()
-        return next(float(line.split()[1]) for line in lines if line.startswith(name + " "))
+        return self.node.rest.using(token=self.root).metric(name)
 
     def block(self, paths, token=None):
         """Starts a blocking query for each path, and returns them once the server has them all."""
         targets = []
         for path in paths:
-            first = self.send("GET", path, token=token)
-            first.result()
+            first = self.send("GET", path, token=token).read()
             targets.append("%s%sindex=%s" % (path, "&" if "?" in path else "?",
                                              first.headers["x-consul-index"]))
         before = self.metric("confman_calls")

@@ -20,10 +20,7 @@ class StoryTest(unittest.TestCase):
         return ()
 
     def post(self, path, **body):
-        answer = curl(self.node.url + path, "-H", "content-type: application/json",
-                      body=json.dumps(body).encode())
-        self.assertLess(answer.status, 300, answer)
-        return answer.json if answer.body else None
+        return self.node.rest.post(path, body)
 
     def register(self, port):
         return self.post("/v1/register", service="shop", host="127.0.0.1", port=port,

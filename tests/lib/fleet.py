@@ -7,6 +7,7 @@ import socket
 import threading
 import urllib.parse
 
+from lib.http_client import Http
 from lib.node import wait_until
 
 SECONDS = 60
@@ -16,19 +17,11 @@ QUICK = ("--rollout-step-ms", "10", "--rollout-gate-interval-ms", "20")
 def ask(endpoint, method, path, body=None, who=None, user=None, **headers):
     """(status, JSON or None, headers) of one request."""
     headers = {name.replace("_", "-"): value for name, value in headers.items()}
-    headers["content-type"] = "application/json"
     if who:
         headers["x-confman-client"] = who
-    if user:
-        headers["authorization"] = "Basic " + base64.b64encode(user.encode() + b":pw").decode()
-    link = http.client.HTTPConnection(endpoint, timeout=SECONDS)
-    try:
-        link.request(method, path, None if body is None else json.dumps(body), headers)
-        answer = link.getresponse()
-        text = answer.read()
-        return answer.status, json.loads(text) if text else None, answer.headers
-    finally:
-        link.close()
+    client = Http(endpoint).using(user=user and user + ":pw", headers=headers, seconds=SECONDS)
+    answer = client.ask(method, path, body)
+    return answer.status, answer.json if answer.body else None, answer.headers
 
 
 class Program:

@@ -75,6 +75,11 @@ def as_bytes(text):
     return text.encode() if isinstance(text, str) else text
 
 
+def put_op(key, value=b"v"):
+    """An operation of an etcd transaction."""
+    return etcd_api.pb.RequestOp(request_put=etcd_api.pb.PutRequest(key=key, value=value))
+
+
 class EtcdClient(Unary):
     """The methods are those of etcd_api.METHODS: must("LeaseGrant", TTL=5)."""
 

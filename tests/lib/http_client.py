@@ -6,6 +6,7 @@
     node.rest.using(user="ann:pw").get("me")        # or .get("me", user="ann:pw")
 """
 import base64
+import contextlib
 import copy
 import http.client
 import json
@@ -23,7 +24,7 @@ def b64(data):
 
 
 class Headers(dict):
-    """The names are stored in lower case, and are found in any case."""
+    """The names are stored in lower case, and are found in any case. Repeated ones are joined."""
 
     def __getitem__(self, name):
         return super().__getitem__(name.lower())
@@ -65,15 +66,19 @@ class Pending:
     """A request that has been sent on a connection of its own."""
 
     def __init__(self, connection):
-        self.connection = connection
+        self.connection, self.answer = connection, None
 
     def read(self):
-        try:
-            response = self.connection.getresponse()
-            headers = Headers((name.lower(), value) for name, value in response.getheaders())
-            return Answer(response.status, "1.1", headers, response.read())
-        finally:
-            self.close()
+        if self.answer is None:
+            with contextlib.closing(self):
+                response = self.connection.getresponse()
+                headers = Headers((name.lower(), ", ".join(response.headers.get_all(name)))
+                                  for name in response.headers)
+                self.answer = Answer(response.status, "1.1", headers, response.read())
+        return self.answer
+
+    def result(self):
+        return self.read().outcome
 
     def close(self):
         self.connection.close()
@@ -84,7 +89,7 @@ class Http:
     is bytes. Each request takes the options of using(), and raises OSError if nobody answers."""
     base = "/v1/"
     token_header, token_prefix = "authorization", "Bearer "
-    headers = {"content-type": "application/json"}
+    headers = {"content-type": "application/json", "accept": "application/json"}
     seconds = SECONDS
 
     def __init__(self, address, cert=None):
@@ -143,7 +148,7 @@ class Http:
         return self.expect(range(200, 300), method, path, body, **options).parsed
 
     def get(self, path, **options):
-        return self.must("GET", path, **options)
+        return self.expect(200, "GET", path, **options).parsed
 
     def put(self, path, body=None, **options):
         return self.must("PUT", path, body, **options)
@@ -191,7 +196,6 @@ class VaultClient(Http):
 
 class EurekaClient(Http):
     base = "/eureka/"
-    headers = {**Http.headers, "accept": "application/json"}
 
     def register(self, app, host, **fields):
         """Returns the path of the instance."""

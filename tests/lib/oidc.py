@@ -58,7 +58,4 @@ class Shared(unittest.TestCase):
         return [r["name"] for r in self.ask("GET", "me", token=token).json["roles"]]
 
     def metric(self, name):
-        for line in curl(self.node.url + "/metrics").body.decode().splitlines():
-            if line.startswith(name + " "):
-                return int(line.split()[1])
-        raise AssertionError("no metric " + name)
+        return int(self.node.rest.metric(name))

@@ -1,5 +1,4 @@
 """Opens every listener of a server, and sends HTTP and DNS requests to them."""
-import base64
 import http.client
 import json
 import socket
@@ -7,13 +6,10 @@ import socket
 import dns.message
 
 from lib.dns_client import HOST, free_both
+from lib.http_client import b64  # noqa: F401
 from lib.node import free_port
 
 LISTEN_FLAGS = dict(consul="--listen-consul", vault="--vault-listen", dns="--listen-dns")
-
-
-def b64(data):
-    return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
 
 
 def add_listeners(node, ports=None, omit=()):

@@ -2,7 +2,6 @@
 import contextlib
 
 from lib.cluster import Cluster
-from lib.discovery import Request
 from lib.hung_disk import hung_disk
 from lib.node import wait_until
 
@@ -15,9 +14,7 @@ def server(*args):
 
 
 def http(member, method, path, body=None, status=200):
-    got, answer = Request(member.port, method, "/v1/" + path, body).result()
-    assert got == status, answer
-    return answer
+    return member.rest.expect(status, method, path, body).parsed
 
 
 def race(member, *requests):
@@ -28,6 +25,6 @@ def race(member, *requests):
     wait_until(lambda: not pending(), 60, "no write is pending")
     with hung_disk(member):
         for method, path, body in requests:
-            sent.append(Request(member.port, method, "/v1/" + path, body))
+            sent.append(member.rest.send(method, path, body))
             wait_until(lambda: pending() >= len(sent), 60, "the request is proposed")
     return [request.result()[0] for request in sent]

@@ -1,9 +1,7 @@
 """A client that speaks HTTP/2 frame by frame."""
-import json
 import socket
 
 from lib.node import ServerTest
-from lib.web import curl
 
 SECONDS = 30
 
@@ -35,7 +33,4 @@ class Raw(ServerTest):
         return int(lines[0].split()[1]), headers, body
 
     def put(self, key, value):
-        answer = curl("%s/v1/config/%s" % (self.node.url, key), "-X", "PUT", "-H",
-                      "Content-Type: application/json", body=json.dumps(dict(value=value)).encode())
-        self.assertIn(answer.status, (200, 201))
-        return answer.json
+        return self.node.rest.set_config(key, value)

@@ -1,7 +1,5 @@
 """Clusters on this machine that are joined as regions, with a proxy between them that can cut."""
 import contextlib
-import http.client
-import json
 import os
 import subprocess
 import tempfile
@@ -9,9 +7,9 @@ import time
 
 from lib.cluster import TOKEN, Member, free_port
 from lib.etcd_api import pb
+from lib.http_client import Http
 from lib.node import confman_bin, wait_until
 from lib.proxy import Proxy
-from lib.web import Answer
 
 PATIENCE = 90   # seconds
 
@@ -21,12 +19,10 @@ def eventually(condition, what="the condition holds"):
 
 
 def request(port, method, path, body=None, headers=None):
-    if isinstance(body, dict):
-        body = json.dumps(body)
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)) as c:
-        c.request(method, path, body, headers or {})
-        a = c.getresponse()
-        return Answer(a.status, "1.1", {k.lower(): v for k, v in a.getheaders()}, a.read())
+    """Sends text as it is, and no content type unless the headers have one."""
+    body = body.encode() if isinstance(body, str) else body
+    untyped = Http(port).using(headers={"content-type": None}, seconds=PATIENCE)
+    return untyped.ask(method, path, body, headers=headers)
 
 
 def wait_for_next_millisecond():

@@ -1,10 +1,8 @@
 """A server with objects of every kind. Their names are those of the examples in the OpenAPI
 document."""
-import json
 import os
 
 from lib.seal import sealed_node
-from lib.web import curl
 
 FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="off")
 NAMES = ("old", "a", "b", "c")
@@ -57,6 +55,4 @@ def sample_node():
 
 def add_samples(node):
     for method, path, body in requests():
-        answer = curl(node.url + "/v1/" + path, "-X", method, "-H",
-                      "Content-Type: application/json", body=json.dumps(body).encode(), seconds=120)
-        assert answer.status < 300, (method, path, answer)
+        node.rest.must(method, path, body)

@@ -1,13 +1,12 @@
 """A confman and a real Vault behind one small client, for the tests that use either."""
-import http.client
 import json
 import os
 import shutil
-import ssl
 import subprocess
 import tempfile
 
 from lib.as_code import ABSENT, differences
+from lib.http_client import VaultClient
 from lib.node import ROOT, free_port, make_certificate, wait_until
 from lib.vault import vault_node
 
@@ -49,19 +48,9 @@ class Client:
 
     def ask(self, method, path, body=None, headers=None):
         """The status and the JSON of the answer."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=120)
-        if self.cert:
-            connection = http.client.HTTPSConnection(
-                "127.0.0.1", self.port, context=ssl.create_default_context(cafile=self.cert))
-        try:
-            connection.request(method, path if path[0] == "/" else "/v1/" + path,
-                               None if body is None else json.dumps(body).encode(),
-                               {"Content-Type": "application/json", **(headers or {}),
-                                **({"X-Vault-Token": self.token} if self.token else {})})
-            answer = connection.getresponse()
-            return answer.status, json.loads(answer.read() or "{}")
-        finally:
-            connection.close()
+        client = VaultClient(self.port, self.cert).using(token=self.token)
+        answer = client.ask(method, path, body, headers=headers)
+        return answer.status, json.loads(answer.body or "{}")
 
     def must(self, method, path, body=None):
         status, answer = self.ask(method, path, body)

@@ -8,7 +8,6 @@ import collections
 import re
 import subprocess
 
-from lib.discovery import Request
 from lib.node import ROOT, Node
 
 LOADS = (["range", "--linearizable"], ["put"], ["txn-else"], ["http", "--path", "/v1/config/a"],
@@ -34,8 +33,8 @@ def hot_functions(load: list[str]) -> list[str]:
     perf, port = ROOT + "/build/release/perf", ["--port", str(node.port)]
     with node:
         output(perf, "fill", "--fill", "10000", *port)
-        Request(node.port, "PUT", "/v1/config/a", {"value": 1}).result()
-        Request(node.port, "PUT", "/v1/flags/a", {"percentage": 50}).result()
+        node.rest.ask("PUT", "config/a", {"value": 1})
+        node.rest.ask("PUT", "flags/a", {"percentage": 50})
         output("callgrind_control", "-i", "on", str(node.process.pid))
         result = output(perf, *load, "-c", "1", "-s", "1", "-d", "4", "--warm", "0", *port)
         output("callgrind_control", "-i", "off", str(node.process.pid))

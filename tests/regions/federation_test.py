@@ -14,12 +14,9 @@ import dns.query
 import grpc
 
 from lib.etcd_api import Api, pb
+from lib.grpc_client import put_op
 from lib.node import ServerTest, confman_only
 from lib.regions import PATIENCE, SESSION, Federation, eventually, request
-
-
-def put(key, value=b"v"):
-    return pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))
 
 
 def events(region, path, last_id=None):
@@ -104,9 +101,10 @@ class Doors(ThreeRegions):
                                "x"], capture_output=True, text=True)
         self.assertIn("the home is eu", done.stderr)
         with self.assertRaisesRegex(grpc.RpcError, "orders/1 has its home in eu, stock/1 .* in us"):
-            self.kv(self.eu).Txn(pb.TxnRequest(success=[put(b"orders/1"), put(b"stock/1")]))
+            self.kv(self.eu).Txn(pb.TxnRequest(success=[put_op(b"orders/1"), put_op(b"stock/1")]))
         with self.assertRaisesRegex(grpc.RpcError, "local-1 is local"):
-            self.kv(self.us).Txn(pb.TxnRequest(success=[put(b"orders/1"), put(b"local-1")]),
+            self.kv(self.us).Txn(pb.TxnRequest(
+                success=[put_op(b"orders/1"), put_op(b"local-1")]),
                                  metadata=[("consistency", "home")])
         self.assertEqual(self.eu.ask("GET", "keys/orders/1").status, 404)
 
@@ -241,7 +239,7 @@ class Doors(ThreeRegions):
     def test_mass_deletion(self):
         kv = self.kv(self.eu)
         for i in range(0, 10500, 125):
-            kv.Txn(pb.TxnRequest(success=[put(b"orders/m/%05d" % k) for k in range(i, i + 125)]))
+            kv.Txn(pb.TxnRequest(success=[put_op(b"orders/m/%05d" % k) for k in range(i, i + 125)]))
         delete = ("del", "--prefix", "orders/m/")
         self.assertIn("confirm_deletions=10500", self.us.cli(*delete, status=1))
         self.assertIn("add --confirm-deletions",
@@ -253,7 +251,7 @@ class Doors(ThreeRegions):
     def test_dry_runs_do_not_count_as_deletions(self):
         kv = self.kv(self.ap)
         for i in range(0, 750, 125):
-            kv.Txn(pb.TxnRequest(success=[put(b"carts/d/%03d" % k) for k in range(i, i + 125)]))
+            kv.Txn(pb.TxnRequest(success=[put_op(b"carts/d/%03d" % k) for k in range(i, i + 125)]))
         self.ap.cli("del", "--prefix", "carts/d/", "--dry-run")
         self.assertEqual(self.ap.cli("del", "--prefix", "carts/d/"), "750\n")
 

@@ -14,7 +14,7 @@ import grpc
 import pytest
 from cryptography import x509
 
-from lib.discovery import Request
+from lib.http_client import Http
 from lib.mesh_kit import ENDPOINTS, Stream, values
 from lib.regions import PATIENCE, Federation, eventually, request
 from lib.threads import thread_names
@@ -274,12 +274,11 @@ class Incomplete(unittest.TestCase):
         path = "/v1/catalog/services?dc=eu"
         eventually(lambda: ports(us, "web?region=ap") == [])
         seen = int(request(us.consul, "GET", path).headers["x-consul-index"])
-        waiting = Request(us.consul, "GET", f"{path}&index={seen}&wait=10m")
+        waiting = Http(us.consul).send("GET", f"{path}&index={seen}&wait=10m")
         us.do("PUT", "keys/unrelated", "1")
         eu.cli("region", "remove", "ap")
         self.assertEqual(waiting.result()[0], 200)
-        assert waiting.headers
-        self.assertGreater(int(waiting.headers["x-consul-index"]), seen)
+        self.assertGreater(int(waiting.read().headers["x-consul-index"]), seen)
 
     def test_waiting_queries_fail_when_either_region_is_removed(self):
         eu, us = self.enterContext(Federation(eu=1, us=1)).join()
@@ -291,7 +290,7 @@ class Incomplete(unittest.TestCase):
             for route in ("health/service/web", "catalog/service/none", "catalog/services"):
                 path = f"/v1/{route}?dc={there.name}"
                 seen = request(here.consul, "GET", path).headers["x-consul-index"]
-                query = Request(here.consul, "GET", f"{path}&index={seen}&wait=10m")
+                query = Http(here.consul).send("GET", f"{path}&index={seen}&wait=10m")
                 waiting.append((query, here, path))
         eu.cli("region", "remove", "us")
         for query, here, path in waiting:

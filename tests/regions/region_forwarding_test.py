@@ -18,6 +18,7 @@ import pytest
 
 from lib import http2
 from lib.cluster import Member
+from lib.grpc_client import put_op
 from lib.etcd_api import pb
 from lib.grpc_client import Service
 from lib.http_client import b64
@@ -34,10 +35,6 @@ GLOBAL = [("consistency", "GLOBAL_QUORUM")]
 
 # A request is forwarded only if the other region can serve all of it, and that region's refusals
 # reach the client and the audit log unchanged.
-
-
-def put_op(key):
-    return pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"v"))
 
 
 def get(key):

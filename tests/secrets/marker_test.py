@@ -18,7 +18,6 @@ from lib.web import curl
 
 pytestmark = pytest.mark.check
 
-JSON = ("-H", "content-type: application/json")
 RECORDS = 60
 
 
@@ -96,12 +95,10 @@ class MarkerTest(unittest.TestCase):
     def through_every_door(self, m, i):
         path = "m/%d/%d" % (m.number, i)
         body = json.dumps({"data": {"rest": self.mark(), self.mark(): 1}}).encode()
-        self.assertEqual(curl(m.url + "/v1/secrets/" + path, *JSON, "-X", "PUT", body=body).status,
-                         200)
-        self.assertEqual(curl(m.url + "/v1/secrets/%s?reason=test" % path).status, 200)
-        curl(m.url + "/v1/secrets/" + path, *JSON, "-X", "PUT",
-             body=b'{"data": {"broken": "%s", }' % self.mark().encode())
-        curl(m.url + "/v1/secrets/%s/" % path, *JSON, "-X", "PUT", body=body)
+        self.assertEqual(m.rest.ask("PUT", "secrets/" + path, body).status, 200)
+        self.assertEqual(m.rest.ask("GET", "secrets/%s?reason=test" % path).status, 200)
+        m.rest.ask("PUT", "secrets/" + path, b'{"data": {"broken": "%s", }' % self.mark().encode())
+        m.rest.ask("PUT", "secrets/%s/" % path, body)
         done = subprocess.run([confman_bin(), "secret", "put", path, "pw=-", "--endpoint",
                                m.endpoint], input=self.mark().encode(), capture_output=True,
                               check=True, timeout=60)
@@ -121,7 +118,7 @@ class MarkerTest(unittest.TestCase):
     def seal(self, m, action=None):
         if action:
             return curl(m.url + "/v1/seal/" + action, "-X", "POST").json
-        return curl(m.url + "/v1/seal").json
+        return m.rest.ask("GET", "seal").json
 
     def test_all(self):
         members = list(self.cluster.members.values())
@@ -131,8 +128,8 @@ class MarkerTest(unittest.TestCase):
         self.migrate(members)
         seen = bytearray()
         for m in members:
-            seen += curl(m.url + "/metrics").body + curl(m.url + "/v1/snapshot").body
-            seen += curl(m.url + "/v1/secrets?prefix=m").body
+            seen += m.rest.ask("GET", "/metrics").body + m.rest.ask("GET", "snapshot").body
+            seen += m.rest.ask("GET", "secrets?prefix=m").body
         etcd = members[0].folder + "/etcd.db"
         subprocess.run(["/usr/bin/etcdctl", "--endpoints", members[0].endpoint, "snapshot", "save",
                         etcd], check=True, capture_output=True, timeout=30)
@@ -166,14 +163,13 @@ class MarkerTest(unittest.TestCase):
 
     def migrate(self, members):
         """One member is told; all come to the new seal."""
-        a = curl(members[1].url + "/v1/seal/migrate", *JSON, "-X", "POST",
-                 body=b'{"type": "transit"}')
+        a = members[1].rest.ask("POST", "seal/migrate", b'{"type": "transit"}')
         self.assertEqual((a.status, a.json["type"]), (200, "transit"), a)
         # A member that has not applied the migration yet is open too, with the old seal.
         wait_until(lambda: all((s["type"], s["sealed"]) == ("transit", False)
                                for s in map(self.seal, members)), 20, "all are open")
         for m in members:
-            self.assertEqual(curl(m.url + "/v1/secrets/r/1?namespace=big").status, 200)
+            self.assertEqual(m.rest.ask("GET", "secrets/r/1?namespace=big").status, 200)
 
     def search(self, seen, needles, where):
         for needle in needles:
@@ -187,8 +183,7 @@ class MarkerTest(unittest.TestCase):
         marks = [self.mark() for _ in range(RECORDS)]
         for i in range(RECORDS):
             body = b'{"data": {"i": "%s"}}' % marks[i].encode()
-            a = curl(members[0].url + "/v1/secrets/r/%d?namespace=big" % i, *JSON, "-X", "PUT",
-                     body=body)
+            a = members[0].rest.ask("PUT", "secrets/r/%d?namespace=big" % i, body)
             self.assertEqual(a.status, 200)
         self.assertEqual(self.seal(members[0], "rotate")["root_keys"], 2)
         a = curl(members[0].url + "/v1/secrets?action=rotate&namespace=big", "-X", "POST")
@@ -201,7 +196,7 @@ class MarkerTest(unittest.TestCase):
                                self.seal(m)["rewrap_waiting"] == 0 for m in members), 30,
                    "all is sealed by the new keys")
         for i in (0, RECORDS - 1):
-            a = curl(members[1].url + "/v1/secrets/r/%d?namespace=big" % i).json
+            a = members[1].rest.ask("GET", "secrets/r/%d?namespace=big" % i).json
             self.assertEqual((a["key_version"], a["data"]["i"]), (2, marks[i]))
         self.assertGreaterEqual(sum(m.metrics()["confman_secrets_rewrapped_total"]
                                     for m in members), RECORDS)

@@ -44,13 +44,13 @@ class SealedMemberTest(SecretsCase):
                                endpoint=endpoint)
         for name in instances:
             self.await_line("start %s - first" % name)
-        self.seal("seal")
+        self.sealed.cli.must("seal", "seal")
         self.rotate("second")
         self.await_line("start reference - second")
         self.await_line("start option - second")
         self.assertIn("sealed", alone.stderr.readline())
         self.await_states(*sorted([("running", False)] * 2 + [("behind", True)]))
-        self.seal("unseal")
+        self.sealed.cli.must("seal", "unseal")
         self.await_line("start alone - second")
 
     def test_a_change_that_cannot_be_applied_is_shown(self):
@@ -60,21 +60,17 @@ class SealedMemberTest(SecretsCase):
         runs = [self.start("--environment", name, name=name, endpoint=self.sealed.endpoint)
                 for name in ("default", "child")]
         self.await_states(*[("running", False)] * 2)
-        self.seal("seal")
+        self.sealed.cli.must("seal", "seal")
         self.config("host", "new")
         for run in runs:  # They report this after they have subscribed again.
             self.assertIn("sealed", run.stderr.readline())
         self.await_states(*[("behind", False)] * 2)
-        self.seal("unseal")
+        self.sealed.cli.must("seal", "unseal")
         self.await_line("start child new first")
         self.await_states(*[("running", False)] * 2)
 
     def states(self):
         return sorted(super().states())
-
-    def seal(self, verb):
-        subprocess.run([confman_bin(), "seal", verb, "--endpoint", self.sealed.endpoint],
-                       check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
 
 
 @pytest.mark.cluster
@@ -119,22 +115,18 @@ class SealedLeaderTest(unittest.TestCase):
                                          None), PATIENCE, "a leader is elected")
         region.door, = (m for m in region.members if m is not leader)
 
-        def at_leader(*words: str) -> str:
-            return subprocess.run([confman_bin(), *words, "--endpoint", leader.endpoint],
-                                  stdin=subprocess.DEVNULL, capture_output=True, text=True).stdout
-
         secrets = [put(region, "first")]
         for kind in "seal", "secret":
-            at_leader("seal", "seal")
+            leader.cli.run("seal", "seal")
             region.cli(kind, "rotate")
             secrets.append(put(region, "during-" + kind))
             eventually(lambda: leader.metrics()["confman_secrets_rewrap_waiting"])
-            for status in region.cli("seal", "status"), at_leader("seal", "status"):
+            for status in region.cli("seal", "status"), leader.cli.run("seal", "status").stdout:
                 self.assertIn("not done", status)
-            self.assertIn("key rotations wait", at_leader("doctor"))
+            self.assertIn("key rotations wait", leader.cli.run("doctor").stdout)
             self.assertTrue(all(reads(region, path) for path in secrets))
 
-            at_leader("seal", "unseal")
+            leader.cli.run("seal", "unseal")
             eventually(lambda: not leader.metrics()["confman_secrets_rewrap_waiting"]
                        and region.get("seal")["root_keys"] == 1)
             self.assertTrue(all(reads(region, path) for path in secrets))

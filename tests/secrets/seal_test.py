@@ -1,7 +1,6 @@
 """The seal by another server's transit: two confmans, one of which is the other's transit; from one
 kind of seal to another; answers that are none."""
 import base64
-import json
 import os
 import socket
 import subprocess
@@ -10,7 +9,7 @@ import unittest
 
 import hvac
 
-from lib.node import Node, confman_bin, confman_only, make_certificate, wait_until
+from lib.node import Node, confman_only, make_certificate, wait_until
 from lib.seal import KEY, make_key, opened_by, seal_args, write_private
 from lib.transit import GOOD, Transit
 from lib.vault import vault_node
@@ -29,18 +28,14 @@ class Sealed(Node):
             write_private(self.token_file, "hvs.first")
             self.args += ["--seal-transit-token-file", self.token_file]
 
-    def ask(self, method, path, body=None):
-        return curl(self.url + "/v1/" + path, *JSON, "-X", method,
-                    body=None if body is None else json.dumps(body).encode())
-
     def state(self):
-        return self.ask("GET", "seal").json
+        return self.rest.ask("GET", "seal").json
 
     def put(self, path, **data):
-        return self.ask("PUT", "secrets/" + path, {"data": data}).status
+        return self.rest.ask("PUT", "secrets/" + path, {"data": data}).status
 
     def get(self, path):
-        a = self.ask("GET", "secrets/" + path)
+        a = self.rest.ask("GET", "secrets/" + path)
         return a.json["data"] if a.status == 200 else a.status
 
     def opens(self):
@@ -55,19 +50,6 @@ class Sealed(Node):
                        "it waits for " + text)
         except AssertionError as e:
             raise AssertionError("%s: %r" % (e, self.state())) from None
-
-    def cli(self, *words, code=0):
-        done = subprocess.run([confman_bin(), *words, "--endpoint", self.endpoint], text=True,
-                              capture_output=True, timeout=30, stdin=subprocess.DEVNULL)
-        if done.returncode != code:
-            raise AssertionError("%d: %s%s" % (done.returncode, done.stdout, done.stderr))
-        return done.stdout + done.stderr
-
-    def metric(self, name):
-        for line in curl(self.url + "/metrics").body.decode().splitlines():
-            if line.startswith(name + " "):
-                return float(line.split()[1])
-        raise AssertionError("no metric " + name)
 
 
 @confman_only
@@ -85,7 +67,7 @@ class TwoTest(unittest.TestCase):
                            ("role/grant", {"name": "seals",
                                            "perm": {"permType": "READ", "key": key}}),
                            ("user/grant", {"user": "sealer", "role": "seals"}), ("enable", {})):
-            a = curl(self.other.url + "/v3/auth/" + path, body=json.dumps(body).encode())
+            a = self.other.rest.ask("POST", "/v3/auth/" + path, body)
             self.assertEqual(a.status, 200, a)
         self.root = self.login("root", "rpw")
         self.root.secrets.transit.create_key(name=KEY)
@@ -116,15 +98,15 @@ class TwoTest(unittest.TestCase):
         node.start()                    # the one that seals is away: the rest serves
         node.waits_for("connect")
         self.assertEqual(node.get("a"), 503)
-        self.assertEqual(node.ask("PUT", "config/x", {"value": 1}).status, 201)
-        ready = curl(node.url + "/health/ready")
+        self.assertEqual(node.rest.ask("PUT", "config/x", {"value": 1}).status, 201)
+        ready = node.rest.ask("GET", "/health/ready")
         self.assertEqual((ready.status, b"secrets: sealed, by transit" in ready.body), (200, True))
-        self.assertEqual(node.metric("confman_sealed"), 1)
+        self.assertEqual(node.rest.metric("confman_sealed"), 1)
         other.start()
         node.opens()
         self.assertEqual((node.get("a"), node.get("b")), ({"x": "1"}, {"x": "2"}))
-        self.assertEqual(node.metric("confman_sealed"), 0)
-        self.assertGreater(node.metric("confman_seal_transit_failures_total"), 0)
+        self.assertEqual(node.rest.metric("confman_sealed"), 0)
+        self.assertGreater(node.rest.metric("confman_seal_transit_failures_total"), 0)
         self.forbidden()
         self.rotated()
         self.renewed()
@@ -135,10 +117,10 @@ class TwoTest(unittest.TestCase):
         node = self.node
         self.assertEqual(node.state()["transit_key_version"], 1)
         self.root.secrets.transit.rotate_key(name=KEY)
-        exported = node.cli("seal", "export").strip()
-        node.cli("seal", "import", exported)
-        self.assertIn("version 2 of its key", node.cli("seal", "rewrap"))
-        self.assertIn("outdated", node.cli("seal", "import", exported, code=1))
+        exported = node.cli.expect(0, "seal", "export").output.strip()
+        node.cli.must("seal", "import", exported)
+        self.assertIn("version 2 of its key", node.cli.expect(0, "seal", "rewrap").output)
+        self.assertIn("outdated", node.cli.expect(1, "seal", "import", exported).output)
         node.kill()
         node.start()
         node.opens()
@@ -156,21 +138,21 @@ class TwoTest(unittest.TestCase):
     def renewed(self):
         """One that would end soon: put there without a restart, it is renewed again and again."""
         self.give_token(ttl="3s")
-        asked = self.node.metric("confman_seal_transit_attempts_total")
-        wait_until(lambda: self.node.metric("confman_seal_transit_attempts_total") > asked + 1, 10,
-                   "the token is renewed again")
-        self.assertEqual(self.node.metric("confman_seal_transit_failures_total"), 0)
-        self.assertGreater(self.node.metric("confman_seal_transit_token_seconds"), 0)
+        asked = self.node.rest.metric("confman_seal_transit_attempts_total")
+        wait_until(lambda: self.node.rest.metric("confman_seal_transit_attempts_total") > asked + 1,
+                   10, "the token is renewed again")
+        self.assertEqual(self.node.rest.metric("confman_seal_transit_failures_total"), 0)
+        self.assertGreater(self.node.rest.metric("confman_seal_transit_token_seconds"), 0)
 
     def revoked(self):
         node = self.node
         self.root.auth.token.revoke(self.token)
-        self.assertIn("HTTP status 403", node.cli("seal", "rewrap", code=1))
+        self.assertIn("HTTP status 403", node.cli.expect(1, "seal", "rewrap").output)
         self.assertEqual(node.get("a"), {"x": "1"})
         node.kill()
         node.start()
         node.waits_for("HTTP status 403")
-        self.assertEqual(node.metric("confman_seal_transit_status"), 403)
+        self.assertEqual(node.rest.metric("confman_seal_transit_status"), 403)
         self.give_token("1h")           # seen without a restart
         node.opens()
 
@@ -202,23 +184,26 @@ class KindTest(unittest.TestCase):
         node.start()
         self.assertEqual(node.put("a", x="1"), 200)
         self.assertEqual(node.state()["type"], "static")
-        node.cli("seal", "rewrap", code=1)
-        self.assertIn("type         transit", node.cli("seal", "migrate", "transit"))
+        node.cli.expect(1, "seal", "rewrap")
+        self.assertIn("type         transit",
+                      node.cli.expect(0, "seal", "migrate", "transit").output)
         self.again(node, "transit")
-        told = node.cli("seal", "migrate", "shamir", "--shares", "1", "--threshold", "1")
+        told = node.cli.expect(0, "seal", "migrate", "shamir", "--shares", "1", "--threshold",
+                               "1").output
         share = told.split()[2]
         node.kill()
         node.start()
         node.waits_for("1 of 1 shares")
-        self.assertEqual(node.ask("POST", "seal/unseal", {"share": share[:-2] + "1x"}).status, 400)
-        self.assertEqual(node.ask("POST", "seal/unseal", {"share": share}).status, 200)
+        self.assertEqual(
+            node.rest.ask("POST", "seal/unseal", {"share": share[:-2] + "1x"}).status, 400)
+        self.assertEqual(node.rest.ask("POST", "seal/unseal", {"share": share}).status, 200)
         self.assertEqual(node.get("a"), {"x": "1"})
-        node.cli("seal", "migrate", "static")
+        node.cli.must("seal", "migrate", "static")
         self.again(node, "static")
         for words in (("migrate",), ("migrate", "paper"), ("status", "static")):
-            node.cli("seal", *words, code=2)
+            node.cli.expect(2, "seal", *words)
         for body in ({}, {"type": 1}, {"type": "paper"}, {"type": "shamir", "shares": 0}):
-            self.assertEqual(node.ask("POST", "seal/migrate", body).status, 400)
+            self.assertEqual(node.rest.ask("POST", "seal/migrate", body).status, 400)
         self.not_so_set(node)
 
     def again(self, node, kind):
@@ -238,11 +223,11 @@ class KindTest(unittest.TestCase):
         node.args = ["--seal-key-file", make_key(node.folder, "other.key")]
         node.start()
         node.waits_for("does not open this seal")
-        node.cli("seal", "migrate", "transit", code=1)
+        node.cli.expect(1, "seal", "migrate", "transit")
         node.stop()
         node.args = args
         node.start()
-        node.cli("seal", "migrate", "transit")
+        node.cli.must("seal", "migrate", "transit")
         node.stop()
         node.args = []
         node.start()
@@ -321,7 +306,7 @@ class AnswerTest(unittest.TestCase):
             node.start()
         finally:
             del os.environ["CONFMAN_SEAL_TRANSIT_TOKEN"]
-        wait_until(lambda: not curl(node.url + "/v1/seal").json["sealed"], 20, "secrets are open")
+        wait_until(lambda: not node.rest.ask("GET", "seal").json["sealed"], 20, "secrets are open")
         self.assertEqual(transit.asked[0][2]["X-Vault-Token"], "hvs.of-environment")
         self.assertEqual([a[1].split("/")[3] for a in transit.asked if "crypt/" in a[1]],
                          ["encrypt", "decrypt", "decrypt"])
@@ -333,7 +318,7 @@ class AnswerTest(unittest.TestCase):
         node = self.sealed(transit, "--seal-transit-disable-renewal")
         node.opens()
         self.assertEqual(node.put("a", x="1"), 200)
-        node.cli("seal", "seal")
+        node.cli.must("seal", "seal")
         node.waits_for("confman seal unseal")
         other = base64.b64encode(b"x" * 32).decode()
         for said, why in (
@@ -348,22 +333,22 @@ class AnswerTest(unittest.TestCase):
                 ((200, {"data": {"plaintext": other}}), "not the key of this seal"),
                 ((200, {"errors": ["x"], "data": 5}), "no key")):
             transit.mode = lambda op, said=said: said
-            node.cli("seal", "unseal")
+            node.cli.must("seal", "unseal")
             node.waits_for(why)
         transit.mode = GOOD
-        node.cli("seal", "unseal")
+        node.cli.must("seal", "unseal")
         node.opens()
         self.assertEqual(node.get("a"), {"x": "1"})
         plain = list(transit.known.values())[0]
         for said, why in (((200, {"data": {"ciphertext": "abc"}}), "no ciphertext"),
                           ((500, {"errors": [plain]}), "status 500")):
             transit.mode = lambda op, said=said: said
-            told = node.cli("seal", "rewrap", code=1)
+            told = node.cli.expect(1, "seal", "rewrap").output
             self.assertIn(why, told)
             self.assertNotIn(plain, told)
         transit.mode = GOOD
         transit.decrypt = lambda body: (200, {"data": {"plaintext": other}})
-        self.assertIn("as something else", node.cli("seal", "rewrap", code=1))
+        self.assertIn("as something else", node.cli.expect(1, "seal", "rewrap").output)
         self.assertEqual(node.get("a"), {"x": "1"})
         self.silent(transit, node)
         with open(node.log_path, encoding="utf-8") as f:
@@ -380,5 +365,5 @@ class AnswerTest(unittest.TestCase):
         with socket.create_connection(("127.0.0.1", node.port)) as s:
             s.sendall(b"POST /v1/seal/rewrap HTTP/1.1\r\nHost: localhost\r\n\r\n")
             wait_until(lambda: len(transit.asked) == asked + 1, 30, "the key service is called")
-        self.assertEqual(node.ask("POST", "seal/rewrap").status, 429)
+        self.assertEqual(node.rest.ask("POST", "seal/rewrap").status, 429)
         self.assertEqual(node.stop(), 0)

@@ -66,7 +66,7 @@ class SubscriberTest(Streams):
         self.assertEqual(told["secrets"], self.version(2))
         self.assertEqual(self.states(), [("behind", True)] * 2)
         self.assertIn(b"\nconfman_deliveries_old_secrets 2\n",
-                      curl(self.node.url + "/metrics").body)
+                      self.node.rest.ask("GET", "/metrics").body)
         table = subprocess.check_output(
             [confman_bin(), "deliveries", "--endpoint", self.node.endpoint, "--client", "b"])
         self.assertIn(b"runs an old version of a secret", table)
@@ -136,28 +136,25 @@ class SubscriberTest(Streams):
                        {"prefix": "", "uses_secrets": ["a/b"] * 101}):
             self.assertEqual(self.say(events, type="subscribe", id=1, **fields), 400, fields)
         for path in "subscribe?secrets=true&client=a", "config?secrets=true":
-            self.assertEqual(curl(self.node.url + "/v1/" + path).status, 400)
+            self.assertEqual(self.node.rest.ask("GET", path).status, 400)
 
 
 @pytest.mark.check
 class PermissionTest(Streams):
-    def confman(self, *words):
-        subprocess.run([confman_bin(), *words, "--endpoint", self.node.endpoint], check=True,
-                       stdout=subprocess.DEVNULL)
-
     def test_only_readers_are_notified(self):
         self.rotate("hunter1")
         self.config("password", self.reference())
-        self.confman("user", "add", "root:password")
-        self.confman("user", "grant-role", "root", "root")
+        self.node.cli.must("user", "add", "root:password")
+        self.node.cli.must("user", "grant-role", "root", "root")
         for user in "reader", "other":
-            self.confman("user", "add", user + ":password")
-            self.confman("role", "add", user)
-            self.confman("user", "grant-role", user, user)
-            self.confman("role", "grant-permission", user, "read", "confman/config/", "--prefix")
+            self.node.cli.must("user", "add", user + ":password")
+            self.node.cli.must("role", "add", user)
+            self.node.cli.must("user", "grant-role", user, user)
+            self.node.cli.must("role", "grant-permission", user, "read", "confman/config/",
+                               "--prefix")
         secret = "confman/secret/secret/" + self.id_
-        self.confman("role", "grant-permission", "reader", "read", secret)
-        self.confman("auth", "enable")
+        self.node.cli.must("role", "grant-permission", "reader", "read", secret)
+        self.node.cli.must("auth", "enable")
 
         def basic(user):
             return "Basic " + base64.b64encode(user.encode() + b":password").decode()
@@ -167,7 +164,7 @@ class PermissionTest(Streams):
         watch = self.stream("/v1/watch?secrets=true&prefix=", {"Authorization": basic("other")})
         self.rotate("hunter2")
         self.assertEqual(self.next(reader, "secrets")["secrets"], self.version(2))
-        self.confman("role", "revoke-permission", "reader", secret, "--user", "root:password")
+        self.node.cli.must("role", "revoke-permission", "reader", secret, "--user", "root:password")
         self.rotate("hunter3")
         self.assert_not_notified(reader, other)
         self.next(watch, "put")

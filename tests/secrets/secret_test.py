@@ -7,9 +7,6 @@ import urllib.parse
 
 from lib.node import Node, confman_bin, target
 from lib.seal import make_key, sealed_node
-from lib.web import curl
-
-JSON = ("-H", "content-type: application/json")
 
 
 @unittest.skipIf(target() != "confman", "etcd has no secrets")
@@ -20,146 +17,141 @@ class SecretTest(unittest.TestCase):
         cls.audit = os.path.join(cls.node.folder, "audit")
         cls.node.args += ["--audit-log", cls.audit]
         cls.node.start()
+        cls.rest = cls.node.rest
+        cls.cli = cls.node.cli
 
     @classmethod
     def tearDownClass(cls):
         cls.node.close()
 
-    def ask(self, method, path, body=None, status=200, node=None):
-        a = curl((node or self.node).url + "/v1/" + path, *JSON, "-X", method,
-                 body=None if body is None else json.dumps(body).encode())
-        self.assertEqual(a.status, status, a)
-        return a.json
-
     def put(self, path, status=200, **data):
-        return self.ask("PUT", "secrets/" + path, {"data": data}, status)
-
-    def cli(self, *args, code=0, stdin=None):
-        done = subprocess.run([confman_bin(), *args, "--endpoint", self.node.endpoint], text=True,
-                              input=stdin, capture_output=True, timeout=30)
-        self.assertEqual(done.returncode, code, done.stdout + done.stderr)
-        return done.stdout + done.stderr
+        return self.rest.expect(status, "PUT", "secrets/" + path, {"data": data}).json
 
     def test_numbers_keep_their_digits(self):
         """Put, read, patched; what a program and a config get of them, too."""
         text = '{"rate": 1.10, "long": 123456789012345678901234567890, "tiny": 1e-400}'
-        self.cli("secret", "put", "digits", "-", stdin=text)
+        self.cli.must("secret", "put", "digits", "-", stdin=text)
         lines = ["rate=1.10", "long=123456789012345678901234567890", "tiny=1e-400"]
-        self.assertEqual(self.cli("secret", "get", "digits").splitlines(), lines)
-        a = curl(self.node.url + "/v1/secrets/digits?action=patch", *JSON, "-X", "POST",
-                 body=b'{"data": {"rate": 2.50}}')
+        self.assertEqual(self.cli.expect(0, "secret", "get", "digits").output.splitlines(), lines)
+        a = self.rest.ask("POST", "secrets/digits?action=patch", b'{"data": {"rate": 2.50}}')
         self.assertEqual(a.status, 200, a)
         lines[0] = "rate=2.50"
-        self.assertEqual(self.cli("secret", "get", "digits").splitlines(), lines)
-        told = self.cli("run", "--secret", "digits#rate=RATE", "--secret", "digits#long=LONG",
-                        "--endpoint", self.node.endpoint, "--", "sh", "-c", 'echo "$RATE $LONG"')
+        self.assertEqual(self.cli.expect(0, "secret", "get", "digits").output.splitlines(), lines)
+        told = self.cli.expect(0, "run", "--secret", "digits#rate=RATE", "--secret",
+                               "digits#long=LONG", "--endpoint", self.node.endpoint, "--", "sh",
+                               "-c", 'echo "$RATE $LONG"').output
         self.assertIn("2.50 123456789012345678901234567890", told)
-        self.ask("PUT", "config/digits", {"value": "${secret:secret/digits#rate}"}, 201)
-        self.assertEqual(self.ask("GET", "config/digits?resolve=true")["value"], "2.50")
+        self.rest.expect(201, "PUT", "config/digits", {"value": "${secret:secret/digits#rate}"})
+        self.assertEqual(self.rest.get("config/digits?resolve=true")["value"], "2.50")
 
     def test_versions(self):
         self.assertEqual(self.put("v/a", user="ann", n=1)["version"], 1)
         self.assertEqual(self.put("v/a", user="bob")["version"], 2)
-        self.assertEqual(self.ask("GET", "secrets/v/a")["data"], {"user": "bob"})
-        one = self.ask("GET", "secrets/v/a?version=1")
+        self.assertEqual(self.rest.get("secrets/v/a")["data"], {"user": "bob"})
+        one = self.rest.get("secrets/v/a?version=1")
         self.assertEqual((one["data"], one["version"]), ({"user": "ann", "n": 1}, 1))
-        self.ask("GET", "secrets/v/a?version=3", status=404)
-        self.ask("GET", "secrets/v/none", status=404)
-        known = self.ask("GET", "secrets/v/a?metadata=true")
+        self.rest.expect(404, "GET", "secrets/v/a?version=3")
+        self.rest.expect(404, "GET", "secrets/v/none")
+        known = self.rest.get("secrets/v/a?metadata=true")
         self.assertEqual([v["version"] for v in known["versions"]], [1, 2])
         self.assertNotIn("data", json.dumps(known))
 
     def test_check_and_set(self):
-        self.ask("PUT", "secrets/cas?version=1", {"data": {}}, 412)
-        self.ask("PUT", "secrets/cas?version=0", {"data": {"a": 1}})
-        self.ask("PUT", "secrets/cas?version=0", {"data": {"a": 2}}, 412)
-        self.ask("PUT", "secrets/cas?version=1", {"data": {"a": 2}})
-        self.ask("POST", "secrets/cas?action=configure", {"check_required": True})
+        self.rest.expect(412, "PUT", "secrets/cas?version=1", {"data": {}})
+        self.rest.expect(200, "PUT", "secrets/cas?version=0", {"data": {"a": 1}})
+        self.rest.expect(412, "PUT", "secrets/cas?version=0", {"data": {"a": 2}})
+        self.rest.expect(200, "PUT", "secrets/cas?version=1", {"data": {"a": 2}})
+        self.rest.expect(200, "POST", "secrets/cas?action=configure", {"check_required": True})
         self.put("cas", status=412, a=3)
-        self.assertEqual(self.ask("GET", "secrets/cas")["data"], {"a": 2})
+        self.assertEqual(self.rest.get("secrets/cas")["data"], {"a": 2})
 
     def test_delete_undelete_destroy_remove(self):
         self.put("d", a=1)
-        self.ask("DELETE", "secrets/d")
-        self.ask("GET", "secrets/d", status=404)
-        self.ask("POST", "secrets/d?action=undelete&versions=1", {})
-        self.ask("GET", "secrets/d")
-        self.ask("POST", "secrets/d?action=destroy&versions=1", {})
-        self.ask("POST", "secrets/d?action=undelete&versions=1", {})
-        self.ask("GET", "secrets/d", status=404)
-        self.ask("DELETE", "secrets/d?all=true")
-        self.ask("GET", "secrets/d?metadata=true", status=404)
+        self.rest.expect(200, "DELETE", "secrets/d")
+        self.rest.expect(404, "GET", "secrets/d")
+        self.rest.expect(200, "POST", "secrets/d?action=undelete&versions=1", {})
+        self.rest.expect(200, "GET", "secrets/d")
+        self.rest.expect(200, "POST", "secrets/d?action=destroy&versions=1", {})
+        self.rest.expect(200, "POST", "secrets/d?action=undelete&versions=1", {})
+        self.rest.expect(404, "GET", "secrets/d")
+        self.rest.expect(200, "DELETE", "secrets/d?all=true")
+        self.rest.expect(404, "GET", "secrets/d?metadata=true")
 
     def test_quota_of_versions(self):
         self.put("q", a=0)
-        self.ask("POST", "secrets/q?action=configure", {"max_versions": 2})
+        self.rest.expect(200, "POST", "secrets/q?action=configure", {"max_versions": 2})
         for i in range(4):
             self.put("q", a=i)
-        known = self.ask("GET", "secrets/q?metadata=true")
+        known = self.rest.get("secrets/q?metadata=true")
         self.assertEqual([v["version"] for v in known["versions"]], [4, 5])
 
     def test_refused(self):
         self.put("r", status=413, a="x" * 70000)
-        self.ask("PUT", "secrets/r", {"data": 5}, 400)
-        self.ask("PUT", "secrets/r", {}, 400)
+        self.rest.expect(400, "PUT", "secrets/r", {"data": 5})
+        self.rest.expect(400, "PUT", "secrets/r", {})
         for path in ("secrets/", "secrets/a//b", "secrets/%00", "secrets/r?namespace=a/b",
                      "secrets/r?versions=x", "secrets/r?what=1", "secrets/%zz"):
-            self.ask("GET", path, status=400)
-        self.ask("POST", "secrets/r?action=nothing", {}, 400)
+            self.rest.expect(400, "GET", path)
+        self.rest.expect(400, "POST", "secrets/r?action=nothing", {})
 
     def test_list_and_namespaces(self):
         self.put("l/a", a=1)
         self.put("l/b/c", a=1)
         self.put("l/b/d", a=1)
-        self.ask("PUT", "secrets/l/z?namespace=other", {"data": {}})
-        self.assertEqual(self.ask("GET", "secrets?prefix=l")["names"], ["a", "b/"])
-        self.assertEqual(self.ask("GET", "secrets?namespace=other")["names"], ["l/"])
+        self.rest.expect(200, "PUT", "secrets/l/z?namespace=other", {"data": {}})
+        self.assertEqual(self.rest.get("secrets?prefix=l")["names"], ["a", "b/"])
+        self.assertEqual(self.rest.get("secrets?namespace=other")["names"], ["l/"])
 
     def test_patch_and_configure(self):
         self.put("pc", a=1, b={"c": 2, "d": 3})
-        self.assertEqual(self.ask("POST", "secrets/pc?action=patch&version=1",
-                                  {"data": {"b": {"c": None}, "e": "f"}})["version"], 2)
-        self.assertEqual(self.ask("GET", "secrets/pc")["data"], {"a": 1, "b": {"d": 3}, "e": "f"})
-        self.ask("POST", "secrets/pc?action=patch&version=1", {"data": {"x": 1}}, 412)
-        self.ask("POST", "secrets/pc-none?action=patch", {"data": {"x": 1}}, 404)
-        self.ask("POST", "secrets/pc?action=configure",
-                 {"custom": {"owner": "red"}, "delete_after_s": 3600})
-        known = self.ask("GET", "secrets/pc?metadata=true")
+        self.assertEqual(
+            self.rest.expect(200, "POST", "secrets/pc?action=patch&version=1",
+                             {"data": {"b": {"c": None}, "e": "f"}}).json["version"], 2)
+        self.assertEqual(self.rest.get("secrets/pc")["data"], {"a": 1, "b": {"d": 3}, "e": "f"})
+        self.rest.expect(412, "POST", "secrets/pc?action=patch&version=1", {"data": {"x": 1}})
+        self.rest.expect(404, "POST", "secrets/pc-none?action=patch", {"data": {"x": 1}})
+        self.rest.expect(200, "POST", "secrets/pc?action=configure",
+                         {"custom": {"owner": "red"}, "delete_after_s": 3600})
+        known = self.rest.get("secrets/pc?metadata=true")
         self.assertEqual((known["custom"], known["delete_after_s"]), ({"owner": "red"}, 3600))
         self.put("pc", a=2)
-        self.assertIn("deletes_at_ms", self.ask("GET", "secrets/pc"))
+        self.assertIn("deletes_at_ms", self.rest.get("secrets/pc"))
         for wrong in ({"custom": {"a": 1}}, {"delete_after_s": -1}, {"max_versions": 101},
                       {"check_required": 1}, {"custom": {"a": "x" * 20000}}):
-            self.ask("POST", "secrets/pc?action=configure", wrong, 400)
-        self.cli("secret", "configure", "max_versions=2", "reason_required=true", "--namespace",
-                 "strict")
-        self.assertTrue(self.ask("GET", "secrets?metadata=true&namespace=strict")
-                        ["reason_required"])
-        self.cli("secret", "put", "x", "a=1", "--namespace", "strict")
-        self.assertIn("reason", self.cli("secret", "get", "x", "--namespace", "strict", code=1))
-        self.cli("secret", "get", "x", "--namespace", "strict", "--reason", "test")
-        self.cli("secret", "configure", "x", "max_versions=two", code=2)
+            self.rest.expect(400, "POST", "secrets/pc?action=configure", wrong)
+        self.cli.must("secret", "configure", "max_versions=2", "reason_required=true",
+                      "--namespace", "strict")
+        self.assertTrue(self.rest.get("secrets?metadata=true&namespace=strict")["reason_required"])
+        self.cli.must("secret", "put", "x", "a=1", "--namespace", "strict")
+        self.assertIn("reason",
+                      self.cli.expect(1, "secret", "get", "x", "--namespace", "strict").output)
+        self.cli.must("secret", "get", "x", "--namespace", "strict", "--reason", "test")
+        self.cli.expect(2, "secret", "configure", "x", "max_versions=two")
 
     def test_approles(self):
-        self.cli("approle", "put", "billing", "--ttl", "600")
-        self.assertEqual(self.cli("approle", "list"), "billing\n")
-        self.assertRegex(self.cli("approle", "role-id", "billing"), r"role_id  \S+\.billing\n")
-        self.assertIn("secret_id", self.cli("approle", "secret-id", "billing"))
-        self.assertIn("token_ttl  600", self.cli("approle", "get", "billing"))
-        self.cli("approle", "delete", "billing")
-        self.cli("approle", "get", "billing", code=1)
-        self.cli("approle", "put", "a/b", code=1)
-        self.cli("approle", "put", code=2)
+        self.cli.must("approle", "put", "billing", "--ttl", "600")
+        self.assertEqual(self.cli.expect(0, "approle", "list").output, "billing\n")
+        self.assertRegex(
+            self.cli.expect(0, "approle", "role-id", "billing").output, r"role_id  \S+\.billing\n")
+        self.assertIn("secret_id", self.cli.expect(0, "approle", "secret-id", "billing").output)
+        self.assertIn("token_ttl  600", self.cli.expect(0, "approle", "get", "billing").output)
+        self.cli.must("approle", "delete", "billing")
+        self.cli.expect(1, "approle", "get", "billing")
+        self.cli.expect(1, "approle", "put", "a/b")
+        self.cli.expect(2, "approle", "put")
 
     def test_rotate(self):
-        self.ask("PUT", "secrets/k?namespace=rot", {"data": {"a": 1}})
-        self.assertEqual(self.ask("POST", "secrets?action=rotate&namespace=rot", {})["key_version"],
-                         2)
-        self.assertEqual(self.ask("PUT", "secrets/k?namespace=rot", {"data": {"a": 2}})
-                         ["key_version"], 2)
+        self.rest.expect(200, "PUT", "secrets/k?namespace=rot", {"data": {"a": 1}})
+        self.assertEqual(
+            self.rest.expect(200, "POST", "secrets?action=rotate&namespace=rot",
+                             {}).json["key_version"], 2)
+        self.assertEqual(
+            self.rest.expect(200, "PUT", "secrets/k?namespace=rot",
+                             {"data": {"a": 2}}).json["key_version"], 2)
         for version in (1, 2):
-            self.assertEqual(self.ask("GET", "secrets/k?namespace=rot&version=%d" % version)
-                             ["data"], {"a": version})
+            self.assertEqual(
+                self.rest.get("secrets/k?namespace=rot&version=%d" % version)["data"],
+                {"a": version})
 
     def test_many_writers(self):
         self.put("many", a=0)
@@ -167,31 +159,33 @@ class SecretTest(unittest.TestCase):
                                      "--endpoint", self.node.endpoint],
                                     stdout=subprocess.DEVNULL) for i in range(6)]
         self.assertEqual([w.wait(30) for w in writers], [0] * 6)
-        self.assertEqual(self.ask("GET", "secrets/many")["version"], 7)
+        self.assertEqual(self.rest.get("secrets/many")["version"], 7)
 
     def test_cli(self):
-        self.assertEqual(self.cli("secret", "put", "cli/x", "user=ann", "pw=-", stdin="a=b\n"),
-                         "version 1\n")
-        self.assertEqual(self.cli("secret", "get", "cli/x"), "user=ann\npw=a=b\n\n")
-        self.cli("secret", "put", "cli/x", "-", "--version", "1", stdin='{"deep": {"a": 1}}')
-        self.assertEqual(self.cli("secret", "get", "cli/x"), 'deep={"a":1}\n')
-        self.assertIn("not the one", self.cli("secret", "put", "cli/x", "a=1", "--version", "1",
-                                              code=1))
-        self.assertEqual(self.cli("secret", "list", "cli"), "x\n")
-        self.cli("secret", "destroy", "cli/x", "--versions", "1")
-        self.assertIn("destroyed", self.cli("secret", "versions", "cli/x"))
-        self.cli("secret", "delete", "cli/x")
-        self.cli("secret", "get", "cli/x", code=1)
-        self.cli("secret", "remove", "cli/x")
-        self.assertIn("sealed       no", self.cli("seal", "status"))
-        self.cli("secret", "destroy", "cli/x", code=2)
-        self.cli("secret", "burn", "x", code=2)
+        self.assertEqual(
+            self.cli.expect(0, "secret", "put", "cli/x", "user=ann", "pw=-", stdin="a=b\n").output,
+            "version 1\n")
+        self.assertEqual(
+            self.cli.expect(0, "secret", "get", "cli/x").output, "user=ann\npw=a=b\n\n")
+        self.cli.must("secret", "put", "cli/x", "-", "--version", "1", stdin='{"deep": {"a": 1}}')
+        self.assertEqual(self.cli.expect(0, "secret", "get", "cli/x").output, 'deep={"a":1}\n')
+        self.assertIn("not the one",
+                      self.cli.expect(1, "secret", "put", "cli/x", "a=1", "--version", "1").output)
+        self.assertEqual(self.cli.expect(0, "secret", "list", "cli").output, "x\n")
+        self.cli.must("secret", "destroy", "cli/x", "--versions", "1")
+        self.assertIn("destroyed", self.cli.expect(0, "secret", "versions", "cli/x").output)
+        self.cli.must("secret", "delete", "cli/x")
+        self.cli.expect(1, "secret", "get", "cli/x")
+        self.cli.must("secret", "remove", "cli/x")
+        self.assertIn("sealed       no", self.cli.expect(0, "seal", "status").output)
+        self.cli.expect(2, "secret", "destroy", "cli/x")
+        self.cli.expect(2, "secret", "burn", "x")
 
     def test_reads_are_audited(self):
         self.put("audited", a=1)
-        self.ask("GET", "secrets/audited?reason=" + urllib.parse.quote("pager, 3 am"))
+        self.rest.expect(200, "GET", "secrets/audited?reason=" + urllib.parse.quote("pager, 3 am"))
         self.put("audited", a=2)
-        self.ask("GET", "audit")     # It is answered once the earlier lines are in the file.
+        self.rest.get("audit")  # It is answered once the earlier lines are in the file.
         with open(self.audit, encoding="utf-8") as f:
             lines = [json.loads(line) for line in f]
         reads = [x for x in lines if x.get("path") == "audited"]
@@ -201,14 +195,10 @@ class SecretTest(unittest.TestCase):
 
 @unittest.skipIf(target() != "confman", "etcd has no secrets")
 class SealTest(unittest.TestCase):
-    def ask(self, node, method, path, data=None):
-        return curl(node.url + "/v1/" + path, *JSON, "-X", method,
-                    body=json.dumps({"data": data}).encode() if data is not None else None)
-
     def test_sealed_without_the_key(self):
         with Node() as node:
-            self.assertEqual(self.ask(node, "PUT", "secrets/a", {"a": 1}).status, 503)
-            self.assertTrue(self.ask(node, "GET", "seal").json["sealed"])
+            self.assertEqual(node.rest.ask("PUT", "secrets/a", {"data": {"a": 1}}).status, 503)
+            self.assertTrue(node.rest.get("seal")["sealed"])
 
     def test_shares(self):
         """A seal in shares, by the command line; then others in their place."""
@@ -216,79 +206,74 @@ class SealTest(unittest.TestCase):
         self.addCleanup(node.close)
         node.start()
 
-        def cli(*args, code=0, stdin=None):
-            done = subprocess.run([confman_bin(), *args, "--endpoint", node.endpoint], text=True,
-                                  input=stdin, capture_output=True, timeout=30)
-            self.assertEqual(done.returncode, code, done.stdout + done.stderr)
-            return done.stdout + done.stderr
-
         def shares_of(told):
             return [line.split()[-1] for line in told.splitlines() if line.startswith("share ")]
 
         def unseal(shares):
             for share in shares:
-                told = cli("seal", "unseal", "--share-file", "-", stdin=share + "\n")
+                told = node.cli.expect(0, "seal", "unseal", "--share-file", "-",
+                                       stdin=share + "\n").output
             return told
 
-        cli("seal", "unseal", "--share-file", "-", stdin="00\n", code=1)
-        cli("seal", "init", "--shares", "3", "--threshold", "5", code=1)
-        old = shares_of(cli("seal", "init", "--shares", "4", "--threshold", "2"))
+        node.cli.expect(1, "seal", "unseal", "--share-file", "-", stdin="00\n")
+        node.cli.expect(1, "seal", "init", "--shares", "3", "--threshold", "5")
+        old = shares_of(
+            node.cli.expect(0, "seal", "init", "--shares", "4", "--threshold", "2").output)
         self.assertEqual(len(old), 4)
-        cli("seal", "init", code=1)
-        self.assertEqual(self.ask(node, "PUT", "secrets/a", {"a": "one"}).status, 200)
-        self.assertIn("sealed       yes", cli("seal", "seal"))
-        self.assertEqual(self.ask(node, "GET", "secrets/a").status, 503)
+        node.cli.expect(1, "seal", "init")
+        self.assertEqual(node.rest.ask("PUT", "secrets/a", {"data": {"a": "one"}}).status, 200)
+        self.assertIn("sealed       yes", node.cli.expect(0, "seal", "seal").output)
+        self.assertEqual(node.rest.ask("GET", "secrets/a").status, 503)
         self.assertIn("2 of 4 open it, 1 have come", unseal(old[2:3]))
         self.assertIn("sealed       no", unseal(old[:1]))
-        new = shares_of(cli("seal", "init", "--renew", "--shares", "3", "--threshold", "3"))
-        self.assertEqual(self.ask(node, "GET", "secrets/a").json["data"], {"a": "one"})
+        new = shares_of(
+            node.cli.expect(0, "seal", "init", "--renew", "--shares", "3", "--threshold",
+                            "3").output)
+        self.assertEqual(node.rest.get("secrets/a")["data"], {"a": "one"})
         node.stop()
         node.start()
-        cli("seal", "unseal", "--share-file", "-", stdin=old[0] + "\n")
+        node.cli.must("seal", "unseal", "--share-file", "-", stdin=old[0] + "\n")
         unseal(new[1:2])
-        cli("seal", "unseal", "--share-file", "-", stdin=new[2] + "\n", code=1)  # one was of before
+        node.cli.expect(1, "seal", "unseal", "--share-file", "-",
+                        stdin=new[2] + "\n")  # one was of before
         self.assertIn("sealed       no", unseal(new))
-        self.assertEqual(self.ask(node, "GET", "secrets/a").json["data"], {"a": "one"})
-        self.assertIn("sealed       no", cli("seal", "rotate"))
+        self.assertEqual(node.rest.get("secrets/a")["data"], {"a": "one"})
+        self.assertIn("sealed       no", node.cli.expect(0, "seal", "rotate").output)
 
     def test_a_member_sealed_by_an_operator_is_told_to_unseal(self):
         node = sealed_node()
         self.addCleanup(node.close)
         node.start()
 
-        def cli(*args):
-            return subprocess.run([confman_bin(), *args, "--endpoint", node.endpoint], text=True,
-                                  stdin=subprocess.DEVNULL, capture_output=True, timeout=30).stdout
-
-        self.assertEqual(self.ask(node, "PUT", "secrets/a", {"a": "one"}).status, 200)
-        self.assertIn("an operator sealed this member", cli("seal", "seal"))
-        advice = " ".join(cli("doctor").split())
+        self.assertEqual(node.rest.ask("PUT", "secrets/a", {"data": {"a": "one"}}).status, 200)
+        self.assertIn("an operator sealed this member", node.cli.run("seal", "seal").stdout)
+        advice = " ".join(node.cli.run("doctor").stdout.split())
         self.assertIn("confman seal unseal", advice)
         self.assertNotRegex(advice, "lacks|wrong seal key")
-        self.assertIn("sealed       no", cli("seal", "unseal"))
-        self.assertEqual(self.ask(node, "GET", "secrets/a").status, 200)
+        self.assertIn("sealed       no", node.cli.run("seal", "unseal").stdout)
+        self.assertEqual(node.rest.ask("GET", "secrets/a").status, 200)
 
     def test_another_key_is_sealed_and_the_previous_one_opens(self):
         node = sealed_node()
         self.addCleanup(node.close)
         node.start()
-        self.assertEqual(self.ask(node, "PUT", "secrets/a", {"a": "old"}).status, 200)
+        self.assertEqual(node.rest.ask("PUT", "secrets/a", {"data": {"a": "old"}}).status, 200)
         node.stop()
         first, second = node.key_file, make_key(node.folder, "second.key")
         node.args = ["--seal-key-file", second]
         node.start()
-        self.assertEqual(self.ask(node, "GET", "secrets/a").status, 503)
-        self.assertTrue(self.ask(node, "GET", "seal").json["sealed"])
-        self.assertEqual(self.ask(node, "PUT", "secrets/a", {"a": "x"}).status, 503)
+        self.assertEqual(node.rest.ask("GET", "secrets/a").status, 503)
+        self.assertTrue(node.rest.get("seal")["sealed"])
+        self.assertEqual(node.rest.ask("PUT", "secrets/a", {"data": {"a": "x"}}).status, 503)
         node.stop()
         node.args += ["--seal-key-file-previous", first]
         node.start()
-        self.assertEqual(self.ask(node, "GET", "secrets/a").json["data"], {"a": "old"})
-        self.assertEqual(self.ask(node, "PUT", "secrets/b", {"a": "new"}).status, 200)
+        self.assertEqual(node.rest.get("secrets/a")["data"], {"a": "old"})
+        self.assertEqual(node.rest.ask("PUT", "secrets/b", {"data": {"a": "new"}}).status, 200)
         node.stop()
         node.args = ["--seal-key-file", second]
         node.start()
-        self.assertEqual(self.ask(node, "GET", "secrets/a").json["data"], {"a": "old"})
+        self.assertEqual(node.rest.get("secrets/a")["data"], {"a": "old"})
 
     def test_key_that_others_may_read_is_refused(self):
         node = sealed_node()
@@ -309,14 +294,14 @@ class SealTest(unittest.TestCase):
         node.start()
         markers = [b"MARKER-%d-%s" % (i, os.urandom(8).hex().encode()) for i in range(6)]
         for i, m in enumerate(markers):
-            self.assertEqual(self.ask(node, "PUT", "secrets/m/%d" % (i % 2),
-                                      {"name-" + m.decode(): m.decode()}).status, 200)
-        self.assertIn(markers[5], self.ask(node, "GET", "secrets/m/1?reason=test").body)
-        curl(node.url + "/v1/secrets/m/1", *JSON, "-X", "PUT",
-             body=b'{"data": {"broken": "%s", }' % markers[0])
-        seen = curl(node.url + "/metrics").body
-        seen += curl(node.url + "/v1/snapshot").body
-        seen += self.ask(node, "GET", "secrets/m/1?metadata=true").body
+            self.assertEqual(
+                node.rest.ask("PUT", "secrets/m/%d" % (i % 2),
+                              {"data": {"name-" + m.decode(): m.decode()}}).status, 200)
+        self.assertIn(markers[5], node.rest.ask("GET", "secrets/m/1?reason=test").body)
+        node.rest.ask("PUT", "secrets/m/1", b'{"data": {"broken": "%s", }' % markers[0])
+        seen = node.rest.ask("GET", "/metrics").body
+        seen += node.rest.ask("GET", "snapshot").body
+        seen += node.rest.ask("GET", "secrets/m/1?metadata=true").body
         with open("/proc/%d/limits" % node.process.pid, encoding="utf-8") as f:
             self.assertRegex(f.read(), r"Max core file size +0 +0 ")
         node.stop()                                  # writes a checkpoint

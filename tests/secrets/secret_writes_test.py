@@ -9,8 +9,8 @@ import grpc
 import pytest
 
 from lib.grpc_client import Service, pb
+from lib.http_client import Http
 from lib.node import confman_only
-from lib.protocols import Exchange
 from lib.vault import vault_node
 from lib.vault_servers import Confman
 from lib.web import curl
@@ -30,7 +30,7 @@ class SecretWrites(unittest.TestCase):
 
     def send(self, method, path, body=None, vault=False, **headers):
         port = self.node.vault_port if vault else self.node.port
-        return Exchange(port, method, path, body, headers, SECONDS)
+        return Http(port).send(method, path, body, headers=headers)
 
     def request(self, *arguments, **options):
         return self.send(*arguments, **options).read()

@@ -634,24 +634,25 @@ class ProxyTest(AgentTest):
         paths = ("health/service/web", "kv/a?stale", "kv/a", "health/service/web?consistent")
         before = [agent.send("GET", path) for path in paths]
         answers = [request.result() for request in before]
-        self.assertIsNone(before[0].headers["x-cache"])
+        self.assertNotIn("x-cache", before[0].read().headers)
         names = ("web.service.consul", "host-a.node.consul")
         for tcp in (False, True):
             self.assertEqual(addresses(ask(port, names[tcp], tcp=tcp)), ["127.0.0.1"])
         self.lose_the_member(agent)
-        index = before[0].headers["x-consul-index"]
+        index = before[0].read().headers["x-consul-index"]
         waits = agent.send("GET", "health/service/web?index=" + index)
         for path, answer in (*zip(paths[:2], answers),
                              ("health/service/web?wait=100ms&index=" + index, answers[0])):
             request = agent.send("GET", path)
             self.assertEqual(request.result(), answer)
-            self.assertEqual([request.headers[h] for h in ("x-cache", "x-consul-knownleader")],
-                             ["HIT", "false"])
-            self.assertTrue(request.headers["age"].isdigit())
+            self.assertEqual([
+                request.read().headers[h]
+                for h in ("x-cache", "x-consul-knownleader")], ["HIT", "false"])
+            self.assertTrue(request.read().headers["age"].isdigit())
         raised = str(int(index) + 10 ** 12)
         request = agent.send("GET", "health/service/web?wait=100ms&index=" + raised)
-        self.assertEqual((request.result(), request.headers.get_all("x-consul-index")),
-                         (answers[0], [raised]))
+        self.assertEqual((request.result(), request.read().headers["x-consul-index"]),
+                         (answers[0], raised))
         for path in (*paths[2:], "health/service/shop", "health/service/web?index=%s0" % index):
             status, text = agent.call("GET", path)
             self.assertEqual((status, "No known Consul servers" in text), (500, True), path)
@@ -665,7 +666,7 @@ class ProxyTest(AgentTest):
         self.assertEqual(agent.call("PUT", "agent/service/register", {"Name": "new"})[0], 500)
         agent.must("PUT", "agent/service/deregister/web")
         self.node.start()
-        self.assertEqual((waits.result()[0], waits.headers["x-cache"]), (200, None))
+        self.assertEqual((waits.result()[0], waits.read().headers.get("x-cache")), (200, None))
         self.wait_for_services("shop")
         self.wait_for_checks({"service:shop": "critical"})
 

@@ -17,8 +17,8 @@ import urllib.request
 import grpc
 
 from lib.consul import consul_node
-from lib.discovery import Request
-from lib.fleet import SECONDS, ask
+from lib.fleet import SECONDS
+from lib.http_client import Http
 from lib.isolated import isolated
 from lib.node import confman_only, free_port, make_certificate, wait_until
 from lib.web import curl
@@ -114,8 +114,7 @@ class ProbeTest(unittest.TestCase):
     def register(self, name, port, **check):
         check = {"Interval": "200ms", "Timeout": "5s", **check}
         body = {"Name": name, "Port": port, "Check": check}
-        return curl(self.node.consul + "agent/service/register", "-X", "PUT",
-                    body=json.dumps(body).encode())
+        return self.node.consul_api.ask("PUT", "agent/service/register", body)
 
     def check(self, name):
         found = get(self.node.consul + "health/checks/" + name)
@@ -163,11 +162,13 @@ class ProbeTest(unittest.TestCase):
 
     def test_a_hung_service_turns_critical_although_its_tags_keep_changing(self):
         def retag_and_look():
-            curl(self.node.consul + "agent/service/register", "-X", "PUT", body=json.dumps({
-                "Name": "hung", "Tags": [os.urandom(4).hex()], "Check": {
-                    "HTTP": "http://127.0.0.1:%d" % hung.getsockname()[1], "Status": "passing",
-                    "Interval": "200ms", "Timeout": "500ms", "FailuresBeforeCritical": 2},
-            }).encode())
+            self.node.consul_api.ask(
+                "PUT", "agent/service/register", {
+                    "Name": "hung",
+                    "Tags": [os.urandom(4).hex()],
+                    "Check": {
+                        "HTTP": "http://127.0.0.1:%d" % hung.getsockname()[1], "Status": "passing",
+                        "Interval": "200ms", "Timeout": "500ms", "FailuresBeforeCritical": 2}})
             return self.check("hung")[0] == "critical"
 
         with socket.create_server(("127.0.0.1", 0)) as hung:
@@ -325,18 +326,17 @@ class CheckFormsTest(unittest.TestCase):
         self.addCleanup(self.server.shutdown)
         return self.server.server_address[1]
 
-    def put(self, path, body=None):
-        answer = curl(self.node.consul + path, "-X", "PUT", body=json.dumps(body).encode())
-        self.assertEqual(answer.status, 200, answer.body)
-
     def checks(self, name="web"):
-        return curl(self.node.consul + "health/checks/" + name).json
+        return self.node.consul_api.ask("GET", "health/checks/" + name).json
 
     def expect(self, rows, **service):
         """Each row has a check, its final status and a part of its output."""
-        self.put("agent/service/register", dict(service, Name="web", Checks=[
-            dict(check, CheckID="%02d" % i, Interval="200ms", Status="warning")
-            for i, (check, _, _) in enumerate(rows)]))
+        self.node.consul_api.expect(
+            200, "PUT", "agent/service/register",
+            dict(
+                service, Name="web", Checks=[
+                    dict(check, CheckID="%02d" % i, Interval="200ms", Status="warning")
+                    for i, (check, _, _) in enumerate(rows)]))
         wait_until(lambda: all(c["Status"] != "warning" for c in self.checks()), 60, "all results")
         for found in self.checks():
             check, status, says = rows[int(found["CheckID"])]
@@ -407,12 +407,15 @@ class CheckFormsTest(unittest.TestCase):
         wait_until(lambda: "newer" in self.checks()[0]["Output"], 30, "the new output")
 
     def test_no_result_of_many_checks_is_lost(self):
-        self.put("agent/service/register", dict(
-            Name="web", Checks=[dict(TCP=":%d" % self.serve(), Interval="1h")] * 32))
-        self.put("agent/service/register", dict(
-            Name="job", Checks=[dict(CheckID="t%d" % i, TTL="1h") for i in range(32)]))
+        self.node.consul_api.expect(
+            200, "PUT", "agent/service/register",
+            dict(Name="web", Checks=[dict(TCP=":%d" % self.serve(), Interval="1h")] * 32))
+        self.node.consul_api.expect(
+            200, "PUT", "agent/service/register",
+            dict(Name="job", Checks=[dict(CheckID="t%d" % i, TTL="1h") for i in range(32)]))
         with concurrent.futures.ThreadPoolExecutor(16) as pool:
-            list(pool.map(self.put, ["agent/check/pass/t%d" % i for i in range(32)]))
+            list(pool.map(self.node.consul_api.put,
+                          ["agent/check/pass/t%d" % i for i in range(32)]))
         self.assertEqual({c["Status"] for c in self.checks("job")}, {"passing"})
         wait_until(lambda: {c["Status"] for c in self.checks()} == {"passing"}, 60, "all pass")
 
@@ -422,9 +425,10 @@ class CheckFormsTest(unittest.TestCase):
                                 Method="POST", Body="b", Header=dict(A=["1", "2"], B=[""]),
                                 TLSSkipVerify=True, DisableRedirects=True),
                            dict(times, Timeout="250ms"), {}):
-            self.put("catalog/register", dict(
-                Node="far", Address="127.0.0.2", Service=dict(Service="web"),
-                Check=dict(Name="c", ServiceID="web", Definition=definition)))
+            self.node.consul_api.expect(
+                200, "PUT", "catalog/register",
+                dict(Node="far", Address="127.0.0.2", Service=dict(Service="web"),
+                     Check=dict(Name="c", ServiceID="web", Definition=definition)))
             self.assertEqual(self.checks()[0]["Definition"], definition)
 
     def test_credentials_of_an_agents_check_are_not_returned(self):
@@ -451,12 +455,12 @@ class CheckNamesTest(unittest.TestCase):
     def register(self, name, hosts):
         checks = [dict(TCP="%s:%d" % (host, self.target.getsockname()[1]), Interval="5s",
                        Status="warning") for host in hosts]
-        answer = curl(self.node.consul + "agent/service/register", "-X", "PUT",
-                      body=json.dumps(dict(Name=name, Port=80, Checks=checks)).encode())
-        self.assertEqual(answer.status, 200, answer.body)
+        self.node.consul_api.register(name, Port=80, Checks=checks)
 
     def checks(self, status):
-        return [c for c in curl(self.node.consul + "health/state/" + status).json if c["ServiceID"]]
+        return [
+            c for c in self.node.consul_api.ask("GET", "health/state/" + status).json
+            if c["ServiceID"]]
 
     def test_many_names_pass_and_none_fails_during_its_lookup(self):
         names = ["127.0.%s.%s1" % ("0" * a, "0" * b) for a in range(1, 9) for b in range(1, 9)]
@@ -464,7 +468,7 @@ class CheckNamesTest(unittest.TestCase):
             self.register("web%d" % i, names[i::16])
         wait_until(lambda: len(self.checks("passing")) == len(names), 60, "all checks pass")
         self.assertIn(b"\nconfman_service_probes_failed_total 0\n",
-                      curl(self.node.url + "/metrics").body)
+                      self.node.rest.ask("GET", "/metrics").body)
 
     def test_name_without_an_allowed_address_is_critical(self):
         self.register("web", ["x" * 64, "127.0.0.02"])
@@ -496,17 +500,12 @@ class CheckOutputTest(unittest.TestCase):
         cls.addClassCleanup(cls.node.close)
         cls.node.start()
 
-    def put(self, path, body=None):
-        answer = curl(self.node.consul + path, "-X", "PUT",
-                      body=json.dumps(body).encode() if body else b"")
-        self.assertEqual(answer.status, 200, answer.body)
-
     def register(self, name, **check):
-        self.put("agent/service/register",
-                 dict(Name=name, Port=80, Check=dict(check, CheckID=name, Status="passing")))
+        self.node.consul_api.register(name, Port=80, Check=dict(check, CheckID=name,
+                                                                Status="passing"))
 
     def check(self, name):
-        found, = curl(self.node.consul + "health/checks/" + name).json
+        found, = self.node.consul_api.ask("GET", "health/checks/" + name).json
         return found["Status"], found["Output"]
 
     def test_long_output_is_cut_once_and_between_characters(self):
@@ -514,31 +513,33 @@ class CheckOutputTest(unittest.TestCase):
             with self.subTest(name):
                 self.register(name, TTL="1h")
                 output = (front + "\u00e4" * 5000).encode()
-                self.put("agent/check/update/" + name,
-                         dict(Status="critical", Output=output.decode()))
+                self.node.consul_api.expect(200, "PUT", "agent/check/update/" + name,
+                                            dict(Status="critical", Output=output.decode()))
                 self.assertEqual(self.check(name), ("critical", "%s ... (captured %d of %d bytes)"
                                                     % (output[:kept].decode(), kept, len(output))))
 
     def test_new_note_with_the_same_status_is_written_a_few_times(self):
         self.register("disk", TTL="1h")
         for note, shown in (("a", "a"), ("b", "b"), ("c", "c"), ("d", "c")):
-            self.put("agent/check/pass/disk?note=" + note)
+            self.node.consul_api.expect(200, "PUT", "agent/check/pass/disk?note=" + note)
             self.assertEqual(self.check("disk"), ("passing", shown))
-        self.put("agent/check/fail/disk?note=full")
+        self.node.consul_api.expect(200, "PUT", "agent/check/fail/disk?note=full")
         self.assertEqual(self.check("disk"), ("critical", "full"))
 
     def test_new_output_of_an_external_check(self):
         for output in ("one", "two"):
-            self.put("catalog/register", dict(
-                Node="far", Address="127.0.0.9", Service=dict(Service="far"),
-                Check=dict(Name="far", ServiceID="far", Status="passing", Output=output)))
+            self.node.consul_api.expect(
+                200, "PUT", "catalog/register",
+                dict(Node="far", Address="127.0.0.9", Service=dict(Service="far"),
+                     Check=dict(Name="far", ServiceID="far", Status="passing", Output=output)))
             self.assertEqual(self.check("far"), ("passing", output))
 
     def test_note_that_is_not_utf8(self):
         self.register("note", TTL="1h")
-        self.put("agent/check/fail/note?note=a%FF%C3%A4%E2%82")
+        self.node.consul_api.expect(200, "PUT", "agent/check/fail/note?note=a%FF%C3%A4%E2%82")
         self.assertEqual(self.check("note"), ("critical", "a\ufffd\u00e4\ufffd\ufffd"))
-        self.put("agent/check/warn/note")       # The earlier output moves into the history.
+        self.node.consul_api.expect(
+            200, "PUT", "agent/check/warn/note")  # The earlier output moves into the history.
         self.assertEqual(self.check("note"), ("warning", ""))
 
     def test_http_body_that_is_not_utf8(self):
@@ -548,7 +549,7 @@ class CheckOutputTest(unittest.TestCase):
         self.addCleanup(server.shutdown)
         self.register("page", HTTP="http://127.0.0.1:%d?x=1" % server.server_port,
                       Interval="100ms")
-        self.addCleanup(self.put, "agent/service/deregister/page")
+        self.addCleanup(self.node.consul_api.put, "agent/service/deregister/page")
         wait_until(lambda: self.check("page")[0] == "critical", 10, "the check fails")
         self.assertIn("Output: /?x=1 d\ufffdfaillant", self.check("page")[1])
 
@@ -596,14 +597,9 @@ class FailingRpc(grpc.GenericRpcHandler):
 class CheckSourceTest(unittest.TestCase):
     """A check shows a response only from an address that its registrant may read."""
 
-    def call(self, user, method, path, body=None):
-        status, answer, _ = ask(self.node.endpoint, method, path, body, user=user)
-        self.assertLess(status, 300, answer)
-        return answer
-
     def consul(self, user, method, path, body=None):
-        status, answer = Request(self.node.consul_port, method, "/v1/" + path, body,
-                                 self.tokens[user]).result()
+        status, answer = Http(self.node.consul_port).ask(method, "/v1/" + path, body,
+                                                         token=self.tokens[user]).outcome
         self.assertEqual(status, 200, answer)
         return answer
 
@@ -614,16 +610,19 @@ class CheckSourceTest(unittest.TestCase):
         threading.Thread(target=target.serve_forever, daemon=True).start()
         self.node = consul_node(args=["--bcrypt-cost", "4", "--probe-allow", "10.9.1.0/24"])
         self.enterContext(self.node)
-        self.call(None, "PUT", "/v1/roles/web", dict(
-            grants=[dict(services="default", prefix="web/", verbs=["write"])],
-            permissions=[dict(right="readwrite", prefix="confman/%s/default//" % kind)
-                         for kind in ("service", "health", "maintenance")]))
+        self.node.rest.put(
+            "roles/web",
+            dict(
+                grants=[dict(services="default", prefix="web/", verbs=["write"])], permissions=[
+                    dict(right="readwrite", prefix="confman/%s/default//" % kind)
+                    for kind in ("service", "health", "maintenance")]))
         for user in "root", "web":
-            self.call(None, "PUT", "/v1/users/" + user, dict(roles=[user]))
-            self.call(None, "POST", "/v1/users/%s?action=password" % user, dict(password="pw"))
-        self.call(None, "POST", "/v3/auth/enable", {})
-        self.tokens = {u: self.call(None, "POST", "/v1/login", dict(user=u, password="pw"))["token"]
-                       for u in ("root", "web")}
+            self.node.rest.put("users/" + user, dict(roles=[user]))
+            self.node.rest.post("users/%s?action=password" % user, dict(password="pw"))
+        self.node.rest.post("/v3/auth/enable", {})
+        self.tokens = {
+            u: self.node.rest.post("login", dict(user=u, password="pw"))["token"]
+            for u in ("root", "web")}
         return target.server_port
 
     def register(self, way, user, name, address, url):
@@ -631,9 +630,10 @@ class CheckSourceTest(unittest.TestCase):
             body = dict(service="web", id=name, host=address, port=1,
                         checks=[dict(http=url, interval_s=1, failures=1)])
             if way == "rest":
-                self.call(user, "POST", "/v1/register", body)
+                self.node.rest.post("register", body, user=user + ":pw")
             else:
-                self.call(user, "POST", "/v1/txn", dict(changes=[dict(body, kind="register")]))
+                self.node.rest.post("txn", dict(changes=[dict(body, kind="register")]),
+                                    user=user + ":pw")
             return
         check = dict(HTTP=url, Interval="100ms")
         service = dict(ID=name, Address=address, Port=1)

@@ -2,7 +2,6 @@
 behalf of others."""
 import json
 import os
-import re
 import socket
 import struct
 import subprocess
@@ -76,8 +75,7 @@ class DnsTest(ServerTest):
         super().tearDownClass()
 
     def metric(self, name):
-        text = curl(self.node.url + "/metrics").body.decode()
-        return int(re.search(r"^confman_dns_%s_total (\d+)" % name, text, re.M)[1])
+        return int(self.node.rest.metric("confman_dns_%s_total" % name))
 
 
 @confman_only
@@ -388,7 +386,8 @@ class RecursorLimits(unittest.TestCase):
         address = "%s:%d" % (HOST, port)
         with Node(args=["--listen-dns", address, "--dns-recursors", address]) as node:
             self.assertEqual(ask(port, "a.example").rcode(), dns.rcode.SERVFAIL)
-            self.assertIn(b"\nconfman_dns_forwarded_total 1\n", curl(node.url + "/metrics").body)
+            self.assertIn(b"\nconfman_dns_forwarded_total 1\n",
+                          node.rest.ask("GET", "/metrics").body)
 
     def test_invalid_addresses(self):
         for bad in ("localhost", "127.0.0.1:0", "127.0.0.1,,::1", "unix:x", ",".join(["::1"] * 9)):

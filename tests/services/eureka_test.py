@@ -3,7 +3,6 @@ several copies, large lists, and the same instances in the other APIs."""
 import base64
 import concurrent.futures
 import gzip
-import http.client
 import json
 import socket
 import struct
@@ -20,7 +19,6 @@ from lib.threads import thread_names
 from lib.web import curl
 
 SECONDS = 60
-JSON = ("-H", "accept: application/json")
 
 
 @confman_only
@@ -35,53 +33,44 @@ class EurekaTest(unittest.TestCase):
                               "--trusted-proxies", "127.0.0.1",
                               "--listen-consul", "127.0.0.1:%d" % cls.consul_port])
         cls.node.start()
+        cls.eureka = cls.node.eureka
 
     @classmethod
     def tearDownClass(cls):
         cls.node.close()
 
-    def ask(self, method, path, body=None, status=200, *args):
-        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-        args = args or ("-H", "content-type: application/json", *JSON)
-        answer = curl(self.node.url + "/eureka/" + path, "-X", method, *args, body=data)
-        self.assertEqual(answer.status, status, answer)
-        return answer
-
-    def register(self, app, host, **more):
-        self.ask("POST", "apps/" + app.upper(), dict(instance=info(app, host, **more)), 204)
-        return "apps/%s/%s:%s:8080" % (app.upper(), host, app)
-
     def told(self, place):
-        return self.ask("GET", place).json["instance"]
+        return self.eureka.get(place)["instance"]
 
     def test_other_namespaces_are_refused(self):
-        self.ask("POST", "apps/SPACED?ns=other", dict(instance=info("spaced", "h1")), 400)
-        place = self.register("spaced", "h1")
+        self.eureka.expect(400, "POST", "apps/SPACED?ns=other", dict(instance=info("spaced", "h1")))
+        place = self.eureka.register("spaced", "h1")
         for method in ("GET", "PUT", "DELETE"):
-            self.ask(method, place + "?ns=other", None, 400)
-        self.ask("PUT", place + "/metadata?ns=other")
+            self.eureka.expect(400, method, place + "?ns=other")
+        self.eureka.expect(200, "PUT", place + "/metadata?ns=other")
         self.assertEqual(self.told(place + "?ns=")["metadata"]["ns"], "other")
-        self.ask("DELETE", place + "?ns=default")
+        self.eureka.expect(200, "DELETE", place + "?ns=default")
 
     def test_comes_back_as_it_was_told(self):
-        place = self.register("same", "h1")
+        place = self.eureka.register("same", "h1")
         got, want = self.told(place), info("same", "h1", actionType="ADDED")
         for one in (got, want):
             for name in ("leaseInfo", "lastUpdatedTimestamp"):
                 del one[name]
         self.assertEqual(got, want)
-        app = self.ask("GET", "apps/same").json["application"]
+        app = self.eureka.get("apps/same")["application"]
         self.assertEqual((app["name"], len(app["instance"])), ("SAME", 1))
-        short = self.ask("GET", "v2/apps/SAME", None, 200, *JSON, "-H", "x-eureka-accept: compact")
+        short = self.eureka.expect(200, "GET", "v2/apps/SAME",
+                                   headers={"x-eureka-accept": "compact"})
         self.assertNotIn("metadata", short.json["application"]["instance"][0])
-        self.assertEqual(self.ask("GET", "instances/h1:same:8080").json["instance"]["app"], "SAME")
+        self.assertEqual(self.eureka.get("instances/h1:same:8080")["instance"]["app"], "SAME")
         for path, count in (("vips/same", 1), ("svips/same", 1), ("vips/SAM", 0)):
-            self.assertEqual(len(self.ask("GET", path).json["applications"]["application"]), count)
+            self.assertEqual(len(self.eureka.get(path)["applications"]["application"]), count)
 
     def test_conflicting_ids_are_refused(self):
         def register(code, app, id, status="UP"):
             body = dict(instance=info(app, "h", instanceId=id, status=status))
-            return self.ask("POST", "apps/" + app, body, code)
+            return self.eureka.expect(code, "POST", "apps/" + app, body)
 
         for pair in ((("fee", "h1"), ("fee", "fee:h1")),
                      (("team", "team:bill:80"), ("bill", "team:bill:80"))):
@@ -92,7 +81,7 @@ class EurekaTest(unittest.TestCase):
                 self.assertIn(b"change instanceId", register(409, *second).body)
                 self.assertEqual(self.told(place), before)
                 register(204, *first)
-                self.ask("DELETE", place)
+                self.eureka.expect(200, "DELETE", place)
         register(204, "fee", "h2", "DOWN")
         register(409, "fee", "h2:2")
         register(204, "fee", "h3")
@@ -103,30 +92,31 @@ class EurekaTest(unittest.TestCase):
         ids = "h:tax", "h:tax:2"
         for statuses in ("UP", "UP"), ("DOWN", "UP"), ("DOWN", "DOWN"), ("UP", "DOWN"):
             for id, status in zip(ids, statuses):
-                self.register("tax", "h", instanceId=id, status=status)
+                self.eureka.register("tax", "h", instanceId=id, status=status)
             for id, status in zip(ids, statuses):
-                self.ask("PUT", "apps/TAX/" + id)
+                self.eureka.expect(200, "PUT", "apps/TAX/" + id)
                 self.assertEqual(self.told("apps/TAX/" + id)["status"], status)
 
     def test_a_disabled_port_0_stays_disabled(self):
         port = {"$": 0, "@enabled": "false"}
-        place = self.register("tls", "h1", port=port, securePort={"$": 443, "@enabled": "true"})
+        place = self.eureka.register("tls", "h1", port=port,
+                                     securePort={"$": 443, "@enabled": "true"})
         self.assertEqual(self.told(place)["port"], port)
 
     def test_every_door_tells_it(self):
-        self.register("shop", "h1")
+        self.eureka.register("shop", "h1")
         self.assertEqual(addresses(ask(self.dns, "shop.service.consul")), ["10.0.0.5"])
-        one = curl(self.node.url + "/v1/services/shop").json[0]
+        one = self.node.rest.get("services/shop")[0]
         self.assertEqual((one["host"], one["port"], one["zone"]), ("10.0.0.5", 8080, "a"))
         self.assertEqual(one["metadata"]["management.port"], "8081")
         agent = consul.Consul(port=self.consul_port)
         _, found = agent.health.service("shop", passing=True)
         self.assertEqual(found[0]["Service"]["ID"], "h1:shop:8080")
         agent.agent.service.register("theirs", port=81)
-        app = self.ask("GET", "apps/THEIRS").json["application"]["instance"][0]
+        app = self.eureka.get("apps/THEIRS")["application"]["instance"][0]
         self.assertEqual((app["instanceId"], app["status"], app["port"]["$"], app["vipAddress"]),
                          ("127.0.0.1:theirs", "UP", 81, "theirs"))
-        self.ask("PUT", "apps/THEIRS/127.0.0.1:theirs")
+        self.eureka.expect(200, "PUT", "apps/THEIRS/127.0.0.1:theirs")
         targets = curl(self.node.url + "/sd/prometheus?service=shop").json
         self.assertEqual(targets[0]["labels"]["__meta_confman_metadata_management_port"], "8081")
 
@@ -135,16 +125,19 @@ class EurekaTest(unittest.TestCase):
                 b'<ipAddr>10.0.0.9</ipAddr><status>UP</status><port enabled="true">81</port>'
                 b'<dataCenterInfo class="com.netflix.appinfo.InstanceInfo$DefaultDataCenterInfo">'
                 b'<name>MyOwn</name></dataCenterInfo><metadata><a>b</a></metadata></instance>')
-        self.ask("POST", "apps/XML", body, 204, "-H", "content-type: Application/XML")
-        self.assertIn(b'{"application"', self.ask("GET", "apps/XML", None, 200, "-H",
-                                                  "accept: Application/JSON").body)
-        app = tree.fromstring(self.ask("GET", "apps/XML", None, 200, "-H", "accept: */*").body)
+        self.eureka.expect(204, "POST", "apps/XML", body,
+                           headers={"content-type": "Application/XML"})
+        self.assertIn(
+            b'{"application"',
+            self.eureka.expect(200, "GET", "apps/XML", headers={"accept": "Application/JSON"}).body)
+        app = tree.fromstring(
+            self.eureka.expect(200, "GET", "apps/XML", headers={"accept": "*/*"}).body)
         one = app.find("instance")
         self.assertEqual((app.tag, one.findtext("instanceId"), one.findtext("port"),
                           one.find("port").get("enabled"), one.findtext("metadata/a")),
                          ("application", "x&1", "81", "true", "b"))
-        self.ask("DELETE", "apps/XML/x%261")
-        self.ask("DELETE", "apps/XML/x%261", None, 404)
+        self.eureka.expect(200, "DELETE", "apps/XML/x%261")
+        self.eureka.expect(404, "DELETE", "apps/XML/x%261")
 
     def store(self, service, record):
         """Writes a record as a raw key, which no registration rule checks."""
@@ -154,14 +147,15 @@ class EurekaTest(unittest.TestCase):
         self.assertEqual(curl(self.node.url + "/v3/kv/put", body=body).status, 200)
 
     def listed(self, path, app):
-        apps = self.ask("GET", path).json["applications"]["application"]
+        apps = self.eureka.get(path)["applications"]["application"]
         return next(a["instance"][0] for a in apps if a["name"] == app)
 
     def test_enums_and_booleans_are_spelled_as_java_expects(self):
         for center, flag, want in (("myown", "no", ("MyOwn", "false")),
                                    ("AMAZON", "tRue", ("Amazon", "true"))):
-            got = self.told(self.register("spelled", "h1", dataCenterInfo=dict(name=center),
-                                          isCoordinatingDiscoveryServer=flag))
+            got = self.told(
+                self.eureka.register("spelled", "h1", dataCenterInfo=dict(name=center),
+                                     isCoordinatingDiscoveryServer=flag))
             self.assertEqual((got["dataCenterInfo"]["name"], got["isCoordinatingDiscoveryServer"]),
                              want)
 
@@ -172,10 +166,11 @@ class EurekaTest(unittest.TestCase):
             more=dict(hostName="h", dataCenter="Azure", isCoordinatingDiscoveryServer="no",
                       countryId=str(2 ** 31), renewalIntervalInSecs="z" * 18)))
         seen = [self.listed("apps", "ODD")]
-        xml = tree.fromstring(self.ask("GET", "apps/ODD", None, 200, "-H", "accept: */*").body)
+        xml = tree.fromstring(
+            self.eureka.expect(200, "GET", "apps/ODD", headers={"accept": "*/*"}).body)
         self.assertEqual([pair.tag for pair in xml.find("instance/metadata")],
                          ["a__b", "__c", "d__e", "f.g"])
-        self.ask("DELETE", "apps/ODD/i")
+        self.eureka.expect(200, "DELETE", "apps/ODD/i")
         seen.append(self.listed("apps/delta", "ODD"))
         for got in seen:
             self.assertEqual((got["app"], got["dataCenterInfo"]["name"], got["countryId"],
@@ -186,126 +181,126 @@ class EurekaTest(unittest.TestCase):
             self.assertEqual(list(got["metadata"]), ["a_.b", ".c", "d$.e", "f.g"])
 
     def test_a_refused_metadata_update_names_the_reason(self):
-        place = self.register("reason", "h1") + "/metadata?"
+        place = self.eureka.register("reason", "h1") + "/metadata?"
         for query, why in (("a=%ff", "metadata names and values must be valid UTF-8"),
                            ("a=1&b=%z", "percent escape"), ("k" * 1000 + "=1", "999 bytes")):
-            self.assertIn(why, self.ask("PUT", place + query, None, 400).json["detail"])
-        self.ask("PUT", place + "k" * 999 + "=1")
+            self.assertIn(why, self.eureka.expect(400, "PUT", place + query).json["detail"])
+        self.eureka.expect(200, "PUT", place + "k" * 999 + "=1")
 
     def test_heartbeats(self):
-        place = self.register("beat", "h1", leaseInfo=dict(durationInSecs=1))
+        place = self.eureka.register("beat", "h1", leaseInfo=dict(durationInSecs=1))
         wait_until(lambda: curl(self.node.url + "/eureka/" + place).status == 404, SECONDS,
                    "it is evicted")
-        self.ask("PUT", place + "?status=UP&lastDirtyTimestamp=1700000000001")
+        self.eureka.expect(200, "PUT", place + "?status=UP&lastDirtyTimestamp=1700000000001")
         self.assertEqual(self.told(place)["status"], "UP")
         # What the client has changed since, it shall register.
-        self.ask("PUT", place + "?status=UP&lastDirtyTimestamp=1700000000002", None, 404)
-        self.ask("PUT", "apps/BEAT/nobody", None, 404)
+        self.eureka.expect(404, "PUT", place + "?status=UP&lastDirtyTimestamp=1700000000002")
+        self.eureka.expect(404, "PUT", "apps/BEAT/nobody")
 
     def test_what_counts_of_its_status(self):
-        place = self.register("state", "h1", status="STARTING")
+        place = self.eureka.register("state", "h1", status="STARTING")
         self.assertEqual(self.told(place)["status"], "STARTING")
         self.assertEqual(addresses(ask(self.dns, "state.service.consul")), [])
-        self.register("state", "h1")
+        self.eureka.register("state", "h1")
         self.assertEqual(self.told(place)["status"], "UP")
-        self.ask("PUT", place + "/status?value=OUT_OF_SERVICE")
-        self.register("state", "h1")        # an operator's word stays
+        self.eureka.expect(200, "PUT", place + "/status?value=OUT_OF_SERVICE")
+        self.eureka.register("state", "h1")        # an operator's word stays
         one = self.told(place)
         self.assertEqual((one["status"], one["overriddenStatus"]), ("OUT_OF_SERVICE",) * 2)
-        self.assertEqual(curl(self.node.url + "/v1/services/state").json, [])
-        self.ask("DELETE", place + "/status?value=UP")
+        self.assertEqual(self.node.rest.get("services/state"), [])
+        self.eureka.expect(200, "DELETE", place + "/status?value=UP")
         self.assertEqual(self.told(place)["overriddenStatus"], "UNKNOWN")
         # A client that comes up out of service is let in by hand.
-        self.register("state", "h1", status="OUT_OF_SERVICE")
+        self.eureka.register("state", "h1", status="OUT_OF_SERVICE")
         for method, status in (("PUT", "UP"), ("DELETE", "OUT_OF_SERVICE")):
-            self.ask(method, place + "/status?value=UP")
+            self.eureka.expect(200, method, place + "/status?value=UP")
             self.assertEqual(self.told(place)["status"], status)
-        self.ask("PUT", place + "/metadata?zone=b&new=1")
+        self.eureka.expect(200, "PUT", place + "/metadata?zone=b&new=1")
         self.assertEqual(self.told(place)["metadata"],
                          {"management.port": "8081", "zone": "b", "new": "1"})
 
     def test_a_metadata_update_changes_the_zone(self):
-        place = self.register("zoned", "h1")
+        place = self.eureka.register("zoned", "h1")
         for query in ("zone=b", "other=1"):
-            self.ask("PUT", place + "/metadata?" + query)
-            self.assertEqual(curl(self.node.url + "/v1/services/zoned").json[0]["zone"], "b")
+            self.eureka.expect(200, "PUT", place + "/metadata?" + query)
+            self.assertEqual(self.node.rest.get("services/zoned")[0]["zone"], "b")
 
     def statuses(self, place):
         one = self.told(place)
         return one["status"], one["overriddenStatus"]
 
     def test_override_follows_the_id_to_another_host(self):
-        place = self.register("roams", "h1")
-        self.ask("PUT", place + "/status?value=OUT_OF_SERVICE")
+        place = self.eureka.register("roams", "h1")
+        self.eureka.expect(200, "PUT", place + "/status?value=OUT_OF_SERVICE")
         portless = info("roams", "h1", ipAddr="127.0.0.1", port={"$": 8080, "@enabled": "false"})
         for host in ("192.0.2.1", "192.0.2.2"):
-            self.ask("POST", "apps/ROAMS", dict(instance=portless), 204,
-                     "-H", "content-type: application/json", "-H", "x-forwarded-for: " + host)
+            self.eureka.expect(204, "POST", "apps/ROAMS", dict(instance=portless),
+                               headers={"x-forwarded-for": host})
             self.assertEqual(self.statuses(place), ("OUT_OF_SERVICE",) * 2)
-            one, = curl(self.node.url + "/v1/services/roams?health=any").json
+            one, = self.node.rest.get("services/roams?health=any")
             self.assertIn("/%s/" % host, one["id"])
-        self.ask("DELETE", place + "/status")
+        self.eureka.expect(200, "DELETE", place + "/status")
         self.assertEqual(self.statuses(place), ("UP", "UNKNOWN"))
 
     def test_override_in_a_registration(self):
-        place = self.register("brings", "h1", overriddenStatus="OUT_OF_SERVICE")
+        place = self.eureka.register("brings", "h1", overriddenStatus="OUT_OF_SERVICE")
         self.assertEqual(self.statuses(place), ("OUT_OF_SERVICE",) * 2)
-        self.assertEqual(curl(self.node.url + "/v1/services/brings").json, [])
-        self.register("brings", "h1", overriddenStatus="UP")       # the stored one wins
+        self.assertEqual(self.node.rest.get("services/brings"), [])
+        self.eureka.register("brings", "h1", overriddenStatus="UP")       # the stored one wins
         self.assertEqual(self.statuses(place), ("OUT_OF_SERVICE",) * 2)
-        self.ask("DELETE", place + "/status")
+        self.eureka.expect(200, "DELETE", place + "/status")
         self.assertEqual(self.statuses(place), ("UP", "UNKNOWN"))
 
     def test_heartbeat_of_unknown_asks_for_a_registration(self):
-        place = self.register("unsure", "h1", status="UNKNOWN")
-        self.ask("PUT", place, None, 404)
-        self.register("unsure", "h1")
-        self.ask("PUT", place)
+        place = self.eureka.register("unsure", "h1", status="UNKNOWN")
+        self.eureka.expect(404, "PUT", place)
+        self.eureka.register("unsure", "h1")
+        self.eureka.expect(200, "PUT", place)
 
     def test_override_to_up_holds_until_the_client_reports_again(self):
         for status in ("STARTING", "DOWN", "UNKNOWN"):
-            place = self.register("forced", "h1", status=status)
+            place = self.eureka.register("forced", "h1", status=status)
             self.assertEqual(self.told(place)["status"], status)
-            self.ask("PUT", place + "/status?value=UP")
-            self.ask("PUT", place)
+            self.eureka.expect(200, "PUT", place + "/status?value=UP")
+            self.eureka.expect(200, "PUT", place)
             self.assertEqual(self.statuses(place), ("UP", "UP"))
-            self.assertEqual(len(curl(self.node.url + "/v1/services/forced").json), 1)
-        self.ask("DELETE", place + "/status")
+            self.assertEqual(len(self.node.rest.get("services/forced")), 1)
+        self.eureka.expect(200, "DELETE", place + "/status")
         self.assertEqual(self.statuses(place), ("UNKNOWN", "UNKNOWN"))
 
     def test_hosts_with_one_id(self):
         """Netflix's clients call every instance after its host, so apps of one host share it."""
         for app in ("one", "two", "one"):
-            self.register(app, "h9", instanceId="h9")
+            self.eureka.register(app, "h9", instanceId="h9")
         for app in ("ONE", "TWO"):
-            self.ask("PUT", "apps/%s/h9" % app)
+            self.eureka.expect(200, "PUT", "apps/%s/h9" % app)
             self.assertEqual(self.told("apps/%s/h9" % app)["instanceId"], "h9")
 
     def test_delta(self):
         for host in ("h1", "h2"):
-            place = self.register("moves", host)
-        self.ask("DELETE", place)
-        delta = self.ask("GET", "apps/delta").json["applications"]
+            place = self.eureka.register("moves", host)
+        self.eureka.expect(200, "DELETE", place)
+        delta = self.eureka.get("apps/delta")["applications"]
         self.assertEqual(delta["apps__hashcode"],
-                         self.ask("GET", "apps").json["applications"]["apps__hashcode"])
+                         self.eureka.get("apps")["applications"]["apps__hashcode"])
         seen = {one["instanceId"]: one["actionType"] for app in delta["application"]
                 if app["name"] == "MOVES" for one in app["instance"]}
         self.assertEqual((seen["h1:moves:8080"], seen["h2:moves:8080"]), ("ADDED", "DELETED"))
 
     def test_delta_version_changes_when_an_instance_is_replaced(self):
-        old = self.register("replaced", "h1")
-        lists = [self.ask("GET", path).json["applications"] for path in ("apps", "apps/delta")]
-        self.register("replaced", "h2")
-        self.ask("DELETE", old)
-        lists.append(self.ask("GET", "apps/delta").json["applications"])
+        old = self.eureka.register("replaced", "h1")
+        lists = [self.eureka.get(path)["applications"] for path in ("apps", "apps/delta")]
+        self.eureka.register("replaced", "h2")
+        self.eureka.expect(200, "DELETE", old)
+        lists.append(self.eureka.get("apps/delta")["applications"])
         versions = {int(one["versions__delta"]) for one in lists}
         self.assertEqual(len(versions), 3)
         self.assertLess(max(versions), 2 ** 31)
 
     def test_gzip(self):
         for i in range(5):
-            self.register("many", "h%d" % i)
-        answer = self.ask("GET", "apps/many", None, 200, *JSON, "-H", "accept-encoding: gzip")
+            self.eureka.register("many", "h%d" % i)
+        answer = self.eureka.expect(200, "GET", "apps/many", headers={"accept-encoding": "gzip"})
         self.assertEqual(answer.headers["content-encoding"], "gzip")
         told = json.loads(gzip.decompress(answer.body))
         self.assertEqual(len(told["application"]["instance"]), 5)
@@ -321,15 +316,15 @@ class EurekaTest(unittest.TestCase):
                             (dict(good, ipAddr="http://x"), "ipAddr must be"),
                             (dict(good, metadata={"a": "x" * 100000}), "at most 64 KiB"),
                             (dict(good, port={"$": 70000}), "port must be")):
-            answer = self.ask("POST", "apps/BAD", dict(instance=broken), 400)
+            answer = self.eureka.expect(400, "POST", "apps/BAD", dict(instance=broken))
             self.assertIn(why, answer.json["detail"])
-        self.ask("POST", "apps/BAD", b"{", 400)
-        self.ask("POST", "apps/BAD", b"a=1", 415, "-H", "content-type: text/plain")
-        self.ask("PUT", "apps/BAD/x/status?value=GONE", None, 400)
-        self.ask("GET", "peerreplication/batch", None, 404)
-        allow = self.ask("PATCH", "apps/BAD", None, 405).headers["allow"]
+        self.eureka.expect(400, "POST", "apps/BAD", b"{")
+        self.eureka.expect(415, "POST", "apps/BAD", b"a=1", headers={"content-type": "text/plain"})
+        self.eureka.expect(400, "PUT", "apps/BAD/x/status?value=GONE")
+        self.eureka.expect(404, "GET", "peerreplication/batch")
+        allow = self.eureka.expect(405, "PATCH", "apps/BAD").headers["allow"]
         self.assertEqual(allow, "GET, HEAD, POST")
-        self.ask("GET", "apps/BAD", None, 404)
+        self.eureka.expect(404, "GET", "apps/BAD")
 
 
 PREFIX = "confman/service/default/shop/"
@@ -354,14 +349,9 @@ class EurekaCopiesTest(unittest.TestCase):
         self.headers = {"content-type": "application/json", "accept": "application/json"}
 
     def send(self, method, path, body=None, host=0, status=200):
-        connection = http.client.HTTPConnection(self.node.url.removeprefix("http://"), timeout=60)
-        self.addCleanup(connection.close)
-        connection.request(method, path, json.dumps(body) if body is not None else None,
-                           {**self.headers, "x-forwarded-for": address(host)})
-        response = connection.getresponse()
-        data = response.read()
-        self.assertEqual(response.status, status, data)
-        return data and json.loads(data)
+        answer = self.node.eureka.expect(status, method, path, body,
+                                         headers={**self.headers, "x-forwarded-for": address(host)})
+        return answer.body and answer.json
 
     def register(self, host, **more):
         self.send("POST", "/eureka/apps/SHOP",
@@ -443,14 +433,9 @@ METADATA = {f"k{i}": "v" * 1000 for i in range(40)}
 
 def request(node: Node, method: str, path: str, body: object = None,
             accept: str = "application/json", encoding: str = "identity") -> tuple[int, bytes]:
-    link = http.client.HTTPConnection(node.endpoint, timeout=120)
-    link.request(method, "/eureka/" + path, None if body is None else json.dumps(body),
-                 {"Content-Type": "application/json", "Accept": accept,
-                  "Accept-Encoding": encoding})
-    response = link.getresponse()
-    data = response.read()
-    link.close()
-    return response.status, data
+    answer = node.eureka.ask(method, path, body,
+                             headers={"Accept": accept, "Accept-Encoding": encoding})
+    return answer.status, answer.body
 
 
 def register(node: Node, number: int) -> None:

@@ -4,7 +4,8 @@ import socket
 import tempfile
 
 from lib.clock import fake_clock
-from lib.discovery import SECONDS, DiscoveryTest, Request
+from lib.discovery import SECONDS, DiscoveryTest
+from lib.http_client import Http
 from lib.node import free_port, wait_until
 from lib.seal import make_key
 
@@ -106,7 +107,7 @@ class LegacyTest(DiscoveryTest):
 
     def test_an_old_limit_does_not_count_vault_logins(self):
         def log_in():
-            return Request(port, "PUT", "/v1/auth/approle/login", {"role_id": "r"}).result()[0]
+            return Http(port).ask("PUT", "auth/approle/login", {"role_id": "r"}).status
 
         port = free_port()
         self.node.args += ["--vault-listen", "127.0.0.1:%d" % port,

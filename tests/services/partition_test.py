@@ -113,18 +113,17 @@ class PartitionTest(unittest.TestCase):
         for m in self.members:
             self.assertEqual(self.found(m), {"unchecked": 3, "new": 6})
 
-    def put(self, m, path, **body):
-        answer = curl("http://127.0.0.1:%d/v1/agent/%s" % (m.consul, path), "-X", "PUT", "-H",
-                      "X-Consul-Token: " + self.token, body=json.dumps(body).encode())
-        self.assertEqual(answer.status, 200, (path, answer.body))
-
     def put_service(self, m, id, name="web", query="", port=1):
         """Its check has the same ID."""
-        self.put(m, "service/register" + query, Name=name, ID=id, Port=port,
-                 Check={"CheckID": id, "TTL": "1h", "Status": "passing"})
+        m.consul_api.expect(
+            200, "PUT", "agent/service/register" + query,
+            dict(Name=name, ID=id, Port=port,
+                 Check={"CheckID": id, "TTL": "1h", "Status": "passing"}), token=self.token)
 
     def put_check(self, m, id, service, notes=""):
-        self.put(m, "check/register", Name=id, ServiceID=service, TTL="1h", Notes=notes)
+        m.consul_api.expect(200, "PUT", "agent/check/register",
+                            dict(Name=id, ServiceID=service, TTL="1h", Notes=notes),
+                            token=self.token)
 
     def wait_for_merges(self, members):
         for m in members:
@@ -157,50 +156,57 @@ class PartitionTest(unittest.TestCase):
         self.put_check(a, "added", "add")
 
         self.put_service(c, "remove")
-        self.put(a, "check/deregister/remove")
+        a.consul_api.expect(200, "PUT", "agent/check/deregister/remove", {}, token=self.token)
 
         self.put_check(c, "edit", "edit", "old")
         self.put_check(a, "edit", "edit", "new")
 
         self.put_check(c, "extra", "again")
-        self.put(c, "check/deregister/extra")
+        c.consul_api.expect(200, "PUT", "agent/check/deregister/extra", {}, token=self.token)
         self.put_check(a, "extra", "again")
 
-        self.put(c, "service/deregister/status")
+        c.consul_api.expect(200, "PUT", "agent/service/deregister/status", {}, token=self.token)
         self.put_service(c, "status")
-        self.put(c, "check/fail/status")
-        self.put(a, "check/fail/status")
+        c.consul_api.expect(200, "PUT", "agent/check/fail/status", {}, token=self.token)
+        a.consul_api.expect(200, "PUT", "agent/check/fail/status", {}, token=self.token)
 
-        self.put(c, "service/maintenance/rename1?enable=true&reason=on")
+        c.consul_api.expect(200, "PUT", "agent/service/maintenance/rename1?enable=true&reason=on",
+                            {}, token=self.token)
         self.put_check(c, "kept", "rename1")
         self.put_service(a, "rename1", "api")
 
         self.put_service(c, "rename2", "api")
-        self.put(a, "service/maintenance/rename2?enable=true&reason=on")
+        a.consul_api.expect(200, "PUT", "agent/service/maintenance/rename2?enable=true&reason=on",
+                            {}, token=self.token)
 
-        self.put(c, "service/maintenance/rename3?enable=true")
+        c.consul_api.expect(200, "PUT", "agent/service/maintenance/rename3?enable=true", {},
+                            token=self.token)
         self.put_service(a, "rename3", "api")
-        self.put(a, "service/maintenance/rename3?enable=true")
-        self.put(a, "service/maintenance/rename3?enable=false")
+        a.consul_api.expect(200, "PUT", "agent/service/maintenance/rename3?enable=true", {},
+                            token=self.token)
+        a.consul_api.expect(200, "PUT", "agent/service/maintenance/rename3?enable=false", {},
+                            token=self.token)
 
         self.put_service(c, "rename4")
-        self.put(c, "check/warn/rename4")
+        c.consul_api.expect(200, "PUT", "agent/check/warn/rename4", {}, token=self.token)
         self.put_service(a, "rename4", "api")
-        self.put(a, "check/fail/rename4")
+        a.consul_api.expect(200, "PUT", "agent/check/fail/rename4", {}, token=self.token)
 
         self.put_service(c, "rename5", "api", "?replace-existing-checks=true")
-        self.put(a, "service/maintenance/rename5?enable=true&reason=on")
+        a.consul_api.expect(200, "PUT", "agent/service/maintenance/rename5?enable=true&reason=on",
+                            {}, token=self.token)
 
-        self.put(c, "service/deregister/rename6")
+        c.consul_api.expect(200, "PUT", "agent/service/deregister/rename6", {}, token=self.token)
         self.put_service(c, "rename6", "api")
         self.put_check(a, "rename6", "rename6", "new")
 
-        self.put(c, "service/deregister/late1")
-        self.put(c, "service/deregister/late2")
+        c.consul_api.expect(200, "PUT", "agent/service/deregister/late1", {}, token=self.token)
+        c.consul_api.expect(200, "PUT", "agent/service/deregister/late2", {}, token=self.token)
 
         self.put_check(c, "host2", "")
-        self.put(c, "maintenance?enable=true&reason=on")
-        self.put(a, "check/deregister/host1")
+        c.consul_api.expect(200, "PUT", "agent/maintenance?enable=true&reason=on", {},
+                            token=self.token)
+        a.consul_api.expect(200, "PUT", "agent/check/deregister/host1", {}, token=self.token)
 
         self.cluster.proxy.tell("heal")
         self.wait_for_merges(self.members)
@@ -215,8 +221,10 @@ class PartitionTest(unittest.TestCase):
         a, b, c = self.members
 
         def register(id, status):
-            self.put(a, "service/register", Name="web", ID=id,
-                     Check={"CheckID": id, "TTL": "1h", "Status": status})
+            a.consul_api.expect(
+                200, "PUT", "agent/service/register",
+                dict(Name="web", ID=id, Check={"CheckID": id, "TTL": "1h", "Status": status}),
+                token=self.token)
         # {ID: (first initial status, the minority's update, second initial status)}
         # Only "new" depends on the order of the two sides' writes. It comes first, because the
         # minority holds its first write for a second, which makes that order unambiguous.
@@ -227,8 +235,9 @@ class PartitionTest(unittest.TestCase):
         self.wait_for_merges(self.members)
         self.cluster.separate([c.number], [a.number, b.number])
         for id, (_, update, _) in cases.items():
-            self.put(c, "check/%s/%s" % (update, id))
-        self.put(a, "service/deregister/new")
+            c.consul_api.expect(200, "PUT", "agent/check/%s/%s" % (update, id), {},
+                                token=self.token)
+        a.consul_api.expect(200, "PUT", "agent/service/deregister/new", {}, token=self.token)
         for id, (_, _, second) in cases.items():
             register(id, second)
         self.cluster.proxy.tell("heal")
@@ -240,17 +249,21 @@ class PartitionTest(unittest.TestCase):
         a, b, c = self.members
         expected = {"pass": "critical", "fail": "passing"}
         for id in (*expected, "manual"):
-            self.put(a, "service/register", Name="web", ID=id, Check={"CheckID": id, "TTL": "1h"})
-            self.put(a, "check/warn/" + id)
+            a.consul_api.expect(200, "PUT", "agent/service/register",
+                                dict(Name="web", ID=id, Check={"CheckID": id, "TTL": "1h"}),
+                                token=self.token)
+            a.consul_api.expect(200, "PUT", "agent/check/warn/" + id, {}, token=self.token)
         self.wait_for_merges(self.members)
         self.cluster.separate([c.number], [a.number, b.number])
         for id, status in expected.items():
-            self.put(c, "check/%s/%s" % (id, id))
-            self.put(a, "check/deregister/" + id)
+            c.consul_api.expect(200, "PUT", "agent/check/%s/%s" % (id, id), {}, token=self.token)
+            a.consul_api.expect(200, "PUT", "agent/check/deregister/" + id, {}, token=self.token)
             for initial in (status, "passing"):   # The second registration keeps the status.
-                self.put(a, "service/register", Name="web", ID=id,
-                         Check={"CheckID": id, "TTL": "1h", "Status": initial})
-        self.put(c, "check/pass/manual")
+                a.consul_api.expect(
+                    200, "PUT", "agent/service/register",
+                    dict(Name="web", ID=id, Check={"CheckID": id, "TTL": "1h", "Status": initial}),
+                    token=self.token)
+        c.consul_api.expect(200, "PUT", "agent/check/pass/manual", {}, token=self.token)
         node = self.client(a).health.service("web")[1][0]["Node"]
         self.assertTrue(self.client(a).catalog.register(node["Node"], node["Address"], check={
             "CheckID": "manual", "Name": "manual", "ServiceID": "manual", "Status": "warning"}))
@@ -265,8 +278,8 @@ class PartitionTest(unittest.TestCase):
         self.wait_for_merges(self.members)
         self.cluster.separate([c.number], [a.number, b.number])
         a.kill()
-        self.put(b, "check/deregister/check")
-        self.put(b, "check/deregister/service")
+        b.consul_api.expect(200, "PUT", "agent/check/deregister/check", {}, token=self.token)
+        b.consul_api.expect(200, "PUT", "agent/check/deregister/service", {}, token=self.token)
         self.put_service(b, "name", "api")
         b.kill()
         b.start()   # It forgets the ages of the registrations.
@@ -355,7 +368,7 @@ class PartitionTest(unittest.TestCase):
         self.wait_for_merges(self.members)
         self.cluster.separate([c.number], [a.number, b.number])
         wait_until(lambda: not self.is_up_to_date(c), SECONDS, "the loss of the quorum")
-        self.put(c, "service/deregister/one")
+        c.consul_api.expect(200, "PUT", "agent/service/deregister/one", {}, token=self.token)
         c.kill()
         self.put_service(a, "one")   # This changes nothing, so it is not in the log.
         self.cluster.proxy.tell("heal")

@@ -17,7 +17,6 @@ from cryptography import x509
 from lib.cluster import Cluster, free_port
 from lib.mesh_kit import seal_options
 from lib.node import confman_bin, confman_only, wait_until
-from lib.protocols import Exchange
 from lib.web import Answer, curl
 
 pytestmark = pytest.mark.cluster
@@ -195,7 +194,7 @@ class ProvisionalAccessTest(unittest.TestCase):
         return {key.split("/")[3] for key in self.stored() if key.startswith("confman/service/")}
 
     def dropped(self) -> int:
-        text = curl(self.follower.url + "/metrics", "-u", ROOT).body.decode()
+        text = self.follower.rest.get("/metrics", user=ROOT)
         return int(re.findall(r"^confman_service_provisional_dropped_total (\d+)", text, re.M)[0])
 
     def refused_merges(self) -> set[tuple[str, str]]:
@@ -479,20 +478,15 @@ class ProvisionalAccessTest(unittest.TestCase):
         self.assertEqual({name: s for name, s in statuses.items() if s >= 300}, {})
 
 
-QUOTA_SECONDS = 30
 SERVICES = "confman/service/default/"
 
 
-def ask(member, method, path, body=None):
-    return Exchange(member.port, method, path, body, {}, QUOTA_SECONDS).read()
-
-
 def enlist(member, service, port, **more):
-    return ask(member, "POST", "/v1/register", dict(service=service, port=port, ttl_s=600, **more))
+    return member.rest.ask("POST", "register", dict(service=service, port=port, ttl_s=600, **more))
 
 
 def count(member, service):
-    return ask(member, "GET", "/v1/services/" + service).body.count(b'"port"')
+    return member.rest.ask("GET", "services/" + service).body.count(b'"port"')
 
 
 @pytest.mark.check
@@ -505,7 +499,7 @@ class ProvisionalQuota(unittest.TestCase):
         return answer
 
     def set_quota(self, member, prefix, **limits):
-        self.ok(ask(member, "PUT", "/v1/quotas/prefix/" + prefix, limits))
+        self.ok(member.rest.ask("PUT", "quotas/prefix/" + prefix, limits))
 
     def test_unmerged_registrations_count(self):
         cluster = self.enterContext(Cluster(2))
@@ -515,7 +509,7 @@ class ProvisionalQuota(unittest.TestCase):
         self.set_quota(alone, SERVICES + "small/", max_bytes=2000)
         self.set_quota(alone, "confman/maintenance/", max_bytes=1)
         other.kill()
-        wait_until(lambda: not alone.metrics()["etcd_server_has_leader"], QUOTA_SECONDS, "no leader")
+        wait_until(lambda: not alone.metrics()["etcd_server_has_leader"], SECONDS, "no leader")
         for port in range(2, 20):
             self.ok(enlist(alone, "a", port))
             self.ok(enlist(alone, "z", port))
@@ -528,23 +522,23 @@ class ProvisionalQuota(unittest.TestCase):
         self.assertEqual(enlist(alone, "small", 2, tags=tags[:5]).status, 507)
         self.ok(enlist(alone, "small", 1))
         self.ok(enlist(alone, "small", 2, tags=tags[:5]))
-        self.ok(ask(alone, "PUT", "/v1/maintenance", dict(instance_id=committed, on=True)))
-        self.ok(ask(alone, "POST", "/v1/deregister", dict(instance_id=unmerged)))
+        self.ok(alone.rest.ask("PUT", "maintenance", dict(instance_id=committed, on=True)))
+        self.ok(alone.rest.ask("POST", "deregister", dict(instance_id=unmerged)))
         other.start().wait_ready()
-        wait_until(lambda: count(other, "m") == 8, QUOTA_SECONDS, "the writes are merged")
+        wait_until(lambda: count(other, "m") == 8, SECONDS, "the writes are merged")
 
     def test_refused_merges_stay_out_of_the_log_at_an_old_cluster_version(self):
         cluster = self.enterContext(Cluster(3, proxied=True, args=("--hold-level", "9")))
-        wait_until(cluster.level_is_raised, QUOTA_SECONDS, "the cluster version is 9")
+        wait_until(cluster.level_is_raised, SECONDS, "the cluster version is 9")
         leader, (alone, other) = cluster.leader(), cluster.followers()
         cluster.separate([alone.number], [leader.number, other.number])
         self.set_quota(leader, SERVICES + "m/", max_bytes=1)
         for port in range(1, 51):
             self.ok(enlist(alone, "m", port))
         self.ok(enlist(alone, "z", 1))
-        before = leader.status(QUOTA_SECONDS).raftIndex
+        before = leader.status(SECONDS).raftIndex
         cluster.proxy.tell("heal")
-        wait_until(lambda: count(leader, "z"), QUOTA_SECONDS, "the last registration is merged")
-        self.assertLess(leader.status(QUOTA_SECONDS).raftIndex - before, 50)
-        self.ok(ask(leader, "DELETE", "/v1/quotas/prefix/" + SERVICES + "m/"))
-        wait_until(lambda: count(leader, "m") == 50, QUOTA_SECONDS, "the others are merged")
+        wait_until(lambda: count(leader, "z"), SECONDS, "the last registration is merged")
+        self.assertLess(leader.status(SECONDS).raftIndex - before, 50)
+        self.ok(leader.rest.ask("DELETE", "quotas/prefix/" + SERVICES + "m/"))
+        wait_until(lambda: count(leader, "m") == 50, SECONDS, "the others are merged")

@@ -11,7 +11,6 @@ from lib.node import Node, confman_bin, free_port, wait_until
 from lib.sink_case import SinkCase, raw_put, values
 from lib.sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli, put,
                               status_of)
-from lib.web import curl
 
 STAGE, BOTH = ("--set", "environments=stage"), ("--set", "environments=stage,prod")
 STATUS_KEY = b"confman/sink/one/status"
@@ -278,7 +277,7 @@ class KafkaTest(ListedTarget, PositionCase):
             self.sync()
             self.assertEqual([read_status(self.node)[x] for x in ("repaired", "repairing")],
                              [repairing, 0])
-        self.assertIn(b"confman_sinks_unchecked 1", curl(self.node.url + "/metrics").body)
+        self.assertIn(b"confman_sinks_unchecked 1", self.node.rest.ask("GET", "/metrics").body)
 
 
 def read_status(node):

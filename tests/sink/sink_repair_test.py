@@ -11,7 +11,6 @@ from lib.node import Node, confman_only, wait_until
 from lib.sink_case import FLAG, SinkCase, values
 from lib.sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli,
                               private_file, put, status_of)
-from lib.web import curl
 
 pytestmark = pytest.mark.check
 
@@ -52,7 +51,7 @@ class ListedTarget:
                          dict(lost="private", edited="private", kept="newer", theirs="edit"))
         status = status_of(self.node, "one")
         self.assertEqual((status["repaired"], status["extra"]), (2, 1))
-        metrics = curl(self.node.url + "/metrics").body.decode().splitlines()
+        metrics = self.node.rest.get("/metrics").splitlines()
         self.assertLessEqual({"confman_sink_repaired_entries 2", "confman_sink_extra_entries 1",
                               "confman_sinks_unchecked 0"}, set(metrics))
         self.compact()

@@ -10,11 +10,9 @@ from pathlib import Path
 import pytest
 
 from lib.node import Node, confman_only, free_port, make_certificate, wait_until
-from lib.protocols import Exchange
 from lib.sink_case import FLAG, MARKER, SinkCase, raw_put, values
 from lib.sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli,
                               files_with, private_file, put, status_of)
-from lib.web import curl
 
 
 # Sinks to PostgreSQL, Redis, Kafka's mock and a webhook. tests/sink/chaos.py kills them.
@@ -89,7 +87,7 @@ class WebhookTest(SinkCase):
     def test_a_rate_limited_sink_keeps_its_lease_and_can_be_stopped(self):
         def exhaust():
             while not done.is_set():
-                Exchange(self.node.port, "GET", "/v1/config/a", None, {}, SECONDS).read()
+                self.node.rest.ask("GET", "config/a")
 
         def leases():
             answer = ask(self.node, "/v3/lease/leases", {}, "POST")
@@ -268,8 +266,8 @@ class RedisTest(SinkCase):
             put(node, "a", i)
         wait_until(lambda: status_of(node, "cache")["state"] == "failing", SECONDS, "it fails")
         none = b"confman_sink_compactions_held_total 0"
-        wait_until(lambda: none not in curl(node.url + "/metrics").body, SECONDS, "held")
-        self.assertIn(b"confman_sinks_down 1", curl(node.url + "/metrics").body)
+        wait_until(lambda: none not in node.rest.ask("GET", "/metrics").body, SECONDS, "held")
+        self.assertIn(b"confman_sinks_down 1", node.rest.ask("GET", "/metrics").body)
         self.assertFalse(status_of(node, "cache")["needs_snapshot"])
         for i in range(41):
             put(node, "a", i)
@@ -329,8 +327,7 @@ def test_takeover(limit: str | None, tmp_path: Path) -> None:
                        "the flag arrives")
 
         def is_full() -> bool:
-            return Exchange(node.port, "PUT", "/v1/keys/fill", bytes(500000), {},
-                            SECONDS).read().status == 507
+            return node.rest.ask("PUT", "keys/fill", bytes(500000)).status == 507
 
         (tmp_path / "one.yaml").write_text(f"to: {target.url}\nlease_s: 2\n")
         switch(True)
@@ -347,7 +344,7 @@ def test_takeover(limit: str | None, tmp_path: Path) -> None:
             cli(node, "lease", "grant", "10", status=1)
         if limit == "--quota-backend-bytes":
             def refusals() -> int:
-                page = Exchange(node.port, "GET", "/metrics", None, {}, SECONDS).read().body
+                page = node.rest.ask("GET", "/metrics").body
                 return int(page.split(b"\nconfman_quota_refused_total ")[1].split()[0])
 
             node.stop()

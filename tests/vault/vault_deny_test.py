@@ -7,7 +7,6 @@ from hashlib import sha256
 
 from lib.node import confman_only, wait_until
 from lib.vault_servers import Client, Confman
-from lib.web import curl
 
 OPEN, HIDDEN = "secret/data/app/open", "secret/data/app/hidden"
 
@@ -129,9 +128,8 @@ class DenyTest(unittest.TestCase):
                          grants=[dict(environment="default", prefix="", verbs=["read"])])
         request = urllib.request.Request(self.root.node.url + "/v1/watch?prefix=w/",
                                          headers={"Authorization": "Bearer " + token})
-        flags = curl(self.root.node.url + "/ofrep/v1/evaluate/flags", "-H",
-                     "authorization: Bearer " + token, "-H", "content-type: application/json",
-                     body=b'{"context": {}}').json
+        flags = self.root.node.rest.ask("POST", "/ofrep/v1/evaluate/flags", b'{"context": {}}',
+                                        token=token).json
         ticket = self.root.node.url + flags["eventStreams"][0]["endpoint"]["requestUri"]
         urllib.request.urlopen(ticket, timeout=60).close()
         with urllib.request.urlopen(request, timeout=60) as watch:

@@ -430,8 +430,9 @@ def test_concurrent_backups_write_the_key_once():
         before = vault.native("GET", "status")["revision"]
         with hung_disk(vault.node):
             backups = [pool.submit(read_backup, vault, "k") for _ in range(4)]
-            wait_until(lambda: b"\netcd_server_proposals_pending 4\n" in
-                       curl(vault.node.url + "/metrics").body, 60, "all are proposed")
+            wait_until(
+                lambda: b"\netcd_server_proposals_pending 4\n" in vault.node.rest.ask(
+                    "GET", "/metrics").body, 60, "all are proposed")
         assert [b.result()["policy"]["latest_version"] for b in backups] == [1] * 4
         assert vault.native("GET", "status")["revision"] == before + 1
 

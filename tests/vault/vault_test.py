@@ -113,7 +113,7 @@ class KvTest(unittest.TestCase):
             self.put(path, {"a": 1})
         self.assertEqual(self.kv.list_secrets(path="l")["data"]["keys"], ["a", "b/"])
         self.assertEqual(self.client.list("secret/metadata/l/b")["data"]["keys"], ["c", "d"])
-        a = curl(self.node.vault + "/v1/secret/metadata/l?list=true")
+        a = self.node.vault_api.ask("GET", "secret/metadata/l?list=true")
         self.assertEqual(a.json["data"]["keys"], ["a", "b/"])
         with self.assertRaises(hvac.exceptions.InvalidPath):
             self.kv.list_secrets(path="nothing/here")
@@ -124,7 +124,7 @@ class KvTest(unittest.TestCase):
             a = curl("%s/v1/secret/%s/digits" % (self.node.vault, path), body=body)
             self.assertEqual(a.status, 200, a)
         self.assertIn(text, a.body)
-        a = curl(self.node.vault + "/v1/secret/subkeys/digits")
+        a = self.node.vault_api.ask("GET", "secret/subkeys/digits")
         self.assertEqual(a.json["data"]["subkeys"], {"rate": None, "long": None})
 
     def test_patch(self):
@@ -141,14 +141,14 @@ class KvTest(unittest.TestCase):
             a = curl(self.node.vault + "/v1/secret/data/" + path, "-X", "PATCH", "-H",
                      "content-type: application/merge-patch+json", body=body)
             self.assertEqual(a.status, status, a)
-        self.assertEqual(curl(self.node.vault + "/v1/secret/data/p", "-X", "PATCH",
-                              body=b'{"data": {}}').status, 415)
+        self.assertEqual(
+            self.node.vault_api.ask("PATCH", "secret/data/p", b'{"data": {}}').status, 415)
 
     def test_subkeys(self):
         self.put("s", {"a": "secret", "b": {"c": {"d": 1}}})
         keys = self.client.read("secret/subkeys/s")["data"]
         self.assertEqual(keys["subkeys"], {"a": None, "b": {"c": {"d": None}}})
-        a = curl(self.node.vault + "/v1/secret/subkeys/s?depth=2")
+        a = self.node.vault_api.ask("GET", "secret/subkeys/s?depth=2")
         self.assertEqual(a.json["data"]["subkeys"], {"a": None, "b": {"c": None}})
 
     def test_configuration_of_a_mount(self):
@@ -174,7 +174,7 @@ class KvTest(unittest.TestCase):
         self.assertTrue(self.client.sys.read_leader_status()["is_self"])
         self.assertTrue(self.client.is_authenticated())
         self.assertEqual(self.client.lookup_token()["data"]["policies"], ["root"])
-        a = curl(self.node.vault + "/v1/sys/internal/ui/mounts/secret/app/db")
+        a = self.node.vault_api.ask("GET", "sys/internal/ui/mounts/secret/app/db")
         self.assertEqual((a.json["data"]["path"], a.json["data"]["options"]),
                          ("secret/", {"version": "2"}))
 
@@ -200,11 +200,11 @@ class KvTest(unittest.TestCase):
                               body=b'{"reason_required": true}').status, 200)
         with self.assertRaisesRegex(hvac.exceptions.InvalidRequest, "reason"):
             self.kv.read_secret_version("a", mount_point="why")
-        self.assertEqual(curl(self.node.vault + "/v1/why/data/a?reason=").status, 400)
-        self.assertEqual(curl(self.node.vault + "/v1/why/data/a?reason=a%20b").status, 200)
+        self.assertEqual(self.node.vault_api.ask("GET", "why/data/a?reason=").status, 400)
+        self.assertEqual(self.node.vault_api.ask("GET", "why/data/a?reason=a%20b").status, 200)
         a = curl(self.node.vault + "/v1/why/data/a", "-H", "X-Confman-Reason: rotation")
         self.assertEqual(a.json["data"]["data"], {"x": 1})
-        self.assertEqual(curl(self.node.url + "/v1/secrets/a?namespace=why").status, 400)
+        self.assertEqual(self.node.rest.ask("GET", "secrets/a?namespace=why").status, 400)
         self.assertEqual(curl(self.node.url + "/v1/secrets/a?namespace=why", "-H",
                               "x-confman-reason: y").status, 200)
 
@@ -240,7 +240,7 @@ class KvTest(unittest.TestCase):
             transit.read_key(name="t")
 
     def vault(self, path, body, method="POST"):
-        return curl(self.node.vault + "/v1/" + path, "-X", method, body=body)
+        return self.node.vault_api.ask(method, path, body)
 
     def test_transit_binds_to_associated_data(self):
         def transit(op, **body):
@@ -301,7 +301,7 @@ class KvTest(unittest.TestCase):
             self.assertEqual(self.vault(path, json.dumps(body).encode()).status, 204, path)
         self.assertIn("check-and-set", self.vault("secret/data/even", b'{"data": {}}')
                       .json["errors"][0])
-        self.assertEqual(curl(self.node.vault + "/v1/sys/health?activecode=299").status, 299)
+        self.assertEqual(self.node.vault_api.ask("GET", "sys/health?activecode=299").status, 299)
 
 
 @confman_only
@@ -311,28 +311,27 @@ class TokenTest(unittest.TestCase):
     def setUpClass(cls):
         cls.node = vault_node(args=("--bcrypt-cost", "4"))
         cls.node.start()
-        cls.ask("user/add", name="root", password="rpw")
-        cls.ask("user/grant", user="root", role="root")
-        cls.ask("user/add", name="app", options={"no_password": True})
-        cls.ask("user/add", name="ann", password="apw")
-        cls.ask("role/add", name="apps")
+        cls.node.rest.expect(200, "POST", "/v3/auth/user/add", dict(name="root", password="rpw"))
+        cls.node.rest.expect(200, "POST", "/v3/auth/user/grant", dict(user="root", role="root"))
+        cls.node.rest.expect(200, "POST", "/v3/auth/user/add",
+                             dict(name="app", options={"no_password": True}))
+        cls.node.rest.expect(200, "POST", "/v3/auth/user/add", dict(name="ann", password="apw"))
+        cls.node.rest.expect(200, "POST", "/v3/auth/role/add", dict(name="apps"))
         key = b"confman/secret/secret/app/"
-        cls.ask("role/grant", name="apps", perm={
-            "permType": "READWRITE", "key": base64.b64encode(key).decode(),
-            "range_end": base64.b64encode(key[:-1] + b"0").decode()})
+        cls.node.rest.expect(
+            200, "POST", "/v3/auth/role/grant",
+            dict(
+                name="apps", perm={
+                    "permType": "READWRITE", "key": base64.b64encode(key).decode(),
+                    "range_end": base64.b64encode(key[:-1] + b"0").decode()}))
         for user in ("app", "ann"):
-            cls.ask("user/grant", user=user, role="apps")
-        cls.ask("enable")
+            cls.node.rest.expect(200, "POST", "/v3/auth/user/grant", dict(user=user, role="apps"))
+        cls.node.rest.expect(200, "POST", "/v3/auth/enable", {})
         cls.root = cls.login("root", "rpw")
 
     @classmethod
     def tearDownClass(cls):
         cls.node.close()
-
-    @classmethod
-    def ask(cls, path, **body):
-        a = curl(cls.node.url + "/v3/auth/" + path, body=json.dumps(body).encode())
-        assert a.status == 200, a
 
     @classmethod
     def login(cls, user, password):
@@ -425,8 +424,9 @@ class TokenTest(unittest.TestCase):
         child = hvac.Client(url=self.node.vault, token=token)
         self.assertTrue(child.is_authenticated())
         wait_until(lambda: not child.is_authenticated(), 5, "the token ends")
-        before = self.metric("confman_vault_tokens_ended_total")
-        wait_until(lambda: self.metric("confman_vault_tokens_ended_total") > before - 1, 5, "swept")
+        before = self.node.rest.metric("confman_vault_tokens_ended_total")
+        wait_until(lambda: self.node.rest.metric("confman_vault_tokens_ended_total") > before - 1,
+                   5, "swept")
 
     def test_a_token_ends_with_its_user(self):
         """And is not good again for the next one of that name."""
@@ -449,12 +449,6 @@ class TokenTest(unittest.TestCase):
         wait_until(lambda: not is_kept(), 10, "swept")
         add()
         self.assertFalse(old.is_authenticated())
-
-    def metric(self, name):
-        for line in curl(self.node.url + "/metrics").body.decode().splitlines():
-            if line.startswith(name + " "):
-                return float(line.split()[1])
-        raise AssertionError("no metric " + name)
 
     def test_approle(self):
         role = self.root.auth.approle
@@ -576,9 +570,8 @@ class ShamirTest(unittest.TestCase):
         self.assertTrue(client.sys.is_sealed())
         with self.assertRaises(hvac.exceptions.VaultDown):
             client.secrets.kv.v2.read_secret_version("a")
-        self.assertEqual(curl(node.url + "/v1/config/x", "-X", "PUT", "-H",
-                              "content-type: application/json",
-                              body=b'{"value": 1}').status, 201)  # all else works
+        self.assertEqual(node.rest.ask("PUT", "config/x", b'{"value": 1}').status,
+                         201)  # all else works
         keys = made["keys"]
         for bad in ("00" * 33, "zz", keys[0][:-2]):
             with self.assertRaises(hvac.exceptions.InvalidRequest):
@@ -609,15 +602,10 @@ class AuditTest(unittest.TestCase):
         node.args += ["--audit-log", log]
         node.start()
         self.addCleanup(node.close)
-
-        def ask(method, path, body=None):
-            a = curl(node.url + "/v1/" + path, "-H", "content-type: application/json", "-X", method,
-                     body=json.dumps(body or {}).encode())
-            self.assertLess(a.status, 300, a)
         for user in ("root", "ann"):
-            ask("PUT", "users/" + user, {"roles": ["root"]})
-            ask("POST", "users/%s?action=password" % user, {"password": "pw"})
-        curl(node.url + "/v3/auth/enable", body=b"{}")
+            node.rest.put("users/" + user, {"roles": ["root"]})
+            node.rest.post("users/%s?action=password" % user, {"password": "pw"})
+        node.rest.ask("POST", "/v3/auth/enable", b"{}")
         client = hvac.Client(url=node.vault)
         client.auth.userpass.login("ann", "pw")
         client.secrets.kv.v2.create_or_update_secret(path="a", secret={"x": 1})
