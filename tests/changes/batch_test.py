@@ -13,7 +13,6 @@ import pytest
 
 from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.pipelined import pipelined
-from lib.protocols import Exchange
 from lib.rest import Rest
 
 MANY = 1000
@@ -26,7 +25,6 @@ AT_MOST_10 = dict(properties=dict(p=dict(maximum=10)))
 TEAM_IMPORT = "/v1/import?format=json&prefix=team/&replace=true"
 ROLLBACK = "/v1/rollback?force=false"
 TEAM = "confman/config/default/team/"
-SECONDS = 60
 RATE_QUOTA = "/v1/quotas/prefix/confman/config/default/slow."
 PASSWORD = "long enough"
 
@@ -128,7 +126,7 @@ class BatchTest(Batches):
         self.assertEqual(len(self.names()), state["changed"])
         self.assertEqual(state["changed"] + state["left"], MANY * 9)
         self.call("DELETE", "/v1/schemas/" + place)
-        sent = [Exchange(self.node.port, "POST", one + ":resume", None, {}, 60) for _ in range(8)]
+        sent = [self.node.rest.send("POST", one + ":resume") for _ in range(8)]
         answers = [exchange.read() for exchange in sent]
         self.assertEqual({answer.status for answer in answers}, {200})
         self.assertIn("running", [answer.json["state"] for answer in answers])
@@ -187,7 +185,7 @@ class OverlapTest(Batches):
         return "/v1/import?format=json&environment=batch&prefix=" + self.name(prefix) + query
 
     def at_once(self, files, query):
-        sent = [Exchange(self.node.port, "POST", self.path(query), file, {}, 120) for file in files]
+        sent = [self.node.rest.send("POST", self.path(query), file) for file in files]
         self.assertEqual([exchange.read().status for exchange in sent], [200] * len(files))
         self.assertTrue(self.names() in files, "the result is a mixture of the files")
 
@@ -245,7 +243,7 @@ class QuotaTest(unittest.TestCase):
                                    ("POST", "/v3/kv/put", dict(key="AAAA", value="AAAA" * 300000))):
             log = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()), "audit.log")
             with Node(args=["--quota-backend-bytes", "800000", "--audit-log", str(log)]) as node:
-                answer = Exchange(node.port, method, path, body, {}, 60).read()
+                answer = node.rest.ask(method, path, body)
                 self.assertIn(b"database space exceeded", answer.body[:500], path)
                 wait_until(lambda: '"result":"nospace"' in log.read_text(), 20,
                            "the refusal of %s is audited" % path)
@@ -254,13 +252,13 @@ class QuotaTest(unittest.TestCase):
         many = {"k%d" % i: "x" * 1000 for i in range(3 * MANY)}
         with Node(args=["--quota-backend-bytes", "4500000"]) as node:
             def call(method, path, body=None):
-                return Exchange(node.port, method, path, body, {}, 60).read().json
+                return node.rest.ask(method, path, body).json
             answer = call("POST", "/v1/import?format=json", many)
             self.assertEqual(answer.get("code"), "batch_stopped")
             self.assertIn("space", answer["detail"])
             path = "/v1/batches/" + re.search(r"batch (\d+)", answer["detail"])[1]
             self.assertGreater(call("GET", path)["left"], MANY)
-            metrics = Exchange(node.port, "GET", "/metrics", None, {}, 60).read().body
+            metrics = node.rest.ask("GET", "/metrics").body
             self.assertEqual(re.findall(rb"batches_stopped_total (\d+)", metrics), [b"1"])
             node.stop()
             node.args[node.args.index("4500000")] = "9000000"
@@ -301,7 +299,7 @@ class BatchValidation(unittest.TestCase):
         self.node = self.enterContext(Node())
 
     def call(self, method, path, body=None, status=(200, 201, 204)):
-        answer = Exchange(self.node.port, method, path, body, {}, 60).read()
+        answer = self.node.rest.ask(method, path, body)
         self.assertIn(answer.status, status, (path, answer.body[:300]))
         return answer.json if answer.body else None
 
@@ -503,7 +501,7 @@ class BatchQuota(unittest.TestCase):
         self.node = self.enterContext(Node())
 
     def call(self, method, path, body=None, status=200):
-        answer = Exchange(self.node.port, method, path, body, {}, 60).read()
+        answer = self.node.rest.ask(method, path, body)
         self.assertEqual(answer.status, status, (path, answer.body[:300]))
         return answer.json
 
@@ -579,7 +577,7 @@ class BatchRate(unittest.TestCase):
         node, numbers = self.enterContext(Node()), itertools.count()
 
         def send(method, path, body=None):
-            return Exchange(node.port, method, path, body, {}, SECONDS)
+            return node.rest.send(method, path, body)
 
         def start_import(name, prefix=""):
             return send("POST", "/v1/import?format=json&prefix=" + prefix,
@@ -588,7 +586,7 @@ class BatchRate(unittest.TestCase):
         def refusals():
             names = ["slow.%d." % next(numbers) for _ in range(3)]
             sent = [(name, start_import(name)) for name in names]
-            return [(name, answer) for name, answer in sent if answer.read().status != 200]
+            return [(name, one.read()) for name, one in sent if one.read().status != 200]
 
         send("PUT", RATE_QUOTA, dict(rate=1, burst=1)).read()
         self.assertIn("batch", start_import("first.", prefix="slow.").read().json)

@@ -8,11 +8,10 @@ import signal
 import pytest
 
 from lib import races
-from lib.discovery import SECONDS, DiscoveryTest, Request
+from lib.discovery import SECONDS, DiscoveryTest
 from lib.fleet import QUICK, Program
 from lib.hung_disk import hung_disk
 from lib.node import confman_only, wait_until
-from lib.protocols import Exchange
 from lib.rest import Rest
 
 
@@ -194,7 +193,7 @@ def overtake(member, log, door, path):
         found = map(json.loads, log.read_text().split("\n")[:-1])
         return [r for r in found if r["door"] == door]
     with hung_disk(member):
-        request = Request(member.port, "POST", "/v1/" + path, {})
+        request = member.rest.send("POST", "/v1/" + path, {})
         wait_until(lambda: any(r["result"] == "asked" for r in records()), SECONDS,
                    "the background write is logged as slow")
     assert request.result()[0] in (200, 504)    # It is committed even if it has timed out.
@@ -239,7 +238,7 @@ class ReplanTest(Rest):
         """The server is paused, so that it plans all requests from the same state."""
         self.node.process.send_signal(signal.SIGSTOP)
         try:
-            sent = [Exchange(self.node.port, "POST", *request, {}, SECONDS) for request in requests]
+            sent = [self.node.rest.send("POST", *request) for request in requests]
         finally:
             self.node.process.send_signal(signal.SIGCONT)
         return [exchange.read() for exchange in sent]

@@ -7,8 +7,8 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 from lib.fleet import QUICK, SECONDS, Program, ask
+from lib.http_client import b64
 from lib.node import Node, confman_bin, confman_only, wait_until
-from lib.protocols import b64
 
 OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 RULES = {"$evaluators": {"vip": {"==": [{"var": "targetingKey"}, "ann"]}}}

@@ -4,8 +4,8 @@ import datetime
 import unittest
 
 from lib.fleet import QUICK, SECONDS, Program, ask
+from lib.http_client import b64
 from lib.node import Node, confman_only, wait_until
-from lib.protocols import b64
 
 OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 

@@ -9,13 +9,12 @@ import pytest
 
 from lib.cluster import Cluster
 from lib.command import run
-from lib.discovery import Request
 
 pytestmark = [pytest.mark.cluster, pytest.mark.check]
 
 
 def http(member, method, path, body=None, status=None):
-    got, answer = Request(member.port, method, "/v1/" + path, body).result()
+    got, answer = member.rest.ask(method, "/v1/" + path, body).outcome
     assert got == status if status else got < 300, answer
     return answer
 
@@ -102,7 +101,7 @@ def test_update_does_not_recreate_a_deleted_role(cluster):
     leader, body = cluster.leader(), {"add_permissions": [{"right": "read", "key": "k"}]}
     for _ in range(2):
         http(leader, "PUT", "roles/gone", {})
-        update = Request(leader.port, "POST", "/v1/roles/gone?action=update", body)
+        update = leader.rest.send("POST", "roles/gone?action=update", body)
         http(leader, "DELETE", "roles/gone")
         assert update.result()[0] in (200, 404)
         http(leader, "GET", "roles/gone", status=404)
@@ -114,8 +113,9 @@ def test_revocation_keeps_what_a_concurrent_grant_implies(cluster):
     expected = http(leader, "PUT", "roles/r", {"grants": [b]})
     for _ in range(3):
         http(leader, "PUT", "roles/r", {"grants": [a]})
-        sent = [Request(leader.port, "POST", "/v1/roles/r?action=" + action, grant)
-                for action, grant in (("grant", b), ("revoke", a))]
+        sent = [
+            leader.rest.send("POST", "roles/r?action=" + action, grant)
+            for action, grant in (("grant", b), ("revoke", a))]
         assert [request.result()[0] for request in sent] == [200, 200]
         assert http(leader, "GET", "roles/r") == expected
 

@@ -8,8 +8,9 @@ import sys
 
 import pytest
 
-from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.discovery import SECONDS, DiscoveryTest
 from lib.events import Events
+from lib.http_client import b64
 from lib.mesh_kit import FAKE_ENVOY, seal_options
 from lib.node import Node, confman_bin, free_port, wait_until
 from lib.sink_targets import Receiver

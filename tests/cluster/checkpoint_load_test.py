@@ -21,8 +21,8 @@ import pytest
 
 from lib import dns_client, routes
 from lib.cluster import Cluster
-from lib.discovery import Request
 from lib.etcd_api import pb
+from lib.http_client import Http
 from lib.node import confman_bin, confman_only, free_port, wait_until
 from lib.route_client import substitute
 from lib.users import Users, proof
@@ -205,20 +205,20 @@ class Loading(unittest.TestCase):
     def test_a_retried_blocking_query_sees_a_role_from_the_checkpoint(self):
         account = self.leader.url + "/v1/service-accounts/a"
         self.assertLess(fetch(account, "PUT", {"roles": []}, self.token)[0], 300)
-        key = Request(self.leader.port, "POST", "/v1/service-accounts/a?action=key", {},
-                      self.token).result()[1]["key"]
+        key = self.leader.rest.ask("POST", "service-accounts/a?action=key", {},
+                                   token=self.token).parsed["key"]
         paths = []
         for path in ("/v1/health/service/web", "/v1/catalog/services"):
-            first = Request(self.member.consul, "GET", path, token=key)
+            first = Http(self.member.consul).send("GET", path, token=key)
             self.assertNotIn("web", str(first.result()))
-            paths.append(path + "?wait=10m&index=" + first.headers["x-consul-index"])
+            paths.append(path + "?wait=10m&index=" + first.read().headers["x-consul-index"])
         outrun(self.member, self.leader, self.token)
         self.assertEqual(fetch(account, "PUT", {"roles": ["root"]}, self.token)[0], 200)
         self.member.resume()
         wait_installed(self.member, 1)
         wait_until(lambda: fetch(self.member.url + "/v1/config/a", token="Bearer " + key)[0] == 200,
                    SECONDS, "the member knows the role")
-        for retry in [Request(self.member.consul, "GET", path, token=key) for path in paths]:
+        for retry in [Http(self.member.consul).send("GET", path, token=key) for path in paths]:
             self.assertIn("web", str(retry.result()))
 
     def test_requests_are_refused_as_unavailable(self):

@@ -21,9 +21,10 @@ import pytest
 from lib import clients, history
 from lib.cluster import EAGER, Cluster
 from lib.etcd_api import Api, pb
+from lib.http_client import Http, b64
 from lib.mesh_kit import seal_options
 from lib.node import confman_only, wait_until
-from lib.protocols import Exchange, add_listeners, b64, resolve
+from lib.protocols import add_listeners, resolve
 
 pytestmark = [pytest.mark.cluster, pytest.mark.check, pytest.mark.races]
 
@@ -54,9 +55,8 @@ class Session:
     def call(self, api, method, path, body=None):
         token = self.tokens.get(api)
         try:
-            answer = Exchange(self.member.ports[api], method, path, body,
-                              {"Authorization": "Bearer " + token} if token else {},
-                              self.seconds).read()
+            answer = Http(self.member.ports[api]).ask(
+                method, path, body, headers={"Authorization": "Bearer " + token} if token else {})
         except (OSError, http.client.HTTPException) as error:
             raise Unavailable from error
         if answer.status in self.uncertain or answer.status >= 500 or \
@@ -220,8 +220,7 @@ class MixedTest(unittest.TestCase):
     def leader(self):
         def leads(member):
             try:
-                return Exchange(member.port, "GET", "/health/leader", None, {},
-                                CALL_S).read().status == 200
+                return member.rest.ask("GET", "/health/leader").status == 200
             except OSError:
                 return False
         return self.wait(lambda: next(filter(leads, self.running()), None), "there is a leader")
@@ -337,7 +336,7 @@ class MixedTest(unittest.TestCase):
         return random.choice([m for m in self.members if m is not leader])
 
     def assert_checkpoint_received(self, member):
-        metrics = Exchange(member.port, "GET", "/metrics", None, {}, SLOW_CALL_S).read().body
+        metrics = member.rest.ask("GET", "/metrics").body
         self.assertRegex(metrics, rb"\nconfman_snapshots_received_total [1-9]")
 
     def kill_leader(self):

@@ -11,9 +11,9 @@ import pytest
 
 from lib import mesh_kit
 from lib.cluster import Cluster, Member
-from lib.discovery import Request
 from lib.dns_client import connects
 from lib.etcd_api import pb
+from lib.http_client import Http
 from lib.node import Node, confman_bin, free_port, wait_until
 from lib.seal import make_key
 
@@ -29,8 +29,8 @@ def port_of(member: Member, flag: str) -> int:
 
 def health(member: Member) -> dict[str, int]:
     vault = port_of(member, "--vault-listen")
-    return {path: (Request(member.port, "GET", path) if path.startswith("/")
-                   else Request(vault, "GET", "/v1/" + path)).result()[0] for path in HEALTHY}
+    return {path: (member.rest if path.startswith("/") else Http(vault)).ask("GET", path).status
+            for path in HEALTHY}
 
 
 @pytest.fixture(name="cluster")
@@ -100,20 +100,21 @@ def test_a_transaction_with_only_compares_needs_a_quorum(cluster: Cluster) -> No
 
 def test_strict_consistency_levels_need_a_quorum(cluster: Cluster) -> None:
     member = cluster.followers()[0]
-    assert Request(member.port, "PUT", "/v1/config/a", {"value": 1}).result()[0] == 201
+    assert member.rest.ask("PUT", "config/a", {"value": 1}).status == 201
     cluster.separate([member.number], cluster.members)
-    reads = [Request(member.port, "POST",
-                     "/v3/kv/range?max_staleness_ms=60000&consistency=" + level, {"key": "YQ=="})
-             for level in ("bounded", "linearizable", "session")]
-    reads += [Request(member.port, "GET", "/v1/%s?consistency=session" % path)
-              for path in ("rollouts", "timeline")]
+    reads = [
+        member.rest.send("POST", "/v3/kv/range?max_staleness_ms=60000&consistency=" + level,
+                         {"key": "YQ=="}) for level in ("bounded", "linearizable", "session")]
+    reads += [
+        member.rest.send("GET", "/v1/%s?consistency=session" % path)
+        for path in ("rollouts", "timeline")]
     assert [read.result()[0] for read in reads] == [200, 503, 503, 503, 503]
 
 
 def test_a_session_on_a_provisional_check_is_refused_or_lasts(cluster: Cluster) -> None:
     def lock_at(member: Member) -> tuple[int, object]:
         def put(path, body=None):
-            return Request(port_of(member, "--listen-consul"), "PUT", "/v1/" + path, body).result()
+            return Http(port_of(member, "--listen-consul")).ask("PUT", "/v1/" + path, body).outcome
 
         def create():
             status, answer = put("session/create", {"Checks": ["service:" + name]})
@@ -162,8 +163,9 @@ def test_commands_that_watch_leave_a_failed_member(
         def write_and_await(value: bytes) -> None:
             api.Put(pb.PutRequest(key=b"a", value=value), timeout=SECONDS)
             wait_until(lambda: value.decode() in printed(), SECONDS, "the watch prints it")
-            wait_until(lambda: Request(target.port, "GET", "/v1/keys/a").result()
-                       == (200, value.decode()), SECONDS, "the mirror copies it")
+            wait_until(
+                lambda: Http(target.port).ask("GET", "keys/a").outcome == (200, value.decode()),
+                SECONDS, "the mirror copies it")
 
         printed = follow(request, follower, "watch", "a", "--revision", "1", endpoints=both)
         follow(request, follower, "mirror", both, "--source-prefix", "a", endpoints=target.endpoint)
@@ -239,14 +241,13 @@ def test_a_stalled_member_is_unhealthy_and_ends_its_streams(
         cluster: Cluster, request: pytest.FixtureRequest) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
     consul = port_of(follower, "--listen-consul")
-    assert Request(consul, "PUT", "/v1/kv/a", 1).result()[0] == 200
-    assert Request(follower.port, "PUT", "/v1/config/a", {"value": 1}).result()[0] == 201
+    assert Http(consul).ask("PUT", "kv/a", 1).status == 200
+    assert follower.rest.ask("PUT", "config/a", {"value": 1}).status == 201
     keys = follow(request, follower, "watch", "confman/kv/a", "--revision", "1")
     services = follow(request, follower, "service", "watch", "web")
     wait_until(lambda: "PUT" in keys() and "none" in services(), SECONDS, "both commands watch")
-    first = Request(consul, "GET", "/v1/kv/a")
-    first.result()
-    query = Request(consul, "GET", "/v1/kv/a?index=" + first.headers["x-consul-index"])
+    first = Http(consul).ask("GET", "kv/a")
+    query = Http(consul).send("GET", "kv/a?index=" + first.headers["x-consul-index"])
     with closing(follower.api()) as api, grpc.insecure_channel(follower.endpoint) as channel:
         api.Put(pb.PutRequest(key=b"election/1", value=b"ann"), timeout=SECONDS)
         observer = api.Observe(pb.LeaderRequest(name=b"election"), timeout=SECONDS)
@@ -264,8 +265,8 @@ def test_a_stalled_member_is_unhealthy_and_ends_its_streams(
             assert query.result() == (500, "No cluster leader")
             for key in ("a", "configs/default/a", "configs/default:json/"):
                 for options in ("stale", "max_stale=2m", "max_stale=2m&index=1&wait=5m"):
-                    assert Request(consul, "GET", f"/v1/kv/{key}?{options}").result()[0] == 200
-            assert Request(consul, "GET", "/v1/kv/configs/default/a").result()[0] == 500
+                    assert Http(consul).ask("GET", f"kv/{key}?{options}").status == 200
+            assert Http(consul).ask("GET", "kv/configs/default/a").status == 500
             with closing(mesh_kit.Stream(channel)) as late:
                 late.send(mesh_kit.CLUSTERS)
                 for stream in (observer, xds.call, late.call):
@@ -275,7 +276,7 @@ def test_a_stalled_member_is_unhealthy_and_ends_its_streams(
     wait_until(lambda: "request ID" in services(), SECONDS, "service watch is refused")
     cluster.proxy.tell("delay", leader.number, follower.number, 0)
     wait_until(lambda: health(follower) == HEALTHY, SECONDS, "the follower recovers")
-    assert Request(consul, "PUT", "/v1/kv/a", 2).result()[0] == 200
+    assert Http(consul).ask("PUT", "kv/a", 2).status == 200
     wait_until(lambda: keys().count("PUT") == 2, SECONDS, "watch resumes")
     assert 0 < keys().count("unhealthy") < 200  # Without a backoff, there are thousands.
     wait_until(lambda: services().count("none") > 1, SECONDS, "service watch resumes")
@@ -289,5 +290,5 @@ def test_an_empty_member_that_requires_authentication_is_unavailable(tmp_path: P
         member = next(iter(cluster.members.values()))
         member.start()
         wait_until(lambda: connects(member.port), SECONDS, "the member listens")
-        status, problem = Request(member.port, "GET", "/v1/status").result()
+        status, problem = member.rest.ask("GET", "status").outcome
         assert (status, problem["code"]) == (503, "unhealthy")

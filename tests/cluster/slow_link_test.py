@@ -11,7 +11,6 @@ import grpc
 import pytest
 
 from lib.cluster import Cluster, Member
-from lib.discovery import Request
 from lib.etcd_api import pb
 from lib.mesh_kit import ENDPOINTS, Stream, values
 from lib.node import free_port, wait_until
@@ -42,8 +41,8 @@ def get(port: int, path: str) -> tuple[int, http.client.HTTPMessage, bytes]:
 
 def write(cluster: Cluster, value: int) -> None:
     leader = cluster.leader()
-    assert Request(leader.port, "PUT", "/v1/config/a", {"value": value}).result()[0] < 300
-    assert Request(leader.consul_port, "PUT", "/v1/kv/a", value).result()[0] == 200
+    assert leader.rest.ask("PUT", "config/a", {"value": value}).status < 300
+    assert leader.consul_api.ask("PUT", "kv/a", value).status == 200
 
 
 def slow_down(cluster: Cluster, follower: Member, delay_ms: int) -> None:
@@ -52,7 +51,7 @@ def slow_down(cluster: Cluster, follower: Member, delay_ms: int) -> None:
     for step_ms in range(250, delay_ms + 1, 250):
         cluster.proxy.tell("delay", leader.number, follower.number, step_ms)
         time.sleep(0.3)     # Paces the fault: the link gets slower while heartbeats flow.
-    Request(leader.port, "PUT", "/v1/config/marker", {"value": 1}).result()
+    leader.rest.ask("PUT", "config/marker", {"value": 1})
     wait_until(lambda: get(follower.port, "/v1/config/marker")[0] != 404, 30,
                "a write has crossed the slow link, or the follower is stalled")
 
@@ -82,7 +81,7 @@ def test_a_credential_works_before_the_follower_has_enabled_auth(cluster: Cluste
     cluster.etcdctl("user", "add", "root:secret")
     cluster.etcdctl("user", "grant-role", "root", "root")
     account = "/v1/service-accounts/a"
-    assert Request(leader.port, "PUT", account, {"roles": ["root"]}).result()[0] < 300
+    assert leader.rest.ask("PUT", account, {"roles": ["root"]}).status < 300
     key = curl(f"{leader.url}{account}?action=key", "--json", "{}").json["key"]
     login = ("-u", "root:secret") if kind == "password" else ("--oauth2-bearer", key)
 
@@ -91,7 +90,7 @@ def test_a_credential_works_before_the_follower_has_enabled_auth(cluster: Cluste
 
     assert put().status == 200  # Without authentication, the credential is ignored.
     cluster.proxy.tell("delay", leader.number, follower.number, 100)
-    assert Request(leader.port, "POST", "/v3/auth/enable", {}).result()[0] == 200
+    assert leader.rest.ask("POST", "/v3/auth/enable", {}).status == 200
     assert put().status == 200
 
 
@@ -103,7 +102,7 @@ def test_a_vault_token_works_before_the_follower_has_enabled_auth(cluster: Clust
     cluster.etcdctl("user", "add", "root:secret")
     cluster.etcdctl("user", "grant-role", "root", "root")
     cluster.proxy.tell("delay", leader.number, follower.number, 400)
-    assert Request(leader.port, "POST", "/v3/auth/enable", {}).result()[0] == 200
+    assert leader.rest.ask("POST", "/v3/auth/enable", {}).status == 200
     token = curl(f"http://{leader.vault_address}/v1/auth/userpass/login/root",
                  body=b'{"password": "secret"}').json["auth"]["client_token"]
     header = ("X-Vault-Token: " if api == "vault" else "Authorization: Bearer ") + token
@@ -120,7 +119,7 @@ def test_a_region_change_at_a_follower_sees_the_previous_change(cluster: Cluster
     write(cluster, 1)
     assert get(follower.port, "/v1/config/a?max_staleness_ms=1")[0] == 200
     cluster.proxy.tell("delay", leader.number, follower.number, 250)
-    assert Request(leader.port, "PUT", "/v1/regions/eu", {}).result()[0] == 200
+    assert leader.rest.ask("PUT", "regions/eu", {}).status == 200
     answer = curl(follower.url + "/v1/regions:share", "--json",
                   '{"prefix": "shared/", "policy": "replicated"}')
     assert answer.status == 200, answer
@@ -133,7 +132,7 @@ def test_an_xds_stream_waits_for_the_consistency_that_it_demands(cluster: Cluste
     with grpc.insecure_channel(follower.endpoint) as channel:
         for n, demand in enumerate([("consistency", "linearizable"), ("max_staleness_ms", "0")]):
             instance = {"service": f"web{n}", "host": "127.0.0.1", "port": 80, "ttl_s": 0}
-            assert Request(leader.port, "POST", "/v1/register", instance).result()[0] < 300
+            assert leader.rest.ask("POST", "register", instance).status < 300
             with closing(Stream(channel, metadata=[demand])) as stream:
                 [assignment] = stream.fetch(ENDPOINTS, f"default/web{n}").values()
                 assert values(assignment, 2, 2, 1, 1, 1, 3) == [80]
@@ -165,7 +164,7 @@ def test_a_follower_behind_a_slow_link_is_stalled(cluster: Cluster) -> None:
     wait_until(lambda: follower.metrics()["confman_stalled"] == 1, 30, "the follower is stalled")
     assert get(follower.port, "/health/ready")[0] == 503
     # A lookup with a credential does not wait to catch up, so later lookups do not overtake it.
-    first = Request(follower.port, "GET", "/v1/services", None, "cmk_unused")
+    first = follower.rest.send("GET", "services", token="cmk_unused")
     assert [get(follower.port, "/v1/services")[0] for _ in range(2)] == [200, 200]
     assert select.select([first.connection.sock], [], [], 0)[0]
     assert first.result()[0] == 200
@@ -185,7 +184,7 @@ def test_a_new_credential_is_not_called_wrong_behind_a_slow_link(cluster: Cluste
     as_root = ("--user", "root:pw")
     cli(leader, "service-account", "set", "ci", "--roles", "root", *as_root)
     key = re.findall(r"cmk_\S+", cli(leader, "service-account", "key", "add", "ci", *as_root))[0]
-    assert Request(follower.port, "GET", "/v1/services", None, key).result()[0] in (200, 503)
+    assert follower.rest.ask("GET", "services", token=key).status in (200, 503)
     cli(leader, "user", "add", "ann:new", *as_root)
     assert curl(follower.url + "/v1/services", "-u", "ann:new").status in (200, 503)
 
@@ -195,8 +194,8 @@ def test_a_provisional_write_wins_against_the_write_just_before_it(cluster: Clus
     leader, follower = cluster.leader(), cluster.followers()[0]
 
     def register(member, number, port):
-        return Request(member.consul_port, "PUT", "/v1/agent/service/register",
-                       dict(Name="web", ID=str(number), Port=port))
+        return member.consul_api.send("PUT", "agent/service/register",
+                                      dict(Name="web", ID=str(number), Port=port))
 
     slow_down(cluster, follower, 3250)
     pending, start = [], time.monotonic()
@@ -257,7 +256,7 @@ def test_members_recover_from_a_read_index_that_is_never_committed(cluster: Clus
         cluster.proxy.tell("mend", leader.number, number)
         cluster.proxy.tell("mend", number, leader.number)
     wait_until(lambda: followers[0].metrics()["etcd_server_has_leader"], 30, "there is a leader")
-    read = Request(followers[0].port, "GET", "/v1/config/a?consistency=linearizable")
+    read = followers[0].rest.send("GET", "config/a?consistency=linearizable")
     wait_until(lambda: last_index(followers[0]) >= min(committed + 30, last_index(leader)), 30,
                "the follower has the read index and a part of the log")
     leader.kill()

@@ -11,8 +11,9 @@ import pytest
 
 from lib.cluster import Cluster
 from lib.command import run
+from lib.http_client import Http
 from lib.node import confman_only, wait_until
-from lib.protocols import Exchange, add_listeners
+from lib.protocols import add_listeners
 from lib.seal import make_key
 
 pytestmark = pytest.mark.cluster
@@ -69,8 +70,7 @@ class WrongClock(unittest.TestCase):
         self.mesh = self.ok("GET", "/v1/mesh/trust")["version"]
 
     def ask(self, method, path, body=None, api="rest", **headers):
-        return Exchange(self.member.ports[api], method, path, body, headers or self.headers,
-                        SECONDS).read()
+        return Http(self.member.ports[api]).ask(method, path, body, headers=headers or self.headers)
 
     def ok(self, *request, **more):
         answer = self.ask(*request, **more)

@@ -9,7 +9,6 @@ from lib import routes
 from lib.discovery import DiscoveryTest
 from lib.node import Node, confman_bin, confman_only, peak_memory_kib, wait_until
 from lib.pipelined import pipelined
-from lib.protocols import Exchange
 from lib.rest import Rest
 from lib.samples import FLAG, add_samples, sample_node
 from lib.seal import sealed_node
@@ -131,7 +130,7 @@ class ListsLargerThanTheResponseLimit(unittest.TestCase):
             listed += [item[field] for item in page["items"]]
             token = page.get("next_page_token")
         self.assertEqual(listed, names)
-        whole = Exchange(self.node.port, "GET", f"/v1/{route}?page_size=1000", None, {}, 60)
+        whole = self.node.rest.send("GET", f"/v1/{route}?page_size=1000")
         self.assertEqual(whole.read().status, 413)
 
     def test_flags(self):
@@ -208,7 +207,7 @@ class ListTags(unittest.TestCase):
         self.put("base", "shop/a", "one")
 
     def call(self, method, path, body=None):
-        answer = Exchange(self.node.port, method, path, body, self.root, SECONDS).read()
+        answer = self.node.rest.ask(method, path, body, headers=self.root)
         self.assertLess(answer.status, 300, answer.body)
         return answer
 
@@ -218,7 +217,7 @@ class ListTags(unittest.TestCase):
     def poll(self, last=None, path=LIST, **headers):
         if last:
             headers["If-None-Match"] = last.headers["etag"]
-        return Exchange(self.node.port, "GET", path, None, headers, SECONDS).read()
+        return self.node.rest.ask("GET", path, headers=headers)
 
     def unchanged(self, last, path=LIST, **headers):
         """The second poll may be answered from the cache of tags."""

@@ -10,11 +10,12 @@ import pytest
 
 from lib.command import CommandTest
 from lib.config_history import History
-from lib.discovery import DiscoveryTest, b64
+from lib.discovery import DiscoveryTest
 from lib.eureka import info
 from lib.events import Events
 from lib.fleet import ask
 from lib.grpc_client import Service
+from lib.http_client import b64
 from lib.node import Node, target, wait_until
 from lib.seal import sealed_node
 

@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 
+from lib.http_client import b64
 from lib.node import Node, confman_only
-from lib.protocols import add_listeners, b64
+from lib.protocols import add_listeners
 from lib.threads import thread_names
 from lib.web import curl
 

@@ -24,9 +24,9 @@ from lib.cluster import Cluster
 from lib.discovery import DiscoveryTest
 from lib.events import Events
 from lib.fleet import QUICK, SECONDS, ask
+from lib.http_client import Http
 from lib.mesh_kit import ADS, ENDPOINTS, Api, field
 from lib.node import Node, ServerTest, confman_only, target, wait_until
-from lib.protocols import Exchange
 from lib.web import curl
 
 LIMIT = 4_000_000
@@ -327,8 +327,7 @@ class FilteredDeliveries(unittest.TestCase):
     """/v1/deliveries for a caller that may read only some keys, with clients on several members."""
 
     def ask(self, user, method, path, body=None):
-        return Exchange(self.ports[0], method, path, body, self.headers.get(user, {}),
-                        SECONDS).read()
+        return Http(self.ports[0]).ask(method, path, body, headers=self.headers.get(user, {}))
 
     def root(self, *request):
         def attempt():

@@ -1,5 +1,4 @@
-"""A server with the Consul API and DNS, and a small HTTP client for its discovery APIs."""
-import http.client
+"""A server with the Consul API and DNS, for tests of service discovery."""
 import json
 import unittest
 
@@ -9,30 +8,6 @@ from lib.http_client import Http, b64
 from lib.node import confman_only, wait_until
 
 SECONDS = 60
-
-
-class Request:
-    """An HTTP request that has been sent. result() waits for the status and the decoded body."""
-
-    def __init__(self, port, method, path, body=None, token=None):
-        headers = {"Content-Type": "application/json", "Accept": "application/json"}
-        if token:
-            headers["Authorization"] = "Bearer " + token
-        if not isinstance(body, (bytes, type(None))):
-            body = json.dumps(body).encode()
-        self.headers = None
-        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=SECONDS)
-        self.connection.request(method, path, body, headers)
-
-    def result(self):
-        try:
-            response = self.connection.getresponse()
-            body = response.read()
-        finally:
-            self.connection.close()
-        self.headers = response.headers
-        is_json = body and "json" in response.headers.get("content-type", "")
-        return response.status, json.loads(body) if is_json else body.decode()
 
 
 @confman_only

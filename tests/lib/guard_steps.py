@@ -10,8 +10,8 @@ from lib.etcd_api import pb
 from lib.guard_model import (ENVIRONMENTS, INVALID, Draft, Intent, Item, User, covers, item_of,
                              key_of)
 from lib.guard_world import FORGED
+from lib.http_client import b64
 from lib.node import wait_until
-from lib.protocols import b64
 
 CONFIGS = ("pay/url", "pay/fee", "pay/db/host", "pay/db/port", "app/name", "app/size", "shared")
 FLAGS = ("pay-new", "pay-old", "app-dark")

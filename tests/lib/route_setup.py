@@ -2,8 +2,8 @@
 import itertools
 import re
 
+from lib.http_client import b64
 from lib.node import wait_until
-from lib.protocols import b64
 from lib.route_client import SECONDS, SERVED, Client, substitute
 from lib.routes import E, FLAG, VERBS
 

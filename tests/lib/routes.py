@@ -8,8 +8,8 @@ import collections
 import os
 import re
 
+from lib.http_client import b64
 from lib.node import ROOT
-from lib.protocols import b64
 
 # Each of these users has one verb on configs and one on secrets, below the prefix "app.".
 VERBS = {"read": ("read", "reveal"), "propose": ("propose", None), "approve": ("approve", None),

@@ -23,8 +23,9 @@ from google.protobuf import json_format
 
 from lib import eureka, mesh_kit
 from lib.etcd_api import pb
+from lib.http_client import b64
 from lib.node import Node
-from lib.protocols import add_listeners, b64
+from lib.protocols import add_listeners
 from lib.seal import make_key
 
 DENSE = [0] * 260000

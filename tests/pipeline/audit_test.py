@@ -7,7 +7,6 @@ import unittest
 
 import pytest
 
-from lib.discovery import Request
 from lib.node import Node, ServerTest, confman_bin, confman_only
 from lib.web import curl
 
@@ -107,7 +106,7 @@ class AuditTest(Commands):
     def test_each_change_of_a_role_has_a_line(self):
         for key in "ab":
             body = {"permissions": [{"right": "read", "key": key}]}
-            Request(self.node.port, "PUT", "/v1/roles/replaced", body).result()
+            self.node.rest.ask("PUT", "roles/replaced", body)
         lines = [(i["request"], i.get("key"))
                  for i in self.node.rest.get("audit")["items"] if i.get("about_role") == "replaced"]
         self.assertEqual(lines[::-1], [

@@ -8,7 +8,8 @@ import subprocess
 from urllib.parse import quote
 
 from lib.command import run
-from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.discovery import SECONDS, DiscoveryTest
+from lib.http_client import b64
 from lib.node import ROOT, Node
 from lib.rest import Rest
 from lib.seal import make_key, sealed_node

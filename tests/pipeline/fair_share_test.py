@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from lib.agent import Agent
-from lib.discovery import SECONDS, DiscoveryTest, Request
+from lib.discovery import SECONDS, DiscoveryTest
 from lib.node import confman_only, wait_until
 from lib.oidc import Shared
 
@@ -18,7 +18,7 @@ from lib.oidc import Shared
 @pytest.mark.soak
 class RenewalTest(Shared):
     def login(self, user: str) -> None:
-        answer = Request(self.node.port, "POST", "/v1/login", dict(device_code=user)).result()
+        answer = self.node.rest.ask("POST", "login", dict(device_code=user)).outcome
         self.assertEqual(answer[0], 200, answer)
 
     def test_oidc_renewals(self) -> None:

@@ -12,8 +12,9 @@ import grpc
 import pytest
 
 from lib.cluster import Cluster, Member
-from lib.discovery import SECONDS, Request, b64
+from lib.discovery import SECONDS
 from lib.etcd_api import pb
+from lib.http_client import Http, b64
 from lib.isolated import isolated
 from lib.node import free_port, wait_until
 from lib.route_client import GrpcCall
@@ -27,8 +28,8 @@ def enable_auth(port):
     for path, body in (("role/add", {"name": "root"}),
                        ("user/add", {"name": "root", "password": "pw"}),
                        ("user/grant", {"user": "root", "role": "root"}), ("enable", {})):
-        Request(port, "POST", "/v3/auth/" + path, body).result()
-    login = Request(port, "POST", "/v1/login", {"user": "root", "password": "pw"})
+        Http(port).ask("POST", "/v3/auth/" + path, body)
+    login = Http(port).send("POST", "login", {"user": "root", "password": "pw"})
     return login.result()[1]["token"]
 
 
@@ -42,8 +43,8 @@ def test_a_signed_token_works_before_the_follower_knows_that_auth_is_enabled(tmp
         leader, follower = cluster.leader(), cluster.followers()[0]
         cluster.cut([leader.number], [follower.number])
         token = enable_auth(leader.port)
-        write = Request(follower.port, "POST", "/v3/kv/put", {"key": "YQ=="}, token)
-        Request(follower.port, "GET", "/health/live").result()
+        write = follower.rest.send("POST", "/v3/kv/put", {"key": "YQ=="}, token=token)
+        follower.rest.ask("GET", "/health/live")
         cluster.proxy.tell("heal")
         status, answer = write.result()
         assert status == 200, answer
@@ -54,16 +55,16 @@ def test_a_login_just_before_a_crash_does_not_stop_lookups() -> None:
     with Cluster(3, args=["--bcrypt-cost", "4"]) as cluster:
         leader, followers = cluster.leader(), cluster.followers()
         token = enable_auth(leader.port)
-        Request(leader.port, "POST", "/v1/register", {"service": "a", "port": 1}, token).result()
+        leader.rest.ask("POST", "register", {"service": "a", "port": 1}, token=token)
         time.sleep(1.5)     # Nothing shows when the commit index has been stored.
-        Request(leader.port, "POST", "/v1/login", {"user": "root", "password": "pw"}).result()
+        leader.rest.ask("POST", "login", {"user": "root", "password": "pw"})
         for member in (leader, *followers):
             member.kill()
         leader.start()
 
         def answers() -> bool:
             with contextlib.suppress(OSError):
-                return Request(leader.port, "GET", "/v1/services/a", None, token).result()[0] == 200
+                return leader.rest.ask("GET", "services/a", token=token).status == 200
             return False
         wait_until(answers, 20, "the member answers without a quorum")
 
@@ -75,7 +76,7 @@ class PublicAddressTest(unittest.TestCase):
         cluster = self.enterContext(Cluster(3, args=["--bcrypt-cost", "4"]))
         leader, follower, port = cluster.leader(), cluster.followers()[0], free_port()
         token = enable_auth(leader.port)
-        self.assertEqual(Request(follower.port, "GET", "/v1/roles", None, token).result()[0], 200)
+        self.assertEqual(follower.rest.ask("GET", "roles", token=token).status, 200)
         follower.stop()
         follower.args = [*follower.args, "--auto-tls", "--listen",
                          "%s,https://0.0.0.0:%d" % (follower.url, port)]
@@ -88,7 +89,7 @@ class PublicAddressTest(unittest.TestCase):
             self.addCleanup(connection.close)
             connection.request("GET", path, headers={"authorization": "Basic " + b64("root:pw")})
             streams.append(connection.getresponse())
-        Request(leader.port, "POST", "/v3/auth/disable", {}, token).result()
+        leader.rest.ask("POST", "/v3/auth/disable", {}, token=token)
         for stream in streams:
             self.assertEqual(stream.status, 200)
             stream.read()   # returns when the server closes the stream
@@ -118,8 +119,8 @@ class LaggingFollowerTest(unittest.TestCase):
     def send(self, member, method, path, body=None, token=None):
         """Paths that begin with a slash go to the REST API, others to the Consul API."""
         if path.startswith("/"):
-            return Request(member.port, method, path, body, token or self.root)
-        return Request(member.consul_port, method, "/v1/" + path, body, token or self.root)
+            return member.rest.send(method, path, body, token=token or self.root)
+        return Http(member.consul_port).send(method, "/v1/" + path, body, token=token or self.root)
 
     def must(self, method, path, body=None):
         status, answer = self.send(self.leader, method, path, body).result()
@@ -188,7 +189,7 @@ class LaggingFollowerTest(unittest.TestCase):
         create = pb.WatchRequest(create_request={"key": b"watched"}).SerializeToString()
         with self.lagging():
             self.must("PUT", "/v1/roles/before", {})
-            made = Request(self.vault_port, "POST", "/v1/auth/token/create", {}, self.root)
+            made = Http(self.vault_port).send("POST", "auth/token/create", {}, token=self.root)
             token = made.result()[1]["auth"]["client_token"]
             watch = GrpcCall(channel, "/etcdserverpb.Watch/Watch", create, token)
             watch.call.initial_metadata()

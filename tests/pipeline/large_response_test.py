@@ -12,8 +12,9 @@ import grpc
 import pytest
 
 from lib import http2
-from lib.discovery import DiscoveryTest, b64
+from lib.discovery import DiscoveryTest
 from lib.etcd_api import pb
+from lib.http_client import b64
 from lib.node import Node, confman_only, wait_until
 from lib.threads import thread_names
 

@@ -7,9 +7,10 @@ import pytest
 
 from lib.cluster import Cluster
 from lib.etcd_api import pb
+from lib.http_client import Http, b64
 from lib.node import Node, confman_only
-from lib.protocols import Exchange, add_listeners, b64
-from lib.route_client import SECONDS, Client, GrpcCall
+from lib.protocols import add_listeners
+from lib.route_client import Client, GrpcCall
 from lib.seal import make_key
 
 FAILED = "etcd_server_proposals_failed_total"
@@ -65,15 +66,15 @@ class RefusalMetrics(unittest.TestCase):
     def test_a_wrong_password(self):
         for protocol, path in dict(rest="/v1/keys/a", vault="/v1/secret/data/a").items():
             with self.counts(requests_denied=1, logins_failed=1, tokens_refused=1):
-                Exchange(self.client.ports[protocol], "GET", path, None,
-                         dict(Authorization="Basic " + b64(protocol + ":no")), SECONDS).read()
+                Http(self.client.ports[protocol]).ask(
+                    "GET", path, headers=dict(Authorization="Basic " + b64(protocol + ":no")))
 
     def test_a_user_name_that_is_too_long(self):
         name = "a" * 2000
         self.expect(401, None, "POST", "/v1/login", dict(user=name, password="x"), logins_failed=1)
         with self.counts(logins_failed=1):
-            Exchange(self.client.ports["rest"], "GET", "/v1/keys/a", None,
-                     dict(Authorization="Basic " + b64(name + ":no")), SECONDS).read()
+            Http(self.client.ports["rest"]).ask(
+                "GET", "keys/a", headers=dict(Authorization="Basic " + b64(name + ":no")))
 
     def test_rejected_vault_logins(self):
         for kind in ("jwt", "kubernetes"):
@@ -93,7 +94,7 @@ class RefusalMetrics(unittest.TestCase):
         body = dict(role_id="r", secret_id=made["data"]["secret_id"])
         for headers in ({}, {"X-Vault-Wrap-TTL": "60"}):
             with self.counts(logins=1, logins_failed=0):
-                Exchange(self.client.ports["vault"], "POST", login, body, headers, SECONDS).read()
+                Http(self.client.ports["vault"]).ask("POST", login, body, headers=headers)
         alarm = dict(alarm="CORRUPT", memberID="1")
         self.client.root("POST", "/v3/maintenance/alarm", dict(alarm, action="ACTIVATE"))
         self.addCleanup(self.client.root, "POST", "/v3/maintenance/alarm",

@@ -10,10 +10,10 @@ import unittest
 
 import pytest
 
-from lib.discovery import DiscoveryTest, b64
+from lib.discovery import DiscoveryTest
 from lib.eureka import info
+from lib.http_client import b64
 from lib.node import ServerTest, confman_only, peak_memory_kib, wait_until
-from lib.protocols import Exchange
 from lib.vault_servers import Confman
 
 
@@ -140,7 +140,7 @@ class RequestBudget(ServerTest):
     args = ("--trusted-proxies", "127.0.0.1")
 
     def ask(self, method, path, body=None, host="10.0.0.5"):
-        return Exchange(self.node.port, method, path, body, {"X-Forwarded-For": host}, 120).read()
+        return self.node.rest.ask(method, path, body, headers={"X-Forwarded-For": host})
 
     def must(self, *request):
         answer = self.ask(*request)
@@ -169,7 +169,7 @@ class RequestBudget(ServerTest):
                       dict(value=json.loads("[" * 30 + "7," * 49999 + "7" + "]" * 30)))
 
         def overtaken(path, ending, count):
-            large, served = Exchange(self.node.port, "GET", path, None, {}, 120), 0
+            large, served = self.node.rest.send("GET", path), 0
             while served < 5 and not select.select([large.connection.sock], [], [], 0)[0]:
                 self.must("GET", "/spring/small-default.yml")
                 served += 1
@@ -182,7 +182,7 @@ class RequestBudget(ServerTest):
                      ("/v1/export?prefix=deep/&format=yaml", b" 7\n", 150000)):
             wait_until(lambda case=case: overtaken(*case), 60, case[0])
             # Clients give up while their files are being encoded or are waiting for that.
-            abandoned = [Exchange(self.node.port, "GET", case[0], None, {}, 120) for _ in range(4)]
+            abandoned = [self.node.rest.send("GET", case[0]) for _ in range(4)]
             self.must("GET", "/version")
             for exchange in abandoned:
                 exchange.close()

@@ -8,8 +8,9 @@ import time
 import grpc
 import pytest
 
-from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.discovery import SECONDS, DiscoveryTest
 from lib.grpc_client import pb
+from lib.http_client import b64
 from lib.node import free_port, wait_until
 from lib.vault_servers import Client
 from lib.web import curl

@@ -14,9 +14,9 @@ import pytest
 
 from lib.cluster import Cluster, Member
 from lib.command import run
-from lib.discovery import Request, b64
 from lib.etcd_api import Api, pb
 from lib.events import read_until
+from lib.http_client import Pending, b64
 from lib.node import Node, confman_only, free_port, wait_until
 from lib.web import curl
 
@@ -228,8 +228,8 @@ def outcomes(member: Member) -> list[tuple[str, str]]:
     return [record for record in records(member) if record[1] != "asked"]
 
 
-def put(member: Member, key: str) -> Request:
-    return Request(member.port, "POST", "/v3/kv/put", {"key": b64(key)})
+def put(member: Member, key: str) -> Pending:
+    return member.rest.send("POST", "/v3/kv/put", {"key": b64(key)})
 
 
 @pytest.mark.cluster
@@ -242,7 +242,7 @@ def test_a_write_that_times_out_has_a_record_before_its_outcome_is_known(cluster
         member.kill()
     nested = {"request_txn": {"success": [{"request_put": {"key": b64("nested")}}]}}
     left = put(leader, "left")
-    waiting = [put(leader, "a"), Request(leader.port, "POST", "/v3/kv/txn", {"success": [nested]})]
+    waiting = [put(leader, "a"), leader.rest.send("POST", "/v3/kv/txn", {"success": [nested]})]
     wait_until(lambda: leader.metrics()["etcd_server_proposals_pending"] >= 3, 30,
                "the writes are proposed")
     left.connection.close()
@@ -253,7 +253,7 @@ def test_a_write_that_times_out_has_a_record_before_its_outcome_is_known(cluster
 
     # The follower cannot win an election, because its log is shorter.
     followers[0].start()
-    wait_until(lambda: Request(leader.port, "GET", "/v1/keys/a").result()[0] == 200, 60,
+    wait_until(lambda: leader.rest.ask("GET", "keys/a").status == 200, 60,
                "the writes are committed")
     assert put(leader, "z").result()[0] == 200
     wait_until(lambda: outcomes(leader) == expected + [("z", "ok")], 30,
@@ -281,9 +281,10 @@ def test_writes_whose_clients_leave_have_a_record(cluster: Cluster) -> None:
     leader, *followers = cluster.members.values()
     for member in followers:
         member.pause()
-    requests = [Request(leader.port, "GET", "/v1/keys/read"),  # A read gets no record.
-                Request(leader.port, "PUT", "/v1/service-accounts/ci", {"roles": []}),
-                Request(leader.port, "PUT", "/v1/keys/conditional?version=7", b"x")]
+    requests = [
+        leader.rest.send("GET", "keys/read"),  # A read gets no record.
+        leader.rest.send("PUT", "service-accounts/ci", {"roles": []}),
+        leader.rest.send("PUT", "keys/conditional?version=7", b"x")]
     wait_until(lambda: ("conditional", "asked") in records(leader), 30, "the write is proposed")
     for request in requests:
         # A reset, because the server still answers a client that has only closed its side.

@@ -9,9 +9,10 @@ import unittest
 import grpc
 
 from lib.agent import Agent
-from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.discovery import SECONDS, DiscoveryTest
 from lib.etcd_api import Api, pb
 from lib.eureka import info
+from lib.http_client import b64
 from lib.node import confman_only, free_port
 from lib.regions import request
 from lib.seal import sealed_node

@@ -23,8 +23,9 @@ import pytest
 
 from lib import dns_client, routes
 from lib.cluster import Cluster
+from lib.http_client import Http, b64
 from lib.node import ROOT, Node, confman_only, free_port, wait_until
-from lib.protocols import Exchange, add_listeners, b64
+from lib.protocols import add_listeners
 from lib.route_client import (DENIED, LIMITED, SECONDS, SERVED, UNAVAILABLE, UNKNOWN, Client,
                               substitute)
 from lib.route_setup import (ABSENT, DNS_FOREIGN, DNS_OWN, FOREIGN, HIDDEN, OWN, RowSender,
@@ -125,9 +126,9 @@ class Routes(RowSender, unittest.TestCase):
     def test_a_flag_subscription_follows_the_environment_header(self):
         headers = {"Authorization": "Bearer " + self.client.keys["read"],
                    "X-Confman-Environment": "prod"}     # The user cannot read "default".
-        with contextlib.closing(Exchange(self.client.ports["rest"], "GET",
-                                         "/v1/subscribe?flags=app.", None, headers,
-                                         SECONDS)) as call:
+        with contextlib.closing(
+                Http(self.client.ports["rest"]).send("GET", "subscribe?flags=app.",
+                                                     headers=headers)) as call:
             types = (json.loads(line[5:])["type"] for line in call.connection.getresponse()
                      if line.startswith(b"data:"))
             self.assertEqual([next(types), next(types)], ["welcome", "subscribed"])
@@ -135,8 +136,9 @@ class Routes(RowSender, unittest.TestCase):
     def test_an_empty_environment_header_is_ignored(self):
         headers = {"Authorization": "Bearer " + self.client.keys["root"],
                    "X-Confman-Environment": ""}
-        with contextlib.closing(Exchange(self.client.ports["rest"], "GET", "/v1/subscribe?flags=",
-                                         None, headers, SECONDS)) as call:
+        with contextlib.closing(
+                Http(self.client.ports["rest"]).send("GET", "subscribe?flags=",
+                                                     headers=headers)) as call:
             self.assertEqual(call.connection.getresponse().status, 200)
 
     def test_a_concurrent_write_does_not_revive_a_disabled_mount(self):

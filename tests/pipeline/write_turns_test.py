@@ -12,11 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from lib.cluster import Cluster, Member
-from lib.discovery import SECONDS, Request, b64
-from lib.http_client import ConsulClient
+from lib.discovery import SECONDS
+from lib.http_client import ConsulClient, Http, Pending, b64
 from lib.node import free_port, wait_until
 from lib.pipelined import encode, read_answer
-from lib.protocols import Exchange
 
 pytestmark = [pytest.mark.cluster, pytest.mark.check]
 Write = Callable[[Member], None]
@@ -99,7 +98,7 @@ def test_uncontended_writes_take_no_turn(cluster: Cluster) -> None:
 def test_many_writers_at_one_member_all_commit(cluster: Cluster, path: str, body: object) -> None:
     """There are more writers than a write has attempts."""
     port = cluster.followers()[0].port
-    sent = [Exchange(port, "PUT", "/v1/" + path.format(i), body, {}, SECONDS) for i in range(300)]
+    sent = [Http(port).send("PUT", "/v1/" + path.format(i), body) for i in range(300)]
     assert {exchange.read().status for exchange in sent} <= {200, 201}
 
 
@@ -109,8 +108,8 @@ def test_a_slowly_advancing_queue_has_no_time_limit(cluster: Cluster) -> None:
     slow = cluster.followers()[0]
     cluster.delay([slow.number], 100)
     try:
-        sent = [Exchange(slow.port, "PUT", "/v1/config/queued/%d" % i, {"value": "${host}"}, {},
-                         SECONDS) for i in range(300)]
+        sent = [
+            slow.rest.send("PUT", "config/queued/%d" % i, {"value": "${host}"}) for i in range(300)]
         assert {exchange.read().status for exchange in sent} == {201}
     finally:
         cluster.delay([slow.number], 15)
@@ -119,29 +118,31 @@ def test_a_slowly_advancing_queue_has_no_time_limit(cluster: Cluster) -> None:
 def test_of_many_conditional_writers_one_commits(cluster: Cluster) -> None:
     port = cluster.followers()[0].port
     with writing(reference, cluster.leader()):
-        sent = [Exchange(port, "PUT", "/v1/config/once", {"value": "${host}"},
-                         {"If-None-Match": "*"}, SECONDS) for _ in range(30)]
+        sent = [
+            Http(port).send("PUT", "config/once", {"value": "${host}"},
+                            headers={"If-None-Match": "*"}) for _ in range(30)]
         assert sorted(exchange.read().status for exchange in sent) == [201] + [412] * 29
 
 
 def test_of_concurrent_replacing_imports_one_remains(cluster: Cluster) -> None:
     slow = cluster.followers()[0]
     cluster.delay([slow.number], 15)
-    sent = [Exchange(slow.port, "POST", "/v1/import?format=json&prefix=file/&replace=true",
-                     {f"k{i}": i}, {}, SECONDS) for i in range(8)]
+    sent = [
+        slow.rest.send("POST", "import?format=json&prefix=file/&replace=true", {f"k{i}": i})
+        for i in range(8)]
     assert {exchange.read().status for exchange in sent} == {200}
-    assert len(Request(slow.port, "GET", "/v1/export?format=json&prefix=file/").result()[1]) == 1
+    assert len(slow.rest.ask("GET", "export?format=json&prefix=file/").parsed) == 1
 
 
-def import_at(member: Member, query: str, file: dict[str, str], padding: int = 0) -> Exchange:
+def import_at(member: Member, query: str, file: dict[str, str], padding: int = 0) -> Pending:
     """Padding of more than 64 KiB makes the member compare the file in steps."""
     body = json.dumps(file).encode() + b" " * padding
-    return Exchange(member.port, "POST", "/v1/import?format=json&" + query, body, {}, SECONDS)
+    return member.rest.send("POST", "import?format=json&" + query, body)
 
 
 def exported(cluster: Cluster, prefix: str) -> object:
     path = "/v1/export?format=json&consistency=linearizable&prefix=" + prefix
-    return Request(cluster.leader().port, "GET", path).result()[1]
+    return cluster.leader().rest.ask("GET", path).parsed
 
 
 @pytest.mark.parametrize("sizes, padding", [
@@ -167,7 +168,7 @@ def test_an_import_notices_another_that_only_deletes(cluster: Cluster) -> None:
     cluster.delay([slow.number], 50)
     files = [{**old, "new": "v"}, dict(list(old.items())[1:])]
     first = import_at(slow, "replace=true&prefix=cut/", files[0])
-    Request(slow.port, "GET", "/v1/config/host?consistency=linearizable").result()
+    slow.rest.ask("GET", "config/host?consistency=linearizable")
     second = import_at(cluster.leader(), "replace=true&prefix=cut/", files[1])
     assert [first.read().status, second.read().status] == [200, 200]
     assert exported(cluster, "cut/") in files
@@ -198,11 +199,12 @@ def test_ordinary_writes_below_the_prefix_do_not_outdate_an_import(cluster: Clus
             assert import_at(slow, "prefix=busy/", file, 70000).read().status == 200
 
 
-def register_at_once(member: Member, count: int) -> list[Exchange]:
+def register_at_once(member: Member, count: int) -> list[Pending]:
     """Sends concurrent registrations of one new instance."""
     instance = "i%d" % next(serial)
-    return [Exchange(member.port, "POST", "/v1/register",
-                     dict(service="s", id=instance, port=1 + i), {}, SECONDS) for i in range(count)]
+    return [
+        member.rest.send("POST", "register", dict(service="s", id=instance, port=1 + i))
+        for i in range(count)]
 
 
 def test_many_registrations_of_one_instance_commit(cluster: Cluster) -> None:
@@ -244,11 +246,12 @@ def test_many_raw_writes_under_a_guard_commit(cluster: Cluster) -> None:
     slow = cluster.followers()[0]
     cluster.delay([slow.number], 0)
     slow.rest.put("guards/guarded/", {"refuse_raw": True})
-    sent = [Exchange(slow.port, "POST", "/v3/kv/put",
-                     dict(key=b64(f"confman/config/default/raw/{i}"), value=b64("${host}")), {},
-                     SECONDS) for i in range(300)]
+    sent = [
+        slow.rest.send("POST", "/v3/kv/put",
+                       dict(key=b64(f"confman/config/default/raw/{i}"), value=b64("${host}")))
+        for i in range(300)]
     statuses = {exchange.read().status for exchange in sent}
-    assert Request(slow.port, "DELETE", "/v1/guards/guarded/").result()[0] < 300
+    assert slow.rest.ask("DELETE", "guards/guarded/").status < 300
     assert statuses == {200}
 
 
@@ -266,7 +269,7 @@ def test_a_waiting_write_survives_a_half_close_but_not_a_reset(cluster: Cluster)
         link.shutdown(socket.SHUT_WR)
         with link.makefile("rb") as stream:
             assert read_answer(stream)[0] == 201
-    assert Request(slow.port, "GET", "/v1/config/reset").result()[0] == 404
+    assert slow.rest.ask("GET", "config/reset").status == 404
 
 
 @pytest.mark.parametrize("rival, write", [
@@ -296,7 +299,7 @@ def test_a_member_that_misses_its_turns_gives_up_before_its_last_attempt(cluster
     cluster.delay([slow.number], 400)
     try:
         with writing(secret, leader):
-            status, _ = Request(slow.port, "PUT", "/v1/secrets/s", {"data": {"a": "late"}}).result()
+            status, _ = slow.rest.ask("PUT", "secrets/s", {"data": {"a": "late"}}).outcome
     finally:
         cluster.delay([slow.number], 15)
     assert status in (200, 429)  # It can win if a busy machine pauses the other writer.
@@ -309,7 +312,7 @@ def test_a_follower_that_delays_nobody_needs_no_pause_between_turns(cluster: Clu
     with ThreadPoolExecutor(count) as pool:
         writes = [pool.submit(reference, slow) for _ in range(count)]
         while not all(write.done() for write in writes):
-            Request(slow.port, "GET", "/v1/config/host?consistency=linearizable").result()
+            slow.rest.ask("GET", "config/host?consistency=linearizable")
             round_trips += 1
     cluster.delay([slow.number], 15)
     for write in writes:

@@ -9,9 +9,9 @@ import unittest
 import pytest
 
 from lib.fleet import QUICK, SECONDS, Gates, Program, ask, vector
+from lib.http_client import b64
 from lib.libconfman import Driver
 from lib.node import Node, confman_bin, confman_only, free_port, wait_until
-from lib.protocols import b64
 from lib.sink_targets import private_file
 
 QUERY = [dict(query="errors", max=1)]

@@ -15,9 +15,10 @@ from lib.cluster import Cluster
 from lib.command import run
 from lib.etcd_api import pb
 from lib.events import Events
+from lib.http_client import b64
 from lib.isolated import isolated
 from lib.node import confman_only, wait_until
-from lib.protocols import Exchange, add_listeners, b64
+from lib.protocols import add_listeners
 
 pytestmark = pytest.mark.cluster
 
@@ -247,7 +248,7 @@ class FullDisks(unittest.TestCase):
         self.assertEqual(evaluate(full, Authorization=basic).status, 503)
 
     def a_newer_token_is_refused_without_a_wait(self, full, headers):
-        request = Exchange(full.port, "GET", "/v1/services", None, headers, SECONDS)
+        request = full.rest.send("GET", "services", headers=headers)
         full.rest.ask("GET", "/livez")
         resize(full, ROOMY)  # A request that waited would now succeed.
         self.assertEqual(request.read().status, 503)
@@ -389,9 +390,9 @@ class FullDisks(unittest.TestCase):
 
         def register(service, **check):
             body = dict(Name=service, Port=80, Check=dict(check, Status="passing"))
-            await_event(lambda: Exchange(alone.ports["consul"], "PUT", "/v1/agent/service/register",
-                                         body, {}, SECONDS).read().status == 200,
-                        "the registration is accepted")
+            await_event(
+                lambda: alone.consul_api.ask("PUT", "agent/service/register", body).status == 200,
+                "the registration is accepted")
 
         def passing(service):
             return [b'"port"' in m.rest.ask("GET", "services/" + service).body for m in members]

@@ -10,7 +10,7 @@ from lib.cluster import Cluster
 from lib.hung_disk import hung_disk
 from lib.machines import Site
 from lib.node import confman_only, wait_until
-from lib.protocols import Exchange, add_listeners
+from lib.protocols import add_listeners
 
 pytestmark = pytest.mark.cluster
 
@@ -60,8 +60,7 @@ class HungDisk(unittest.TestCase):
             leader.rest.ask("POST", "/v3/lease/grant", dict(ID=lease, TTL=4))
         with hung_disk(leader):
             self.assertEqual(follower.rest.ask("PUT", "config/a", dict(value=1)).status, 201)
-            renewal = Exchange(follower.port, "POST", "/v3/lease/keepalive", dict(ID=7), {},
-                               SECONDS)
+            renewal = follower.rest.send("POST", "/v3/lease/keepalive", dict(ID=7))
             wait_until(lambda: leases() == ["7"], SECONDS, "only the other lease expires")
         renewal.read()
 
@@ -75,7 +74,7 @@ class HungDisk(unittest.TestCase):
         def only_the_failing_instance_has_expired():
             for body in alive, dict(failing, status="critical"):
                 # Do not wait for the response, which is slow until the stall is detected.
-                sent.append(Exchange(stalled.port, "POST", "/v1/heartbeat", body, {}, SECONDS))
+                sent.append(stalled.rest.send("POST", "heartbeat", body))
             time.sleep(0.3)  # Paces the heartbeats.
             self.assertTrue(passing("alive"))
             return not passing("failing")
@@ -105,8 +104,7 @@ class HungDisk(unittest.TestCase):
                 self.assertEqual(register(stalled, name, ttl_s=60).status, 503)
             for path in ("check/pass/service:web", "service/deregister/new",
                          "service/maintenance/web?enable=false"):
-                answer = Exchange(stalled.ports["consul"], "PUT", "/v1/agent/" + path, None, {},
-                                  SECONDS).read()
+                answer = stalled.consul_api.ask("PUT", "agent/" + path)
                 self.assertEqual((answer.status, answer.body), (500, b"No cluster leader"), path)
             other.kill()
             wait_until(lambda: register(stalled, "late").status < 300, SECONDS,

@@ -10,9 +10,9 @@ from unittest import mock
 
 import pytest
 
+from lib.http_client import b64
 from lib.isolated import isolated
 from lib.node import Node, confman_bin, confman_only, free_port, wait_until
-from lib.protocols import b64
 
 MIB, SECONDS = 1 << 20, 60
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}

@@ -11,9 +11,10 @@ import pytest
 from lib.cluster import Cluster
 from lib.command import CommandTest
 from lib.eureka import info
+from lib.http_client import Http, b64
 from lib.isolated import isolated
 from lib.node import confman_only, wait_until
-from lib.protocols import Exchange, add_listeners, b64
+from lib.protocols import add_listeners
 from lib.seal import sealed_node
 
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
@@ -37,8 +38,7 @@ class Reserve(CommandTest):
         self.node = self.enterContext(node)
 
     def ask(self, api, method, path, body=None, **headers):
-        return Exchange(self.node.ports[api], method, path, body, headers or self.headers,
-                        SECONDS).read()
+        return Http(self.node.ports[api]).ask(method, path, body, headers=headers or self.headers)
 
     def ok(self, *request, **headers):
         answer = self.ask(*request, **headers)
@@ -377,7 +377,7 @@ class Reserve(CommandTest):
 def test_emergency_writes_when_no_segment_can_be_allocated() -> None:
     with Cluster(2) as cluster:
         def put(path: str, body: object) -> int:
-            return Exchange(cluster.leader().port, "PUT", path, body, {}, SECONDS).read().status
+            return cluster.leader().rest.ask("PUT", path, body).status
 
         def limit_files(size: int) -> None:
             for member in cluster.running():

@@ -1,5 +1,6 @@
 """Users and roles: changed over REST or etcd's API, and enforced by every protocol."""
-from lib.protocols import b64
+from lib.http_client import b64
+
 from .client import basic, quote
 from .run import Family, same, step, view
 

@@ -12,8 +12,9 @@ import grpc
 from google.protobuf import json_format
 
 from lib import etcd_api
+from lib.http_client import Http
 from lib.node import ROOT, wait_until
-from lib.protocols import Exchange, resolve
+from lib.protocols import resolve
 
 SECONDS = 120
 TRACE_LINES = 40
@@ -70,8 +71,8 @@ class Client:
             path += "?" + urllib.parse.urlencode(pairs, doseq=True, quote_via=urllib.parse.quote)
         self.note(api, method, path, "" if body is None else body, headers or "")
         login = {"Authorization": "Bearer " + self.token} if self.token else {}
-        return Exchange(self.node.ports[api], method, path, body, {**login, **(headers or {})},
-                        SECONDS)
+        return Http(self.node.ports[api]).send(method, path, body,
+                                               headers={**login, **(headers or {})})
 
     def receive(self, exchange, expect=OK):
         answer = exchange.read()
@@ -83,7 +84,7 @@ class Client:
         return answer
 
     def is_merged(self):
-        metrics = Exchange(self.node.port, "GET", "/metrics", None, {}, SECONDS).read().body
+        metrics = self.node.rest.ask("GET", "/metrics").body
         return b"\nconfman_service_provisional_entries 0\n" in metrics
 
     def rest(self, method, path, body=None, expect=OK, **more):

@@ -2,8 +2,9 @@
 import base64
 import collections
 
+from lib.http_client import b64
 from lib.node import wait_until
-from lib.protocols import b64
+
 from .client import FOUND_OR_NOT, SECONDS, quote
 from .run import Family, same, step, view
 

@@ -3,7 +3,8 @@ import collections
 import dataclasses
 import json
 
-from lib.protocols import b64
+from lib.http_client import b64
+
 from .client import FOUND_OR_NOT, quote
 from .run import Family, same, step, view
 
