@@ -22,6 +22,7 @@ RELEASE = RELEASES["0.2"]
 # Patterns for the lines of differences(), each with its reason. Unless a difference only adds
 # something, it also belongs in the upgrade docs.
 INTENDED = [
+    (r"[vV]ersion.*0\.1\.0.* -> |0\.1\.0.* -> .*\d\.\d+\.\d", "The release's number has risen."),
     (r"\.detail: '.*' -> ['\"]|^grpc .* body: 'etcdserver: ", "Error texts were reworded."),
     (r"(drafts|propose_change) read .*pointer: '' -> '/changes/0'", "It names the refused change."),
     (r"PUT /v1/drafts/{id} read body\$\.errors.* -> missing", "The list only repeated the detail."),
