@@ -93,7 +93,7 @@ class Routes(Recording):
         return self.seen
 
     def record(self, case, one, user, words):
-        if (user in ("", "nobody", "stranger") or "dry" in words) and routes.writes(one):
+        if user in ("", "nobody", "stranger") or "dry" in words:
             if len(self.anonymous) == ANONYMOUS_PER_SECOND:
                 time.sleep(max(0, self.anonymous[0] + 1 - time.monotonic()))
             self.anonymous.append(time.monotonic())
