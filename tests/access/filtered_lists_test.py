@@ -359,6 +359,16 @@ class ListScopeTest(DiscoveryTest):
     def test_spring_takes_four_applications_and_four_profiles(self):
         self.assertEqual(len(self.must("GET", "/spring/a,b,c,d/p,q,r,s")["propertySources"]), 25)
 
+    def test_the_timeline_has_only_readable_keys(self):
+        for key in ("shown.a", "hidden.a"):
+            self.must("PUT", "/v1/config/" + key, {"value": 1})
+        self.enable_auth()
+        reader = self.add_reader("reader", "confman/config/default/shown.")
+        for token, names in ((self.root, ["hidden.a", "shown.a"]), (reader, ["shown.a"])):
+            events = self.must("GET", "/v1/timeline?kind=config", token=token)["items"]
+            self.assertEqual(sorted(change["name"] for event in events
+                                    for change in event["changes"]), names)
+
     def test_a_blocking_query_ends_when_its_user_may_see_other_services(self):
         for name in ("db", "web"):
             self.must("PUT", "agent/service/register", {"Name": name})

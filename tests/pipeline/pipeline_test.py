@@ -1,5 +1,6 @@
 """Rate limits, the audit log and the commit loop hold for the APIs of service discovery too."""
 import base64
+import itertools
 import json
 import os
 import tempfile
@@ -334,11 +335,21 @@ class RateTest(DiscoveryTest):
         for prefix in ("confman/kv/slow/", "confman/service/default/slow/"):
             self.must("PUT", "/v1/quotas/prefix/" + prefix, {"rate": 1, "burst": 1})
         self.assert_limited("PUT", "kv/slow/a", b"1")
+        self.assert_limited("POST", "/v3/kv/put", {"key": b64("confman/kv/slow/b")})
         self.assert_limited("GET", "health/service/slow")
         self.assert_limited("PUT", "agent/service/register", {"Name": "slow"})
         for _ in range(5):
             self.must("PUT", "kv/fast/a", b"1")
             self.must("GET", "health/service/fast")
+
+    def test_an_import_counts_against_the_prefixes_that_it_writes(self):
+        self.must("PUT", "/v1/quotas/prefix/confman/config/default/slow.", {"rate": 1, "burst": 1})
+        values = itertools.count()
+
+        def status_of_import(key):
+            return self.call("POST", "/v1/import?format=json", {key: next(values)})[0]
+        wait_until(lambda: status_of_import("slow.a") == 429, SECONDS, "the limit applies")
+        self.assertEqual([status_of_import("fast.a") for _ in range(5)], [200] * 5)
 
     def test_requests_that_reach_a_prefix_indirectly(self):
         self.must("PUT", "agent/service/register", {"Name": "Slow", "ID": "S:1"})
