@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs one stage of tests for the Makefile: run.sh test|check|heavy|conformance. Each step leaves
-# its log in build/STAGE, and the run ends with one line "N passed, N failed, N skipped".
+# Runs one stage of tests for the Makefile: run.sh test|check|heavy|cover|conformance. Each step
+# leaves its log in build/STAGE, and the run ends with one line "N passed, N failed, N skipped".
 # run.sh totals FOLDER... prints that line for stages that have run.
 # run.sh compat OPTION... passes the options to tests/compat/run.py.
 # shellcheck disable=SC2086 # $make, $pytest and $serial are commands with their options
@@ -164,6 +164,18 @@ stage_heavy() {
         in_memory step sanitized tests/sanitized.sh asan $pytest $heavy
 }
 
+# A failed test does not prevent the table. CONFMAN_COVER lets killed servers save their counts.
+stage_cover() {
+    step build_cov $make MODE=cov build/cov/confman build/cov/unit build/cov/driver || return
+    step build_tools $make build/release/linear build/release/subscribers || return
+    find build/cov -name '*.gcda' -delete
+    export CONFMAN_COVER=1 GCOV_ERROR_FILE=/dev/null
+    in_memory step unit build/cov/unit
+    in_memory step black_box env CONFMAN_BIN=build/cov/confman CONFMAN_DRIVER=build/cov/driver \
+        $pytest
+    tests/py tests/cover/table.py build/cov | tee "$logs/table.md"
+}
+
 # Third-party clients and servers, one after another. A failure does not stop the rest.
 stage_conformance() {
     serial="tests/py -m pytest -q"
@@ -198,7 +210,7 @@ compat)
     shift
     in_memory tests/py tests/compat/run.py "$@"
     ;;
-test | check | heavy | conformance)
+test | check | heavy | cover | conformance)
     logs=build/$stage
     rm -rf "$logs"
     mkdir -p "$logs"
@@ -208,7 +220,7 @@ test | check | heavy | conformance)
     totals "$logs"
     ;;
 *)
-    echo "usage: tests/run.sh test|check|heavy|conformance|compat|totals" >&2
+    echo "usage: tests/run.sh test|check|heavy|cover|conformance|compat|totals" >&2
     exit 2
     ;;
 esac

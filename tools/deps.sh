@@ -1,12 +1,12 @@
 #!/bin/sh
 # Installs the Debian packages that are missing, and nothing else:
-# deps.sh [--list] build|run|test|check|conformance|bench|soak|cover|format|deb.
+# deps.sh [--list] build|run|test|check|conformance|bench|soak|format|deb.
 # --list only names them. --check installs nothing: it names what is missing, and how to get it.
 #   build   what it takes to build and run       test    that, and what `make test` uses
 #   check   test, linters, Chromium, the SDKs' toolchains, and servers such as PostgreSQL
 #   conformance   check, the clients whose own suites are run, and promtool
 #   bench   check, wrk, h2load                   deb     build, and what makes packages
-#   soak    check, Patroni and spin              cover   check, and gcovr
+#   soak    check, Patroni and spin
 #   format  clang-format alone                   run     build, and the README's curl and etcdctl
 # Silent and quick when all is there. Says what it does; uses sudo when it is not run by root.
 set -eu
@@ -40,10 +40,9 @@ check) want="$build $test $check" ;;
 conformance) want="$build $test $check $suites" ;;
 bench) want="$build $test $check wrk nghttp2-client" ;;
 soak) want="$build $test $check patroni spin" ;;
-cover) want="$build $test $check gcovr" ;;
 format) want="clang-format-14" ;;
 deb) want="$build build-essential debhelper dpkg-dev" ;;
-*) echo "usage: tools/deps.sh build|run|test|check|conformance|bench|soak|cover|format|deb" >&2
+*) echo "usage: tools/deps.sh build|run|test|check|conformance|bench|soak|format|deb" >&2
     exit 2 ;;
 esac
 
