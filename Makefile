@@ -11,7 +11,7 @@
 # make cluster     clusters of processes: faults, restarts, lost disks; T=chaos runs the tests named so
 # make fuzz        fuzz every decoder for SECONDS=60 each; T=http1 runs one
 # make sim         whole clusters in a false world for SECONDS=60; SEED=7 replays one, step by step
-# make mutants     puts known bugs into the code, one at a time: a simulator has to find each
+# make mutants     puts known bugs into the code, one at a time: a simulator or a test has to find each; T=name
 # make race        unit tests and the black-box suite under ThreadSanitizer
 # make compat      each release's suite and clients against this tree; R=0.2, P=clients, T=name select
 # make compare AGAINST=COMMIT   every route and verb must behave as in that commit or binary; T=vault selects
@@ -21,7 +21,7 @@
 # make soak        what takes long: 50 kill rounds, 100,000 compared operations, 60 s of each fuzz
 # make bench       ./confman beside Debian's etcd on this machine; NODES=3: clusters of both
 # make bench AGAINST=PROGRAM   the same beside another build of confman, or another etcd
-# make cover       line coverage of the unit tests and of the black-box suite
+# make cover       line coverage by folder, of the unit tests and all black-box and cluster tests
 # make libconfman  the C client library: build/lib/libconfman.so and .a
 # make install     binary, library, systemd unit, man page, completions under DESTDIR and PREFIX (/usr/local)
 # make uninstall   take that away again; data and settings stay
@@ -264,6 +264,8 @@ mutants:
 	@tests/py tests/sim/raft/mutants.py $(T)
 	@for sim in world region partition service rollout federation; do \
 		tests/py tests/sim/world/mutants.py --$$sim $(T) || exit 1; done
+	@tools/deps.sh check
+	@tests/py tests/sim/pipeline/mutants.py $(T)
 race: libconfman
 	@tools/deps.sh check
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=tsan build/tsan/unit build/tsan/confman \
@@ -337,10 +339,9 @@ ifndef AGAINST
 	@tests/py tests/perf/eureka.py
 endif
 cover:
-	@tools/deps.sh cover
-	+@$(MAKE) --no-print-directory $(JOBS) MODE=cov build/cov/unit build/cov/confman
-	@find build/cov -name '*.gcda' -delete
-	@build/cov/unit && CONFMAN_BIN=build/cov/confman $(PYTEST) -m 'not cluster and not soak' && gcovr -r . --object-directory build/cov -e '.*_test.c' -e tests -s
+	@tools/deps.sh check
+	+@tests/run.sh cover
+build/cov/confman: build/cov/tests/cover/dump.o
 # Every path may have spaces in it.
 ROOT = $(DESTDIR)$(PREFIX)
 INSTALLED = "$(ROOT)/bin/confman" "$(ROOT)/include/confman.h" "$(ROOT)/share/man/man1/confman.1" \

@@ -82,7 +82,7 @@ def main():
                             ['-Isrc'])
         with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
             jobs = [pool.submit(try_one, work, common, m, seeds) for m in table]
-            for (name, what, _, hard), job in zip(table, jobs):
+            for (name, what, _, hard, _), job in zip(table, jobs):
                 result = job.result()
                 if isinstance(result, tuple):
                     good += 1

@@ -85,7 +85,7 @@ def main():
     with tempfile.TemporaryDirectory() as folder:
         with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
             jobs = [pool.submit(try_one, pathlib.Path(folder), link, m, seeds) for m in table]
-            for (name, what, _, _), job in zip(table, jobs):
+            for (name, what, *_), job in zip(table, jobs):
                 result = job.result()
                 if isinstance(result, tuple):
                     good += 1
