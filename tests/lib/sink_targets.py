@@ -14,7 +14,6 @@ import subprocess
 import tempfile
 import threading
 import urllib.parse
-import urllib.request
 
 import confluent_kafka
 import psycopg2
@@ -28,23 +27,15 @@ SECONDS = 120
 
 
 def cli(node, *words, status=0, stdin=None):
-    done = subprocess.run([confman_bin(), *words, "--endpoint", node.endpoint], input=stdin,
-                          capture_output=True, text=True, timeout=SECONDS)
-    assert done.returncode == status, (words, done.returncode, done.stdout + done.stderr)
-    return done.stdout + done.stderr
+    return node.cli.expect(status, *words, stdin=stdin).output
 
 
 def ask(node, path, body=None, method=None):
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(node.url + path, data, {"content-type": "application/json"},
-                                     method=method)
-    with urllib.request.urlopen(request, timeout=SECONDS) as answer:
-        return json.load(answer)
+    return node.rest.must(method or ("GET" if body is None else "POST"), path, body)
 
 
 def put(node, key, value, environment="default", **more):
-    path = "/v1/config/%s?environment=%s" % (urllib.parse.quote(key), environment)
-    return ask(node, path, dict(value=value, **more), "PUT")
+    return node.rest.set_config(urllib.parse.quote(key), value, environment, **more)
 
 
 def status_of(node, name):
