@@ -81,7 +81,7 @@ def main():
     names = [a for a in arguments if not a.startswith('--')]
     table = [m for m in read_table(WHICH) if not names or m[0] in names]
     good = bad = 0
-    link = link_line()
+    link = link_line() if table else None
     with tempfile.TemporaryDirectory() as folder:
         with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
             jobs = [pool.submit(try_one, pathlib.Path(folder), link, m, seeds) for m in table]
