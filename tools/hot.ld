@@ -16,7 +16,7 @@ SECTIONS {
     *(.text.buf_grow .text.buf_grow.*)
     *(.text.call_answer .text.call_answer.*)
     *(.text.call_cleanup .text.call_cleanup.*)
-    *(.text.call_answer_early_if_dry_run_unsupported .text.call_answer_early_if_dry_run_unsupported.*)
+    *(.text.call_answer_unchecked_dry_run .text.call_answer_unchecked_dry_run.*)
     *(.text.call_free_ended .text.call_free_ended.*)
     *(.text.call_get_arena_for_deferred_encoding .text.call_get_arena_for_deferred_encoding.*)
     *(.text.call_new .text.call_new.*)
@@ -36,8 +36,8 @@ SECTIONS {
     *(.text.cluster_is_catching_up_after_join .text.cluster_is_catching_up_after_join.*)
     *(.text.cluster_propose_member_details .text.cluster_propose_member_details.*)
     *(.text.connections_run .text.connections_run.*)
-    *(.text.consul_evaluate_session_health_checks_step
-      .text.consul_evaluate_session_health_checks_step.*)
+    *(.text.consul_session_checks_step
+      .text.consul_session_checks_step.*)
     *(.text.deliver_reply .text.deliver_reply.*)
     *(.text.dispatch .text.dispatch.*)
     *(.text.do_turn .text.do_turn.*)
@@ -79,8 +79,8 @@ SECTIONS {
     *(.text.reconfigure_advance_membership_changes .text.reconfigure_advance_membership_changes.*)
     *(.text.registry_advance_clock_excluding_stalls
       .text.registry_advance_clock_excluding_stalls.*)
-    *(.text.registry_propose_hashes_of_changed_service_lists
-      .text.registry_propose_hashes_of_changed_service_lists.*)
+    *(.text.registry_propose_list_hashes
+      .text.registry_propose_list_hashes.*)
     *(.text.release_buffer .text.release_buffer.*)
     *(.text.replica_has_overdue_proposal .text.replica_has_overdue_proposal.*)
     *(.text.replica_recompute_staleness .text.replica_recompute_staleness.*)
@@ -96,8 +96,8 @@ SECTIONS {
     *(.text.service_feeds_send_updates_step .text.service_feeds_send_updates_step.*)
     *(.text.session_token_has_newer_region_table .text.session_token_has_newer_region_table.*)
     *(.text.sole_voter .text.sole_voter.*)
-    *(.text.staleness_tracker_update_last_caught_up_time
-      .text.staleness_tracker_update_last_caught_up_time.*)
+    *(.text.staleness_mark_caught_up
+      .text.staleness_mark_caught_up.*)
     *(.text.start_disk_write .text.start_disk_write.*)
     *(.text.step .text.step.*)
     *(.text.stream_close .text.stream_close.*)
@@ -130,7 +130,7 @@ SECTIONS {
     *(.text.call_record_end_metrics .text.call_record_end_metrics.*)
     *(.text.call_send_grpc_reply .text.call_send_grpc_reply.*)
     *(.text.call_try_finish_large_gateway_response .text.call_try_finish_large_gateway_response.*)
-    *(.text.chunked_range_request_is_too_large_for_one_step .text.chunked_range_request_is_too_large_for_one_step.*)
+    *(.text.chunked_range_request_is_large .text.chunked_range_request_is_large.*)
     *(.text.cluster_auth_is_loaded .text.cluster_auth_is_loaded.*)
     *(.text.dispatch_decoded .text.dispatch_decoded.*)
     *(.text.etcd_decode .text.etcd_decode.*)
@@ -217,16 +217,16 @@ SECTIONS {
     *(.text.push_proposal .text.push_proposal.*)
     *(.text.quorum_of .text.quorum_of.*)
     *(.text.raft_step .text.raft_step.*)
-    *(.text.raw_kv_write_touches_configs_flags_or_envs
-      .text.raw_kv_write_touches_configs_flags_or_envs.*)
+    *(.text.raw_write_touches_configs
+      .text.raw_write_touches_configs.*)
     *(.text.read .text.read.*)
     *(.text.read_long_varint .text.read_long_varint.*)
     *(.text.read_number .text.read_number.*)
     *(.text.release_reads .text.release_reads.*)
     *(.text.replica_is_over_quota .text.replica_is_over_quota.*)
     *(.text.replica_is_overloaded .text.replica_is_overloaded.*)
-    *(.text.replica_refuses_writes_for_lack_of_space
-      .text.replica_refuses_writes_for_lack_of_space.*)
+    *(.text.replica_is_out_of_space
+      .text.replica_is_out_of_space.*)
     *(.text.request_since .text.request_since.*)
     *(.text.reserve_bytes .text.reserve_bytes.*)
     *(.text.reserve_items .text.reserve_items.*)
@@ -239,8 +239,8 @@ SECTIONS {
     *(.text.storage_preallocate_segment .text.storage_preallocate_segment.*)
     *(.text.store_space_admit_write .text.store_space_admit_write.*)
     *(.text.store_space_charge_write_to_reserve .text.store_space_charge_write_to_reserve.*)
-    *(.text.store_space_check_log_has_space_for_request
-      .text.store_space_check_log_has_space_for_request.*)
+    *(.text.store_space_check_log
+      .text.store_space_check_log.*)
     *(.text.submit_to_raft .text.submit_to_raft.*)
     *(.text.submitted_drop .text.submitted_drop.*)
     *(.text.take_wake .text.take_wake.*)

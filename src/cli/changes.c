@@ -291,8 +291,8 @@ static bool is_flag_change(const json_t *change)
     return span_is(jsonr_get_text(change, "kind"), "flag");
 }
 
-void cli_warn_if_changed_flags_are_overridden(const struct options *o, const json_t *changes,
-                                              const char *environment, bool incomplete)
+void cli_warn_of_flag_overrides(const struct options *o, const json_t *changes,
+                                const char *environment, bool incomplete)
 {
     size_t i, flags = 0;
     json_t *change;
@@ -328,7 +328,7 @@ void cli_print_change_result_warnings(const struct options *o, const json_t *res
     const json_t *items = json_object_get(result, "items");
     cli_print_warning(result);
     if (!jsonr_get_bool(result, "local_override") && !jsonr_get_bool(result, "dry_run"))
-        cli_warn_if_changed_flags_are_overridden(o, items, NULL,
-                                                 jsonr_get_integer(result, "changed") >
-                                                     (long long)json_array_size(items));
+        cli_warn_of_flag_overrides(o, items, NULL,
+                                   jsonr_get_integer(result, "changed") >
+                                       (long long)json_array_size(items));
 }

@@ -36,8 +36,8 @@ bool cli_flag_is_overridden_in_region(const struct options *o, const char *envir
 /* Warns about each flag in `changes` that a local override keeps switched off in this region.
  * `environment` is the default for changes that name no environment. Set `incomplete` if the array
  * lists only some of the written changes. */
-void cli_warn_if_changed_flags_are_overridden(const struct options *o, const json_t *changes,
-                                              const char *environment, bool incomplete);
+void cli_warn_of_flag_overrides(const struct options *o, const json_t *changes,
+                                const char *environment, bool incomplete);
 /* Prints the server's warning in the response to a transaction, import, rollback or batch. Also
  * warns about each written flag that a local override keeps switched off in this region. */
 void cli_print_change_result_warnings(const struct options *o, const json_t *result);

@@ -296,7 +296,7 @@ struct client *client_open(const struct options *o)
     }
     if (connected && reported && connection_is_pinned_to_member(o))
         cli_error(EXIT_DONE, "warning: this command applies to the member at %s instead", one);
-    if (!connected && !connection_print_hint_to_try_other_members(o, why))
+    if (!connected && !connection_hint_other_members(o, why))
         print_hint(c, why);
     if (connected) {
         c->untried = rest;

@@ -321,7 +321,7 @@ int connection_resolve_options(struct options *o, struct arena *arena)
     return status;
 }
 
-int connection_resolve_source_cluster_options(struct options *o, struct arena *arena)
+int connection_resolve_source(struct options *o, struct arena *arena)
 {
     struct typed_credentials typed = list_typed(o);
     const struct context *target = o->context;
@@ -464,7 +464,7 @@ struct member_list connection_list_members(const struct options *o, struct arena
 
 /* After a refused connection, prints the addresses of the context's other members, if the command
  * has not tried them all. This replaces the usual hint to start a server. */
-bool connection_print_hint_to_try_other_members(const struct options *o, const char *error)
+bool connection_hint_other_members(const struct options *o, const char *error)
 {
     const char *members = o->context ? o->context->members : NULL;
     if (!members || !strstr(error, "Connection refused") ||

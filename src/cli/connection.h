@@ -15,7 +15,7 @@
 int connection_resolve_options(struct options *o, struct arena *arena);
 /* Like connection_resolve_options, for a second cluster that a command reads from. o->endpoint is a
  * list of addresses or a context's name. Environment variables are ignored. */
-int connection_resolve_source_cluster_options(struct options *o, struct arena *arena);
+int connection_resolve_source(struct options *o, struct arena *arena);
 
 /* Returns the addresses to try in turn: o->endpoint, then the other members stored in the context.
  * The other members are left out if the user or the command has chosen a specific server. */
@@ -32,7 +32,7 @@ bool connection_forces_tls(const struct options *o);
 bool connection_trusts_endpoint(const struct options *o, const char *endpoint);
 /* After a connection has failed for the reason `error`, suggests the context's other members.
  * Returns false if it has printed nothing. */
-bool connection_print_hint_to_try_other_members(const struct options *o, const char *error);
+bool connection_hint_other_members(const struct options *o, const char *error);
 /* Call after a connection has failed for the reason `error`. Prints a hint on how to use the
  * current context's CA, and returns true, if both of these hold:
  * - `error` is a TLS error.

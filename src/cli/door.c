@@ -73,10 +73,10 @@ static int read_answer(const struct options *o, const char *method, struct buf *
     if (status == EXIT_DONE && flags & PRINT_ANSWER)
         printf("%.*s\n", SPAN_ARG(answer));
     else if (status == EXIT_DONE && answer.len &&
-             jsonr_read_lossless_allowing_duplicate_names(answer, out, why) != ERR_OK)
+             jsonr_read_with_duplicates(answer, out, why) != ERR_OK)
         status = cli_report_malformed_response();
     else if (status == EXIT_REFUSED && o->quiet &&
-             jsonr_read_lossless_allowing_duplicate_names(answer, out, why) != ERR_OK)
+             jsonr_read_with_duplicates(answer, out, why) != ERR_OK)
         *out = problem_from_status(client_http_status(c));
     if (status == EXIT_REFUSED && o->quiet)
         status = cli_map_http_error_to_exit_status(o, client_http_status(c), answer);
@@ -214,8 +214,7 @@ json_t *door_poll(const struct options *o, struct buf *path, bool *credential_is
     bool muted = cli_mute_errors(true);
     quiet.quiet = true;
     int status = request(&quiet, "GET", path, SPAN_NONE, &c, &text);
-    if (status != EXIT_DONE ||
-        jsonr_read_lossless_allowing_duplicate_names(text, &answer, why) != ERR_OK)
+    if (status != EXIT_DONE || jsonr_read_with_duplicates(text, &answer, why) != ERR_OK)
         answer = NULL;
     *credential_is_invalid = status == EXIT_REFUSED && client_credential_is_invalid(c);
     if (c)

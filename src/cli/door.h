@@ -14,7 +14,7 @@ void path_query(struct buf *b, const char *name, const char *value);
  * be used again. */
 int door_text(const struct options *o, const char *method, struct buf *path, struct span body,
               struct arena *arena, struct span *out);
-/* Sends a request and parses the response with jsonr_read_lossless_allowing_duplicate_names. The
+/* Sends a request and parses the response with jsonr_read_with_duplicates. The
  * caller must json_decref *out. It is NULL if the response is empty, or was printed because of
  * --output json. path is modified and must not be used again. */
 int door_ask(const struct options *o, const char *method, struct buf *path, struct span body,

@@ -57,8 +57,8 @@ static bool has_dry_run_field(struct span body)
 {
     char why[JSONR_WHY_MAX];
     json_t *json = NULL;
-    bool has = jsonr_read_lossless_allowing_duplicate_names(body, &json, why) == ERR_OK &&
-               jsonr_get_bool(json, "dry_run");
+    bool has =
+        jsonr_read_with_duplicates(body, &json, why) == ERR_OK && jsonr_get_bool(json, "dry_run");
     json_decref(json);
     return has;
 }
@@ -232,7 +232,7 @@ int dry_run_print_server_response(struct span json)
 {
     char why[JSONR_WHY_MAX];
     json_t *response = NULL;
-    if (json.len && jsonr_read_lossless_allowing_duplicate_names(json, &response, why) != ERR_OK)
+    if (json.len && jsonr_read_with_duplicates(json, &response, why) != ERR_OK)
         return cli_error(EXIT_UNREACHABLE, "the response to the dry run cannot be decoded");
     /* If the request has nothing to write, the server sends its normal response, without
      * "dry_run". */

@@ -23,7 +23,7 @@ bool cli_errors_are_muted(void)
 
 static struct buf *recording;
 
-void cli_set_buffer_for_copies_of_error_messages(struct buf *copy)
+void cli_copy_errors_to(struct buf *copy)
 {
     recording = copy;
 }

@@ -14,7 +14,7 @@ bool cli_mute_errors(bool mute); /* suppresses error messages; returns the previ
 bool cli_errors_are_muted(void);
 struct buf;
 /* Makes later error messages go to the buffer `copy` as well as to stderr. Pass NULL to stop. */
-void cli_set_buffer_for_copies_of_error_messages(struct buf *copy);
+void cli_copy_errors_to(struct buf *copy);
 /* Puts `prefix` before all later error messages. Pass NULL to stop. */
 void cli_set_error_prefix(const char *prefix);
 bool cli_error_prefix_is_set(void);

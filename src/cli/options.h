@@ -42,7 +42,7 @@ struct options {
     const char *unused_context;
     /* The endpoint that the user chose, which is also the address under which the stored login is
      * looked up. When copying the options to contact another member of the same cluster, leave this
-     * field unchanged. For another cluster, use connection_resolve_source_cluster_options. */
+     * field unchanged. For another cluster, use connection_resolve_source. */
     const char *named_endpoint;
     /* The context's endpoints followed by its other members, or NULL. See connection_endpoints. */
     const char *failover;

@@ -184,8 +184,7 @@ void rpc_start(struct confman *c, struct rpc *call)
 
 static bool retry_elsewhere_if_sealed(struct confman *c, struct rpc *call)
 {
-    if (call->writes || strcmp(call->error.reason, "sealed") != 0 ||
-        !fallback_switch_to_next_preferred_endpoint(c))
+    if (call->writes || strcmp(call->error.reason, "sealed") != 0 || !fallback_next_endpoint(c))
         return false;
     again(c, call, 0);
     return true;

@@ -45,8 +45,7 @@ enum {
     NAMED_SECRETS_BYTES = 3000, /* so that they fit into a subscribe message */
     SECRETS_POLL_MS = 60000,    /* for follow_secrets, while no server sends notifications */
     SEALED_RETRY_MS = 3000,     /* between reads of a copy through a sealed server */
-    MEMBER_AVOID_MS =
-        30000, /* before fallback_switch_to_next_preferred_endpoint tries an endpoint again */
+    MEMBER_AVOID_MS = 30000,    /* before fallback_next_endpoint tries an endpoint again */
     STAGGER_RANGE = 1000,
     PAGE = 1000,
     MERGING_TYPES = CONFMAN_MIN + 1,
@@ -285,7 +284,7 @@ struct confman {
     struct {
         char address[TCP_ADDRESS_MAX];
         int64_t not_before_ms;
-        int64_t avoided_until_ms; /* see fallback_switch_to_next_preferred_endpoint */
+        int64_t avoided_until_ms; /* see fallback_next_endpoint */
         int failures;
         bool down; /* its last connection failed, or fell silent */
     } endpoints[ENDPOINTS_MAX];
@@ -374,7 +373,7 @@ enum confman_code error_set(struct confman_error *error, enum confman_code code,
 
 bool fallback_is_endpoint_allowed(const struct confman *c, int endpoint);
 /* Moves the client from a sealed or leaderless member to another endpoint. False if it stays. */
-bool fallback_switch_to_next_preferred_endpoint(struct confman *c);
+bool fallback_next_endpoint(struct confman *c);
 void fallback_retry_preferred_endpoints(struct confman *c);
 
 /* ---- session.c ---- */
@@ -506,7 +505,7 @@ void service_close_all(struct confman *c);
 bool service_on_stream_message(struct confman *c, const struct told *t, struct arena *arena);
 void service_on_subscribe_error(struct confman *c, int64_t id, const struct confman_error *error);
 /* A line that cannot be read. True: it was of a service, which is left alone for a while. */
-bool service_unsubscribe_on_oversized_message(struct confman *c, struct span line);
+bool service_on_oversized_message(struct confman *c, struct span line);
 void service_on_stream_lost(struct confman *c, const struct confman_error *error); /* may be NULL */
 
 /* copy_load.c: from nothing, or after a change, to what there is. */
@@ -532,15 +531,15 @@ bool resolved_view_is_usable_for_local_copy(
     const struct confman_copy *copy); /* for its next subscription */
 /* True if the copy has received configs or flags of a revision that the other subscription has not
  * reached. Publishing them could show half of a transaction. */
-bool resolved_view_has_partially_received_txn(const struct confman_copy *copy);
-void resolved_view_append_subscribe_request_fields(const struct confman_copy *copy,
-                                                   struct buf *out);
+bool resolved_view_is_mid_txn(const struct confman_copy *copy);
+/* Appends the view's fields to a subscribe request. */
+void resolved_view_append_fields(const struct confman_copy *copy, struct buf *out);
 /* Returns false if the message is malformed. */
 bool resolved_view_receive_config_changes(struct confman_copy *copy, const struct told *t,
                                           struct arena *arena);
 void resolved_view_reload_after_error(struct confman_copy *copy, const struct told *t);
 /* Handles a line of the stream that cannot be parsed. Returns false unless it is a view. */
-bool resolved_view_reload_on_oversized_message(struct confman *c, struct span line);
+bool resolved_view_on_oversized(struct confman *c, struct span line);
 /* copy_follow.c */
 /* Forgets the revisions that the application has reported, which mean nothing any more. */
 void follow_forget_revisions(struct confman_copy *copy);

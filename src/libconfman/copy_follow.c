@@ -103,7 +103,7 @@ static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
         &b, "{\"type\":\"subscribe\",\"id\":%lld,\"environment\":", (long long)id_of(copy, kind));
     jdoc_write_text(span_text(copy->environment), &b);
     if (kind == OF_CONFIGS && copy->by_views)
-        resolved_view_append_subscribe_request_fields(copy, &b);
+        resolved_view_append_fields(copy, &b);
     else
         encode_resumption(copy, kind, &b);
     if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->named_secrets) {
@@ -459,8 +459,7 @@ static bool take_line(struct confman *c, struct span line, struct arena *arena)
     if (!span_starts(line, SPAN("data: ")))
         return true; /* its name stands in it, too */
     if (!decode_told(span_from(line, sizeof("data: ") - 1), arena, &t))
-        return service_unsubscribe_on_oversized_message(c, line) ||
-               resolved_view_reload_on_oversized_message(c, line);
+        return service_on_oversized_message(c, line) || resolved_view_on_oversized(c, line);
     if (t.kind == TOLD_WELCOME || t.kind == TOLD_GOODBYE)
         c->reconnect_ms = t.reconnect_ms < RECONNECT_MAX_MS ? t.reconnect_ms : RECONNECT_MAX_MS;
     const struct jdoc *session = jdoc_member(t.root, SPAN("session"));
@@ -501,8 +500,8 @@ static void on_data(struct confman *c, struct rpc *call)
         struct span line = span_of(call->in.data + from, (size_t)(end - call->in.data) - from);
         from = c->looked_at = (size_t)(end - call->in.data) + 1;
         arena_reset(&arena);
-        if (line.len > JDOC_BYTES_MAX && !service_unsubscribe_on_oversized_message(c, line) &&
-            !resolved_view_reload_on_oversized_message(c, line))
+        if (line.len > JDOC_BYTES_MAX && !service_on_oversized_message(c, line) &&
+            !resolved_view_on_oversized(c, line))
             skip(c);
         else
             sane = take_line(c, line, &arena);

@@ -195,7 +195,7 @@ static bool restart_if_sealed(struct confman_copy *copy, const struct page *page
     if (i == page->n)
         return false;
     copy->sealed_retry_ms = client_now(copy->client) + SEALED_RETRY_MS;
-    if (!fallback_switch_to_next_preferred_endpoint(copy->client))
+    if (!fallback_next_endpoint(copy->client))
         return false;
     copy_ask_end(copy);
     copy->phase = COPY_LOAD;

@@ -15,7 +15,7 @@ bool resolved_view_is_usable_for_local_copy(const struct confman_copy *copy)
            !copy->too_large && !copy->sealed_retry_ms;
 }
 
-void resolved_view_append_subscribe_request_fields(const struct confman_copy *copy, struct buf *out)
+void resolved_view_append_fields(const struct confman_copy *copy, struct buf *out)
 {
     buf_text(out, ",\"resolve\":true,\"prefix\":");
     jdoc_write_text(span_text(copy->prefix), out);
@@ -23,7 +23,7 @@ void resolved_view_append_subscribe_request_fields(const struct confman_copy *co
         buf_text(out, ",\"secrets\":true");
 }
 
-bool resolved_view_has_partially_received_txn(const struct confman_copy *copy)
+bool resolved_view_is_mid_txn(const struct confman_copy *copy)
 {
     return copy->by_views && copy->wants[OF_FLAGS] &&
            (copy->seen[OF_CONFIGS] < copy->received_at || copy->seen[OF_FLAGS] < copy->received_at);
@@ -84,11 +84,11 @@ void resolved_view_reload_after_error(struct confman_copy *copy, const struct to
     if (span_is(code, err_code(ERR_NO_LEADER))) {
         copy->phase = COPY_FOLLOW;
         copy->seen[OF_CONFIGS] = copy->shown[OF_CONFIGS];
-        fallback_switch_to_next_preferred_endpoint(copy->client);
+        fallback_next_endpoint(copy->client);
     }
 }
 
-bool resolved_view_reload_on_oversized_message(struct confman *c, struct span line)
+bool resolved_view_on_oversized(struct confman *c, struct span line)
 {
     if (!span_starts(line, SPAN("data: {\"type\":\"view\",")))
         return false;

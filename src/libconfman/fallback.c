@@ -26,7 +26,7 @@ static bool can_switch_back(const struct confman *c)
 /* Switches the client to the next of its preferred endpoints. It skips those that were tried within
  * the last MEMBER_AVOID_MS, so that the client does not keep reconnecting when none of them works.
  * Returns true if the client is going to reconnect. */
-bool fallback_switch_to_next_preferred_endpoint(struct confman *c)
+bool fallback_next_endpoint(struct confman *c)
 {
     int64_t now_ms = client_now(c);
     if (!c->home || c->home->broken)

@@ -97,7 +97,7 @@ bool service_on_stream_message(struct confman *c, const struct told *t, struct a
 /* Handles a pushed message that is too large to parse. If it lists a service's instances, fails
  * only that service's subscription and returns true. The other subscriptions on the stream
  * continue. */
-bool service_unsubscribe_on_oversized_message(struct confman *c, struct span line)
+bool service_on_oversized_message(struct confman *c, struct span line)
 {
     static const char head[] = "data: {\"type\":\"services\",\"id\":";
     struct confman_error error;

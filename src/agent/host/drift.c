@@ -30,7 +30,7 @@ static const struct jdoc *expected_service(const struct agent_registration *e)
     struct http_answer answer;
     struct buf body;
     buf_open(&body, &cli_heap);
-    consul_build_agent_services_or_checks_response(&call, &host, &body, &a->sync.arena, &answer);
+    consul_build_agent_listing(&call, &host, &body, &a->sync.arena, &answer);
     return parse(a, arena_take(&a->sync.arena, &body));
 }
 
@@ -58,7 +58,7 @@ void agent_resync_service_if_catalog_differs(struct agent_registration *e,
     bool is_new = e->unsent && !e->kept_tags.len;
     e->unsent = e->unsent || !catalog_copy || service_differs(e, catalog_copy);
     if (catalog_copy && !span_equal(jdoc_get_text(catalog_copy, "Service"), e->is.service.name))
-        maintenance_mode_on_service_reregistration(e->agent, e->is.id);
+        maintenance_on_reregistration(e->agent, e->is.id);
     buf_reset(&e->kept_tags);
     if (e->unsent && !is_new && tags && e->is.service.tag_override)
         buf_span(&e->kept_tags, jdoc_serialize(tags, &e->agent->sync.arena));

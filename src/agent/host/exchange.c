@@ -260,7 +260,7 @@ static void forget_failures(struct agent *a)
             c->exchange->failed_servers = 0;
 }
 
-bool agent_response_reports_provisional_write(const struct http1_response *r)
+bool agent_response_is_provisional(const struct http1_response *r)
 {
     return r && r->status == 200 && http1_response_header(r, "x-confman-provisional").len;
 }
@@ -287,7 +287,7 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
     struct span quorum = http1_response_header(r, CONSUL_QUORUM_HEADER);
     if (quorum.len && (x == &a->sync.heartbeat || x == &a->sync.exchange))
         a->sync.lacks_quorum = span_is(quorum, "false");
-    if (x == &a->sync.exchange && agent_response_reports_provisional_write(r))
+    if (x == &a->sync.exchange && agent_response_is_provisional(r))
         a->sync.unconfirmed = true;
     if (x == &a->sync.heartbeat)
         forget_failures(a);

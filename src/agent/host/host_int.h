@@ -112,7 +112,7 @@ void agent_upstream_cancel_request(struct upstream_request *request);
 void agent_close_all_upstream_connections(struct agent *a);
 /* True if the member has accepted a write provisionally, that is, without a quorum to commit it.
  * `r` may be NULL. */
-bool agent_response_reports_provisional_write(const struct http1_response *r);
+bool agent_response_is_provisional(const struct http1_response *r);
 /* These two functions handle a member's heartbeat response. Call the first if the member reports a
  * quorum; it moves waiting reads from other members to this one. Call the second if the member
  * reports no quorum. */
@@ -200,9 +200,8 @@ void agent_respond_from_local_state(struct agent *a, const struct consul_call *c
                                     struct http_answer *out);
 /* Returns an HTTP header line for a request to a cluster member. The header asks the member whether
  * the ACL token may read this agent's node, and which of the agent's services it may read. */
-struct span agent_build_read_permission_query_header(const struct agent *a,
-                                                     const struct consul_call *c, struct span token,
-                                                     struct arena *arena);
+struct span agent_read_permission_header(const struct agent *a, const struct consul_call *c,
+                                         struct span token, struct arena *arena);
 bool agent_all_registrations_use_token(const struct agent *a, struct span token);
 
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
@@ -299,21 +298,20 @@ bool agent_read_file(const char *path, struct arena *arena, struct span *out);
 struct jdoc;
 /* Returns the maintenance entry (the "mark") of a service, or of the node if the ID is empty.
  * Returns NULL if there is none. */
-struct agent_registration *maintenance_mode_find_agent_registration(const struct agent *a,
-                                                                    struct span service_id);
+struct agent_registration *maintenance_find_registration(const struct agent *a,
+                                                         struct span service_id);
 /* True if the agent knows that a member has this node, or one of its services, in
  * maintenance. */
-bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a);
+bool maintenance_is_on_anywhere(const struct agent *a);
 /* Updates the agent's record of maintenance mode, for its node and services, from a response to GET
  * /v1/health/node. A service may be in maintenance at the agent but not in the response. Call
- * maintenance_mode_end_or_resend_if_not_in_catalog afterwards to handle such services. */
-void maintenance_mode_reconcile_with_catalog(struct agent *a,
-                                             const struct http1_response *node_health_response,
-                                             const struct jdoc *checks);
+ * maintenance_end_or_resend afterwards to handle such services. */
+void maintenance_reconcile_with_catalog(struct agent *a,
+                                        const struct http1_response *node_health_response,
+                                        const struct jdoc *checks);
 /* True if the response shows that the cluster was restored from a backup since the agent last
  * compared its registrations with the catalog. */
-bool agent_detect_cluster_restored_from_backup(const struct agent *a,
-                                               const struct http1_response *response);
+bool agent_detect_restore(const struct agent *a, const struct http1_response *response);
 /* All fields are 0 if the response has no CONSUL_HISTORY_HEADER. */
 struct agent_history agent_parse_history_header(const struct http1_response *response);
 /* Handles each service whose maintenance mode is on at the agent but off in the catalog:
@@ -322,36 +320,34 @@ struct agent_history agent_parse_history_header(const struct http1_response *res
  * - If the service must still be looked up with its own ACL token, nothing happens yet.
  *
  * `catalog_services` lists this node's services in the catalog. NULL means that none was lost. */
-void maintenance_mode_end_or_resend_if_not_in_catalog(struct agent *a,
-                                                      const struct jdoc *catalog_services);
+void maintenance_end_or_resend(struct agent *a, const struct jdoc *catalog_services);
 /* Reconciles the agent's copy of one service's maintenance mode with the cluster's. `checks` is a
  * member's response to /v1/agent/checks, requested with that service's own ACL token. */
-void maintenance_mode_reconcile_service_with_catalog(struct agent *a, struct span service_id,
-                                                     const struct jdoc *checks);
+void maintenance_reconcile_service(struct agent *a, struct span service_id,
+                                   const struct jdoc *checks);
 /* Records the outcome of a client's request to turn maintenance mode on or off, for the service or
  * node in `d`.
  * - `accepted`: a member accepted the request.
  * - `outcome_unknown`: a member did not answer, and may still apply the request.
  *
  * Both are true if one member timed out and the next accepted the retry. */
-void maintenance_mode_record_request_outcome(struct agent *a, const struct consul_definition *d,
-                                             bool enable, bool accepted, bool outcome_unknown);
+void maintenance_record_request_outcome(struct agent *a, const struct consul_definition *d,
+                                        bool enable, bool accepted, bool outcome_unknown);
 /* Records that a member without a quorum has accepted a request to end the service's maintenance
  * mode. The request's ACL `token` is saved, in case the agent must send it again. Does nothing if
  * the service is not in maintenance. */
-void maintenance_mode_mark_provisionally_disabled(struct agent *a, struct span service_id,
-                                                  struct span token);
+void maintenance_mark_provisional_end(struct agent *a, struct span service_id, struct span token);
 /* Handles the response after the agent has resent a maintenance change that a member had accepted
  * without a quorum. Returns false if the request has to be retried. Otherwise `mark` may have been
  * freed. */
-bool maintenance_mode_handle_resend_response(struct agent_registration *mark,
-                                             const struct http1_response *r);
+bool maintenance_handle_resend_response(struct agent_registration *mark,
+                                        const struct http1_response *r);
 /* Call this before registering a service again because the catalog has it under the wrong name.
  *
  * If a client has turned maintenance mode off without a quorum, and that change is not committed
  * yet, the rename turns maintenance back on. After this call, the agent turns it off again when
  * that happens. */
-void maintenance_mode_on_service_reregistration(struct agent *a, struct span service_id);
+void maintenance_on_reregistration(struct agent *a, struct span service_id);
 
 /* ---- drift.c: comparing with the catalog; `catalog_copy` is NULL if it lacks the entry ---- */
 

@@ -322,9 +322,9 @@ static void on_response(struct upstream_request *x, const struct http1_response 
 static void send_to_member(struct api_request *q)
 {
     const struct http_request *http = &q->http;
-    struct span readable = q->local ? agent_build_read_permission_query_header(
-                                          q->client->agent, &q->call, q->token, &q->arena)
-                                    : SPAN_NONE;
+    struct span readable =
+        q->local ? agent_read_permission_header(q->client->agent, &q->call, q->token, &q->arena)
+                 : SPAN_NONE;
     agent_upstream_send_request(
         q->client->agent, &q->exchange, http->method,
         ARENA_JOIN(&q->arena, http->path, http->query.len ? SPAN("?") : SPAN_NONE, http->query),

@@ -60,9 +60,8 @@ static int rank_of(const struct agent_registration *e, const struct consul_call 
     return e->unsent || e->complained ? 1 : e->seen ? 3 : 2;
 }
 
-struct span agent_build_read_permission_query_header(const struct agent *a,
-                                                     const struct consul_call *c, struct span token,
-                                                     struct arena *arena)
+struct span agent_read_permission_header(const struct agent *a, const struct consul_call *c,
+                                         struct span token, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -222,7 +221,7 @@ void agent_respond_from_local_state(struct agent *a, const struct consul_call *c
                                 l.items.n };
     buf_open(&body, &cli_heap);
     buf_open(&pretty, &cli_heap);
-    consul_build_agent_services_or_checks_response(c, &host, &body, arena, out);
+    consul_build_agent_listing(c, &host, &body, arena, out);
     if (c->pretty && span_is(out->headers[0].value, "application/json"))
         consul_indent_json(out->body, &pretty);
     out->body = arena_copy(arena, pretty.len ? buf_all(&pretty) : out->body);

@@ -23,8 +23,8 @@
 
 enum { LATE_WRITE_MS = 60000 };
 
-struct agent_registration *maintenance_mode_find_agent_registration(const struct agent *a,
-                                                                    struct span service_id)
+struct agent_registration *maintenance_find_registration(const struct agent *a,
+                                                         struct span service_id)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *e = a->entries.items[i];
@@ -35,7 +35,7 @@ struct agent_registration *maintenance_mode_find_agent_registration(const struct
     return NULL;
 }
 
-bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a)
+bool maintenance_is_on_anywhere(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
         const struct agent_registration *e = a->entries.items[i];
@@ -68,8 +68,8 @@ static struct late_write *add_late_write(struct agent *a, const struct consul_de
     return oldest;
 }
 
-void maintenance_mode_record_request_outcome(struct agent *a, const struct consul_definition *d,
-                                             bool enable, bool accepted, bool outcome_unknown)
+void maintenance_record_request_outcome(struct agent *a, const struct consul_definition *d,
+                                        bool enable, bool accepted, bool outcome_unknown)
 {
     struct late_write *all = a->sync.late_writes;
     uint64_t service_hash = hash_bytes(d->service_id, 0);
@@ -80,10 +80,9 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
         (void)add_late_write(a, d, enable);
 }
 
-void maintenance_mode_mark_provisionally_disabled(struct agent *a, struct span service_id,
-                                                  struct span token)
+void maintenance_mark_provisional_end(struct agent *a, struct span service_id, struct span token)
 {
-    struct agent_registration *mark = maintenance_mode_find_agent_registration(a, service_id);
+    struct agent_registration *mark = maintenance_find_registration(a, service_id);
     if (!mark)
         return;
     struct late_write *w = add_late_write(a, &mark->is, true);
@@ -110,8 +109,8 @@ static bool is_not_found_final(const struct agent_registration *mark)
            !(service && service->unsent);
 }
 
-bool maintenance_mode_handle_resend_response(struct agent_registration *mark,
-                                             const struct http1_response *r)
+bool maintenance_handle_resend_response(struct agent_registration *mark,
+                                        const struct http1_response *r)
 {
     struct agent *a = mark->agent;
     if (!r)
@@ -125,14 +124,14 @@ bool maintenance_mode_handle_resend_response(struct agent_registration *mark,
                   SPAN_ARG(mark->is.id));
     }
     a->sync.marks_version++;
-    mark->is.provisional = agent_response_reports_provisional_write(r);
+    mark->is.provisional = agent_response_is_provisional(r);
     if (r->status != 200 || (mark->gone && !mark->is.provisional))
         agent_registration_free(mark);
     (void)agent_save_registrations(a);
     return true;
 }
 
-void maintenance_mode_on_service_reregistration(struct agent *a, struct span service_id)
+void maintenance_on_reregistration(struct agent *a, struct span service_id)
 {
     for (size_t i = 0; i < AGENT_LATE_WRITES_MAX; i++)
         if (a->sync.late_writes[i].service_hash == hash_bytes(service_id, 0))
@@ -253,7 +252,7 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
     struct span reason = jdoc_get_text(check, "Notes");
     const struct agent_registration *service =
         agent_registration_get(a, CONSUL_IS_SERVICE, service_id);
-    struct agent_registration *mark = maintenance_mode_find_agent_registration(a, service_id);
+    struct agent_registration *mark = maintenance_find_registration(a, service_id);
     struct consul_definition d;
     if (!mark && ((service_id.len && !service) || a->entries.n >= CONSUL_DEFINITIONS_MAX))
         return;
@@ -300,8 +299,7 @@ struct agent_history agent_parse_history_header(const struct http1_response *res
     return parse_history(http1_response_header(response, CONSUL_HISTORY_HEADER));
 }
 
-bool agent_detect_cluster_restored_from_backup(const struct agent *a,
-                                               const struct http1_response *response)
+bool agent_detect_restore(const struct agent *a, const struct http1_response *response)
 {
     struct agent_history was = a->sync.history;
     struct agent_history now = agent_parse_history_header(response);
@@ -336,7 +334,7 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     struct agent_history now = agent_parse_history_header(r);
     if (!a->sync.history.cluster_id)
         load_history(a);
-    bool restored = agent_detect_cluster_restored_from_backup(a, r);
+    bool restored = agent_detect_restore(a, r);
     /* Clear `unconfirmed` if the responding member has a quorum. A member reports a revision only
      * after it has obtained a read index, so a nonzero revision proves a quorum. Members of earlier
      * releases report neither a cluster ID nor a revision. For them, use `lacks_quorum` instead. */
@@ -366,8 +364,7 @@ static bool has_pending_marks(const struct agent *a)
  * maintenance changes, so nothing is saved while any of them is pending. */
 static void save_history(struct agent *a)
 {
-    if (!a->saved_path ||
-        !(a->sync.n_seen_marks || maintenance_mode_is_on_for_node_or_any_service(a)) ||
+    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_is_on_anywhere(a)) ||
         has_pending_marks(a))
         return;
     struct buf text;
@@ -401,9 +398,9 @@ static void free_ended_marks(struct agent *a)
     }
 }
 
-void maintenance_mode_reconcile_with_catalog(struct agent *a,
-                                             const struct http1_response *node_health_response,
-                                             const struct jdoc *checks)
+void maintenance_reconcile_with_catalog(struct agent *a,
+                                        const struct http1_response *node_health_response,
+                                        const struct jdoc *checks)
 {
     bool known = false, restored = advance_history(a, node_health_response);
     a->sync.restored = restored || (a->sync.restored && (a->sync.paused || has_pending_marks(a)));
@@ -424,8 +421,7 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
     save_history(a);
 }
 
-void maintenance_mode_end_or_resend_if_not_in_catalog(struct agent *a,
-                                                      const struct jdoc *catalog_services)
+void maintenance_end_or_resend(struct agent *a, const struct jdoc *catalog_services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];
@@ -443,8 +439,8 @@ void maintenance_mode_end_or_resend_if_not_in_catalog(struct agent *a,
     (void)agent_save_registrations(a);
 }
 
-void maintenance_mode_reconcile_service_with_catalog(struct agent *a, struct span service_id,
-                                                     const struct jdoc *checks)
+void maintenance_reconcile_service(struct agent *a, struct span service_id,
+                                   const struct jdoc *checks)
 {
     struct span id = ARENA_JOIN(&a->sync.arena, SPAN("_service_maintenance:"), service_id);
     struct agent_registration *mark =

@@ -202,7 +202,7 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
         agent_prefer_most_recent_member(a);
     }
     a->sync.node_unsent = a->sync.node_unsent || agent_is_not_found_response(r);
-    if (r->status != 200 || agent_detect_cluster_restored_from_backup(a, r))
+    if (r->status != 200 || agent_detect_restore(a, r))
         agent_schedule_anti_entropy(a, 0);
 }
 
@@ -403,7 +403,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        maintenance_mode_end_or_resend_if_not_in_catalog(a, list);
+        maintenance_end_or_resend(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -450,7 +450,7 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
     if (s->step <= STEP_SELF)
         return s->step == STEP_SELF ? read_self(a, doc) : read_address(a, doc);
     if (s->step == STEP_MAINTENANCE)
-        maintenance_mode_reconcile_with_catalog(a, r, doc);
+        maintenance_reconcile_with_catalog(a, r, doc);
     else
         compare_list(a, doc, s->step == STEP_SERVICES);
     return NULL;
@@ -577,7 +577,7 @@ static bool handle_special_response(struct agent_registration *e, const struct h
 {
     agent_evict_cache_if_token_invalid(e->agent, agent_registration_effective_acl_token(e), r);
     if (e->is.provisional)
-        return maintenance_mode_handle_resend_response(e, r);
+        return maintenance_handle_resend_response(e, r);
     return postpones_removal(e, r) || retries_removal(e, r);
 }
 
@@ -670,7 +670,7 @@ static void on_checks_listed(struct upstream_request *x, const struct http1_resp
     agent_schedule_catalog_sync(a);
     if (!e || !list)
         return; /* The checks are read again at the next comparison with the catalog. */
-    maintenance_mode_reconcile_service_with_catalog(a, e->is.id, list);
+    maintenance_reconcile_service(a, e->is.id, list);
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *check = a->entries.items[i];
         if (check->is.kind == CONSUL_IS_CHECK &&
@@ -720,7 +720,7 @@ static struct span definition_body(struct agent_registration *e)
     }
     struct consul_definition service = agent_build_service_definition_for_sync(e);
     jsonw_object(&w);
-    consul_write_service_definition_json_fields(&w, &service, span_text(a->address));
+    consul_write_definition_fields(&w, &service, span_text(a->address));
     jsonw_put_array(&w, "Checks");
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *check = a->entries.items[i];
@@ -817,7 +817,7 @@ static void on_left(struct upstream_request *x, const struct http1_response *r)
     struct agent *a = x->context;
     if (!r || r->status != 200 || !a->sync.left)
         AGENT_LOG("cannot deregister the node, which will turn critical: %s", reason_of(a, x, r));
-    else if (maintenance_mode_is_on_for_node_or_any_service(a))
+    else if (maintenance_is_on_anywhere(a))
         AGENT_LOG("node \"%.*s\" stays in the catalog as critical, to keep its maintenance state",
                   SPAN_ARG(a->node));
     else if (a->sync.keeps_node)
@@ -858,8 +858,8 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
         bool hidden = e->is.kind == CONSUL_IS_SERVICE && !e->seen && e->is.token.len;
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
-    maintenance_mode_reconcile_with_catalog(a, r, checks);
-    maintenance_mode_end_or_resend_if_not_in_catalog(a, NULL);
+    maintenance_reconcile_with_catalog(a, r, checks);
+    maintenance_end_or_resend(a, NULL);
     agent_schedule_catalog_sync(a);
 }
 
@@ -885,7 +885,7 @@ static struct agent_registration *next_to_leave(const struct agent *a, bool node
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *e = a->entries.items[i];
         if (e->is.kind == CONSUL_IS_SERVICE && (node_stays || e->is.token.len) &&
-            !(e->gone && e->refused) && !maintenance_mode_find_agent_registration(a, e->is.id))
+            !(e->gone && e->refused) && !maintenance_find_registration(a, e->is.id))
             return e;
     }
     return NULL;
@@ -898,8 +898,7 @@ static struct agent_registration *next_to_leave(const struct agent *a, bool node
  * quorum. It is then marked critical instead. */
 static void leave(struct agent *a)
 {
-    bool stays = maintenance_mode_is_on_for_node_or_any_service(a) || a->sync.lacks_quorum ||
-                 a->sync.keeps_node;
+    bool stays = maintenance_is_on_anywhere(a) || a->sync.lacks_quorum || a->sync.keeps_node;
     struct agent_registration *e = a->reachable ? next_to_leave(a, stays) : NULL;
     if (!a->joined) {
         a->sync.left = true;

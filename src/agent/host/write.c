@@ -151,7 +151,7 @@ static void apply_update(struct client_write *w, struct agent_registration *e, b
  * of the member that accepted the write, or NULL if no member is reachable. */
 static void apply(struct client_write *w, const struct http1_response *r)
 {
-    bool sent = r != NULL, provisional = agent_response_reports_provisional_write(r);
+    bool sent = r != NULL, provisional = agent_response_is_provisional(r);
     enum consul_op op = w->call.op;
     if (is_update(op))
         apply_update(w, target_of(w), sent);
@@ -261,13 +261,13 @@ static void note_maintenance(struct client_write *w, const struct upstream_reque
     struct span id = mark ? mark->is.service_id : replaces ? w->defined.items[0].id : c->name;
     bool ends = mark || replaces || c->op == CONSUL_SERVICE_DEREGISTER ||
                 (is_maintenance(c->op) && !c->enable);
-    if (ends && agent_response_reports_provisional_write(r))
-        maintenance_mode_mark_provisionally_disabled(w->agent, id, w->token);
+    if (ends && agent_response_is_provisional(r))
+        maintenance_mark_provisional_end(w->agent, id, w->token);
     if (!(replaces || is_maintenance(c->op)) || (r && r->status / 100 == 4))
         return;
     consul_build_maintenance_definition(id, c->reason, w->token, &w->arena, &d);
-    maintenance_mode_record_request_outcome(w->agent, &d, !replaces && c->enable,
-                                            r && r->status == 200, x->abandoned);
+    maintenance_record_request_outcome(w->agent, &d, !replaces && c->enable, r && r->status == 200,
+                                       x->abandoned);
 }
 
 /* True if a member has answered a deregistration with "unknown ID", but may have missed the
@@ -334,8 +334,7 @@ static struct span registration_body(struct client_write *w)
     jsonw_open(&json, &b);
     if (service) {
         jsonw_object(&json);
-        consul_write_service_definition_json_fields(&json, &all->items[0],
-                                                    span_text(w->agent->address));
+        consul_write_definition_fields(&json, &all->items[0], span_text(w->agent->address));
         jsonw_put_array(&json, "Checks");
     }
     for (size_t i = service; i < all->n; i++) {

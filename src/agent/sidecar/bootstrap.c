@@ -262,7 +262,7 @@ static json_t *envoy_bootstrap(struct sidecar *s, json_t *upstreams, const struc
                      "dynamic_resources", dynamic, "static_resources", "clusters", clusters);
 }
 
-int sidecar_write_envoy_bootstrap_and_set_env(struct sidecar *s)
+int sidecar_write_bootstrap(struct sidecar *s)
 {
     const struct options *o = s->options;
     struct ports held = { .n = 0 };

@@ -31,7 +31,7 @@ static int renew_until_stopped(struct sidecar *s, int *relay)
     int64_t reported_generation = 0;
     int running = 0, id, status, number;
     for (bool typed, ended;;) {
-        status = cert_renewer_refresh_roots_and_cert_if_due(k);
+        status = cert_renewer_refresh_if_due(k);
         if (!k->held.chain.len && status != EXIT_DONE && status != EXIT_UNREACHABLE)
             return status;
         if (k->held.chain.len)

@@ -131,7 +131,7 @@ static const char *unhealthy_reason(struct sidecar *s, bool envoy_runs)
     return NULL;
 }
 
-void sidecar_check_health_and_heartbeat_if_due(struct sidecar *s, bool envoy_runs)
+void sidecar_heartbeat_if_due(struct sidecar *s, bool envoy_runs)
 {
     if (loop_lasting_ms() < s->check_ms)
         return;

@@ -558,7 +558,7 @@ static int relay_run(void *sidecar)
     if (s->app)
         loop_watch(r.loop, s->callers_fd, LOOP_READ, xds_relay_read_envoy_access_log, &r);
     if (option_text_if_declared(s->options, "status"))
-        loop_watch(r.loop, s->status_fd, LOOP_READ, xds_relay_accept_readiness_or_metrics_conn, &r);
+        loop_watch(r.loop, s->status_fd, LOOP_READ, xds_relay_accept_status_conn, &r);
     tick(&r);
     loop_run(r.loop, on_iteration, &r, 0);
     xds_relay_save_cache(&r);

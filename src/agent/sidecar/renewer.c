@@ -310,7 +310,7 @@ static void poll_trust(struct cert_renewer *k)
     k->poll_ms = loop_lasting_ms() + POLL_MS;
 }
 
-int cert_renewer_refresh_roots_and_cert_if_due(struct cert_renewer *k)
+int cert_renewer_refresh_if_due(struct cert_renewer *k)
 {
     arena_reset(&k->scratch);
     if (k->held.chain.len && loop_lasting_ms() >= k->poll_ms)

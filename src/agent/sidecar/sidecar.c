@@ -202,7 +202,7 @@ static void step(struct supervisor *v)
     if (v->serving && !v->started)
         start_program(v);
     if (v->started)
-        sidecar_check_health_and_heartbeat_if_due(s, v->serving);
+        sidecar_heartbeat_if_due(s, v->serving);
 }
 
 static void supervise(struct supervisor *v)
@@ -212,9 +212,8 @@ static void supervise(struct supervisor *v)
         /* Skip certificate renewal while Envoy is starting and the certificate is still valid, so
          * that slow cluster members cannot delay the start. */
         bool starting = !v->serving && loop_lasting_ms() - v->envoy_ms < START_MS;
-        int status = starting && cert_renewer_has_valid_cert(k)
-                         ? EXIT_DONE
-                         : cert_renewer_refresh_roots_and_cert_if_due(k);
+        int status =
+            starting && cert_renewer_has_valid_cert(k) ? EXIT_DONE : cert_renewer_refresh_if_due(k);
         if (cert_renewer_has_valid_cert(k) || v->started) {
             step(v);
         } else if (status != EXIT_DONE && status != EXIT_UNREACHABLE) {
@@ -324,7 +323,7 @@ int run_sidecar(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = open_channels(s);
     if (status == EXIT_DONE)
-        status = sidecar_write_envoy_bootstrap_and_set_env(s);
+        status = sidecar_write_bootstrap(s);
     /* Validates Envoy's bootstrap file before requesting a certificate, so that a failure does not
      * use up a join token. */
     if (status == EXIT_DONE)

@@ -71,7 +71,7 @@ struct cert_renewer {
     char why[400]; /* the last error message */
     struct alloc wiping;
     /* The arena `memory` holds the current credentials. `scratch` is reset by each call of
-     * cert_renewer_refresh_roots_and_cert_if_due. */
+     * cert_renewer_refresh_if_due. */
     struct arena memory, scratch;
     struct tls_credentials held;
     /* The new private key and its signing request (CSR). They are kept until a certificate arrives,
@@ -86,7 +86,7 @@ void cert_renewer_close(struct cert_renewer *renewer);
 bool cert_renewer_has_valid_cert(const struct cert_renewer *renewer);
 /* Fetches new root certificates and revocation lists, and renews the certificate, each when it is
  * due. Returns the exit status of a failed renewal, else EXIT_DONE. */
-int cert_renewer_refresh_roots_and_cert_if_due(struct cert_renewer *renewer);
+int cert_renewer_refresh_if_due(struct cert_renewer *renewer);
 int cert_renewer_renew_cert(struct cert_renewer *renewer);
 /* Sends an HTTP request to the cluster, trying one member after another. It is a POST of body,
  * which this function releases, or a GET if body is NULL. The caller must json_decref *answer. */
@@ -129,7 +129,7 @@ struct sidecar {
 
 /* Chooses the ports, writes Envoy's bootstrap file and sets the application's environment variables
  * (bootstrap.c). */
-int sidecar_write_envoy_bootstrap_and_set_env(struct sidecar *s);
+int sidecar_write_bootstrap(struct sidecar *s);
 int sidecar_write_grpc_bootstrap(const struct cert_renewer *renewer, struct arena *arena);
 
 /* ---- instance.c ---- */
@@ -139,7 +139,7 @@ int sidecar_send_http(const char *address, const char *method, const char *path,
                       struct buf *response_body);
 /* Checks the application's health, registers the instance and sends a heartbeat, each when it is
  * due. */
-void sidecar_check_health_and_heartbeat_if_due(struct sidecar *s, bool envoy_running);
+void sidecar_heartbeat_if_due(struct sidecar *s, bool envoy_running);
 bool sidecar_deregister(struct sidecar *s); /* deregisters; true if the instance was registered */
 
 /* ---- the relay process ---- */
@@ -189,4 +189,5 @@ void xds_relay_merge_into_cache(struct xds_relay *r, const struct xds_response *
 struct span xds_relay_get_cached_response(struct xds_relay *r, const struct xds_request *request);
 void xds_relay_read_envoy_access_log(void *relay, int fd, int events);
 struct span xds_relay_encode_inbound_request_counts(struct xds_relay *r);
-void xds_relay_accept_readiness_or_metrics_conn(void *relay, int fd, int events);
+/* Accepts a connection that asks for readiness or metrics. */
+void xds_relay_accept_status_conn(void *relay, int fd, int events);

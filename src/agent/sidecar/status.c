@@ -96,7 +96,7 @@ static void on_ready(void *context, int fd, int events)
     }
 }
 
-void xds_relay_accept_readiness_or_metrics_conn(void *relay, int fd, int events)
+void xds_relay_accept_status_conn(void *relay, int fd, int events)
 {
     struct xds_relay *r = relay;
     int accepted = tcp_accept(fd);

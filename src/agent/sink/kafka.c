@@ -62,7 +62,7 @@ static bool check_owner(struct sink_target *t)
     struct position_search s = { .target = t };
     return kafka_read_topic(t->connection, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s) &&
            search_whole_topic(t, &s) && may_use_topic(t, &s) &&
-           sink_target_check_not_owned_by_other_cluster(t, t->position);
+           sink_target_check_owner(t, t->position);
 }
 
 /* Reads the feed position that is stored in Kafka. Reading to the end of the partition is not

@@ -129,8 +129,7 @@ static bool is_interrupted(const struct runner *r)
  * target might never receive the whole snapshot. */
 static int write_with_pauses(struct runner *r)
 {
-    for (int pauses = 0; runner_run_sink_target_op_on_worker_thread(r, r->ops->write) != EXIT_DONE;
-         pauses++) {
+    for (int pauses = 0; runner_run_on_worker(r, r->ops->write) != EXIT_DONE; pauses++) {
         if (!r->target.retry_after_ms || pauses == PAUSED_WRITES_MAX)
             return TARGET_FAILED;
         r->session.report.retries++;
@@ -237,7 +236,7 @@ static void forget_content(struct runner *r)
 static void close_target(struct runner *r)
 {
     if (r->target.connection)
-        (void)runner_run_sink_target_op_on_worker_thread(r, r->ops->close);
+        (void)runner_run_on_worker(r, r->ops->close);
     r->target.connection = NULL;
     arena_reset(&r->target.arena);
     forget_content(r);
@@ -276,12 +275,12 @@ static int open_target(struct runner *r)
         return TARGET_FAILED;
     t->position[0] = 0;
     snprintf(t->cluster, sizeof(t->cluster), "%016" PRIx64 ":", r->session.cluster);
-    if (runner_run_sink_target_op_on_worker_thread(r, r->ops->open) != EXIT_DONE)
+    if (runner_run_on_worker(r, r->ops->open) != EXIT_DONE)
         return TARGET_FAILED;
     if (t->forgets)
         memcpy(t->position, r->session.report.position, POSITION_MAX);
     enum origin origin = position_read(r, t->position);
-    if (!(t->forgets && r->resync) && !sink_target_check_not_owned_by_other_cluster(t, t->position))
+    if (!(t->forgets && r->resync) && !sink_target_check_owner(t, t->position))
         return TARGET_FAILED;
     if (!s->overwrite && !t->forgets && is_from_earlier_cluster(r))
         return fail_permanently(r, "the target is filled by another cluster that had the same ID; "
@@ -438,7 +437,7 @@ static int check_ownership(struct runner *r)
 static int list_target(struct runner *r)
 {
     forget_content(r);
-    return runner_run_sink_target_op_on_worker_thread(r, r->ops->list);
+    return runner_run_on_worker(r, r->ops->list);
 }
 
 /* Starts a full copy of the cluster's data to the target, at the revision r->cursor (0 means the
@@ -645,7 +644,7 @@ static int check_target(struct runner *r)
     int64_t start_ms = loop_lasting_ms();
     if (start_ms < r->checks.due_ms)
         return EXIT_DONE;
-    int status = runner_run_sink_target_op_on_worker_thread(r, r->ops->check);
+    int status = runner_run_on_worker(r, r->ops->check);
     sink_schedule_next_task_run(&r->checks, start_ms, loop_lasting_ms(), CHECK_MS,
                                 status == EXIT_DONE ? CHECK_PAUSE_FACTOR : 0);
     bool unchecked = r->target.incomparable || r->target.forgets || !r->target.settings->check_s;
@@ -674,7 +673,7 @@ static int refresh_page(struct runner *r)
     if (first)
         r->refresh_ms = next_refresh_ms(r);
     r->target.batch = (struct sink_batch){ .changes = page.changes, .n = page.n };
-    return page.n ? runner_run_sink_target_op_on_worker_thread(r, r->ops->refresh) : EXIT_DONE;
+    return page.n ? runner_run_on_worker(r, r->ops->refresh) : EXIT_DONE;
 }
 
 static struct feed_page use_read_ahead(struct runner *r)
@@ -859,7 +858,7 @@ static int run(struct runner *r)
         if (status != EXIT_DONE)
             back_off(r);
     }
-    return runner_report_signal_and_get_exit_status(r);
+    return runner_report_signal(r);
 }
 
 int sink_run(const struct options *o, const struct sink_settings *settings, struct arena *arena)

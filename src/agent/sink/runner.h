@@ -79,5 +79,6 @@ void runner_sleep(struct runner *r, int64_t ms);
 int runner_read_ahead(struct runner *r);
 /* Runs `op`, which may be NULL, on the worker thread. Returns EXIT_DONE or TARGET_FAILED. Exits the
  * process if the operation keeps blocking after a stop signal. */
-int runner_run_sink_target_op_on_worker_thread(struct runner *r, target_op *op);
-int runner_report_signal_and_get_exit_status(const struct runner *r);
+int runner_run_on_worker(struct runner *r, target_op *op);
+/* Reports the signal that ended the run, and returns the exit status for it. */
+int runner_report_signal(const struct runner *r);

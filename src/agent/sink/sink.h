@@ -143,8 +143,7 @@ void sink_format_feed_position_prefix(const struct sink_target *t, struct buf *o
 bool sink_fail_with_feed_position_mismatch(struct sink_target *t);
 /* Returns false and records an error if another cluster wrote the given feed position and the
  * "overwrite" setting is off. */
-bool sink_target_check_not_owned_by_other_cluster(struct sink_target *t,
-                                                  const char *stored_feed_position);
+bool sink_target_check_owner(struct sink_target *t, const char *stored_feed_position);
 /* Connects to the Redis server at a URL. `confman import` uses this function too. */
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
                              int64_t timeout_s, struct alloc *alloc, struct sink_error *error);

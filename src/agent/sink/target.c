@@ -61,8 +61,7 @@ bool sink_fail_with_feed_position_mismatch(struct sink_target *t)
         "the target's position has changed: it lost writes, or another runner wrote");
 }
 
-bool sink_target_check_not_owned_by_other_cluster(struct sink_target *t,
-                                                  const char *stored_feed_position)
+bool sink_target_check_owner(struct sink_target *t, const char *stored_feed_position)
 {
     return !stored_feed_position[0] ||
            span_starts(span_text(stored_feed_position), span_text(t->cluster)) ||

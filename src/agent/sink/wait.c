@@ -89,7 +89,7 @@ static void job_done(struct job *job)
     ((struct runner *)job)->busy = false;
 }
 
-int runner_report_signal_and_get_exit_status(const struct runner *r)
+int runner_report_signal(const struct runner *r)
 {
     if (!option_flag(&r->session.options, "until-caught-up"))
         return EXIT_DONE;
@@ -98,7 +98,7 @@ int runner_report_signal_and_get_exit_status(const struct runner *r)
                      r->target.name);
 }
 
-int runner_run_sink_target_op_on_worker_thread(struct runner *r, target_op *op)
+int runner_run_on_worker(struct runner *r, target_op *op)
 {
     if (!op)
         return EXIT_DONE;
@@ -114,7 +114,7 @@ int runner_run_sink_target_op_on_worker_thread(struct runner *r, target_op *op)
         runner_poll_and_renew_lease(r, TICK_MS);
         if (r->busy && r->stop_ms && loop_lasting_ms() - r->stop_ms > STOP_MS) {
             sink_session_release_lease(&r->session);
-            _exit(runner_report_signal_and_get_exit_status(r));
+            _exit(runner_report_signal(r));
         }
     }
     return r->good ? EXIT_DONE : TARGET_FAILED;

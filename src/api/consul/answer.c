@@ -96,8 +96,8 @@ static const struct catalog_instance *find_caller_instance(const struct consul_r
     return i && is_visible(t, i) ? i : NULL;
 }
 
-void consul_write_agent_service_lookup_response(struct consul_response_writer *t,
-                                                const struct consul_parsed_instance *s)
+void consul_write_agent_lookup(struct consul_response_writer *t,
+                               const struct consul_parsed_instance *s)
 {
     if (!s) {
         consul_build_formatted_text_response(t->arena, 404, t->out, "unknown service ID: %.*s",
@@ -120,7 +120,7 @@ static void answer_agent_service(struct consul_response_writer *t)
     const struct catalog_instance *i = find_caller_instance(t);
     if (i)
         consul_parse_instance_record(t, i, &s);
-    consul_write_agent_service_lookup_response(t, i ? &s : NULL);
+    consul_write_agent_lookup(t, i ? &s : NULL);
 }
 
 static void write_instance_health(struct consul_response_writer *t,
@@ -266,7 +266,7 @@ static void write_health_entry(struct consul_response_writer *t,
     consul_write_node_json(t, s->agent);
     jsonw_name(&t->w, "Service");
     consul_write_service_instance_json(t, s, false);
-    consul_write_node_and_instance_checks_json(t, s);
+    consul_write_all_checks(t, s);
     jsonw_object_end(&t->w);
 }
 
@@ -378,7 +378,7 @@ static void write_catalog_service(struct consul_response_writer *t,
     if (fields & FIELDS_NODE)
         consul_write_node_fields_json(t, s->agent, "NodeMeta");
     else
-        consul_filter_charge_cpu_budget_for_node(t, s->agent);
+        consul_filter_charge_node(t, s->agent);
     if (fields & FIELDS_IDENTITY) {
         jsonw_put_text(&t->w, "ServiceKind", r->kind);
         jsonw_put_text(&t->w, "ServiceID", s->id);
@@ -398,7 +398,7 @@ static void write_catalog_service(struct consul_response_writer *t,
         jsonw_put_number(&t->w, "ServicePort", r->port);
     if (fields & FIELDS_OTHER) {
         jsonw_put_bool(&t->w, "ServiceEnableTagOverride", r->tag_override);
-        consul_write_empty_proxy_and_connect_json(t, "ServiceProxy", "ServiceConnect");
+        consul_write_empty_proxy(t, "ServiceProxy", "ServiceConnect");
         consul_write_raft_indexes_json(t, s->created, s->modified);
     }
     jsonw_object_end(&t->w);
@@ -894,7 +894,7 @@ void consul_run_response_writer(struct consul_response_writer *t,
     arena_close(&t->parse);
 }
 
-void consul_write_service_or_node_response_json(struct consul_response_writer *t)
+void consul_write_service_or_node(struct consul_response_writer *t)
 {
     answers[t->call->op](t);
 }

@@ -528,8 +528,8 @@ void consul_write_agent_definitions_json(const struct consul_definition *const *
 
 /* ---- building the requests that register services and checks at a member ---- */
 
-void consul_write_service_definition_json_fields(struct jsonw *w, const struct consul_definition *d,
-                                                 struct span node_address)
+void consul_write_definition_fields(struct jsonw *w, const struct consul_definition *d,
+                                    struct span node_address)
 {
     const struct catalog_record *r = &d->service;
     jsonw_put_text(w, "ID", d->id);

@@ -71,8 +71,8 @@ bool consul_token_is_valid_header_value(struct span text);
 enum { CONSUL_AGENT_CHECK_TTL_S = 24 * 3600 };
 
 /* Writes the fields of agent/service/register, except for the checks. */
-void consul_write_service_definition_json_fields(struct jsonw *w, const struct consul_definition *d,
-                                                 struct span node_address);
+void consul_write_definition_fields(struct jsonw *w, const struct consul_definition *d,
+                                    struct span node_address);
 /* Writes an object for agent/check/register, or for the "Checks" of a service. */
 void consul_write_check_registration_json(struct jsonw *w, const struct consul_definition *d,
                                           enum catalog_status status);
@@ -97,11 +97,9 @@ struct consul_host {
     size_t n;
 };
 
-/* True for the reads that consul_build_agent_services_or_checks_response answers. */
+/* True for the reads that consul_build_agent_listing answers. */
 bool consul_is_agent_local_read(const struct consul_call *c);
 /* Answers a read of the agent's own services or checks, which `host` lists. Writes the response
  * body into `body`, to which *out then points. */
-void consul_build_agent_services_or_checks_response(const struct consul_call *c,
-                                                    const struct consul_host *host,
-                                                    struct buf *body, struct arena *arena,
-                                                    struct http_answer *out);
+void consul_build_agent_listing(const struct consul_call *c, const struct consul_host *host,
+                                struct buf *body, struct arena *arena, struct http_answer *out);

@@ -144,8 +144,7 @@ void consul_write_node_fields_json(struct consul_response_writer *t, const struc
     consul_write_service_or_node_meta_json(t, meta_field, &r);
 }
 
-void consul_filter_charge_cpu_budget_for_node(struct consul_response_writer *t,
-                                              const struct catalog_agent *a)
+void consul_filter_charge_node(struct consul_response_writer *t, const struct catalog_agent *a)
 {
     (void)node_record(t, a);
 }
@@ -293,8 +292,8 @@ void consul_write_weights_json(struct consul_response_writer *t, const char *fie
 
 /* Writes the empty Proxy and Connect fields that Consul returns for an instance outside its service
  * mesh. */
-void consul_write_empty_proxy_and_connect_json(struct consul_response_writer *t,
-                                               const char *proxy_field, const char *connect_field)
+void consul_write_empty_proxy(struct consul_response_writer *t, const char *proxy_field,
+                              const char *connect_field)
 {
     jsonw_put_raw(&t->w, proxy_field, SPAN("{\"MeshGateway\":{},\"Expose\":{}}"));
     consul_write_empty_json_object(t, connect_field);
@@ -318,7 +317,7 @@ void consul_write_instance_json_fields(struct consul_response_writer *t,
     if (registered) {
         jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     } else {
-        consul_write_empty_proxy_and_connect_json(t, "Proxy", "Connect");
+        consul_write_empty_proxy(t, "Proxy", "Connect");
         consul_write_raft_indexes_json(t, s->created, s->modified);
     }
 }
@@ -456,8 +455,8 @@ void consul_write_node_checks_json(struct consul_response_writer *t, const struc
     write_checks(t, &s, serf ? NULL : consul_find_agent_liveness_check(&s.record));
 }
 
-void consul_write_node_and_instance_checks_json(struct consul_response_writer *t,
-                                                const struct consul_parsed_instance *s)
+void consul_write_all_checks(struct consul_response_writer *t,
+                             const struct consul_parsed_instance *s)
 {
     jsonw_put_array(&t->w, "Checks");
     consul_write_node_checks_json(t, s->agent, true);

@@ -67,8 +67,7 @@ void consul_write_node_fields_json(struct consul_response_writer *t, const struc
                                    const char *meta_field);
 /* Accounts for reading this node's record in the CPU budget for ?filter=, without writing the node
  * to the response. */
-void consul_filter_charge_cpu_budget_for_node(struct consul_response_writer *t,
-                                              const struct catalog_agent *a);
+void consul_filter_charge_node(struct consul_response_writer *t, const struct catalog_agent *a);
 void consul_write_node_json(struct consul_response_writer *t, const struct catalog_agent *a);
 /* Marks the start of one array element or object field in the output, so that
  * consul_apply_filter_to_last_json_item can remove it again. */
@@ -85,8 +84,9 @@ void consul_write_service_or_node_meta_json(struct consul_response_writer *t,
                                             const char *field_name, const struct catalog_record *r);
 void consul_write_tagged_addresses_json(struct consul_response_writer *t, const char *field_name,
                                         const struct catalog_record *r);
-void consul_write_empty_proxy_and_connect_json(struct consul_response_writer *t,
-                                               const char *proxy_field, const char *connect_field);
+/* Writes the empty fields Proxy and Connect. */
+void consul_write_empty_proxy(struct consul_response_writer *t, const char *proxy_field,
+                              const char *connect_field);
 void consul_write_weights_json(struct consul_response_writer *t, const char *field_name,
                                const struct catalog_record *r);
 void consul_write_instance_json_fields(struct consul_response_writer *t,
@@ -118,8 +118,8 @@ void consul_write_instance_checks_json(struct consul_response_writer *t,
 void consul_write_node_checks_json(struct consul_response_writer *t, const struct catalog_agent *a,
                                    bool with_serf_health);
 /* Writes the field "Checks" with the host's and the instance's checks. */
-void consul_write_node_and_instance_checks_json(struct consul_response_writer *t,
-                                                const struct consul_parsed_instance *s);
+void consul_write_all_checks(struct consul_response_writer *t,
+                             const struct consul_parsed_instance *s);
 /* Returns the node's liveness check, or NULL if it has none. That check passes as long as the
  * node's agent sends heartbeats. */
 const struct catalog_check *consul_find_agent_liveness_check(const struct catalog_record *node);
@@ -131,8 +131,8 @@ const struct catalog_check *consul_find_agent_liveness_check(const struct catalo
 void consul_run_response_writer(struct consul_response_writer *t,
                                 void (*write)(struct consul_response_writer *t), struct buf *body);
 /* Writes the response to GET agent/service/ID. `s` is NULL if the service is unknown. */
-void consul_write_agent_service_lookup_response(struct consul_response_writer *t,
-                                                const struct consul_parsed_instance *s);
+void consul_write_agent_lookup(struct consul_response_writer *t,
+                               const struct consul_parsed_instance *s);
 void consul_set_http_status_from_health(struct consul_response_writer *t,
                                         enum catalog_status status);
 void consul_respond_health_service_not_found(struct consul_response_writer *t);
@@ -140,7 +140,7 @@ void consul_respond_health_service_not_found(struct consul_response_writer *t);
 /* ---- parts of the large lists (answer.c) ---- */
 
 /* Writes the route's response for t->service or t->requested_node. */
-void consul_write_service_or_node_response_json(struct consul_response_writer *t);
+void consul_write_service_or_node(struct consul_response_writer *t);
 /* Returns the node whose services or checks the request lists, or NULL. For the routes below
  * agent/, that is the caller's host. */
 const struct catalog_agent *consul_find_requested_node(const struct consul_response_writer *t);

@@ -103,7 +103,7 @@ static void answer_service(struct consul_response_writer *t)
     while (i < h->n && !is_requested(t, &h->items[i]))
         i++;
     struct consul_parsed_instance s = describe(t, i < h->n ? &h->items[i] : NULL);
-    consul_write_agent_service_lookup_response(t, i < h->n ? &s : NULL);
+    consul_write_agent_lookup(t, i < h->n ? &s : NULL);
 }
 
 /* Writes a service's entry in an agent/health response. Returns its aggregated status, the worst
@@ -166,10 +166,8 @@ bool consul_is_agent_local_read(const struct consul_call *c)
            !(c->op == CONSUL_AGENT_SERVICE && c->hash.len);
 }
 
-void consul_build_agent_services_or_checks_response(const struct consul_call *c,
-                                                    const struct consul_host *host,
-                                                    struct buf *body, struct arena *arena,
-                                                    struct http_answer *out)
+void consul_build_agent_listing(const struct consul_call *c, const struct consul_host *host,
+                                struct buf *body, struct arena *arena, struct http_answer *out)
 {
     struct host_view v = { .view = { .datacenter = host->datacenter, .context = &v },
                            .host = host,

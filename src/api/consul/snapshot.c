@@ -342,7 +342,7 @@ void consul_snapshot_write_list_response(const struct consul_snapshot *s, size_t
                                            .out = out };
     bool single = is_lookup(call.op) || is_list_of_one_node(call.op);
     consul_run_response_writer(&w.t,
-                               single     ? consul_write_service_or_node_response_json
+                               single     ? consul_write_service_or_node
                                : services ? write_services
                                : nodes    ? write_nodes
                                           : write_checks,

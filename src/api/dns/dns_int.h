@@ -56,8 +56,8 @@ bool dns_zone_find_domain_of_query_name(struct dns_lookup *l);
 /* True if the query asks for this type or for ANY. */
 bool dns_zone_query_wants_type(const struct dns_lookup *l, enum dns_type type);
 /* Joins the first `n_labels` labels of the queried name with dots. */
-struct span dns_zone_join_first_labels_of_query_name(const struct dns_lookup *l, size_t n_labels,
-                                                     char out[DNS_NAME_MAX]);
+struct span dns_zone_join_labels(const struct dns_lookup *l, size_t n_labels,
+                                 char out[DNS_NAME_MAX]);
 
 /* Looks up a service. The first `n_labels` labels of the queried name are "tag.name" or
  * "_name._tag". */
@@ -74,10 +74,8 @@ bool dns_zone_put_address_record(const struct dns_lookup *l, struct dns_ref owne
 /* For a dual-stack instance, finds its IPv6 address if `primary` is IPv4, and vice versa. The
  * address comes from the tagged address lan_ipv6 or lan_ipv4. Returns false if there is none, if
  * the query does not ask for that record type, or if `i` is NULL. */
-bool dns_zone_find_address_of_other_ip_family(const struct dns_lookup *l,
-                                              const struct catalog_instance *i,
-                                              const struct catalog_address *primary,
-                                              struct catalog_address *out);
+bool dns_zone_find_other_family(const struct dns_lookup *l, const struct catalog_instance *i,
+                                const struct catalog_address *primary, struct catalog_address *out);
 bool dns_zone_ip_addresses_equal(const struct catalog_address *a, const struct catalog_address *b);
 /* Returns the instance's registered host name in DNS wire format, or an empty span if the name is
  * invalid. */

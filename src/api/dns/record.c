@@ -22,10 +22,8 @@ bool dns_zone_ip_addresses_equal(const struct catalog_address *a, const struct c
            memcmp(a->bytes, b->bytes, a->host == CATALOG_IPV4 ? 4 : 16) == 0;
 }
 
-bool dns_zone_find_address_of_other_ip_family(const struct dns_lookup *l,
-                                              const struct catalog_instance *i,
-                                              const struct catalog_address *primary,
-                                              struct catalog_address *out)
+bool dns_zone_find_other_family(const struct dns_lookup *l, const struct catalog_instance *i,
+                                const struct catalog_address *primary, struct catalog_address *out)
 {
     bool six = primary->host == CATALOG_IPV4, found = false;
     struct span name = six ? SPAN("lan_ipv6") : SPAN("lan_ipv4");
@@ -124,7 +122,7 @@ void dns_zone_put_node_records(struct dns_lookup *l, const struct catalog_agent 
         put_node_metadata(l, a);
     } else if (a->address.host != CATALOG_HOST_NAME) {
         dns_zone_put_address_record(l, l->owner, &a->address);
-        if (dns_zone_find_address_of_other_ip_family(l, a->itself, &a->address, &tagged))
+        if (dns_zone_find_other_family(l, a->itself, &a->address, &tagged))
             dns_zone_put_address_record(l, l->owner, &tagged);
         if (l->type == DNS_ANY && l->answer->section == DNS_ANSWERS)
             put_node_metadata(l, a);

@@ -125,8 +125,7 @@ static bool points_to_itself(const struct dns_lookup *l, const struct catalog_in
     struct catalog_record r;
     if (i->address.host != CATALOG_HOST_NAME || !i->record || l->zone->parsed == ZONE_TAGGED_MAX)
         return false;
-    struct span name =
-        dns_zone_join_first_labels_of_query_name(l, l->n + l->domain->labels, buffer);
+    struct span name = dns_zone_join_labels(l, l->n + l->domain->labels, buffer);
     /* Search the raw record for the name first, which avoids parsing most records. */
     if (!has_string_with_prefix(kv_value(i->record), name))
         return false;
@@ -193,10 +192,10 @@ static bool find_tagged_address(const struct dns_lookup *l, const struct catalog
                                 const struct catalog_address *primary, struct map *searched,
                                 struct catalog_address *out)
 {
-    return dns_zone_find_address_of_other_ip_family(l, i, primary, out) ||
+    return dns_zone_find_other_family(l, i, primary, out) ||
            (i->agent->itself && dns_zone_ip_addresses_equal(primary, &i->agent->address) &&
             must_search_node(searched, i->agent->itself) &&
-            dns_zone_find_address_of_other_ip_family(l, i->agent->itself, primary, out));
+            dns_zone_find_other_family(l, i->agent->itself, primary, out));
 }
 
 /* Writes A and AAAA records. If no instance has an IP address, sets *other to an instance with a
@@ -384,7 +383,7 @@ static void split(const struct dns_lookup *l, size_t n, struct span *name, struc
         *tag = span_is(last, "_tcp") ? SPAN_NONE : span_from(last, 1);
         return;
     }
-    *tag = dns_zone_join_first_labels_of_query_name(l, n - 1, out);
+    *tag = dns_zone_join_labels(l, n - 1, out);
 }
 
 static void put_walked_records(struct dns_lookup *l, struct walk *w)
@@ -510,7 +509,7 @@ static enum dns_code execute_query(struct dns_lookup *l, const struct prepared_q
 enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labels)
 {
     char buffer[DNS_NAME_MAX];
-    struct span name = dns_zone_join_first_labels_of_query_name(l, n_labels, buffer),
+    struct span name = dns_zone_join_labels(l, n_labels, buffer),
                 first = dns_name_label_at(&l->name, 0);
     /* Use separate arenas, because the view's arena is reset while records are written. */
     struct arena arena, scratch;
@@ -521,7 +520,7 @@ enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labe
     if (n_labels >= 2 && first.data[0] == '_' &&
         dns_name_label_at(&l->name, n_labels - 1).data[0] == '_')
         /* The name has the form _NAME._PROTOCOL (RFC 2782), so extract NAME. */
-        name = span_from(dns_zone_join_first_labels_of_query_name(l, n_labels - 1, buffer), 1);
+        name = span_from(dns_zone_join_labels(l, n_labels - 1, buffer), 1);
     arena_open(&arena, l->zone->alloc);
     arena_open(&scratch, l->zone->alloc);
     if (here && l->view->kv && !is_protocol &&
@@ -563,8 +562,7 @@ enum dns_code dns_zone_lookup_service_with_geodns(struct dns_lookup *l, size_t n
         return DNS_SERVFAIL;
     split(l, n_labels, &wish.service, &wish.tag, buffer);
     struct geo_answer found = locate(l);
-    struct catalog_region_choice c =
-        catalog_choose_region_for_service_lookup(&wish, found.regions, found.n);
+    struct catalog_region_choice c = catalog_choose_region(&wish, found.regions, found.n);
     bool visible = c.service && (!l->view->may || l->view->may(l->view->context, c.service));
     if (l->view->regions_loading && !(visible && c.fit < CATALOG_FIT_FAILING))
         return DNS_SERVFAIL;

@@ -87,8 +87,8 @@ static bool label_is(const struct dns_lookup *l, size_t i, const char *text)
     return span_is(dns_name_label_at(&l->name, i), text);
 }
 
-struct span dns_zone_join_first_labels_of_query_name(const struct dns_lookup *l, size_t n_labels,
-                                                     char out[DNS_NAME_MAX])
+struct span dns_zone_join_labels(const struct dns_lookup *l, size_t n_labels,
+                                 char out[DNS_NAME_MAX])
 {
     size_t len = 0;
     for (size_t i = 0; i < n_labels; i++) {
@@ -121,7 +121,7 @@ static enum dns_code lookup_node(struct dns_lookup *l, size_t n)
 {
     char text[DNS_NAME_MAX];
     const struct catalog_agent *a = catalog_find_node_ignoring_case(
-        l->catalog, SPAN(CATALOG_NS), dns_zone_join_first_labels_of_query_name(l, n, text));
+        l->catalog, SPAN(CATALOG_NS), dns_zone_join_labels(l, n, text));
     /* Our copy of another region's catalog lacks some of its nodes, so an unknown node there may
      * still exist. Answer SERVFAIL for it instead of NXDOMAIN. */
     bool remote = l->catalog != l->view->catalog;

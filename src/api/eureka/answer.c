@@ -449,7 +449,7 @@ static bool changed_recently(const struct response_writer *t, const struct catal
     int64_t since = t->view->since;
     if (last_revision(i) > since ||
         (i->service->revision > since &&
-         catalog_get_revision_of_host_record_deletion(t->view->catalog, i->agent) > since))
+         catalog_host_deletion_revision(t->view->catalog, i->agent) > since))
         return true;
     return t->provisional.n &&
            (map_get(&t->provisional, id_hash(i->agent->text, catalog_instance_id(i))) ||

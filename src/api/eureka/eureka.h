@@ -153,17 +153,14 @@ bool eureka_registration_is_up_to_date(const struct catalog_record *r, int64_t l
                                        struct arena *arena, struct span *check_id);
 /* Sets *out to the instance's record with the request's metadata merged in. Returns an error
  * message, or NULL. */
-const char *eureka_merge_request_metadata_into_record(const struct catalog_instance *i,
-                                                      const struct eureka_call *c,
-                                                      struct arena *arena,
-                                                      struct catalog_record *out);
+const char *eureka_merge_metadata(const struct catalog_instance *i, const struct eureka_call *c,
+                                  struct arena *arena, struct catalog_record *out);
 /* Gives the status check of `r` another ID if its usual ID is taken, so that a client can always
  * report DOWN. For example, two instances "web" and "web:2" may run on the same host (`agent`). The
  * status check of "web" and the heartbeat check of "web:2" would then both have the ID
  * "service:web:2". */
-void eureka_change_status_check_id_on_collision(const struct catalog *c, struct span agent,
-                                                struct span id, struct catalog_record *r,
-                                                struct arena *arena);
+void eureka_avoid_check_id_collision(const struct catalog *c, struct span agent, struct span id,
+                                     struct catalog_record *r, struct arena *arena);
 /* Different Eureka instances on one host can map to the same catalog ID or check ID. Returns an
  * error message if registering `r` would therefore do one of the following, and otherwise NULL:
  * - replace another Eureka instance, unless that one is evicted;

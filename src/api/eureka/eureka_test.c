@@ -142,7 +142,7 @@ static void fill_catalog(struct fixture *w, struct kv *kv, struct catalog *c)
         if (k % 5 == 2)
             CHECK(catalog_build_set_maintenance_txn(&x, id, true, SPAN("DOWN"), &plan) == ERR_OK);
         else if (k % 5 == 3)
-            CHECK(catalog_build_txn_to_hide_critical_instance(&x, i, &plan) == ERR_OK);
+            CHECK(catalog_build_hide_txn(&x, i, &plan) == ERR_OK);
         else if (k % 5 == 4)
             CHECK(catalog_build_deregister_txn(&x, id, &plan) == ERR_OK);
         else
@@ -262,7 +262,7 @@ TEST(eureka_delta_restores_an_old_instance_whose_deregistration_is_dropped)
     setup(&w);
     struct kv *kv = kv_open(&w.heap);
     struct catalog *c = catalog_open(&w.heap);
-    struct provisional *p = provisional_writes_open(c, 1);
+    struct provisional *p = provisional_open(c, 1);
     fill_catalog(&w, kv, c);
     struct eureka_view view = { .catalog = c, .kv = kv, .since = kv_revision(kv) };
     const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), SPAN("a0"));
@@ -270,16 +270,16 @@ TEST(eureka_delta_restores_an_old_instance_whose_deregistration_is_dropped)
     struct catalog_write write = {
         .op = CATALOG_DEREGISTER, .ns = SPAN(CATALOG_NS), .agent = SPAN("10.0.0.5"), .id = id
     };
-    provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 10, 10, 10 });
-    EXPECT(provisional_writes_add_write(p, &write, &(struct provisional_origin){ 0 }) == ERR_OK);
+    provisional_set_store_and_clocks(p, (struct provisional_context){ kv, 10, 10, 10 });
+    EXPECT(provisional_add_write(p, &write, &(struct provisional_origin){ 0 }) == ERR_OK);
     EXPECT(delta_contains(&w, &view, "DELETED"));
-    provisional_writes_remove_committed(
+    provisional_remove_committed(
         p, catalog_build_instance_store_key("", write.ns, SPAN_NONE, write.agent, id, &w.arena), 1);
-    catalog_expire_provisional_value_history(c, 2);
+    catalog_expire_history(c, 2);
     EXPECT(delta_contains(&w, &view, "<instance>") && !delta_contains(&w, &view, "DELETED"));
-    catalog_expire_provisional_value_history(c, 2);
+    catalog_expire_history(c, 2);
     EXPECT(!delta_contains(&w, &view, "<instance>"));
-    provisional_writes_close(p);
+    provisional_close(p);
     catalog_close(c);
     kv_close(kv);
     EXPECT(teardown(&w));
@@ -309,7 +309,7 @@ TEST(eureka_delta_reports_host_changes_and_hidden_services)
         EXPECT(delta_contains(&w, &view, on ? "<status>OUT_OF_SERVICE" : "<status>UP"));
     }
     const struct catalog_instance *i = catalog_find_service(c, x.ns, r.name)->instances.items[0];
-    EXPECT(catalog_build_txn_to_hide_critical_instance(&x, i, &plan) == ERR_OK);
+    EXPECT(catalog_build_hide_txn(&x, i, &plan) == ERR_OK);
     commit(&w, kv, c, &plan);
     EXPECT(delta_contains(&w, &view, "DELETED"));
     catalog_close(c);

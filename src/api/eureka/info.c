@@ -456,10 +456,8 @@ bool eureka_registration_is_up_to_date(const struct catalog_record *r, int64_t l
            last_dirty_ms <= load_number(r, "lastDirtyTimestamp", INT64_MAX, 0);
 }
 
-const char *eureka_merge_request_metadata_into_record(const struct catalog_instance *i,
-                                                      const struct eureka_call *c,
-                                                      struct arena *arena,
-                                                      struct catalog_record *out)
+const char *eureka_merge_metadata(const struct catalog_instance *i, const struct eureka_call *c,
+                                  struct arena *arena, struct catalog_record *out)
 {
     read_record_copy(i, arena, out);
     struct catalog_pair *all = ARENA_ARRAY(arena, struct catalog_pair, out->n_meta + c->n_pairs);
@@ -497,9 +495,8 @@ static bool is_other_eureka_instance(const struct catalog_instance *i, struct sp
                         name_of(r, i->agent->text, id, arena)));
 }
 
-void eureka_change_status_check_id_on_collision(const struct catalog *c, struct span agent,
-                                                struct span id, struct catalog_record *r,
-                                                struct arena *arena)
+void eureka_avoid_check_id_collision(const struct catalog *c, struct span agent, struct span id,
+                                     struct catalog_record *r, struct arena *arena)
 {
     const struct catalog_agent *a = catalog_find_agent(c, SPAN(CATALOG_NS), agent);
     if (!a || r->n_checks < 2)

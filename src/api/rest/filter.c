@@ -50,10 +50,9 @@ bool rest_caller_may_read_listed_key(const struct rest_call *call, struct span k
            auth_may(f->auth, f->user, auth_revision(f->auth), AUTH_READ, key, SPAN_NONE) == ERR_OK;
 }
 
-bool rest_list_caller_may_read_effective_value(const struct rest_call *call, const struct kv *kv,
-                                               const struct rollout_view *view,
-                                               enum keys_prefix_id kind, struct span name,
-                                               struct alloc *alloc)
+bool rest_list_may_read_effective(const struct rest_call *call, const struct kv *kv,
+                                  const struct rollout_view *view, enum keys_prefix_id kind,
+                                  struct span name, struct alloc *alloc)
 {
     bool exists = false, allowed = false;
     struct buf key;

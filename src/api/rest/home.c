@@ -39,7 +39,7 @@ bool rest_is_raw_kv_request(const struct rest_call *c)
     return c->route == ROUTE_KEY || c->route == ROUTE_KEYS;
 }
 
-bool rest_should_shed_request_in_degraded_region(struct rest_call *c)
+bool rest_sheds_when_degraded(struct rest_call *c)
 {
     if (c->route == ROUTE_CONFIG_LIST && c->limit > REST_PAGE_DEFAULT)
         c->limit = REST_PAGE_DEFAULT;
@@ -128,9 +128,9 @@ static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
     return e;
 }
 
-enum err rest_translate_revisions_for_home_region(const struct rest_call *c, const struct kv *kv,
-                                                  struct arena *arena, struct http_request *http,
-                                                  const char **detail)
+enum err rest_translate_revisions(const struct rest_call *c, const struct kv *kv,
+                                  struct arena *arena, struct http_request *http,
+                                  const char **detail)
 {
     if (!c->change || c->consistency == CONSISTENCY_HOME)
         return ERR_OK;
@@ -175,8 +175,8 @@ static int64_t published_revision(const struct kv *kv, int64_t id, struct arena 
 /* The draft's revision fields are found by text search, because the response may be too large for
  * the JSON parser. The first match is always the top-level field, because a draft's JSON has these
  * fields before any nested object (head_write in change/draft_write.c). */
-void rest_translate_draft_revision_to_local_region(const struct rest_call *c, const struct kv *kv,
-                                                   struct arena *arena, struct http_answer *a)
+void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv,
+                                  struct arena *arena, struct http_answer *a)
 {
     const struct span body = a->body, start = SPAN("{\"id\":");
     int64_t id = 0, edit = 0, revision = 0;

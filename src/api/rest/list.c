@@ -66,8 +66,8 @@ static struct span translate_query(struct span query, const struct rest_page *p,
     return arena_take(arena, &b);
 }
 
-enum err rest_convert_paging_params_to_route_params(struct http_request *http, struct arena *arena,
-                                                    struct rest_call *call, const char **detail)
+enum err rest_convert_paging_params(struct http_request *http, struct arena *arena,
+                                    struct rest_call *call, const char **detail)
 {
     const struct list *l = &lists[call->route];
     struct span size, token = SPAN_NONE, unused;

@@ -69,9 +69,8 @@ void rest_page_key_range_add_key(struct rest_page_window *window, struct span ke
 bool rest_key_is_within_current_page(const struct rest_page_window *window, struct span key);
 /* Replaces page_size and page_token in the query of a list with the route's own parameters, and
  * sets call->page. ERR_BAD_REQUEST. */
-enum err rest_convert_paging_params_to_route_params(struct http_request *http, struct arena *arena,
-                                                    struct rest_call *call,
-                                                    const char **detail) MUST_CHECK;
+enum err rest_convert_paging_params(struct http_request *http, struct arena *arena,
+                                    struct rest_call *call, const char **detail) MUST_CHECK;
 
 /* ---- filter.c: lists of which the caller may read only a part ---- */
 
@@ -83,10 +82,9 @@ bool rest_is_client_library_request(const struct http_request *http);
 bool rest_caller_may_read_listed_key(const struct rest_call *call, struct span key);
 /* The same for the config or flag (`kind`) that a name stands for in the environments of
  * call->chain. An inherited value is not listed if an unreadable one overrides it. */
-bool rest_list_caller_may_read_effective_value(const struct rest_call *call, const struct kv *kv,
-                                               const struct rollout_view *view,
-                                               enum keys_prefix_id kind, struct span name,
-                                               struct alloc *alloc);
+bool rest_list_may_read_effective(const struct rest_call *call, const struct kv *kv,
+                                  const struct rollout_view *view, enum keys_prefix_id kind,
+                                  struct span name, struct alloc *alloc);
 /* Writes "filtered": true if the list is filtered. */
 void rest_mark_list_if_acl_filtered(struct jsonw *w, const struct rest_call *call);
 
@@ -117,9 +115,9 @@ struct kv_txn_result configs_apply_rollout_view(const struct rest_call *call,
                                                 const struct kv_txn_result *found,
                                                 struct arena *arena);
 /* The configs that a list's reply has, those of several environments merged. */
-const struct kv_range_result *
-config_list_get_merged_configs_from_reply(const struct rest_call *call, const struct reply *reply,
-                                          struct arena *arena);
+const struct kv_range_result *config_list_from_reply(const struct rest_call *call,
+                                                     const struct reply *reply,
+                                                     struct arena *arena);
 
 /* The body of a PUT: the bytes to store, their type, and why. ERR_BODY_NOT_JSON, ERR_BAD_REQUEST;
  * then call->faults has all that is wrong. */
@@ -209,7 +207,7 @@ void account_request(const struct access_request *a, struct arena *arena, struct
 void service_write_instance_json(struct jsonw *w, const struct catalog_instance *i,
                                  struct span region, struct arena *arena); /* region "": this one */
 /* What the IDs of a region's instances begin with: "eu:", or nothing for this region. */
-const char *service_format_instance_id_prefix_for_region(struct span region, struct arena *arena);
+const char *service_region_id_prefix(struct span region, struct arena *arena);
 
 /* ---- grant.c: rights as people say them ---- */
 

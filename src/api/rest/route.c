@@ -437,7 +437,7 @@ enum err rest_parse_request(const struct http_request *http, struct arena *arena
         return e;
     e = request.query.len ? extract_common_params(&request, arena, out, detail) : ERR_OK;
     if (e == ERR_OK && reads && request.query.len)
-        e = rest_convert_paging_params_to_route_params(&request, arena, out, detail);
+        e = rest_convert_paging_params(&request, arena, out, detail);
     if (e != ERR_OK)
         return e;
     *detail = NULL;

@@ -321,8 +321,7 @@ void vault_apply_defaults_for_null_params(const struct vault_route *route, enum 
 
 #define OLD_NAMES "old_names"
 
-void vault_record_use_of_deprecated_field_names(const char *fields, json_t *parameters,
-                                                json_t *record)
+void vault_note_deprecated_fields(const char *fields, json_t *parameters, json_t *record)
 {
     json_t *names = json_copy(json_object_get(record, OLD_NAMES));
     names = names ? names : json_object();

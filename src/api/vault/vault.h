@@ -157,8 +157,7 @@ void vault_apply_defaults_for_null_params(const struct vault_route *route, enum 
 /* Those fields of a record, with defaults for what it lacks. */
 json_t *vault_copy_record_fields_with_defaults(const char *fields, json_t *record);
 /* As in Vault, a field that was written by its old name is shown by both names from then on. */
-void vault_record_use_of_deprecated_field_names(const char *fields, json_t *parameters,
-                                                json_t *record);
+void vault_note_deprecated_fields(const char *fields, json_t *parameters, json_t *record);
 bool vault_is_empty_value(json_t *value); /* null, false, 0, "", [], [""], {} */
 
 bool vault_has_field(json_t *object, const char *name);

@@ -54,7 +54,7 @@ void xds_list_cluster_names(struct xds_builder *m, struct xds_list *out)
     for (size_t i = 0; i < m->client->n_upstreams && !m->session->over_limit; i++) {
         const struct xds_service *v =
             xds_lookup_service_and_track_dependency(m, m->client->upstreams[i].name, true);
-        if (!xds_count_route_targets_toward_session_limit(m, v))
+        if (!xds_charge_route_targets(m, v))
             break;
         /* Always list the Envoy cluster for the whole service, even if no route uses it. Otherwise
          * a change of routes could remove it while it has requests in flight. */

@@ -114,7 +114,7 @@ static struct span virtual_host(struct xds_builder *m, struct mesh_name name, st
 {
     struct arena *a = m->arena;
     const struct xds_service *v = xds_lookup_service_and_track_dependency(m, name, true);
-    if (!xds_count_route_targets_toward_session_limit(m, v))
+    if (!xds_charge_route_targets(m, v))
         return SPAN_NONE;
     struct xds_list routes = { 0 };
     struct span retries = retry_policy(m, &v->traffic);

@@ -233,7 +233,7 @@ static const struct catalog_service *find_service(const struct xds_view *view,
         catalog_find_failover_region(view->catalog, all, name.ns, name.service, NULL, 0);
     const struct catalog_service *s =
         catalog_find_service(other ? other->catalog : view->catalog, name.ns, name.service);
-    for (size_t i = 0; all && i < all->n && !catalog_has_instance_outside_maintenance(s); i++)
+    for (size_t i = 0; all && i < all->n && !catalog_has_active_instance(s); i++)
         s = catalog_find_service(all->items[i].catalog, name.ns, name.service);
     return s;
 }

@@ -286,8 +286,7 @@ static void visit_rejected(const struct xds_session *s, const struct xds_watch *
     }
 }
 
-void xds_session_visit_used_services_and_nacks(const struct xds_session *s, xds_visit *visit,
-                                               void *context)
+void xds_session_visit_usage(const struct xds_session *s, xds_visit *visit, void *context)
 {
     for (size_t i = 0; i < s->uses.n; i++) {
         const struct xds_service_reference *u = s->uses.items[i];

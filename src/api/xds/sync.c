@@ -104,8 +104,7 @@ enum { RESPONSE_INSTANCES_MAX = 500000 };
  * twice if it is also an HTTP proxy: 64 * 2,049 * 2 = 262,272. */
 enum { RESPONSE_TARGETS_MAX = 300000 };
 
-bool xds_count_route_targets_toward_session_limit(struct xds_builder *m,
-                                                  const struct xds_service *service)
+bool xds_charge_route_targets(struct xds_builder *m, const struct xds_service *service)
 {
     for (size_t i = 0; i < service->traffic.n_routes; i++)
         m->targets += service->traffic.routes[i].n_shares + service->traffic.routes[i].n_mirrors;

@@ -124,8 +124,8 @@ struct xds_fact {
     struct span text;
 };
 typedef void xds_visit(void *context, const struct xds_client *client, const struct xds_fact *fact);
-void xds_session_visit_used_services_and_nacks(const struct xds_session *s, xds_visit *visit,
-                                               void *context);
+/* Visits the services that the session uses, and the updates that it has rejected. */
+void xds_session_visit_usage(const struct xds_session *s, xds_visit *visit, void *context);
 /* Returns a counter that changes whenever any session's reported status (the services that it uses,
  * its callers, its rejected configs) may have changed. */
 uint64_t xds_get_client_status_change_counter(const struct xds *x);

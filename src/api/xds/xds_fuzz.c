@@ -70,7 +70,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         } else if (xds_session_on_request(s, piece, &rejected)) {
             break;
         }
-        xds_session_visit_used_services_and_nacks(s, visit, NULL);
+        xds_session_visit_usage(s, visit, NULL);
         xds_session_send_updates(
             s, &(struct xds_view){
                    .kv = kv, .catalog = catalog, .domain = SPAN("test"), .resolve = resolve });

@@ -161,8 +161,7 @@ struct xds_builder {
 
 /* Adds the targets of the service's routes to m->targets. Returns false if the session is over a
  * limit. */
-bool xds_count_route_targets_toward_session_limit(struct xds_builder *m,
-                                                  const struct xds_service *service);
+bool xds_charge_route_targets(struct xds_builder *m, const struct xds_service *service);
 
 /* Looks up a service and records that the session uses it. A service that the client is not allowed
  * to read appears to have no instances and no config. */

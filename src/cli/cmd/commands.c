@@ -277,7 +277,7 @@ int cli_run(int argc, char **argv)
     reserve_closed_streams();
     alloc_heap(&cli_heap);
     jsonr_use(&cli_heap);
-    terminal_start_escaping_control_characters();
+    terminal_start_escaping();
     int leading = argv_count_leading_global_options(argc, argv);
     if (leading == argc && argc && !is_help(argv[argc - 1]))
         return cli_error(EXIT_USAGE, "no command follows the options; see confman help");

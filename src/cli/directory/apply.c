@@ -146,7 +146,7 @@ static void warn_of_local_overrides(const struct directory_command *r, const str
         }
         json_array_append_new(changes, change);
     }
-    cli_warn_if_changed_flags_are_overridden(&r->options, changes, NULL, false);
+    cli_warn_of_flag_overrides(&r->options, changes, NULL, false);
     json_decref(changes);
 }
 
@@ -409,8 +409,7 @@ static const char *proposal_kind(const struct options *o)
 
 static int check_proposal(struct directory_command *r)
 {
-    const char *obstacle =
-        directory_check_plan_fits_one_draft_or_rollout(r, option_flag(&r->options, "rollout"));
+    const char *obstacle = directory_check_fits_draft(r, option_flag(&r->options, "rollout"));
     return obstacle
                ? cli_error(EXIT_REFUSED, "%s; split the change into separate applies", obstacle)
                : EXIT_DONE;
@@ -573,7 +572,7 @@ static void advise(struct directory_command *r)
         cli_error(EXIT_REFUSED, "apply it without --rollout; if a guard requires one, add --now");
     if (!rollout && !span_is(r->error_code, "guard_approvals"))
         return;
-    const char *obstacle = directory_explain_why_plan_cannot_be_draft(r, rollout);
+    const char *obstacle = directory_explain_no_draft(r, rollout);
     if (obstacle)
         cli_error(EXIT_REFUSED, "this needs a %s, but %s", rollout ? "rollout" : "draft", obstacle);
     else if (!rollout && option_flag(&r->options, "rollout"))

@@ -252,8 +252,7 @@ static int add_config(struct directory_command *r, struct span environment, cons
         (struct managed_object){
             .kind = KIND(CONFIG),
             .name = ARENA_JOIN(&r->scratch, environment, SPAN("/"), jdoc_get_text(item, "key")),
-            .value = directory_config_value_to_comparable_json(value, jdoc_get_text(item, "type"),
-                                                               &r->scratch),
+            .value = directory_comparable_json(value, jdoc_get_text(item, "type"), &r->scratch),
             .version = jdoc_get_uint(item, "version", 0),
             .revision = jdoc_get_uint(item, "revision", 0) });
     return EXIT_DONE;

@@ -225,9 +225,9 @@ void directory_objects_sort(struct directory_objects *list);
 int directory_object_compare(const struct managed_object *a, const struct managed_object *b);
 struct managed_object *directory_objects_find(const struct directory_objects *list,
                                               const struct object_kind *kind, struct span name);
-void directory_mark_name_or_prefix_as_managed(struct directory_command *r,
-                                              struct object_selector s);
-void directory_dedup_managed_names_and_prefixes(struct directory_command *r);
+/* Marks a name or prefix as managed by the directory. */
+void directory_mark_managed(struct directory_command *r, struct object_selector s);
+void directory_dedup_managed(struct directory_command *r);
 bool directory_manages_object(const struct directory_command *r, const struct object_kind *kind,
                               struct span name);
 /* Splits ENVIRONMENT/KEY, and returns KEY. For a kind without environments, returns the whole name
@@ -252,8 +252,8 @@ const struct object_kind *directory_find_object_kind(struct span section);
 /* The first function converts a config's value and type, as the REST API has them, to the normal
  * form in which values are compared. The second converts back, and sets *type to NULL if the value
  * implies its type. */
-struct span directory_config_value_to_comparable_json(const struct jdoc *value, struct span type,
-                                                      struct arena *arena);
+struct span directory_comparable_json(const struct jdoc *value, struct span type,
+                                      struct arena *arena);
 struct span directory_split_config_value_and_type(struct span normalized, const char **type);
 struct span directory_encode_quota_limits(const struct jdoc *quota, struct arena *arena);
 /* Writes one item of a /v1/txn request. If `value` is empty, the item deletes the object. If
@@ -367,28 +367,27 @@ uint32_t directory_get_violated_schemas_bitmask(struct directory_command *r, str
 void directory_warn_if_undo_violates_schema(struct directory_command *r);
 /* Warns about stored configs that violate a new schema and that the apply does not change.
  * `dry_run_result` is the field "values" of the response to the schema's dry run. */
-void directory_warn_if_configs_violate_schema(struct directory_command *r,
-                                              struct managed_object *schema,
-                                              const struct jdoc *dry_run_result);
+void directory_warn_of_schemas(struct directory_command *r, struct managed_object *schema,
+                               const struct jdoc *dry_run_result);
 
 /* ---- limits.c ---- */
 
 /* Reports a change that would create too many environments, schemas, guards or quotas, or would
  * nest prefix quotas too deeply. */
-void directory_validate_plan_against_cluster_limits(struct directory_command *r);
+void directory_check_limits(struct directory_command *r);
 
 /* ---- permissions.c ---- */
 
 /* Warns if the caller lacks a permission that would be needed to undo the steps of a failed
  * apply. */
-void directory_warn_if_caller_cannot_undo_plan(struct directory_command *r);
+void directory_warn_of_undo_access(struct directory_command *r);
 
 /* ---- quotas.c ---- */
 
 int directory_check_quotas(struct directory_command *r);
 /* Warns if undoing a failed apply would have to restore an old value that exceeds a guard's size
  * limit. */
-void directory_warn_if_undo_exceeds_size_limit(struct directory_command *r);
+void directory_warn_of_undo_size(struct directory_command *r);
 
 /* ---- flags.c ---- */
 
@@ -416,7 +415,7 @@ void directory_split_large_txn_in_two(struct directory_command *r, size_t step_i
 /* Refuses a plan that deletes an environment while another environment still has it as its parent.
  * The server's dry run cannot check this, because it sees one step at a time, and so does not know
  * whether an earlier step deletes the child. */
-int directory_check_no_parent_env_is_deleted(struct directory_command *r);
+int directory_check_parents(struct directory_command *r);
 /* True if the change declares an environment that other environments already name as their parent.
  * Undoing such a change must delete a parent environment, which requires force. */
 bool directory_change_creates_parent_env(struct directory_command *r,
@@ -432,8 +431,7 @@ void directory_collect_dependent_configs(struct directory_command *r, struct pla
                                          const struct jdoc *dry_run_response,
                                          struct dependent_configs *out);
 /* Checks that the dependent configs in d, and the directory's own configs, still resolve. */
-int directory_check_references_still_resolve(struct directory_command *r,
-                                             const struct dependent_configs *d);
+int directory_check_references(struct directory_command *r, const struct dependent_configs *d);
 
 /* ---- plan.c ---- */
 
@@ -450,13 +448,11 @@ int directory_build_plan(struct directory_command *r);
  * require approvals or a rollout do not fail the check. */
 int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft);
 /* Returns why the changes cannot be one draft or one rollout, or NULL. */
-const char *directory_check_plan_fits_one_draft_or_rollout(struct directory_command *r,
-                                                           bool as_rollout);
+const char *directory_check_fits_draft(struct directory_command *r, bool as_rollout);
 /* Call this after a guard has demanded a draft or a rollout. If the changes cannot form one,
  * returns the reason and what the user can do instead; otherwise returns NULL. For a rollout, it
  * sends a dry run to the server. */
-const char *directory_explain_why_plan_cannot_be_draft(struct directory_command *r,
-                                                       bool as_rollout);
+const char *directory_explain_no_draft(struct directory_command *r, bool as_rollout);
 /* If the step exceeded a quota, prints what the step writes, because the server's error does not
  * include that. */
 void directory_explain_quota_error(struct directory_command *r, struct plan_step step);

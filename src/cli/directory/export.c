@@ -24,7 +24,7 @@ static void own_kind(struct directory_command *r, const struct object_kind *kind
         s = (struct object_selector){ kind, span_text(environment), false };
     else if (environment && kind->scope == SCOPE_IN_ENVIRONMENT)
         s.name = ARENA_JOIN(r->arena, span_text(environment), SPAN("/"), s.name);
-    directory_mark_name_or_prefix_as_managed(r, s);
+    directory_mark_managed(r, s);
 }
 
 static int select_objects(struct directory_command *r)
@@ -50,7 +50,7 @@ static int select_objects(struct directory_command *r)
                              word);
         own_kind(r, kind, environment, prefix);
     }
-    directory_dedup_managed_names_and_prefixes(r);
+    directory_dedup_managed(r);
     return EXIT_DONE;
 }
 

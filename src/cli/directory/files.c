@@ -105,7 +105,7 @@ static void read_owned(struct loader *l, const struct object_kind *kind, const s
     else if (s.name.len && memchr(s.name.data, '*', s.name.len))
         refuse(l, entry, "can have a * only at its end; list each prefix");
     else
-        directory_mark_name_or_prefix_as_managed(l->run, s);
+        directory_mark_managed(l->run, s);
 }
 
 static void read_owns(struct loader *l, const struct jdoc *owns)
@@ -334,7 +334,7 @@ int directory_load(struct directory_command *r, const char *path)
                          ".yaml; confman export --dir writes one",
                          path);
     read_folder(&l, path, 0);
-    directory_dedup_managed_names_and_prefixes(r);
+    directory_dedup_managed(r);
     directory_objects_sort(&r->desired);
     for (size_t i = 1; i < r->desired.n; i++) {
         const struct managed_object *x = &r->desired.items[i];

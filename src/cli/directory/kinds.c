@@ -81,8 +81,8 @@ static bool is_type_marker(struct span name)
     return span_is(name, "$bytes") || span_is(name, "$json");
 }
 
-struct span directory_config_value_to_comparable_json(const struct jdoc *value, struct span type,
-                                                      struct arena *arena)
+struct span directory_comparable_json(const struct jdoc *value, struct span type,
+                                      struct arena *arena)
 {
     struct span text = jdoc_serialize(value, arena);
     bool ambiguous =
@@ -108,21 +108,21 @@ static struct span normalize_config(const struct jdoc *value, struct arena *aren
 {
     struct buf b;
     if (value->type != JDOC_OBJECT || value->n != 1 || !is_type_marker(value->items[0].name))
-        return directory_config_value_to_comparable_json(value, SPAN_NONE, arena);
+        return directory_comparable_json(value, SPAN_NONE, arena);
     value = &value->items[0];
     if (span_is(value->name, "$json"))
-        return directory_config_value_to_comparable_json(value, SPAN("json"), arena);
+        return directory_comparable_json(value, SPAN("json"), arena);
     buf_open(&b, &cli_heap);
     if (value->type != JDOC_STRING || !base64_decode(value->text, false, &b))
         defect->message = "$bytes must be a string in base64";
     struct jdoc text = { .type = JDOC_STRING, .text = arena_take(arena, &b) };
     /* Treat valid UTF-8 as a string, because the server returns it as one. */
     if (utf8_valid(text.text))
-        return directory_config_value_to_comparable_json(&text, SPAN_NONE, arena);
+        return directory_comparable_json(&text, SPAN_NONE, arena);
     buf_open(&b, &cli_heap);
     base64_encode(text.text, false, &b);
     text.text = arena_take(arena, &b);
-    return directory_config_value_to_comparable_json(&text, SPAN("bytes"), arena);
+    return directory_comparable_json(&text, SPAN("bytes"), arena);
 }
 
 /* ---- the other kinds ---- */

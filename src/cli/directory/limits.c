@@ -103,7 +103,7 @@ static void check_quota_table(struct directory_command *r)
     VEC_CLOSE(&existing, &cli_heap);
 }
 
-void directory_validate_plan_against_cluster_limits(struct directory_command *r)
+void directory_check_limits(struct directory_command *r)
 {
     check_count(r, KIND(ENVIRONMENT), ENVIRONMENTS_MAX);
     check_count(r, KIND(SCHEMA), RULES_MAX);

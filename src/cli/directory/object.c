@@ -90,7 +90,7 @@ struct managed_object *directory_objects_find(const struct directory_objects *li
 
 /* ---- ownership ---- */
 
-void directory_mark_name_or_prefix_as_managed(struct directory_command *r, struct object_selector s)
+void directory_mark_managed(struct directory_command *r, struct object_selector s)
 {
     directory_objects_add(s.is_prefix ? &r->owned_prefixes : &r->owned_names,
                           (struct managed_object){ .kind = s.kind, .name = s.name });
@@ -105,7 +105,7 @@ static bool has_prefix_of(const struct directory_objects *prefixes, const struct
 
 /* Removes the owned names and prefixes that a wider prefix covers, so that no object is read
  * twice. */
-void directory_dedup_managed_names_and_prefixes(struct directory_command *r)
+void directory_dedup_managed(struct directory_command *r)
 {
     struct directory_objects *prefixes = &r->owned_prefixes, *names = &r->owned_names;
     size_t n_prefixes = prefixes->n, n_names = names->n;

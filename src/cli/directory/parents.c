@@ -24,7 +24,7 @@ static bool report_deleted_parent(struct directory_command *r, const struct mana
     return true;
 }
 
-int directory_check_no_parent_env_is_deleted(struct directory_command *r)
+int directory_check_parents(struct directory_command *r)
 {
     size_t refused = 0;
     for (size_t i = 0; i < r->desired.n; i++)
@@ -115,8 +115,7 @@ static bool report_unresolved(struct directory_command *r, const struct simulate
     return refuses;
 }
 
-int directory_check_references_still_resolve(struct directory_command *r,
-                                             const struct dependent_configs *d)
+int directory_check_references(struct directory_command *r, const struct dependent_configs *d)
 {
     struct plan_simulation s;
     size_t refused = 0;

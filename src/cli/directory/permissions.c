@@ -38,7 +38,7 @@ static bool is_denied(struct directory_command *r, const struct planned_change *
            !span_is(jdoc_get_text(answer, "decided_by"), "guard");
 }
 
-void directory_warn_if_caller_cannot_undo_plan(struct directory_command *r)
+void directory_warn_of_undo_access(struct directory_command *r)
 {
     const struct planned_change *last_checked = NULL;
     if (r->steps.n < 2)

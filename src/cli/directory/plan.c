@@ -149,7 +149,7 @@ int directory_build_plan(struct directory_command *r)
         return directory_exit_status_for_errors(r);
     directory_split_plan_into_steps(r);
     directory_warn_if_undo_violates_schema(r);
-    directory_validate_plan_against_cluster_limits(r);
+    directory_check_limits(r);
     return directory_exit_status_for_errors(r);
 }
 
@@ -454,7 +454,7 @@ static int check_write(struct directory_command *r, const struct planned_change 
     if (status == EXIT_REFUSED && (r->http_status != 403 || is_apply))
         cli_error(status, "%s is refused:", directory_object_label(c->kind, c->name, &r->scratch));
     if (status == EXIT_DONE && c->kind == KIND(SCHEMA) && c->after)
-        directory_warn_if_configs_violate_schema(r, c->after, jdoc_get(answer, "values"));
+        directory_warn_of_schemas(r, c->after, jdoc_get(answer, "values"));
     return status;
 }
 
@@ -525,7 +525,7 @@ static int check_deleted_roles(struct directory_command *r)
 int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft)
 {
     struct checker k = { .run = r, .as_draft = as_draft };
-    int status = directory_check_no_parent_env_is_deleted(r);
+    int status = directory_check_parents(r);
     r->http_status = 0;
     if (r->disorder)
         return cli_error(EXIT_REFUSED,
@@ -541,7 +541,7 @@ int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft)
         directory_explain_quota_error(r, r->steps.items[i]);
     }
     if (status == EXIT_DONE)
-        status = directory_check_references_still_resolve(r, &k.dependents);
+        status = directory_check_references(r, &k.dependents);
     if (status == EXIT_DONE)
         status = directory_check_quotas(r);
     if (status == EXIT_DONE)
@@ -549,9 +549,9 @@ int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft)
     if (status == EXIT_DONE)
         status = check_deleted_roles(r);
     if (status == EXIT_DONE)
-        directory_warn_if_caller_cannot_undo_plan(r);
+        directory_warn_of_undo_access(r);
     if (status == EXIT_DONE)
-        directory_warn_if_undo_exceeds_size_limit(r);
+        directory_warn_of_undo_size(r);
     VEC_CLOSE(&k.deleted, &cli_heap);
     VEC_CLOSE(&k.dependents.configs, &cli_heap);
     return status;
@@ -574,8 +574,7 @@ static void find_reach_of_each(struct directory_command *r)
 
 /* ---- drafts and rollouts ---- */
 
-const char *directory_check_plan_fits_one_draft_or_rollout(struct directory_command *r,
-                                                           bool as_rollout)
+const char *directory_check_fits_draft(struct directory_command *r, bool as_rollout)
 {
     const char *proposal = as_rollout ? "rollout" : "draft";
     for (size_t i = 0; i < r->changes.n; i++) {
@@ -593,9 +592,9 @@ const char *directory_check_plan_fits_one_draft_or_rollout(struct directory_comm
                         r->changes.n, proposal);
 }
 
-const char *directory_explain_why_plan_cannot_be_draft(struct directory_command *r, bool as_rollout)
+const char *directory_explain_no_draft(struct directory_command *r, bool as_rollout)
 {
-    const char *obstacle = directory_check_plan_fits_one_draft_or_rollout(r, as_rollout);
+    const char *obstacle = directory_check_fits_draft(r, as_rollout);
     const struct jdoc *answer;
     if (obstacle)
         return arena_format(r->arena, "%s: split the change into separate applies", obstacle);
@@ -645,7 +644,7 @@ static int advise(struct directory_command *r)
         (r->steps.n == 1 && dry_run(&plain, r->steps.items[0], "", &answer) == EXIT_DONE))
         return EXIT_DONE;
     const char *demand = draft ? "A guard requires approvals" : "A guard requires a rollout";
-    const char *obstacle = directory_explain_why_plan_cannot_be_draft(r, !draft);
+    const char *obstacle = directory_explain_no_draft(r, !draft);
     if (draft && obstacle && lacks_approvals(r))
         return cli_error(EXIT_REFUSED, "a guard requires approvals, but %s", obstacle);
     r->advice = obstacle ? arena_format(r->arena, "%s, but %s", demand, obstacle)
@@ -706,7 +705,7 @@ static int plan(struct directory_command *r)
         return cli_error(EXIT_USAGE, "--json and --markdown exclude each other");
     struct buf messages;
     buf_open(&messages, &cli_heap);
-    cli_set_buffer_for_copies_of_error_messages(&messages);
+    cli_copy_errors_to(&messages);
     int status = directory_build_plan(r);
     bool prepared = status == EXIT_DONE;
     if (prepared) {
@@ -720,7 +719,7 @@ static int plan(struct directory_command *r)
         find_reach_of_each(r);
         status = advise(r);
     }
-    cli_set_buffer_for_copies_of_error_messages(NULL);
+    cli_copy_errors_to(NULL);
     r->messages = arena_take(r->arena, &messages);
     if (!prepared) {
         directory_print_errors(r);
@@ -753,17 +752,17 @@ int directory_run_validate_command(const struct options *o, struct arena *arena)
     struct buf messages;
     directory_init_command_state(&r, o, arena);
     buf_open(&messages, &cli_heap);
-    cli_set_buffer_for_copies_of_error_messages(&messages);
+    cli_copy_errors_to(&messages);
     int status = directory_load(&r, o->args[0]);
     if (status == EXIT_DONE) {
         /* Without a server connection, every object counts as new. */
         directory_compute_changes(&r);
         directory_warn_of_idle_owns(&r, false);
         directory_validate_changes(&r);
-        directory_validate_plan_against_cluster_limits(&r);
+        directory_check_limits(&r);
         status = directory_exit_status_for_errors(&r);
     }
-    cli_set_buffer_for_copies_of_error_messages(NULL);
+    cli_copy_errors_to(NULL);
     r.messages = arena_take(arena, &messages);
     for (size_t i = 0; i < r.warnings.n; i++)
         cli_error(EXIT_DONE, "warning: %s", r.warnings.items[i]);

@@ -115,7 +115,7 @@ static const struct planned_change *find_oversized(struct directory_command *r,
     return NULL;
 }
 
-void directory_warn_if_undo_exceeds_size_limit(struct directory_command *r)
+void directory_warn_of_undo_size(struct directory_command *r)
 {
     for (size_t i = 0; r->steps.n > 1 && i < r->reaches.n; i++) {
         const struct reach *x = &r->reaches.items[i];

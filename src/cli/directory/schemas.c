@@ -132,9 +132,8 @@ static bool read_covered(struct directory_command *r, struct span name, const st
     return complete;
 }
 
-void directory_warn_if_configs_violate_schema(struct directory_command *r,
-                                              struct managed_object *schema,
-                                              const struct jdoc *dry_run_result)
+void directory_warn_of_schemas(struct directory_command *r, struct managed_object *schema,
+                               const struct jdoc *dry_run_result)
 {
     struct directory_objects stored = { 0 };
     struct span example = SPAN_NONE;

@@ -185,7 +185,7 @@ static bool has_datacenter(const struct migration *m, struct span name)
 
 static void warn_about_source(struct migration *m)
 {
-    const char *warning = import_get_warning_if_consul_acls_hide_data(m->source);
+    const char *warning = import_consul_acl_warning(m->source);
     const struct jdoc *self = import_try_get_from_consul(m->source, "/v1/agent/self");
     struct span name = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
     if (warning)

@@ -160,7 +160,7 @@ static bool reads_everything(const struct jdoc *holder)
 /* Consul silently omits the data that a token may not read. Returns a warning about that, or NULL
  * if the token's policies let it read everything. Also returns NULL if Consul's ACLs are off, which
  * shows as a 401 response to the lookup of the token. */
-const char *import_get_warning_if_consul_acls_hide_data(struct import_session *h)
+const char *import_consul_acl_warning(struct import_session *h)
 {
     struct http_source s = consul_source(h);
     const struct jdoc *token = try_request(&s, "/v1/acl/token/self");
@@ -198,7 +198,7 @@ const char *import_validate_consul_key(struct span key)
 void import_read_consul_kv(struct import_session *h)
 {
     struct http_source s = consul_source(h);
-    const char *warning = h->quiet ? NULL : import_get_warning_if_consul_acls_hide_data(h);
+    const char *warning = h->quiet ? NULL : import_consul_acl_warning(h);
     if (warning)
         cli_error(EXIT_DONE, "warning: %s", warning);
     const struct jdoc *all =

@@ -74,6 +74,6 @@ const struct jdoc *import_try_get_from_consul(struct import_session *h, const ch
  * place of invalid UTF-8, so the key's real name is unknown. */
 const char *import_validate_consul_key(struct span key);
 /* Returns a warning if Consul may hide data from the token, or else NULL. */
-const char *import_get_warning_if_consul_acls_hide_data(struct import_session *h);
+const char *import_consul_acl_warning(struct import_session *h);
 /* Runs `confman import consul URL --to ADDRESS`. */
 int import_migrate_from_consul(struct import_session *source);

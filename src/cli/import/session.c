@@ -113,7 +113,7 @@ void import_add_parsed_json_config(struct import_session *h, struct span environ
 {
     struct buf b;
     buf_open(&b, &cli_heap);
-    bool wrapped = export_json_could_be_mistaken_for_binary(value);
+    bool wrapped = export_json_looks_binary(value);
     buf_text(&b, wrapped ? "{\"$json\":" : "");
     write_value(value, &b);
     buf_text(&b, wrapped ? "}" : "");

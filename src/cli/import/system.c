@@ -453,7 +453,7 @@ static int prepare(struct import_state *m, struct arena *arena)
     return status == EXIT_DONE ? read_credentials(&m->h, arena) : status;
 }
 
-void import_warn_that_partial_option_is_ignored(const struct options *o)
+void import_warn_partial_ignored(const struct options *o)
 {
     if (option_flag(o, "partial"))
         cli_error(EXIT_DONE, "warning: --partial has no effect; an import is always complete");
@@ -462,7 +462,7 @@ void import_warn_that_partial_option_is_ignored(const struct options *o)
 int import_from_external_system(const struct options *o, struct arena *arena)
 {
     struct import_state m = { .o = o, .h = { .o = o, .address = o->args[1] } };
-    import_warn_that_partial_option_is_ignored(o);
+    import_warn_partial_ignored(o);
     int status = prepare(&m, arena);
     if (status != EXIT_DONE)
         return status;

@@ -156,7 +156,7 @@ static void touch_nodes(struct catalog *c, struct catalog_ns *ns, int64_t revisi
         touch_ns(c, ns)->nodes = true;
 }
 
-void catalog_schedule_wakeup_of_queries_on_agent(struct catalog *c, const struct catalog_agent *a)
+void catalog_wake_agent_queries(struct catalog *c, const struct catalog_agent *a)
 {
     touch_nodes(c, a->ns, 0);
     for (size_t i = 0; i < a->instances.n; i++)
@@ -209,7 +209,7 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     catalog_set_instance_address(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
     if (i->service) {
         struct catalog_service *s = i->service;
-        if (!i->hidden && !catalog_instance_has_same_tags_as_neighbor(i))
+        if (!i->hidden && !catalog_has_neighbors_tags(i))
             catalog_invalidate_service_list_hash(c, s);
         catalog_list_remove(&s->by_id, c->alloc, i, catalog_compare_by_id_and_agent);
         catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i,
@@ -347,7 +347,7 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     /* Each service contributes a part to the service list hash. Recomputing a part is costly,
      * because it visits every instance. So invalidate this service's part only if its tags or its
      * visibility may have changed. */
-    if (fresh ? h.hidden || !catalog_instance_has_same_tags_as_neighbor(i)
+    if (fresh ? h.hidden || !catalog_has_neighbors_tags(i)
               : !had_record || !same_tags || h.hidden != was_hidden)
         catalog_invalidate_service_list_hash(c, s);
     if (h.hidden || was_hidden)
@@ -355,7 +355,7 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     if (fresh && a->itself)
         inherit_node_revisions(c, s, a->itself);
     if (fresh)
-        touch_service(c, s, catalog_get_revision_of_host_record_deletion(c, a));
+        touch_service(c, s, catalog_host_deletion_revision(c, a));
 }
 
 /* ---- tombstones ---- */
@@ -384,8 +384,7 @@ struct span catalog_find_newest_tombstone_key(const struct catalog *c,
     return record ? kv_key(record) : SPAN_NONE;
 }
 
-int64_t catalog_get_revision_of_host_record_deletion(const struct catalog *c,
-                                                     const struct catalog_agent *a)
+int64_t catalog_host_deletion_revision(const struct catalog *c, const struct catalog_agent *a)
 {
     struct catalog_key_parts host = { .ns = a->ns->name, .agent = a->text };
     const struct kv_version *record = find_newest_tombstone(c, &host);

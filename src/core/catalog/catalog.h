@@ -284,8 +284,7 @@ bool catalog_is_ready(const struct catalog *c);
 /* Returns the revision at which the host's own record was removed, or 0. That record is removed
  * when the host's maintenance ends or its last check is removed. Either event can change the status
  * of the host's instances. */
-int64_t catalog_get_revision_of_host_record_deletion(const struct catalog *c,
-                                                     const struct catalog_agent *a);
+int64_t catalog_host_deletion_revision(const struct catalog *c, const struct catalog_agent *a);
 
 /* Sets the list of cluster members, in any order. If several share an address, the first is used.
  * Returns true if the members have changed. In that case, catalog_get_blocking_queries_to_wake then
@@ -294,7 +293,7 @@ bool catalog_set_members(struct catalog *c, const struct catalog_member *members
 /* Returns how often the list of cluster members has changed. Members appear as catalog nodes, but
  * changing them raises no revision. A cache must therefore check this count as well as
  * revisions. */
-uint64_t catalog_count_cluster_membership_changes(const struct catalog *c);
+uint64_t catalog_count_member_changes(const struct catalog *c);
 
 /* Identifies query responses that the last catalog_apply_kv_changes may have changed, so that
  * blocking queries on them can be woken. */
@@ -499,8 +498,7 @@ bool catalog_probe_was_reassigned_to_self(const struct catalog *c,
                                           const struct catalog_instance *i);
 /* Call this when an instance's probes have been reassigned to this member. It schedules an early
  * probe for each check that is failing, or whose last probe may have been missed. */
-void catalog_schedule_probes_after_reassignment(struct catalog *c,
-                                                const struct catalog_instance *i);
+void catalog_reschedule_probes(struct catalog *c, const struct catalog_instance *i);
 /* True if any instance has been registered, so that there is probing work to assign. */
 bool catalog_has_registrations(const struct catalog *c);
 
@@ -518,8 +516,8 @@ void catalog_schedule_probe(struct catalog *c, struct catalog_check_timer *t);
  * check returns to its regular schedule instead. */
 void catalog_retry_probe(struct catalog *c, struct catalog_check_timer *t);
 /* True if a probe result must be stored, because it changes the check's status or counters. */
-bool catalog_probe_result_changes_check_state(const struct catalog_instance *i, size_t check_index,
-                                              enum catalog_status status);
+bool catalog_probe_changes_state(const struct catalog_instance *i, size_t check_index,
+                                 enum catalog_status status);
 
 /* True if a check result should be stored only to update the check's output, although its status is
  * unchanged. The output must differ from the stored one, and the rate limits of the check and the
@@ -565,12 +563,11 @@ void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64
 /* True if the instance is allowed to become critical after one member's probe timed out, without
  * confirmation by a second member. Only a limited number of a service's instances are allowed to
  * fail that way (guard.c). If the result is true, this instance counts against that limit. */
-bool catalog_mass_failure_guard_admit_failure(struct catalog_mass_failure_guard *g,
-                                              const struct catalog_instance *i, int64_t now_ms,
-                                              int64_t wall_ms);
+bool catalog_admit_probe_failure(struct catalog_mass_failure_guard *g,
+                                 const struct catalog_instance *i, int64_t now_ms, int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
-bool catalog_may_delay_flapping_instance_recovery(const struct catalog_instance *i);
+bool catalog_may_delay_recovery(const struct catalog_instance *i);
 
 struct span catalog_format_member_id(uint64_t id,
                                      char out[CATALOG_MEMBER_TEXT]); /* in hexadecimal */
@@ -610,7 +607,7 @@ void catalog_visit_provisional_value_history(const struct catalog *c,
  * replaced, merged or dropped, its value stays in a history
  * (catalog_visit_provisional_value_history). The value is discarded once this function has been
  * called `periods` more times. */
-void catalog_expire_provisional_value_history(struct catalog *c, unsigned periods);
+void catalog_expire_history(struct catalog *c, unsigned periods);
 size_t catalog_provisional_value_history_bytes(const struct catalog *c);
 
 /* ---- revisions of responses; they depend only on the replicated state ---- */
@@ -712,9 +709,8 @@ enum err catalog_build_external_registration_txn(const struct catalog_write_cont
  *
  * `service` is the escaped service name. The transaction's first compare requires the instance's
  * own stored record to be unchanged. */
-bool catalog_build_txn_to_remove_duplicate_ids(const struct catalog_write_context *context,
-                                               struct span service, struct span id,
-                                               struct txn *out);
+bool catalog_build_dedup_txn(const struct catalog_write_context *context, struct span service,
+                             struct span id, struct txn *out);
 /* Builds the transaction that reverts the write of `keys` at `revision`. Returns false if one of
  * them has changed since, or if their previous values have been compacted. */
 bool catalog_build_revert_txn(const struct catalog_write_context *context, const struct span *keys,
@@ -772,9 +768,8 @@ enum err catalog_build_move_instance_txn(const struct catalog_write_context *con
                                          struct txn *out) MUST_CHECK;
 /* Builds the transaction that hides an instance from service lookups, because it has been critical
  * for too long. */
-enum err catalog_build_txn_to_hide_critical_instance(const struct catalog_write_context *context,
-                                                     const struct catalog_instance *i,
-                                                     struct txn *out) MUST_CHECK;
+enum err catalog_build_hide_txn(const struct catalog_write_context *context,
+                                const struct catalog_instance *i, struct txn *out) MUST_CHECK;
 
 /* ---- a client's write, independent of the API ---- */
 
@@ -837,9 +832,8 @@ struct catalog_write {
 
 /* True if the write names a service, but its instance ID now belongs to a different service on that
  * host. The instance that the client means no longer exists then. */
-bool catalog_instance_id_is_used_by_other_service(const struct catalog *c,
-                                                  const struct catalog_write *w,
-                                                  struct arena *arena);
+bool catalog_instance_id_is_taken(const struct catalog *c, const struct catalog_write *w,
+                                  struct arena *arena);
 /* Returns the instance that the write refers to, or NULL. For CATALOG_CHECK_REMOVE and
  * CATALOG_CHECK_UPDATE, sets *check_index to the check's index. */
 const struct catalog_instance *
@@ -884,11 +878,11 @@ void catalog_build_txn_to_purge_tombstones(const struct catalog_write_context *c
                                            struct txn *out);
 /* Each namespace stores a hash of its list of services. Adds a write to the transaction for each
  * stored hash that is outdated. */
-void catalog_add_changed_service_list_hashes_to_txn(struct catalog *c, struct txn *out);
+void catalog_add_list_hashes(struct catalog *c, struct txn *out);
 /* Adds writes to the empty transaction `out` so that all members report the same X-Consul-Index
  * again. This member's index can be higher than the others' after it has accepted registry writes
  * without a quorum. Call this periodically. */
-void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct txn *out);
+void catalog_build_index_sync_txn(struct catalog *c, struct txn *out);
 /* Adds a write that raises the X-Consul-Index of all queries on the namespace, except the list of
  * services. `ns` is escaped. The write wakes no blocking query. */
 void catalog_add_blocking_index_bump_to_txn(struct span ns, struct txn *out);

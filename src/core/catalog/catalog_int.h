@@ -31,9 +31,9 @@ enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_p
  * client's request to the commit. The delay is stored in the value's first JSON field, "late_ms" or
  * "check_late_ms". Returns 0 if the value has neither. Sets *rest to the remaining fields and the
  * closing brace. */
-int64_t catalog_parse_provisional_commit_delay_ms(struct span value, struct span *rest);
+int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest);
 /* Compares two values, ignoring "late_ms" and "check_late_ms" in the stored one. */
-bool catalog_values_equal_ignoring_commit_delay(struct span stored, struct span value);
+bool catalog_equal_ignoring_delay(struct span stored, struct span value);
 
 /* The instance-wide fields of a health record. */
 struct catalog_health {
@@ -211,8 +211,7 @@ void catalog_overlay_close(struct catalog *c);
  * lower revision. */
 #define CATALOG_FLOOR_SUFFIX "/floor"
 /* Returns the revision that queries on the service report. The name must already be escaped. */
-int64_t catalog_service_revision_by_escaped_name(const struct catalog_ns *ns,
-                                                 struct span escaped_name);
+int64_t catalog_escaped_service_revision(const struct catalog_ns *ns, struct span escaped_name);
 void catalog_add_service_list_hash_to_txn(const struct catalog_ns *ns, uint64_t hash,
                                           struct txn *out);
 const struct kv_version *catalog_get_key_from_overlay_or_store(const struct catalog *c,
@@ -228,8 +227,8 @@ void catalog_reindex_uncommitted_values(struct catalog *c, const struct kv *kv,
                                         const struct catalog_overlay_entry *list);
 /* Removes the uncommitted values in *list from the overlay. Pass NULL for `kv` if the catalog is
  * empty or about to be closed. */
-void catalog_overlay_remove_uncommitted_values(struct catalog *c, const struct kv *kv,
-                                               struct catalog_overlay_entry **list);
+void catalog_clear_overlay(struct catalog *c, const struct kv *kv,
+                           struct catalog_overlay_entry **list);
 
 /* Sets the address of a host that is identified by a node name. r is the host's own record, or NULL
  * if it has none. */
@@ -250,8 +249,8 @@ void catalog_add_health_checks_to_index(struct catalog *c, struct catalog_instan
                                         const struct catalog_record *r);
 void catalog_unindex_checks(struct catalog *c, struct catalog_instance *i);
 /* True if another instance with the same address and port was created after the revision. */
-bool catalog_has_newer_instance_at_same_address(const struct catalog *c,
-                                                const struct catalog_instance *i, int64_t revision);
+bool catalog_address_is_reused(const struct catalog *c, const struct catalog_instance *i,
+                               int64_t revision);
 void catalog_free_check_and_address_indexes(struct catalog *c);
 void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
                                   const struct catalog_address *address);
@@ -300,7 +299,7 @@ void catalog_add_builtin_consul_service(struct catalog *c, struct catalog_agent 
 void catalog_free_cluster_members(struct catalog *c);
 /* Marks the blocking queries on this host and its services to be woken, without increasing any
  * revision. */
-void catalog_schedule_wakeup_of_queries_on_agent(struct catalog *c, const struct catalog_agent *a);
+void catalog_wake_agent_queries(struct catalog *c, const struct catalog_agent *a);
 
 /* list.c */
 /* Allocates an instance that is not yet in any list. */
@@ -313,7 +312,7 @@ int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
 /* True if the visible instance `i` has the same tags as the previous or next instance of its
  * service. If so, adding or removing `i` cannot change the service's set of tags, and the service
  * list hash need not be recomputed. */
-bool catalog_instance_has_same_tags_as_neighbor(const struct catalog_instance *i);
+bool catalog_has_neighbors_tags(const struct catalog_instance *i);
 typedef int catalog_order(const struct catalog_instance *a, const struct catalog_instance *b);
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                       catalog_order *order);
@@ -328,8 +327,6 @@ void catalog_tags_close(struct catalog *c);
 struct catalog_check *catalog_record_find_check(const struct catalog_record *r, struct span id);
 /* Finds up to `max` other instances on the host of `i` that have this check ID, and returns their
  * number. */
-size_t catalog_find_other_instances_with_check_id(const struct catalog *c,
-                                                  const struct catalog_instance *i,
-                                                  struct span check,
-                                                  const struct catalog_instance **out, size_t max,
-                                                  struct arena *arena);
+size_t catalog_find_check_id_users(const struct catalog *c, const struct catalog_instance *i,
+                                   struct span check, const struct catalog_instance **out,
+                                   size_t max, struct arena *arena);

@@ -239,7 +239,7 @@ TEST(catalog_index_with_a_shadow_is_above_that_of_older_results)
     put(&w, ROOT "web/10.0.0.5/1", "{\"port\":3}");
     EXPECT(catalog_blocking_query_index(w.c, SPAN("default"), SPAN("web"), kv_revision(w.kv)) >
            older);
-    catalog_overlay_remove_uncommitted_values(w.c, w.kv, &list);
+    catalog_clear_overlay(w.c, w.kv, &list);
     EXPECT(teardown(&w));
 }
 

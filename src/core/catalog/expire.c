@@ -119,8 +119,7 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
         else if (should_deregister(context, i, c, postponed_ms))
             return deregister(context, i, out);
     }
-    return hides && !i->hidden ? catalog_build_txn_to_hide_critical_instance(context, i, out)
-                               : ERR_OK;
+    return hides && !i->hidden ? catalog_build_hide_txn(context, i, out) : ERR_OK;
 }
 
 /* ---- tombstones ---- */
@@ -267,7 +266,7 @@ void catalog_add_service_list_hash_to_txn(const struct catalog_ns *ns, uint64_t 
     txn_put(out, arena_take(out->arena, &key), &value);
 }
 
-void catalog_add_changed_service_list_hashes_to_txn(struct catalog *c, struct txn *out)
+void catalog_add_list_hashes(struct catalog *c, struct txn *out)
 {
     struct tree_path path;
     for (; c->stale.n; c->stale.n--) {

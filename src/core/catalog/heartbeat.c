@@ -144,7 +144,7 @@ static void set_probe_timer(struct catalog *c, struct catalog_check_timer *t,
         catalog_schedule_probe(c, t);
 }
 
-void catalog_schedule_probes_after_reassignment(struct catalog *c, const struct catalog_instance *i)
+void catalog_reschedule_probes(struct catalog *c, const struct catalog_instance *i)
 {
     for (struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (t->active && (catalog_get_check_status(i, t->at) == CATALOG_CRITICAL || i->open ||

@@ -108,7 +108,7 @@ static uint32_t lower_bound(const struct catalog_list *l, const struct catalog_i
     return low;
 }
 
-bool catalog_instance_has_same_tags_as_neighbor(const struct catalog_instance *i)
+bool catalog_has_neighbors_tags(const struct catalog_instance *i)
 {
     const struct catalog_list *l = &i->service->instances;
     uint32_t at = lower_bound(l, i, catalog_compare_by_agent);

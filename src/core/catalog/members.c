@@ -80,10 +80,10 @@ static void touch_members(struct catalog *c)
 {
     for (size_t i = 0; i < c->n_members; i++)
         if (c->members[i].agent)
-            catalog_schedule_wakeup_of_queries_on_agent(c, c->members[i].agent);
+            catalog_wake_agent_queries(c, c->members[i].agent);
 }
 
-uint64_t catalog_count_cluster_membership_changes(const struct catalog *c)
+uint64_t catalog_count_member_changes(const struct catalog *c)
 {
     return c->member_changes;
 }

@@ -96,7 +96,7 @@ void catalog_overlay_close(struct catalog *c)
 {
     CHECK(!c->overlay.shadows.root && !c->overlay.retired.n);
     CHECK(!c->overlay.marks.n);
-    catalog_expire_provisional_value_history(c, 0);
+    catalog_expire_history(c, 0);
     map_close(&c->overlay.marks);
     close_floors(c);
     VEC_CLOSE(&c->overlay.retired, c->alloc);
@@ -335,7 +335,7 @@ static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
 {
     if (span_equal(service, ALL_SERVICES))
         return in->newest;
-    return service.len ? catalog_service_revision_by_escaped_name(in, service) : in->floor;
+    return service.len ? catalog_escaped_service_revision(in, service) : in->floor;
 }
 
 void catalog_add_blocking_index_bump_to_txn(struct span ns, struct txn *out)
@@ -352,7 +352,7 @@ int64_t catalog_min_blocking_query_revision(const struct catalog *c, struct span
     return in ? in->floor : 0;
 }
 
-void catalog_build_txn_to_sync_blocking_query_indexes(struct catalog *c, struct txn *out)
+void catalog_build_index_sync_txn(struct catalog *c, struct txn *out)
 {
     const struct catalog_ns *lagging = NULL;
     if (!c->overlay.floors.n)
@@ -423,7 +423,7 @@ static void move_to_history(struct catalog *c, struct kv_version *v)
     tree_insert(&c->overlay.history, &key, &h->node);
 }
 
-void catalog_expire_provisional_value_history(struct catalog *c, unsigned periods)
+void catalog_expire_history(struct catalog *c, unsigned periods)
 {
     VEC(struct history_entry *) expired = { 0 };
     struct tree_path path;
@@ -510,8 +510,8 @@ void catalog_reindex_uncommitted_values(struct catalog *c, const struct kv *kv,
     c->overlay.retired.n = 0;
 }
 
-void catalog_overlay_remove_uncommitted_values(struct catalog *c, const struct kv *kv,
-                                               struct catalog_overlay_entry **list)
+void catalog_clear_overlay(struct catalog *c, const struct kv *kv,
+                           struct catalog_overlay_entry **list)
 {
     while (*list) {
         struct catalog_overlay_entry *s = *list;

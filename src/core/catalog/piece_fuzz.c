@@ -17,9 +17,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     catalog_remote_region_mirror_open(&m, &heap);
     arena_open(&arena, &heap);
     CHECK(catalog_parse_exported_service_key(SPAN(CATALOG_PIECES "eu/default/web/0"), &p));
-    catalog_mirror_apply_change_from_remote_region(&m, &p, SPAN_NONE, piece, 5, &arena);
-    catalog_mirror_apply_change_from_remote_region(&m, &p, piece, piece, 6, &arena);
-    catalog_mirror_apply_change_from_remote_region(&m, &p, piece, SPAN_NONE, 9, &arena);
+    catalog_mirror_apply_change(&m, &p, SPAN_NONE, piece, 5, &arena);
+    catalog_mirror_apply_change(&m, &p, piece, piece, 6, &arena);
+    catalog_mirror_apply_change(&m, &p, piece, SPAN_NONE, 9, &arena);
     CHECK(!catalog_find_service(m.catalog, p.ns, p.service));
     catalog_remote_region_mirror_close(&m);
     arena_close(&arena);

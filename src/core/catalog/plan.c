@@ -100,7 +100,7 @@ static struct span encode_draft(const struct catalog_write_context *x, const str
 
 static bool stored_equals(const struct kv_version *was, struct span now)
 {
-    return was && catalog_values_equal_ignoring_commit_delay(kv_value(was), now);
+    return was && catalog_equal_ignoring_delay(kv_value(was), now);
 }
 
 /* Adds puts of the instance's record and health key to the transaction, if their values differ from
@@ -394,8 +394,8 @@ enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context
     return e == ERR_OK ? save(context, &d, out) : e;
 }
 
-bool catalog_build_txn_to_remove_duplicate_ids(const struct catalog_write_context *context,
-                                               struct span service, struct span id, struct txn *out)
+bool catalog_build_dedup_txn(const struct catalog_write_context *context, struct span service,
+                             struct span id, struct txn *out)
 {
     const struct catalog_instance *i = catalog_find_instance_by_key(
         context->catalog, &(struct catalog_key_parts){ context->ns, service, context->agent, id });
@@ -411,8 +411,8 @@ bool catalog_build_txn_to_remove_duplicate_ids(const struct catalog_write_contex
     catalog_read_instance_record(i, context->arena, &r);
     for (size_t k = 0; k < r.n_checks && !out->n_ops; k++) {
         struct previous_owners others;
-        others.n = catalog_find_other_instances_with_check_id(
-            context->catalog, i, r.checks[k].id, others.items, CATALOG_CHECKS_MAX, context->arena);
+        others.n = catalog_find_check_id_users(context->catalog, i, r.checks[k].id, others.items,
+                                               CATALOG_CHECKS_MAX, context->arena);
         e = remove_adopted_checks(context, &others, &r, out);
     }
     /* Give up if the transaction depends on a provisional value. Such a key is compared with the
@@ -680,8 +680,7 @@ enum err catalog_build_probe_result_txn(const struct catalog_write_context *cont
     found.output = catalog_truncate_check_output(context, r->output);
     bool fails = r->status == CATALOG_CRITICAL, was_out = c->status == CATALOG_CRITICAL;
     int64_t alive = d.h.alive ? d.h.alive : catalog_instance_mod_revision(i);
-    if (d.h.hidden && was_out && !fails &&
-        catalog_has_newer_instance_at_same_address(context->catalog, i, alive)) {
+    if (d.h.hidden && was_out && !fails && catalog_address_is_reused(context->catalog, i, alive)) {
         /* A probe of this hidden instance has succeeded, but a newer instance has since registered
          * the same address. It must be the newer instance that answered. So deregister the old
          * instance instead of reviving it. */
@@ -700,9 +699,8 @@ enum err catalog_build_probe_result_txn(const struct catalog_write_context *cont
     return e;
 }
 
-enum err catalog_build_txn_to_hide_critical_instance(const struct catalog_write_context *context,
-                                                     const struct catalog_instance *i,
-                                                     struct txn *out)
+enum err catalog_build_hide_txn(const struct catalog_write_context *context,
+                                const struct catalog_instance *i, struct txn *out)
 {
     struct draft d;
     *out = (struct txn){ .arena = context->arena };

@@ -220,10 +220,10 @@ TEST(catalog_hides_until_a_sign_of_life)
     struct fixture w;
     setup(&w);
     EXPECT(add(&w, "web", "1", "a"));
-    EXPECT(commit(&w, catalog_build_txn_to_hide_critical_instance(&w.x, get(&w, "1"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_hide_txn(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(!catalog_find_service(w.c, SPAN("default"), SPAN("web")) && get(&w, "1"));
     EXPECT(update_check(&w, "a", CATALOG_CRITICAL) && !get(&w, "1")->hidden);
-    EXPECT(commit(&w, catalog_build_txn_to_hide_critical_instance(&w.x, get(&w, "1"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_hide_txn(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(add(&w, "web", "1", "a") && !get(&w, "1")->hidden);
     EXPECT(teardown(&w));
 }
@@ -238,8 +238,7 @@ TEST(catalog_hidden_instance_goes_when_its_address_has_a_new_owner)
         EXPECT(add(&w, "web", "1", "a") && add(&w, "same-process", "2", ""));
         EXPECT(commit(&w, catalog_build_probe_result_txn(&w.x, &good, &w.plan)));
         EXPECT(commit(&w, catalog_build_probe_result_txn(&w.x, &bad, &w.plan)));
-        EXPECT(
-            commit(&w, catalog_build_txn_to_hide_critical_instance(&w.x, get(&w, "1"), &w.plan)));
+        EXPECT(commit(&w, catalog_build_hide_txn(&w.x, get(&w, "1"), &w.plan)));
         EXPECT(!taken_over || add(&w, "shop", "3", ""));
         EXPECT(commit(&w, catalog_build_probe_result_txn(&w.x, &good, &w.plan)));
         EXPECT(taken_over ? !get(&w, "1") : !get(&w, "1")->hidden);
@@ -309,7 +308,7 @@ TEST(catalog_refuses_what_is_too_much)
 static struct span update_list_hash(struct fixture *w)
 {
     struct txn t = { .arena = &w->arena };
-    catalog_add_changed_service_list_hashes_to_txn(w->c, &t);
+    catalog_add_list_hashes(w->c, &t);
     struct span value = t.n_ops ? t.ops[0].put.value : SPAN_NONE;
     w->plan = t;
     (void)commit(w, ERR_OK);

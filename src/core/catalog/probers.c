@@ -119,8 +119,8 @@ bool catalog_probe_was_reassigned_to_self(const struct catalog *c, const struct 
     return i->record && owner(&c->probers, i) == c->self && owner(&c->before, i) != c->self;
 }
 
-bool catalog_probe_result_changes_check_state(const struct catalog_instance *i, size_t check_index,
-                                              enum catalog_status status)
+bool catalog_probe_changes_state(const struct catalog_instance *i, size_t check_index,
+                                 enum catalog_status status)
 {
     return catalog_get_check_status(i, check_index) != status || i->open >> check_index & 1 ||
            (i->hidden && status != CATALOG_CRITICAL);

@@ -197,15 +197,15 @@ TEST(catalog_guard_lets_a_fifth_go)
     struct catalog_mass_failure_guard *g = catalog_mass_failure_guard_open(&w.heap);
     int out = 0;
     for (uint32_t i = 0; i < 20; i++)
-        out += catalog_mass_failure_guard_admit_failure(g, s->instances.items[i], 1000, 9000000);
+        out += catalog_admit_probe_failure(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
     /* The limit is reached, but instance 0 is one of the four that the guard allowed to fail above.
      * It may therefore fail again. */
-    EXPECT(catalog_mass_failure_guard_admit_failure(g, s->instances.items[0], 50000, 9000000));
+    EXPECT(catalog_admit_probe_failure(g, s->instances.items[0], 50000, 9000000));
     catalog_mass_failure_guard_tick(g, 110000);
-    EXPECT(!catalog_mass_failure_guard_admit_failure(g, s->instances.items[10], 110000, 9000000));
+    EXPECT(!catalog_admit_probe_failure(g, s->instances.items[10], 110000, 9000000));
     catalog_mass_failure_guard_tick(g, 170001); /* a minute without timeouts */
-    EXPECT(catalog_mass_failure_guard_admit_failure(g, s->instances.items[10], 170001, 9000000));
+    EXPECT(catalog_admit_probe_failure(g, s->instances.items[10], 170001, 9000000));
     catalog_mass_failure_guard_close(g);
     EXPECT(teardown(&w));
     /* One instance may be marked as failed, unless it is the service's only instance. */
@@ -215,8 +215,7 @@ TEST(catalog_guard_lets_a_fifth_go)
         g = catalog_mass_failure_guard_open(&w.heap);
         out = 0;
         for (int i = 0; i < n; i++)
-            out +=
-                catalog_mass_failure_guard_admit_failure(g, s->instances.items[i], 1000, 9000000);
+            out += catalog_admit_probe_failure(g, s->instances.items[i], 1000, 9000000);
         EXPECT(out == (n > 1));
         catalog_mass_failure_guard_close(g);
         EXPECT(teardown(&w));

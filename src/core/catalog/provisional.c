@@ -12,14 +12,13 @@ static int compare(const void *key, const struct tree_node *node)
 
 static const struct tree_type groups = { .compare = compare };
 
-bool provisional_writes_op_is_last_writer_wins(enum catalog_op op)
+bool provisional_is_last_writer_wins(enum catalog_op op)
 {
     return op == CATALOG_REGISTER || op == CATALOG_DEREGISTER || op == CATALOG_MAINTAIN;
 }
 
-struct span provisional_writes_build_store_key_for_op(enum catalog_op op,
-                                                      const struct catalog_key_parts *key_parts,
-                                                      struct arena *arena)
+struct span provisional_build_op_key(enum catalog_op op, const struct catalog_key_parts *key_parts,
+                                     struct arena *arena)
 {
     const char *prefix = op == CATALOG_MAINTAIN       ? CATALOG_MAINTENANCES
                          : op == CATALOG_CHECK_UPDATE ? CATALOG_HEALTH
@@ -28,7 +27,7 @@ struct span provisional_writes_build_store_key_for_op(enum catalog_op op,
                                             key_parts->agent, key_parts->id, arena);
 }
 
-int64_t provisional_writes_get_committed_key_revision(const struct provisional *p, struct span key)
+int64_t provisional_committed_revision(const struct provisional *p, struct span key)
 {
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     return v ? v->mod_revision : 0;
@@ -42,8 +41,7 @@ static struct span name_of(struct provisional *p, const struct catalog_key_parts
 }
 
 struct provisional_instance_writes *
-provisional_writes_find_for_instance(struct provisional *p,
-                                     const struct catalog_key_parts *key_parts)
+provisional_find_for_instance(struct provisional *p, const struct catalog_key_parts *key_parts)
 {
     if (!p->groups.root)
         return NULL;
@@ -63,18 +61,18 @@ static struct provisional_instance_writes *open_group(struct provisional *p,
     return g;
 }
 
-void provisional_writes_apply_to_catalog_instance(struct provisional *p,
-                                                  struct provisional_instance_writes *writes)
+void provisional_apply_to_instance(struct provisional *p,
+                                   struct provisional_instance_writes *writes)
 {
     struct span name = span_of(writes->name, writes->size);
     if (writes->entries.n) {
         writes->stale = !p->now.kv;
         if (p->now.kv)
-            provisional_writes_replay_onto_catalog(p, writes, false);
+            provisional_replay_onto_catalog(p, writes, false);
         return;
     }
     CHECK(p->stats.groups > 0);
-    catalog_overlay_remove_uncommitted_values(p->catalog, p->now.kv, &writes->shadows);
+    catalog_clear_overlay(p->catalog, p->now.kv, &writes->shadows);
     tree_remove(&p->groups, &name);
     VEC_CLOSE(&writes->entries, p->alloc);
     mem_free(p->alloc, writes, sizeof(*writes) + writes->size);
@@ -83,8 +81,8 @@ void provisional_writes_apply_to_catalog_instance(struct provisional *p,
 
 /* ---- entries ---- */
 
-void provisional_writes_remove_write(struct provisional *p,
-                                     struct provisional_instance_writes *writes, size_t index)
+void provisional_remove_write(struct provisional *p, struct provisional_instance_writes *writes,
+                              size_t index)
 {
     CHECK(index < writes->entries.n);
     struct provisional_entry *e = writes->entries.items[index];
@@ -241,7 +239,7 @@ static void supersede(struct provisional *p, struct provisional_instance_writes 
             needless = keeps_registration = false;
         if (old->verdict ? needless || e->op == CATALOG_REGISTER
                          : needless && may_replace(p, old, e) && !creates_check(g, old))
-            provisional_writes_remove_write(p, g, at);
+            provisional_remove_write(p, g, at);
     }
 }
 
@@ -268,19 +266,19 @@ static bool is_known(struct provisional *p, struct provisional_instance_writes *
             continue;
         if (!e->estimated || head->estimated)
             return true;
-        provisional_writes_remove_write(p, g, i);
+        provisional_remove_write(p, g, i);
         break;
     }
     return false;
 }
 
-enum err provisional_writes_add_encoded_write(struct provisional *p, struct provisional_entry head,
-                                              struct span body)
+enum err provisional_add_encoded_write(struct provisional *p, struct provisional_entry head,
+                                       struct span body)
 {
     struct provisional_write b;
     if (!provisional_write_decode(body, &p->scratch, &b))
         return ERR_CORRUPT;
-    struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, &b.place);
+    struct provisional_instance_writes *g = provisional_find_for_instance(p, &b.place);
     if (is_full(p, g, head.verdict))
         return ERR_JOURNAL_FULL;
     if (g && is_known(p, g, &head))
@@ -311,7 +309,7 @@ enum err provisional_writes_add_encoded_write(struct provisional *p, struct prov
     g->entries.items[at] = e;
     for (size_t younger = 0; younger < g->entries.n; younger++)
         supersede(p, g, g->entries.n - 1 - younger);
-    provisional_writes_apply_to_catalog_instance(p, g);
+    provisional_apply_to_instance(p, g);
     return ERR_OK;
 }
 
@@ -322,9 +320,9 @@ static enum err add(struct provisional *p, struct provisional_entry head,
     buf_open(&body, p->alloc);
     provisional_write_encode(b, &body);
     head.id = prng_next(&p->prng);
-    head.seen = provisional_writes_get_committed_key_revision(
-        p, provisional_writes_build_store_key_for_op(b->write.op, &b->place, &p->scratch));
-    enum err e = provisional_writes_add_encoded_write(p, head, buf_all(&body));
+    head.seen = provisional_committed_revision(
+        p, provisional_build_op_key(b->write.op, &b->place, &p->scratch));
+    enum err e = provisional_add_encoded_write(p, head, buf_all(&body));
     buf_close(&body);
     return e == ERR_CORRUPT ? ERR_BAD_REQUEST : e;
 }
@@ -339,7 +337,7 @@ static enum err add(struct provisional *p, struct provisional_entry head,
 static int64_t time_after_close_copies(struct provisional *p, const struct catalog_key_parts *at,
                                        int64_t arrived_ms)
 {
-    const struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, at);
+    const struct provisional_instance_writes *g = provisional_find_for_instance(p, at);
     int64_t ms = arrived_ms;
     for (size_t i = 0; g && i < g->entries.n; i++) {
         const struct provisional_entry *e = g->entries.items[i];
@@ -350,8 +348,8 @@ static int64_t time_after_close_copies(struct provisional *p, const struct catal
     return ms;
 }
 
-enum err provisional_writes_add_write(struct provisional *p, const struct catalog_write *w,
-                                      const struct provisional_origin *o)
+enum err provisional_add_write(struct provisional *p, const struct catalog_write *w,
+                               const struct provisional_origin *o)
 {
     struct provisional_write b = { .write = *w,
                                    .place = catalog_get_store_key_parts_for_write(p->catalog, w,
@@ -374,16 +372,16 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
     return add(p, head, &b);
 }
 
-bool provisional_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w)
+bool provisional_exist_for_instance(struct provisional *p, const struct catalog_write *w)
 {
     struct catalog_key_parts at = catalog_get_store_key_parts_for_write(p->catalog, w, &p->scratch);
-    return provisional_writes_find_for_instance(p, &at) != NULL;
+    return provisional_find_for_instance(p, &at) != NULL;
 }
 
-void provisional_writes_mark_instance_alive(struct provisional *p,
-                                            const struct catalog_key_parts *key_parts)
+void provisional_mark_instance_alive(struct provisional *p,
+                                     const struct catalog_key_parts *key_parts)
 {
-    struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, key_parts);
+    struct provisional_instance_writes *g = provisional_find_for_instance(p, key_parts);
     if (g)
         g->alive_ms = p->now.clock_ms;
 }
@@ -397,11 +395,10 @@ static struct catalog_key_parts place_of(const struct catalog_instance *i)
                                        catalog_instance_id(i) };
 }
 
-void provisional_writes_record_instance_heartbeat(struct provisional *p,
-                                                  const struct catalog_instance *i)
+void provisional_record_heartbeat(struct provisional *p, const struct catalog_instance *i)
 {
     struct catalog_key_parts at = place_of(i);
-    struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, &at);
+    struct provisional_instance_writes *g = provisional_find_for_instance(p, &at);
     if (!g)
         return;
     g->alive_ms = p->now.clock_ms;
@@ -410,7 +407,7 @@ void provisional_writes_record_instance_heartbeat(struct provisional *p,
     for (size_t k = g->entries.n; k-- > 0;)
         if (g->entries.items[k]->verdict &&
             provisional_write_decode_from_entry(p, g->entries.items[k]).write.on)
-            provisional_writes_remove_write(p, g, k);
+            provisional_remove_write(p, g, k);
 }
 
 static bool is_last_healthy(const struct catalog_instance *i)
@@ -432,8 +429,8 @@ static const struct provisional_entry *find_verdict(const struct provisional_ins
     return NULL;
 }
 
-void provisional_writes_record_probe_result(struct provisional *p, const struct catalog_instance *i,
-                                            const struct catalog_probe_report *report, bool trusted)
+void provisional_record_probe_result(struct provisional *p, const struct catalog_instance *i,
+                                     const struct catalog_probe_report *report, bool trusted)
 {
     struct catalog_record r;
     size_t at;
@@ -445,7 +442,7 @@ void provisional_writes_record_probe_result(struct provisional *p, const struct 
                                               .status = report->status,
                                               .text = report->output,
                                               .on = report->look } };
-    struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, &b.place);
+    struct provisional_instance_writes *g = provisional_find_for_instance(p, &b.place);
     const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
     struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
     /* When an instance's heartbeat is overdue, its port is probed (report->look). An open port does
@@ -453,7 +450,7 @@ void provisional_writes_record_probe_result(struct provisional *p, const struct 
     bool open_port = report->look && report->status != CATALOG_CRITICAL;
     if (open_port || report->status == c->status) {
         if (old && (open_port || old->failures))
-            provisional_writes_remove_write(p, g, at);
+            provisional_remove_write(p, g, at);
         return;
     }
     if (report->status == CATALOG_CRITICAL) {
@@ -468,7 +465,7 @@ void provisional_writes_record_probe_result(struct provisional *p, const struct 
 
 /* ---- all groups ---- */
 
-void provisional_writes_make_visible_in_catalog(struct provisional *p, bool has_leader)
+void provisional_show_in_catalog(struct provisional *p, bool has_leader)
 {
     VEC(struct provisional_instance_writes *) stale = { 0 };
     struct tree_path path;
@@ -477,14 +474,14 @@ void provisional_writes_make_visible_in_catalog(struct provisional *p, bool has_
          (g = (struct provisional_instance_writes *)tree_path_next(&path));) {
         for (size_t k = g->entries.n; has_leader && k-- > 0;)
             if (g->entries.items[k]->verdict)
-                provisional_writes_remove_write(p, g, k);
+                provisional_remove_write(p, g, k);
         if (!has_leader)
             g->waiting_ms = PROVISIONAL_NEVER;
         if (g->stale)
             VEC_PUSH(&stale, p->alloc, g);
     }
     for (size_t i = 0; i < stale.n; i++) {
-        provisional_writes_apply_to_catalog_instance(p, stale.items[i]);
+        provisional_apply_to_instance(p, stale.items[i]);
         arena_reset(&p->scratch);
     }
     VEC_CLOSE(&stale, p->alloc);
@@ -493,11 +490,11 @@ void provisional_writes_make_visible_in_catalog(struct provisional *p, bool has_
 static void drop_shadows(struct tree_node *node, void *context)
 {
     struct provisional_instance_writes *g = (struct provisional_instance_writes *)node;
-    catalog_overlay_remove_uncommitted_values(context, NULL, &g->shadows);
+    catalog_clear_overlay(context, NULL, &g->shadows);
     g->stale = true;
 }
 
-void provisional_writes_prepare_for_catalog_rebuild(struct provisional *p)
+void provisional_prepare_rebuild(struct provisional *p)
 {
     tree_walk(&p->groups, drop_shadows, p->catalog);
     map_close(&p->arrivals);
@@ -507,7 +504,7 @@ void provisional_writes_prepare_for_catalog_rebuild(struct provisional *p)
 
 /* ---- open and close ---- */
 
-struct provisional *provisional_writes_open(struct catalog *c, uint64_t random)
+struct provisional *provisional_open(struct catalog *c, uint64_t random)
 {
     struct provisional *p = mem_zero(c->alloc, sizeof(*p));
     p->catalog = c;
@@ -520,15 +517,15 @@ struct provisional *provisional_writes_open(struct catalog *c, uint64_t random)
     return p;
 }
 
-void provisional_writes_close(struct provisional *p)
+void provisional_close(struct provisional *p)
 {
     p->now.kv = NULL;
     while (p->groups.root) {
         struct provisional_instance_writes *g =
             (struct provisional_instance_writes *)p->groups.root;
         while (g->entries.n)
-            provisional_writes_remove_write(p, g, g->entries.n - 1);
-        provisional_writes_apply_to_catalog_instance(p, g);
+            provisional_remove_write(p, g, g->entries.n - 1);
+        provisional_apply_to_instance(p, g);
     }
     map_close(&p->arrivals);
     VEC_CLOSE(&p->merged, p->alloc);
@@ -537,18 +534,18 @@ void provisional_writes_close(struct provisional *p)
     mem_free(p->alloc, p, sizeof(*p));
 }
 
-void provisional_writes_set_store_and_clocks(struct provisional *p, struct provisional_context now)
+void provisional_set_store_and_clocks(struct provisional *p, struct provisional_context now)
 {
     p->now = now;
     arena_reset(&p->scratch);
 }
 
-void provisional_writes_set_local_member_index(struct provisional *p, uint8_t position)
+void provisional_set_member_index(struct provisional *p, uint8_t position)
 {
     p->catalog->overlay.place = position;
 }
 
-const struct provisional_stats *provisional_writes_get_stats(const struct provisional *p)
+const struct provisional_stats *provisional_get_stats(const struct provisional *p)
 {
     return &p->stats;
 }

@@ -36,12 +36,12 @@ struct provisional_context {
 };
 
 /* The returned object must be closed before the catalog. */
-struct provisional *provisional_writes_open(struct catalog *c, uint64_t random_seed);
-void provisional_writes_close(struct provisional *p);
+struct provisional *provisional_open(struct catalog *c, uint64_t random_seed);
+void provisional_close(struct provisional *p);
 /* Sets the store and the clocks. Call it before any other function. */
-void provisional_writes_set_store_and_clocks(struct provisional *p, struct provisional_context now);
+void provisional_set_store_and_clocks(struct provisional *p, struct provisional_context now);
 /* Sets this member's 1-based position in the member list. */
-void provisional_writes_set_local_member_index(struct provisional *p, uint8_t position);
+void provisional_set_member_index(struct provisional *p, uint8_t position);
 
 struct provisional_stats {
     /* Count and size of the client writes; local probe results are not included. */
@@ -51,7 +51,7 @@ struct provisional_stats {
     /* Number of times that an instance's provisional writes have been merged into the store. */
     uint64_t merges;
 };
-const struct provisional_stats *provisional_writes_get_stats(const struct provisional *p);
+const struct provisional_stats *provisional_get_stats(const struct provisional *p);
 
 /* ---- accepting writes ---- */
 
@@ -71,27 +71,25 @@ struct provisional_origin {
     struct span credential; /* identifies the author's credential; empty if there is none */
 };
 /* Adds a client write. Returns ERR_JOURNAL_FULL if a limit is reached. */
-enum err provisional_writes_add_write(struct provisional *p, const struct catalog_write *w,
-                                      const struct provisional_origin *o) MUST_CHECK;
+enum err provisional_add_write(struct provisional *p, const struct catalog_write *w,
+                               const struct provisional_origin *o) MUST_CHECK;
 /* True if the instance that this write refers to already has provisional writes pending. */
-bool provisional_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w);
+bool provisional_exist_for_instance(struct provisional *p, const struct catalog_write *w);
 /* Records that a client's new write is waiting for the instance's earlier provisional writes to be
  * committed. Those writes may themselves be waiting for a heartbeat that proves that the instance
  * is alive. The new write is proof enough, so they can be committed now. */
-void provisional_writes_mark_instance_alive(struct provisional *p,
-                                            const struct catalog_key_parts *key_parts);
+void provisional_mark_instance_alive(struct provisional *p,
+                                     const struct catalog_key_parts *key_parts);
 /* Records that the instance sent a heartbeat or passed a check. Does not update the catalog's
  * index. */
-void provisional_writes_record_instance_heartbeat(struct provisional *p,
-                                                  const struct catalog_instance *i);
+void provisional_record_heartbeat(struct provisional *p, const struct catalog_instance *i);
 /* Records the result of a probe that ran while this member had no leader. Such a result, called a
  * verdict, is visible only on this member and is never stored, copied or merged.
  *
  * A failure changes the check's status only if the previous probe failed too and `trusted` is set.
  * Pass false for `trusted` if the failure was probably caused by this member's own network. */
-void provisional_writes_record_probe_result(struct provisional *p, const struct catalog_instance *i,
-                                            const struct catalog_probe_report *report,
-                                            bool trusted);
+void provisional_record_probe_result(struct provisional *p, const struct catalog_instance *i,
+                                     const struct catalog_probe_report *report, bool trusted);
 
 /* ---- tracking the committed state ---- */
 
@@ -100,28 +98,26 @@ void provisional_writes_record_probe_result(struct provisional *p, const struct 
  *
  * If this member accepted one of the committed writes, appends that write's age to
  * `write_ages_out`. The caller sends these ages to the other members. */
-void provisional_writes_on_kv_changes_committed(struct provisional *p,
-                                                const struct kv_change *changes, size_t n,
-                                                bool just_committed, struct buf *write_ages_out);
-void provisional_writes_prepare_for_catalog_rebuild(
-    struct provisional *p); /* call after catalog_begin_rebuild */
+void provisional_on_commit(struct provisional *p, const struct kv_change *changes, size_t n,
+                           bool just_committed, struct buf *write_ages_out);
+void provisional_prepare_rebuild(struct provisional *p); /* call after catalog_begin_rebuild */
 /* Updates the catalog to show the writes that were accepted without a quorum and are not committed
  * yet. If `has_leader` is set, drops the health check results that this member has recorded only
  * locally. */
-void provisional_writes_make_visible_in_catalog(struct provisional *p, bool has_leader);
+void provisional_show_in_catalog(struct provisional *p, bool has_leader);
 
 /* ---- encoding of entries, for the journal and for other members ---- */
 
 /* Encodes the provisional writes whose sequence number exceeds `after_sequence`, up to about
  * max_bytes. Returns the value of `after_sequence` for the next call. */
-uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t after_sequence,
-                                           size_t max_bytes, struct buf *out);
+uint64_t provisional_encode_pending(const struct provisional *p, uint64_t after_sequence,
+                                    size_t max_bytes, struct buf *out);
 /* Decodes a list of writes that were accepted without a quorum, and adds those that this member
  * lacks. Each encoded write carries its age. `since_ms` is the time since the list was encoded, and
  * is added to that age. Set `estimated` if `since_ms` was measured with a wall clock. On
  * ERR_CORRUPT or ERR_JOURNAL_FULL, the writes before the error are kept. */
-enum err provisional_writes_decode_and_add_pending(struct provisional *p, struct span in,
-                                                   int64_t since_ms, bool estimated) MUST_CHECK;
+enum err provisional_decode_pending(struct provisional *p, struct span in, int64_t since_ms,
+                                    bool estimated) MUST_CHECK;
 
 /* ---- when each committed client write was accepted ---- */
 
@@ -129,39 +125,36 @@ enum err provisional_writes_decode_and_add_pending(struct provisional *p, struct
  * this write against writes that were accepted without a quorum. Call this once the write has
  * committed, or has turned out to change nothing. If `write_ages_out` is not NULL, appends to it a
  * report that tells the other members how long ago the write was accepted. */
-void provisional_writes_record_committed_write_time(struct provisional *p, enum catalog_op op,
-                                                    const struct catalog_key_parts *key_parts,
-                                                    int64_t accepted_ms,
-                                                    struct buf *write_ages_out);
+void provisional_record_commit_time(struct provisional *p, enum catalog_op op,
+                                    const struct catalog_key_parts *key_parts, int64_t accepted_ms,
+                                    struct buf *write_ages_out);
 /* Records the time at which a client's update of a TTL check was accepted. */
-void provisional_writes_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
-                                               const struct catalog_key_parts *key_parts,
-                                               int64_t accepted_ms, struct buf *write_ages_out);
+void provisional_record_ttl_time(struct provisional *p, const struct catalog_write *w,
+                                 const struct catalog_key_parts *key_parts, int64_t accepted_ms,
+                                 struct buf *write_ages_out);
 /* Records when the client write `w` was accepted, so that a merge can tell whether `w` came after a
  * provisional write and cancels it. This is for a write that defines health checks, replaces all of
  * the instance's checks, or replaces its maintenance mode. w->record may be NULL. */
-void provisional_writes_record_health_check_edit_time(struct provisional *p,
-                                                      const struct catalog_write *w,
-                                                      const struct catalog_key_parts *key_parts,
-                                                      int64_t accepted_ms);
+void provisional_record_check_time(struct provisional *p, const struct catalog_write *w,
+                                   const struct catalog_key_parts *key_parts, int64_t accepted_ms);
 /* Selects all provisional writes that exist now for the next merge. Call it before requesting the
  * merge's read index.
  *
  * The merge authorizes each write again, and must see every revocation that came before the write.
  * Only a read index that is requested after the write guarantees that. */
-void provisional_writes_select_all_for_next_merge(struct provisional *p);
+void provisional_select_all(struct provisional *p);
 /* Starts merging the next batch of provisional writes. If one of them conflicts with a committed
  * write, the write that was accepted later wins. So this appends a request to `peer_request` that
  * asks how long ago those committed writes were accepted. The caller sends it to the other
  * members. */
-void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *peer_request);
-void provisional_writes_encode_write_age_reply(const struct provisional *p, struct span request,
-                                               struct buf *out);
-/* Handles another member's reply to the request from provisional_writes_begin_merge_batch. The
+void provisional_begin_merge_batch(struct provisional *p, struct buf *peer_request);
+void provisional_encode_age_reply(const struct provisional *p, struct span request,
+                                  struct buf *out);
+/* Handles another member's reply to the request from provisional_begin_merge_batch. The
  * reply says how long ago the committed writes that conflict with our provisional writes were
  * accepted. `response_age_ms` is the time since the member computed the reply. */
-void provisional_writes_record_ages_reported_by_peer(struct provisional *p, struct span response,
-                                                     int64_t response_age_ms);
+void provisional_record_peer_ages(struct provisional *p, struct span response,
+                                  int64_t response_age_ms);
 
 /* ---- merging ---- */
 
@@ -188,10 +181,10 @@ struct provisional_authorizer {
 };
 /* Builds the transaction that merges the next instance's provisional writes in the current batch.
  * Returns false if the batch is finished. */
-bool provisional_writes_build_next_merge_txn(struct provisional *p,
-                                             const struct provisional_authorizer *authorizer,
-                                             struct arena *arena, struct provisional_merge *out);
+bool provisional_build_next_merge_txn(struct provisional *p,
+                                      const struct provisional_authorizer *authorizer,
+                                      struct arena *arena, struct provisional_merge *out);
 /* Forgets an instance's writes that were accepted without a quorum, up to `up_to_sequence`. Call it
  * once the transaction that commits them was applied, or turned out to be empty. */
-void provisional_writes_remove_committed(struct provisional *p, struct span instance_key,
-                                         uint64_t up_to_sequence);
+void provisional_remove_committed(struct provisional *p, struct span instance_key,
+                                  uint64_t up_to_sequence);

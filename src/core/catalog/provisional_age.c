@@ -35,8 +35,8 @@ static void note_arrival(struct provisional *p, uint64_t id, struct provisional_
         map_set(&p->arrivals, id, (void *)((uintptr_t)(a.at_ms + BIAS) << 1 | a.exact));
 }
 
-struct provisional_write_time
-provisional_writes_get_acceptance_time(struct provisional *p, struct span key, int64_t revision)
+struct provisional_write_time provisional_get_acceptance_time(struct provisional *p,
+                                                              struct span key, int64_t revision)
 {
     enum { ESTIMATE_ERROR_MS = 500 };
     struct provisional_write_time a = get_arrival(p, version_id(key, revision));
@@ -46,7 +46,7 @@ provisional_writes_get_acceptance_time(struct provisional *p, struct span key, i
     /* Editing a check rewrites the instance's record, but does not count as a new registration. So
      * skip such edits, and use the timestamp of the last registration. */
     if (span_starts(key, SPAN(CATALOG_SERVICES)))
-        v = provisional_writes_find_last_registration_version(p, v);
+        v = provisional_last_registration(p, v);
     /* The estimate `a` is based on when this member applied the write. A follower can apply it so
      * late that the client has already sent its next write, and the two would appear in the wrong
      * order. So prefer the timestamp stored in the write, if it is earlier. But if it is earlier by
@@ -71,7 +71,7 @@ static void record_update_time(struct provisional *p, const struct provisional_e
     size_t index;
     if (i && i == catalog_find_instance_by_check_id(p->catalog, i->agent, b.write.check_id, &index,
                                                     &p->scratch))
-        provisional_writes_record_ttl_update_time(p, &b.write, &b.place, e->accepted_ms, NULL);
+        provisional_record_ttl_time(p, &b.write, &b.place, e->accepted_ms, NULL);
 }
 
 void provisional_write_mark_committed(struct provisional *p, const struct provisional_entry *e)
@@ -132,10 +132,8 @@ bool provisional_health_status_is_superseded(const struct provisional *p,
     return differs;
 }
 
-void provisional_writes_record_health_check_edit_time(struct provisional *p,
-                                                      const struct catalog_write *w,
-                                                      const struct catalog_key_parts *key_parts,
-                                                      int64_t accepted_ms)
+void provisional_record_check_time(struct provisional *p, const struct catalog_write *w,
+                                   const struct catalog_key_parts *key_parts, int64_t accepted_ms)
 {
     struct provisional_write_time a = { accepted_ms, true };
     if (w->op == CATALOG_CHECK_ADD)
@@ -176,10 +174,8 @@ static size_t list_overrides(const struct provisional_write *b, bool registered,
     return n;
 }
 
-bool provisional_health_check_write_is_superseded(const struct provisional *p,
-                                                  const struct provisional_entry *e,
-                                                  const struct provisional_write *b,
-                                                  bool registered)
+bool provisional_check_is_superseded(const struct provisional *p, const struct provisional_entry *e,
+                                     const struct provisional_write *b, bool registered)
 {
     uint64_t ids[2];
     for (size_t i = list_overrides(b, registered, ids); i-- > 0;)
@@ -188,10 +184,8 @@ bool provisional_health_check_write_is_superseded(const struct provisional *p,
     return false;
 }
 
-bool provisional_write_predates_check_definition(const struct provisional *p,
-                                                 const struct provisional_entry *e,
-                                                 const struct catalog_key_parts *at,
-                                                 struct span check)
+bool provisional_predates_check(const struct provisional *p, const struct provisional_entry *e,
+                                const struct catalog_key_parts *at, struct span check)
 {
     return get_arrival(p, event_id(at, check, CHECK_DEFINED)).at_ms > e->accepted_ms;
 }
@@ -229,22 +223,22 @@ static void write_age(const struct provisional *p, uint64_t id, struct buf *out)
     buf_u8(out, a.exact);
 }
 
-void provisional_writes_record_committed_write_time(struct provisional *p, enum catalog_op op,
-                                                    const struct catalog_key_parts *key_parts,
-                                                    int64_t accepted_ms, struct buf *write_ages_out)
+void provisional_record_commit_time(struct provisional *p, enum catalog_op op,
+                                    const struct catalog_key_parts *key_parts, int64_t accepted_ms,
+                                    struct buf *write_ages_out)
 {
-    if (!provisional_writes_op_is_last_writer_wins(op))
+    if (!provisional_is_last_writer_wins(op))
         return;
-    struct span key = provisional_writes_build_store_key_for_op(op, key_parts, &p->scratch);
-    uint64_t id = version_id(key, provisional_writes_get_committed_key_revision(p, key));
+    struct span key = provisional_build_op_key(op, key_parts, &p->scratch);
+    uint64_t id = version_id(key, provisional_committed_revision(p, key));
     note_arrival(p, id, (struct provisional_write_time){ accepted_ms, true });
     if (write_ages_out)
         write_age(p, id, write_ages_out);
 }
 
-void provisional_writes_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
-                                               const struct catalog_key_parts *key_parts,
-                                               int64_t accepted_ms, struct buf *write_ages_out)
+void provisional_record_ttl_time(struct provisional *p, const struct catalog_write *w,
+                                 const struct catalog_key_parts *key_parts, int64_t accepted_ms,
+                                 struct buf *write_ages_out)
 {
     uint64_t id = event_id(key_parts, w->check_id, (int)w->status);
     note_arrival(p, id, (struct provisional_write_time){ accepted_ms, true });
@@ -255,8 +249,8 @@ void provisional_writes_record_ttl_update_time(struct provisional *p, const stru
 static void request_age(struct provisional *p, enum catalog_op op,
                         const struct catalog_key_parts *at, struct buf *out)
 {
-    struct span key = provisional_writes_build_store_key_for_op(op, at, &p->scratch);
-    buf_u64(out, version_id(key, provisional_writes_get_committed_key_revision(p, key)));
+    struct span key = provisional_build_op_key(op, at, &p->scratch);
+    buf_u64(out, version_id(key, provisional_committed_revision(p, key)));
 }
 
 /* Finds the committed checks that the registration `b` omits, and so would remove. For each,
@@ -265,8 +259,7 @@ static void request_age(struct provisional *p, enum catalog_op op,
 static void request_ages_of_omitted_checks(struct provisional *p, const struct provisional_write *b,
                                            struct buf *out)
 {
-    struct span key =
-        provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
+    struct span key = provisional_build_op_key(CATALOG_REGISTER, &b->place, &p->scratch);
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     struct catalog_record r;
     if (!v || !catalog_decode_record(kv_value(v), &p->scratch, &r))
@@ -276,7 +269,7 @@ static void request_ages_of_omitted_checks(struct provisional *p, const struct p
             buf_u64(out, event_id(&b->place, r.checks[k].id, CHECK_DEFINED));
 }
 
-void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *peer_request)
+void provisional_begin_merge_batch(struct provisional *p, struct buf *peer_request)
 {
     const size_t batch_bytes = PROVISIONAL_ROUND_MAX * sizeof(uint64_t) * 3;
     struct tree_path path;
@@ -285,7 +278,7 @@ void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *pee
     tree_path_open(&p->groups, &path);
     for (struct provisional_instance_writes *g;
          (g = (struct provisional_instance_writes *)tree_path_next(&path));) {
-        if (!provisional_writes_are_ready_to_merge(p, g))
+        if (!provisional_are_ready_to_merge(p, g))
             continue;
         buf_sized(&p->round, span_of(g->name, g->size));
         g->changed = false;
@@ -305,8 +298,7 @@ void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *pee
                 buf_u64(peer_request, ids[k]);
             struct span gone = catalog_find_newest_tombstone_key(p->catalog, &b.place);
             if (i == 0 && gone.len)
-                buf_u64(peer_request,
-                        version_id(gone, provisional_writes_get_committed_key_revision(p, gone)));
+                buf_u64(peer_request, version_id(gone, provisional_committed_revision(p, gone)));
         }
         arena_reset(&p->scratch);
         if (peer_request->len >= batch_bytes)
@@ -314,15 +306,15 @@ void provisional_writes_begin_merge_batch(struct provisional *p, struct buf *pee
     }
 }
 
-void provisional_writes_encode_write_age_reply(const struct provisional *p, struct span question,
-                                               struct buf *out)
+void provisional_encode_age_reply(const struct provisional *p, struct span question,
+                                  struct buf *out)
 {
     for (uint64_t id; span_u64(&question, &id);)
         write_age(p, id, out);
 }
 
-void provisional_writes_record_ages_reported_by_peer(struct provisional *p, struct span answer,
-                                                     int64_t response_age_ms)
+void provisional_record_peer_ages(struct provisional *p, struct span answer,
+                                  int64_t response_age_ms)
 {
     struct decoder t = { .rest = answer };
     while (t.rest.len) {
@@ -356,9 +348,8 @@ static bool stores_record(struct provisional *p, const struct kv_version *v,
     return same;
 }
 
-bool instance_versions_differ_only_in_health_checks(struct provisional *p,
-                                                    const struct kv_version *before,
-                                                    const struct kv_version *v)
+bool instance_only_checks_differ(struct provisional *p, const struct kv_version *before,
+                                 const struct kv_version *v)
 {
     struct catalog_record r;
     return before && !span_starts(kv_value(v), SPAN(CATALOG_LATE)) &&
@@ -392,9 +383,8 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
         struct provisional_write b = provisional_write_decode_from_entry(p, e);
-        if (!provisional_writes_op_is_last_writer_wins(e->op) ||
-            !span_equal(provisional_writes_build_store_key_for_op(e->op, &b.place, &p->scratch),
-                        kv_key(v)))
+        if (!provisional_is_last_writer_wins(e->op) ||
+            !span_equal(provisional_build_op_key(e->op, &b.place, &p->scratch), kv_key(v)))
             continue;
         if (done != SIZE_MAX)
             e->seen = v->mod_revision;
@@ -409,7 +399,7 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
         own->seen = v->mod_revision;
         return;
     }
-    provisional_writes_remove_write(p, g, done);
+    provisional_remove_write(p, g, done);
     p->stats.merges++;
 }
 
@@ -421,10 +411,9 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
 static void rebase_check_updates(struct provisional *p, struct provisional_instance_writes *g,
                                  const struct kv_version *v, const struct catalog_key_parts *at)
 {
-    struct span health =
-        provisional_writes_build_store_key_for_op(CATALOG_CHECK_UPDATE, at, &p->scratch);
+    struct span health = provisional_build_op_key(CATALOG_CHECK_UPDATE, at, &p->scratch);
     bool own = false;
-    if (v->tombstone || provisional_writes_get_committed_key_revision(p, health) != v->mod_revision)
+    if (v->tombstone || provisional_committed_revision(p, health) != v->mod_revision)
         return;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
@@ -439,11 +428,10 @@ static void on_new_version(struct provisional *p, struct provisional_instance_wr
 {
     struct span key = kv_key(c->now), rest;
     uint64_t old = version_id(key, c->replaced ? c->replaced->mod_revision : 0);
-    int64_t late_ms = catalog_parse_provisional_commit_delay_ms(kv_value(c->now), &rest);
+    int64_t late_ms = catalog_parse_commit_delay_ms(kv_value(c->now), &rest);
     struct provisional_write_time a = { fresh ? p->now.clock_ms - late_ms : PROVISIONAL_NEVER,
                                         false };
-    bool edits_checks =
-        is_record && instance_versions_differ_only_in_health_checks(p, c->replaced, c->now);
+    bool edits_checks = is_record && instance_only_checks_differ(p, c->replaced, c->now);
     if (edits_checks)
         a = get_arrival(p, old);
     map_remove(&p->arrivals, old);
@@ -458,16 +446,15 @@ static void on_new_version(struct provisional *p, struct provisional_instance_wr
         write_age(p, version_id(key, c->now->mod_revision), ages);
 }
 
-void provisional_writes_on_kv_changes_committed(struct provisional *p,
-                                                const struct kv_change *changes, size_t n,
-                                                bool fresh, struct buf *write_ages_out)
+void provisional_on_commit(struct provisional *p, const struct kv_change *changes, size_t n,
+                           bool fresh, struct buf *write_ages_out)
 {
     for (size_t i = 0; i < n; i++) {
         struct catalog_key_parts at;
         enum catalog_key_kind kind = catalog_classify_key(kv_key(changes[i].now), &at);
         if (kind == CATALOG_KEY_KINDS)
             continue;
-        struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, &at);
+        struct provisional_instance_writes *g = provisional_find_for_instance(p, &at);
         if (g && p->now.kv)
             rebase_check_updates(p, g, changes[i].now, &at);
         if (kind != CATALOG_KEY_HEALTH)
@@ -475,12 +462,11 @@ void provisional_writes_on_kv_changes_committed(struct provisional *p,
         if (kind == CATALOG_KEY_RECORD && p->now.kv)
             forget_events(p, changes[i].replaced, &at);
         if (kind == CATALOG_KEY_RECORD && changes[i].now->tombstone)
-            map_remove(&p->arrivals, version_id(provisional_writes_build_store_key_for_op(
-                                                    CATALOG_MAINTAIN, &at, &p->scratch),
-                                                0));
+            map_remove(&p->arrivals,
+                       version_id(provisional_build_op_key(CATALOG_MAINTAIN, &at, &p->scratch), 0));
         if (g) {
             g->changed = true;
-            provisional_writes_apply_to_catalog_instance(p, g);
+            provisional_apply_to_instance(p, g);
         }
         arena_reset(&p->scratch);
     }

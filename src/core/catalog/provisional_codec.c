@@ -102,8 +102,8 @@ struct provisional_write provisional_write_decode_from_entry(struct provisional 
     return b;
 }
 
-uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t after_sequence,
-                                           size_t max_bytes, struct buf *out)
+uint64_t provisional_encode_pending(const struct provisional *p, uint64_t after_sequence,
+                                    size_t max_bytes, struct buf *out)
 {
     const struct provisional_entry *e = NULL;
     for (const struct provisional_entry *x = p->last; x && x->number > after_sequence;
@@ -120,8 +120,8 @@ uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t
     return e ? e->number - 1 : p->stats.newest;
 }
 
-enum err provisional_writes_decode_and_add_pending(struct provisional *p, struct span in,
-                                                   int64_t since_ms, bool estimated)
+enum err provisional_decode_pending(struct provisional *p, struct span in, int64_t since_ms,
+                                    bool estimated)
 {
     /* If a write is copied from another member, we know only roughly when it was accepted. This
      * margin is added to the possible error (uncertainty_ms). It covers rounding, and the case that
@@ -140,7 +140,7 @@ enum err provisional_writes_decode_and_add_pending(struct provisional *p, struct
             return ERR_CORRUPT;
         head.accepted_ms = p->now.clock_ms - since_ms - (int64_t)age;
         head.uncertainty_ms = estimated ? 0 : since_ms + JITTER_MS;
-        e = provisional_writes_add_encoded_write(p, head, body);
+        e = provisional_add_encoded_write(p, head, body);
         arena_reset(&p->scratch);
     }
     return e;

@@ -30,21 +30,20 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     buf_open(&saved, &heap);
     struct kv *kv = kv_open(&heap);
     struct catalog *c = catalog_open(&heap);
-    struct provisional *p = provisional_writes_open(c, 1);
-    provisional_writes_set_store_and_clocks(p,
-                                            (struct provisional_context){ kv, 1000, 1000, 1000 });
-    enum err e = provisional_writes_decode_and_add_pending(p, span_of(data, size), 0, false);
+    struct provisional *p = provisional_open(c, 1);
+    provisional_set_store_and_clocks(p, (struct provisional_context){ kv, 1000, 1000, 1000 });
+    enum err e = provisional_decode_pending(p, span_of(data, size), 0, false);
     CHECK(e == ERR_OK || e == ERR_CORRUPT || e == ERR_JOURNAL_FULL);
-    provisional_writes_encode_pending(p, 0, SIZE_MAX, &saved);
-    CHECK(provisional_writes_decode_and_add_pending(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
-    provisional_writes_record_ages_reported_by_peer(p, span_of(data, size), 0);
-    provisional_writes_encode_write_age_reply(p, span_of(data, size), &saved);
+    provisional_encode_pending(p, 0, SIZE_MAX, &saved);
+    CHECK(provisional_decode_pending(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
+    provisional_record_peer_ages(p, span_of(data, size), 0);
+    provisional_encode_age_reply(p, span_of(data, size), &saved);
     buf_reset(&saved);
-    provisional_writes_select_all_for_next_merge(p);
-    provisional_writes_begin_merge_batch(p, &saved);
-    while (provisional_writes_build_next_merge_txn(p, &authorizer, &arena, &m))
-        provisional_writes_remove_committed(p, m.group, m.newest);
-    provisional_writes_close(p);
+    provisional_select_all(p);
+    provisional_begin_merge_batch(p, &saved);
+    while (provisional_build_next_merge_txn(p, &authorizer, &arena, &m))
+        provisional_remove_committed(p, m.group, m.newest);
+    provisional_close(p);
     catalog_close(c);
     kv_close(kv);
     buf_close(&saved);

@@ -13,12 +13,11 @@ int64_t provisional_write_accepted_at_unix_ms(const struct provisional *p,
 int64_t catalog_get_write_accept_time_unix_ms(const struct kv_version *v)
 {
     struct span rest;
-    return kv_updated_ms(v) - catalog_parse_provisional_commit_delay_ms(kv_value(v), &rest);
+    return kv_updated_ms(v) - catalog_parse_commit_delay_ms(kv_value(v), &rest);
 }
 
-bool provisional_write_predates_committed_version(const struct provisional *p,
-                                                  const struct kv_version *v,
-                                                  const struct provisional_entry *e)
+bool provisional_predates_version(const struct provisional *p, const struct kv_version *v,
+                                  const struct provisional_entry *e)
 {
     return catalog_get_write_accept_time_unix_ms(v) > provisional_write_accepted_at_unix_ms(p, e);
 }
@@ -30,12 +29,12 @@ static const struct kv_version *previous_version(const struct provisional *p,
     return kv_get(p->now.kv, kv_key(v), v->mod_revision - 1);
 }
 
-const struct kv_version *
-provisional_writes_find_last_registration_version(struct provisional *p, const struct kv_version *v)
+const struct kv_version *provisional_last_registration(struct provisional *p,
+                                                       const struct kv_version *v)
 {
     for (int n = 0; n < HISTORY_MAX; n++) {
         const struct kv_version *before = previous_version(p, v);
-        if (!instance_versions_differ_only_in_health_checks(p, before, v))
+        if (!instance_only_checks_differ(p, before, v))
             break;
         v = before;
     }
@@ -50,14 +49,12 @@ static bool lists_check(const struct provisional_edit *x, struct span check_id)
     return false;
 }
 
-bool provisional_history_has_health_check_edit(const struct provisional_history *h,
-                                               struct span check_id)
+bool provisional_has_check_edit(const struct provisional_history *h, struct span check_id)
 {
     return lists_check(h->edits, check_id);
 }
 
-bool provisional_history_has_health_check_removal(const struct provisional_history *h,
-                                                  struct span check_id)
+bool provisional_has_check_removal(const struct provisional_history *h, struct span check_id)
 {
     return lists_check(h->removals, check_id);
 }
@@ -90,8 +87,7 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
 {
     for (size_t k = 0; k < a->n_checks; k++) {
         const struct catalog_check *c = &a->checks[k], *other = catalog_record_find_check(b, c->id);
-        if (provisional_history_has_health_check_edit(h, c->id) ||
-            (other && is_same_definition(p, *c, *other)))
+        if (provisional_has_check_edit(h, c->id) || (other && is_same_definition(p, *c, *other)))
             continue;
         struct provisional_edit *edit = ARENA_NEW(&p->scratch, struct provisional_edit);
         *edit = (struct provisional_edit){ c->id, h->edits };
@@ -121,12 +117,11 @@ static void note_removals(struct provisional *p, const struct catalog_record *ol
 static const struct kv_version *committed(struct provisional *p, enum catalog_op op,
                                           const struct catalog_key_parts *at)
 {
-    return kv_get(p->now.kv, provisional_writes_build_store_key_for_op(op, at, &p->scratch), 0);
+    return kv_get(p->now.kv, provisional_build_op_key(op, at, &p->scratch), 0);
 }
 
-struct catalog_key_parts
-provisional_writes_find_committed_instance_key(struct provisional *p,
-                                               struct catalog_key_parts key_parts)
+struct catalog_key_parts provisional_find_instance_key(struct provisional *p,
+                                                       struct catalog_key_parts key_parts)
 {
     const struct catalog_agent *a =
         catalog_find_agent_in_escaped_ns(p->catalog, key_parts.ns, key_parts.agent);
@@ -156,12 +151,11 @@ static bool is_deregistration(const struct provisional_entry *e, const struct ca
     return at->id.len || before->address.len || (e->op == CATALOG_MAINTAIN && !before->n_checks);
 }
 
-struct provisional_history
-provisional_writes_read_newer_committed_changes(struct provisional *p,
-                                                const struct provisional_entry *e,
-                                                const struct catalog_key_parts *key_parts)
+struct provisional_history provisional_read_newer_changes(struct provisional *p,
+                                                          const struct provisional_entry *e,
+                                                          const struct catalog_key_parts *key_parts)
 {
-    struct catalog_key_parts now = provisional_writes_find_committed_instance_key(p, *key_parts);
+    struct catalog_key_parts now = provisional_find_instance_key(p, *key_parts);
     const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;
     const struct kv_version *own = committed(p, CATALOG_REGISTER, key_parts);
     const struct kv_version *health = committed(p, CATALOG_CHECK_UPDATE, &now);
@@ -185,10 +179,9 @@ provisional_writes_read_newer_committed_changes(struct provisional *p,
          * registration, stop at the first write that changed more than health checks. `e` has
          * already been compared with that write, and has won. So that write and all earlier ones
          * count as older than `e`, whatever their timestamps. */
-        if (e->op == CATALOG_REGISTER &&
-            !instance_versions_differ_only_in_health_checks(p, before, v))
+        if (e->op == CATALOG_REGISTER && !instance_only_checks_differ(p, before, v))
             break;
-        if (!provisional_write_predates_committed_version(p, v, e))
+        if (!provisional_predates_version(p, v, e))
             continue;
         struct catalog_record old = read_or_empty(p, before), next = read_or_empty(p, v);
         if (catalog_is_tombstone(kv_value(v)) && is_deregistration(e, key_parts, &old))

@@ -118,27 +118,25 @@ struct provisional {
 
 /* provisional.c */
 struct provisional_instance_writes *
-provisional_writes_find_for_instance(struct provisional *p,
-                                     const struct catalog_key_parts *key_parts);
+provisional_find_for_instance(struct provisional *p, const struct catalog_key_parts *key_parts);
 /* Adds a provisional write, with its metadata from `head` and a copy of its encoded form `body`. */
-enum err provisional_writes_add_encoded_write(struct provisional *p, struct provisional_entry head,
-                                              struct span body) MUST_CHECK;
-void provisional_writes_remove_write(struct provisional *p,
-                                     struct provisional_instance_writes *writes, size_t index);
+enum err provisional_add_encoded_write(struct provisional *p, struct provisional_entry head,
+                                       struct span body) MUST_CHECK;
+void provisional_remove_write(struct provisional *p, struct provisional_instance_writes *writes,
+                              size_t index);
 /* Updates the catalog to show one instance's writes that were accepted without a quorum. Frees
  * `writes` if it is empty. */
-void provisional_writes_apply_to_catalog_instance(struct provisional *p,
-                                                  struct provisional_instance_writes *writes);
+void provisional_apply_to_instance(struct provisional *p,
+                                   struct provisional_instance_writes *writes);
 /* Returns the store key that an operation writes, and on which it may conflict with a committed
  * write. */
-struct span provisional_writes_build_store_key_for_op(enum catalog_op op,
-                                                      const struct catalog_key_parts *key_parts,
-                                                      struct arena *arena);
+struct span provisional_build_op_key(enum catalog_op op, const struct catalog_key_parts *key_parts,
+                                     struct arena *arena);
 /* Returns the key's committed revision, or 0 if the key is absent. */
-int64_t provisional_writes_get_committed_key_revision(const struct provisional *p, struct span key);
+int64_t provisional_committed_revision(const struct provisional *p, struct span key);
 /* True for operations whose conflicts are resolved by last-writer-wins. The other operations are
  * partial edits, which are applied on top of the instance's current record. */
-bool provisional_writes_op_is_last_writer_wins(enum catalog_op op);
+bool provisional_is_last_writer_wins(enum catalog_op op);
 uint32_t provisional_compute_hash_of_check_id(struct span id);
 /* True if the provisional write `e` defines a certain health check, either in a registration or by
  * adding the check. `check` is the hash of the check's ID. */
@@ -158,8 +156,8 @@ struct provisional_write_time {
     int64_t at_ms;
     bool exact; /* true if the member that accepted the write gave this time; false if estimated */
 };
-struct provisional_write_time
-provisional_writes_get_acceptance_time(struct provisional *p, struct span key, int64_t revision);
+struct provisional_write_time provisional_get_acceptance_time(struct provisional *p,
+                                                              struct span key, int64_t revision);
 /* Remembers that the provisional write `e` is committed. Other members may hold copies of `e`, and
  * they query us before they merge them. Our reply then tells them not to commit `e` a second
  * time. */
@@ -172,21 +170,16 @@ bool provisional_health_status_is_superseded(const struct provisional *p,
                                              const struct provisional_write *b);
 /* True if the provisional write `e` is obsolete, because a later write has defined or replaced the
  * same check or maintenance setting. */
-bool provisional_health_check_write_is_superseded(const struct provisional *p,
-                                                  const struct provisional_entry *e,
-                                                  const struct provisional_write *b,
-                                                  bool registered);
+bool provisional_check_is_superseded(const struct provisional *p, const struct provisional_entry *e,
+                                     const struct provisional_write *b, bool registered);
 /* True if a client's definition of `check` arrived after the provisional write `e` was accepted.
  * The definition counts even if it changed nothing in the store. */
-bool provisional_write_predates_check_definition(const struct provisional *p,
-                                                 const struct provisional_entry *e,
-                                                 const struct catalog_key_parts *at,
-                                                 struct span check);
+bool provisional_predates_check(const struct provisional *p, const struct provisional_entry *e,
+                                const struct catalog_key_parts *at, struct span check);
 /* True if version `v` of an instance's record differs from the previous version, `before`, only in
  * its health checks. `before` may be NULL. */
-bool instance_versions_differ_only_in_health_checks(struct provisional *p,
-                                                    const struct kv_version *before,
-                                                    const struct kv_version *v);
+bool instance_only_checks_differ(struct provisional *p, const struct kv_version *before,
+                                 const struct kv_version *v);
 
 /* provisional_history.c */
 struct provisional_edit {
@@ -205,26 +198,22 @@ struct provisional_history {
      * Used only if the provisional write is itself a status update. */
     bool health_changed;
 };
+/* Reads the committed changes that are newer than a provisional write. */
 struct provisional_history
-provisional_writes_read_newer_committed_changes(struct provisional *p,
-                                                const struct provisional_entry *e,
-                                                const struct catalog_key_parts *key_parts);
+provisional_read_newer_changes(struct provisional *p, const struct provisional_entry *e,
+                               const struct catalog_key_parts *key_parts);
 /* Returns `key_parts` with its service name replaced by the one that the instance has in the
  * committed store. The names differ if the same instance ID was registered again under another
  * service. */
-struct catalog_key_parts
-provisional_writes_find_committed_instance_key(struct provisional *p,
-                                               struct catalog_key_parts key_parts);
-bool provisional_history_has_health_check_edit(const struct provisional_history *h,
-                                               struct span check_id);
-bool provisional_history_has_health_check_removal(const struct provisional_history *h,
-                                                  struct span check_id);
+struct catalog_key_parts provisional_find_instance_key(struct provisional *p,
+                                                       struct catalog_key_parts key_parts);
+bool provisional_has_check_edit(const struct provisional_history *h, struct span check_id);
+bool provisional_has_check_removal(const struct provisional_history *h, struct span check_id);
 /* Searches the history of an instance's record backward from version `v`, skipping the versions
  * that only edited health checks. Returns the newest version that changed anything else, which can
  * be `v` itself. */
-const struct kv_version *
-provisional_writes_find_last_registration_version(struct provisional *p,
-                                                  const struct kv_version *v);
+const struct kv_version *provisional_last_registration(struct provisional *p,
+                                                       const struct kv_version *v);
 int64_t provisional_write_accepted_at_unix_ms(const struct provisional *p,
                                               const struct provisional_entry *e);
 /* Returns when the write of this version was accepted, by the proposing member's clock. */
@@ -232,17 +221,16 @@ int64_t catalog_get_write_accept_time_unix_ms(const struct kv_version *v);
 /* True if the committed version `v` has a later timestamp than the provisional write `e`. The
  * timestamps come from the wall clocks of two members, so clock skew can make the result wrong. Use
  * this only as a fallback, when it is unknown how long ago the write of `v` was accepted. */
-bool provisional_write_predates_committed_version(const struct provisional *p,
-                                                  const struct kv_version *v,
-                                                  const struct provisional_entry *e);
+bool provisional_predates_version(const struct provisional *p, const struct kv_version *v,
+                                  const struct provisional_entry *e);
 
 /* Applies one instance's provisional writes on top of the committed catalog, in memory. If
  * `only_winning_writes` is set, skips those that lose a conflict with a committed write. */
-void provisional_writes_replay_onto_catalog(struct provisional *p,
-                                            struct provisional_instance_writes *writes,
-                                            bool only_winning_writes);
+void provisional_replay_onto_catalog(struct provisional *p,
+                                     struct provisional_instance_writes *writes,
+                                     bool only_winning_writes);
 /* True if the instance's writes that were accepted without a quorum can be committed or dropped
  * now. False while they wait for a heartbeat or a passing check to show that the instance is still
  * alive. */
-bool provisional_writes_are_ready_to_merge(const struct provisional *p,
-                                           const struct provisional_instance_writes *writes);
+bool provisional_are_ready_to_merge(const struct provisional *p,
+                                    const struct provisional_instance_writes *writes);

@@ -18,8 +18,8 @@ static bool was_written_later(struct provisional *p, struct span key,
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     if (!v)
         return false;
-    int64_t at_ms = provisional_writes_get_acceptance_time(p, key, v->mod_revision).at_ms;
-    return at_ms == PROVISIONAL_NEVER ? provisional_write_predates_committed_version(p, v, e)
+    int64_t at_ms = provisional_get_acceptance_time(p, key, v->mod_revision).at_ms;
+    return at_ms == PROVISIONAL_NEVER ? provisional_predates_version(p, v, e)
                                       : at_ms > e->accepted_ms;
 }
 
@@ -32,9 +32,8 @@ static bool has_only_later_check_edits(struct provisional *p, struct span key,
 {
     if (e->op != CATALOG_REGISTER)
         return false;
-    const struct kv_version *v =
-        provisional_writes_find_last_registration_version(p, kv_get(p->now.kv, key, 0));
-    return v->mod_revision <= e->seen || !provisional_write_predates_committed_version(p, v, e);
+    const struct kv_version *v = provisional_last_registration(p, kv_get(p->now.kv, key, 0));
+    return v->mod_revision <= e->seen || !provisional_predates_version(p, v, e);
 }
 
 /* Returns the time of the instance's last heartbeat, passed check or client write. */
@@ -75,8 +74,8 @@ static enum provisional_fate compete(struct provisional *p,
                                      const struct provisional_instance_writes *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
 {
-    int64_t revision = provisional_writes_get_committed_key_revision(p, key);
-    struct provisional_write_time a = provisional_writes_get_acceptance_time(p, key, revision);
+    int64_t revision = provisional_committed_revision(p, key);
+    struct provisional_write_time a = provisional_get_acceptance_time(p, key, revision);
     bool unchanged = revision == e->seen;
     bool recent = !e->estimated && p->now.clock_ms - e->accepted_ms < CATALOG_TOMBSTONE_MS;
     *sure = a.at_ms > e->accepted_ms && (a.exact || !unchanged);
@@ -122,23 +121,22 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
 {
     if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
         return false;
-    if (provisional_health_check_write_is_superseded(p, e, b, registered))
+    if (provisional_check_is_superseded(p, e, b, registered))
         return true;
-    struct provisional_history h = provisional_writes_read_newer_committed_changes(p, e, &b->place);
-    struct span record =
-        provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
+    struct provisional_history h = provisional_read_newer_changes(p, e, &b->place);
+    struct span record = provisional_build_op_key(CATALOG_REGISTER, &b->place, &p->scratch);
     if (e->op == CATALOG_MAINTAIN)
         return h.deregistered && was_written_later(p, record, e);
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
-        return h.deregistered || provisional_history_has_health_check_edit(&h, id);
+        return h.deregistered || provisional_has_check_edit(&h, id);
     /* Drop a provisional status update if its health check has since been removed or redefined. To
      * detect that, look at the history of the instance's registration. The stored check results
      * would not show it, because redefining a check resets its status without writing those
      * results. */
-    bool removed = h.deregistered || provisional_history_has_health_check_removal(&h, id);
+    bool removed = h.deregistered || provisional_has_check_removal(&h, id);
     if ((removed && !registered) ||
-        (provisional_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
+        (provisional_has_check_edit(&h, id) && follows_lost_definition(g, e)))
         return true;
     const struct catalog_check *c = catalog_record_find_check(&h.record, id);
     return h.health_changed && c && c->since_ms > provisional_write_accepted_at_unix_ms(p, e);
@@ -150,7 +148,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
 static bool is_within_ttl(struct provisional *p, const struct provisional_instance_writes *g,
                           const struct provisional_entry *e, const struct provisional_write *b)
 {
-    struct provisional_history h = provisional_writes_read_newer_committed_changes(p, e, &b->place);
+    struct provisional_history h = provisional_read_newer_changes(p, e, &b->place);
     const struct catalog_check *c = catalog_record_find_check(&h.record, b->write.check_id);
     for (size_t i = 0; g->entries.items[i] != e; i++) {
         if (g->entries.items[i]->op != CATALOG_CHECK_ADD)
@@ -171,7 +169,7 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
 static bool survives_registration(struct provisional *p, const struct provisional_entry *e,
                                   const struct provisional_write *b)
 {
-    struct provisional_history h = provisional_writes_read_newer_committed_changes(p, e, &b->place);
+    struct provisional_history h = provisional_read_newer_changes(p, e, &b->place);
     const struct catalog_check *c = catalog_record_find_check(&h.record, b->write.check_id);
     return c && (b->write.status == c->initial || b->write.status == CATALOG_CRITICAL);
 }
@@ -189,15 +187,14 @@ static bool is_stale_update(struct provisional *p, const struct provisional_inst
 {
     if (e->op != CATALOG_CHECK_UPDATE)
         return false;
-    struct span key = provisional_writes_build_store_key_for_op(e->op, &b->place, &p->scratch);
+    struct span key = provisional_build_op_key(e->op, &b->place, &p->scratch);
     if (e->verdict || provisional_health_status_is_superseded(p, e, b))
         return true;
     if (registered)
         return false;
-    if (provisional_writes_get_committed_key_revision(p, key) == e->seen)
+    if (provisional_committed_revision(p, key) == e->seen)
         return e->estimated && !is_within_ttl(p, g, e, b);
-    struct span record =
-        provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
+    struct span record = provisional_build_op_key(CATALOG_REGISTER, &b->place, &p->scratch);
     return !is_within_ttl(p, g, e, b) ||
            (was_written_later(p, record, e) && !survives_registration(p, e, b));
 }
@@ -211,7 +208,7 @@ static void drop_undone_check_writes(struct provisional_instance_writes *g, size
     const struct provisional_entry *later = g->entries.items[lost];
     for (size_t i = 0; i < lost; i++) {
         struct provisional_entry *e = g->entries.items[i];
-        if (provisional_writes_op_is_last_writer_wins(e->op))
+        if (provisional_is_last_writer_wins(e->op))
             continue;
         if (e->op == CATALOG_CHECK_REMOVE ? provisional_write_defines_check(later, e->checks[0])
                                           : provisional_write_removes_check(later, e->checks[0]))
@@ -230,15 +227,14 @@ static bool decide(struct provisional *p, struct provisional_instance_writes *g,
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
         struct provisional_write b = provisional_write_decode_from_entry(p, e);
-        struct span key = provisional_writes_build_store_key_for_op(e->op, &b.place, &p->scratch);
+        struct span key = provisional_build_op_key(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
         if (merging &&
             (is_stale_update(p, g, e, &b, registered) || is_outdated(p, g, e, &b, registered))) {
             e->fate = PROVISIONAL_LOSES;
             continue;
         }
-        if (!provisional_writes_op_is_last_writer_wins(e->op) ||
-            (registered && e->op == CATALOG_DEREGISTER))
+        if (!provisional_is_last_writer_wins(e->op) || (registered && e->op == CATALOG_DEREGISTER))
             continue;
         e->fate = compete(p, g, e, key, &sure);
         if (e->fate == PROVISIONAL_LOSES && !sure && !merging && g->waiting_ms == PROVISIONAL_NEVER)
@@ -252,8 +248,8 @@ static bool decide(struct provisional *p, struct provisional_instance_writes *g,
     return waits;
 }
 
-bool provisional_writes_are_ready_to_merge(const struct provisional *p,
-                                           const struct provisional_instance_writes *writes)
+bool provisional_are_ready_to_merge(const struct provisional *p,
+                                    const struct provisional_instance_writes *writes)
 {
     if (writes->waiting_ms == PROVISIONAL_NEVER)
         return true;
@@ -424,7 +420,7 @@ static void apply(struct provisional *p, struct provisional_instance_writes *g,
     if (merging && foreign && e->op != CATALOG_DEREGISTER)
         e->fate = PROVISIONAL_LOSES;
     enum err err = foreign ? ERR_INSTANCE_NOT_FOUND : build_txn(&x, e, w, &t);
-    if (merging && err == ERR_OK && provisional_writes_op_is_last_writer_wins(e->op) &&
+    if (merging && err == ERR_OK && provisional_is_last_writer_wins(e->op) &&
         !keep_later_writes(p, g, e, &b->place, &t)) {
         e->fate = PROVISIONAL_LOSES;
         return;
@@ -433,17 +429,14 @@ static void apply(struct provisional *p, struct provisional_instance_writes *g,
      * Leave the mode unchanged if a newer, committed write has set it. */
     struct catalog_write shown = *w;
     if (!merging && w->replace &&
-        was_written_later(
-            p, provisional_writes_build_store_key_for_op(CATALOG_MAINTAIN, &b->place, x.arena), e))
+        was_written_later(p, provisional_build_op_key(CATALOG_MAINTAIN, &b->place, x.arena), e))
         shown.on = false;
     if (err == ERR_OK) {
         authorize_txn(p, e, b, &t);
         apply_to_overlay(p, g, &x, &shown, &t);
     }
-    if (provisional_writes_op_is_last_writer_wins(e->op) &&
-        (err == ERR_OK || e->op == CATALOG_DEREGISTER))
-        rewrite_winner(p, g, &x, e,
-                       provisional_writes_build_store_key_for_op(e->op, &b->place, x.arena));
+    if (provisional_is_last_writer_wins(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
+        rewrite_winner(p, g, &x, e, provisional_build_op_key(e->op, &b->place, x.arena));
     catalog_reindex_uncommitted_values(p->catalog, x.kv, g->shadows);
 }
 
@@ -454,11 +447,10 @@ static bool was_deregistered_later(struct provisional *p, const struct provision
                                    const struct catalog_key_parts *committed)
 {
     struct span gone = catalog_find_newest_tombstone_key(p->catalog, own);
-    if (!gone.len ||
-        span_equal(gone, provisional_writes_build_store_key_for_op(e->op, own, &p->scratch)))
+    if (!gone.len || span_equal(gone, provisional_build_op_key(e->op, own, &p->scratch)))
         return false;
-    const struct kv_version *v = kv_get(
-        p->now.kv, provisional_writes_build_store_key_for_op(e->op, committed, &p->scratch), 0);
+    const struct kv_version *v =
+        kv_get(p->now.kv, provisional_build_op_key(e->op, committed, &p->scratch), 0);
     return (!v || catalog_is_tombstone(kv_value(v))) && was_written_later(p, gone, e);
 }
 
@@ -473,7 +465,7 @@ static bool must_restore_check(const struct provisional *p,
                                struct span check)
 {
     if (!b->write.replace || catalog_record_find_check(b->write.record, check) ||
-        !provisional_write_predates_check_definition(p, e, &b->place, check))
+        !provisional_predates_check(p, e, &b->place, check))
         return false;
     for (size_t i = g->entries.n - 1; g->entries.items[i] != e; i--)
         if (g->entries.items[i]->fate == PROVISIONAL_WINS &&
@@ -494,7 +486,7 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
         e->fate = PROVISIONAL_LOSES;
         return;
     }
-    struct provisional_history h = provisional_writes_read_newer_committed_changes(p, e, committed);
+    struct provisional_history h = provisional_read_newer_changes(p, e, committed);
     struct provisional_write later = { .place = b->place, .write.id = b->write.id };
     apply(p, g, e, b, true);
     if (e->fate != PROVISIONAL_WINS || b->write.anew)
@@ -544,7 +536,7 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
                                       const struct catalog_key_parts *committed)
 {
     struct provisional_entry step = { .op = CATALOG_MAINTAIN, .accepted_ms = e->accepted_ms };
-    struct span key = provisional_writes_build_store_key_for_op(step.op, committed, &p->scratch);
+    struct span key = provisional_build_op_key(step.op, committed, &p->scratch);
     if (e->fate != PROVISIONAL_WINS || !was_written_later(p, key, e))
         return;
     b.write.op = step.op;
@@ -563,7 +555,7 @@ static void end_earlier_maintenance(struct provisional *p, struct provisional_in
         !(e->op == CATALOG_REGISTER && b.write.replace && b.write.on))
         return;
     struct provisional_entry off = { .op = CATALOG_MAINTAIN, .accepted_ms = e->accepted_ms };
-    struct span key = provisional_writes_build_store_key_for_op(off.op, &b.place, &p->scratch);
+    struct span key = provisional_build_op_key(off.op, &b.place, &p->scratch);
     if (!catalog_get_key_from_overlay_or_store(p->catalog, p->now.kv, key) ||
         was_written_later(p, key, e))
         return;
@@ -582,7 +574,7 @@ static void hide(struct provisional *p, struct provisional_instance_writes *g,
     struct catalog_write_context x = scope_of(p, e, &b.place);
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     struct txn t;
-    if (i && i->record && catalog_build_txn_to_hide_critical_instance(&x, i, &t) == ERR_OK)
+    if (i && i->record && catalog_build_hide_txn(&x, i, &t) == ERR_OK)
         apply_to_overlay(p, g, &x, &b.write, &t);
     catalog_reindex_uncommitted_values(p->catalog, x.kv, g->shadows);
 }
@@ -595,14 +587,14 @@ static bool is_committed_id(const struct provisional *p, const struct catalog_ke
     return i && i->record && !kv_version_is_standalone(i->record);
 }
 
-void provisional_writes_replay_onto_catalog(struct provisional *p,
-                                            struct provisional_instance_writes *writes,
-                                            bool only_winning_writes)
+void provisional_replay_onto_catalog(struct provisional *p,
+                                     struct provisional_instance_writes *writes,
+                                     bool only_winning_writes)
 {
     struct catalog_key_parts committed = { .id = SPAN_NONE };
     bool renamed = false;
     const struct provisional_entry *silent = NULL;
-    catalog_overlay_remove_uncommitted_values(p->catalog, p->now.kv, &writes->shadows);
+    catalog_clear_overlay(p->catalog, p->now.kv, &writes->shadows);
     bool waits = decide(p, writes, only_winning_writes) && writes->waiting_ms != PROVISIONAL_NEVER;
     for (size_t k = 0; k < writes->entries.n; k++) {
         struct provisional_entry *e = writes->entries.items[k];
@@ -610,10 +602,8 @@ void provisional_writes_replay_onto_catalog(struct provisional *p,
         /* Look up the instance's committed service name before replaying the first provisional
          * write, because a replayed registration can change the name. */
         if (k == 0)
-            committed = provisional_writes_find_committed_instance_key(p, b.place);
-        authorize(
-            p, e, &b,
-            provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b.place, &p->scratch));
+            committed = provisional_find_instance_key(p, b.place);
+        authorize(p, e, &b, provisional_build_op_key(CATALOG_REGISTER, &b.place, &p->scratch));
         if (only_winning_writes && e->fate == PROVISIONAL_LOSES)
             end_earlier_maintenance(p, writes, e, b);
         if (e->fate == PROVISIONAL_LOSES || (only_winning_writes && e->fate == PROVISIONAL_WAITS))
@@ -671,7 +661,7 @@ static bool write_shadow(const struct provisional *p, const struct catalog_overl
         txn_delete(t, key, SPAN_NONE);
         return true;
     }
-    catalog_parse_provisional_commit_delay_ms(kv_value(s->version), &rest);
+    catalog_parse_commit_delay_ms(kv_value(s->version), &rest);
     buf_open(&value, t->arena->alloc);
     if (s->late_ms && rest.len > 1)
         buf_format(&value, CATALOG_LATE "%lld,", (long long)s->late_ms);
@@ -693,7 +683,7 @@ static bool may_win_elsewhere(const struct provisional *p, const struct provisio
 {
     if (e->op == CATALOG_CHECK_UPDATE)
         return e->estimated && p->now.clock_ms - e->accepted_ms >= CATALOG_TOMBSTONE_MS;
-    return provisional_writes_op_is_last_writer_wins(e->op);
+    return provisional_is_last_writer_wins(e->op);
 }
 
 static void plan(struct provisional *p, struct provisional_instance_writes *g,
@@ -705,7 +695,7 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
                                        .newest = p->round_newest,
                                        .txn.arena = arena };
     p->authorizer = authorizer;
-    provisional_writes_replay_onto_catalog(p, g, true);
+    provisional_replay_onto_catalog(p, g, true);
     p->authorizer = NULL;
     if (p->refused.entry)
         return;
@@ -732,7 +722,7 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
     }
 }
 
-void provisional_writes_select_all_for_next_merge(struct provisional *p)
+void provisional_select_all(struct provisional *p)
 {
     p->round_newest = p->stats.newest;
 }
@@ -760,9 +750,9 @@ static void drop_refused_entry(struct provisional *p, struct provisional_instanc
         at++;
     authorizer->dropped(authorizer->context, &p->refused.access, p->refused.err);
     p->refused.entry = NULL;
-    provisional_writes_remove_write(p, g, at);
+    provisional_remove_write(p, g, at);
     p->stats.merges++;
-    provisional_writes_apply_to_catalog_instance(p, g);
+    provisional_apply_to_instance(p, g);
 }
 
 enum merge_step { MERGE_PLANNED, MERGE_POSTPONED, MERGE_DROPPED_ENTRY };
@@ -785,11 +775,11 @@ static enum merge_step drop_merged_copies(struct provisional *p,
     }
     while (g->entries.n && g->entries.items[0]->merged) {
         provisional_write_mark_committed(p, g->entries.items[0]);
-        provisional_writes_remove_write(p, g, 0);
+        provisional_remove_write(p, g, 0);
     }
     p->stats.merges++;
     g->waiting_ms = PROVISIONAL_NEVER;
-    provisional_writes_apply_to_catalog_instance(p, g);
+    provisional_apply_to_instance(p, g);
     return MERGE_DROPPED_ENTRY;
 }
 
@@ -829,13 +819,13 @@ static enum merge_step plan_batch_entries(struct provisional *p,
     if (begins_wait)
         g->waiting_ms = p->now.clock_ms;
     if (begins_wait || covered < all)
-        provisional_writes_apply_to_catalog_instance(p, g);
+        provisional_apply_to_instance(p, g);
     return waits ? MERGE_POSTPONED : MERGE_PLANNED;
 }
 
-bool provisional_writes_build_next_merge_txn(struct provisional *p,
-                                             const struct provisional_authorizer *authorizer,
-                                             struct arena *arena, struct provisional_merge *out)
+bool provisional_build_next_merge_txn(struct provisional *p,
+                                      const struct provisional_authorizer *authorizer,
+                                      struct arena *arena, struct provisional_merge *out)
 {
     struct span rest = span_from(buf_all(&p->round), p->round_at), name;
     while (span_sized(&rest, SIZE_MAX, &name)) {
@@ -853,8 +843,8 @@ bool provisional_writes_build_next_merge_txn(struct provisional *p,
     return false;
 }
 
-void provisional_writes_remove_committed(struct provisional *p, struct span instance_key,
-                                         uint64_t up_to_sequence)
+void provisional_remove_committed(struct provisional *p, struct span instance_key,
+                                  uint64_t up_to_sequence)
 {
     struct provisional_instance_writes *g =
         (struct provisional_instance_writes *)tree_find(&p->groups, &instance_key);
@@ -866,9 +856,9 @@ void provisional_writes_remove_committed(struct provisional *p, struct span inst
             continue;
         if (g->conclusive || provisional_write_is_committed(p, e))
             provisional_write_mark_committed(p, e);
-        provisional_writes_remove_write(p, g, i);
+        provisional_remove_write(p, g, i);
     }
     g->waiting_ms = PROVISIONAL_NEVER;
     p->stats.merges++;
-    provisional_writes_apply_to_catalog_instance(p, g);
+    provisional_apply_to_instance(p, g);
 }

@@ -19,7 +19,7 @@ struct member {
 static struct provisional *journal(struct member *m)
 {
     catalog_clear_blocking_query_wake_list(m->c);
-    provisional_writes_set_store_and_clocks(
+    provisional_set_store_and_clocks(
         m->p, (struct provisional_context){ m->kv, m->now_ms, m->now_ms, m->now_ms });
     return m->p;
 }
@@ -36,7 +36,7 @@ static void commit(struct member *m, const struct txn *t)
     CHECK(kv_txn(m->kv, &txn, NULL, NULL, &m->arena, &result) == ERR_OK);
     kv_end(m->kv, &changes, &n);
     catalog_apply_kv_changes(m->c, m->kv, changes, n);
-    provisional_writes_on_kv_changes_committed(journal(m), changes, n, true, &ages);
+    provisional_on_commit(journal(m), changes, n, true, &ages);
     buf_close(&ages);
 }
 
@@ -60,7 +60,7 @@ static void submit(struct member *m, struct catalog_write w, bool quorum)
     if (quorum)
         commit(m, &t);
     else
-        CHECK(provisional_writes_add_write(journal(m), &w, &origin) == ERR_OK);
+        CHECK(provisional_add_write(journal(m), &w, &origin) == ERR_OK);
 }
 
 static struct catalog_check check_of(bool second, enum catalog_status status)
@@ -89,14 +89,14 @@ static void open_member(struct member *m)
     arena_open(&m->arena, &m->heap);
     m->kv = kv_open(&m->heap);
     m->c = catalog_open(&m->heap);
-    m->p = provisional_writes_open(m->c, 1);
+    m->p = provisional_open(m->c, 1);
     register_at(m, 1, false, true);
     m->now_ms += 1000;
 }
 
 static void close_member(struct member *m)
 {
-    provisional_writes_close(journal(m));
+    provisional_close(journal(m));
     catalog_close(m->c);
     kv_close(m->kv);
     arena_close(&m->arena);
@@ -151,10 +151,10 @@ static void begin_round(struct member *m, struct member *peer)
     struct buf request, ages;
     buf_open(&request, &m->heap);
     buf_open(&ages, &m->heap);
-    provisional_writes_select_all_for_next_merge(journal(m));
-    provisional_writes_begin_merge_batch(m->p, &request);
-    provisional_writes_encode_write_age_reply(journal(peer), buf_all(&request), &ages);
-    provisional_writes_record_ages_reported_by_peer(m->p, buf_all(&ages), 0);
+    provisional_select_all(journal(m));
+    provisional_begin_merge_batch(m->p, &request);
+    provisional_encode_age_reply(journal(peer), buf_all(&request), &ages);
+    provisional_record_peer_ages(m->p, buf_all(&ages), 0);
     buf_close(&request);
     buf_close(&ages);
 }
@@ -162,16 +162,16 @@ static void begin_round(struct member *m, struct member *peer)
 static void finish_round(struct member *m, struct member *peer)
 {
     struct provisional_merge out;
-    while (provisional_writes_build_next_merge_txn(journal(m), NULL, &m->arena, &out)) {
+    while (provisional_build_next_merge_txn(journal(m), NULL, &m->arena, &out)) {
         commit(m, &out.txn);
         commit(peer, &out.txn);
-        provisional_writes_remove_committed(journal(m), out.group, out.newest);
+        provisional_remove_committed(journal(m), out.group, out.newest);
     }
 }
 
 static void merge(struct member *m, struct member *peer)
 {
-    for (int round = 0; provisional_writes_get_stats(m->p)->entries; round++) {
+    for (int round = 0; provisional_get_stats(m->p)->entries; round++) {
         CHECK(round < 3);
         begin_round(m, peer);
         finish_round(m, peer);
@@ -197,9 +197,8 @@ static enum err copy_journal(struct member *from, struct member *to, int64_t age
 {
     struct buf copy;
     buf_open(&copy, &from->heap);
-    provisional_writes_encode_pending(journal(from), 0, SIZE_MAX, &copy);
-    enum err e =
-        provisional_writes_decode_and_add_pending(journal(to), buf_all(&copy), age_ms, restarted);
+    provisional_encode_pending(journal(from), 0, SIZE_MAX, &copy);
+    enum err e = provisional_decode_pending(journal(to), buf_all(&copy), age_ms, restarted);
     buf_close(&copy);
     return e;
 }
@@ -350,12 +349,12 @@ TEST(provisional_history_is_limited_and_expires)
             for (int repeat = 0; repeat < 2; repeat++)
                 catalog_overlay_put_uncommitted_value(m.c, &x, &list, key,
                                                       span_of(value, sizeof(value)));
-            catalog_overlay_remove_uncommitted_values(m.c, NULL, &list);
+            catalog_clear_overlay(m.c, NULL, &list);
         }
         catalog_visit_provisional_value_history(m.c, count_value, &bytes);
         /* Only 31 values fit, because their keys count toward the size limit too. */
         EXPECT(bytes == 31 * sizeof(value));
-        catalog_expire_provisional_value_history(m.c, 1);
+        catalog_expire_history(m.c, 1);
         EXPECT(m.c->overlay.history_bytes == 0);
     }
     close_member(&m);

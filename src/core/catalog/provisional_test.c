@@ -14,7 +14,7 @@ static size_t fill(size_t writes, size_t step, size_t text_bytes, int64_t stamp)
     alloc_heap(&heap);
     struct kv *kv = kv_open(&heap);
     struct catalog *c = catalog_open(&heap);
-    struct provisional *p = provisional_writes_open(c, 1);
+    struct provisional *p = provisional_open(c, 1);
     for (; taken < writes; taken++) {
         snprintf(id, sizeof(id), "%zu", taken * step);
         struct catalog_write w = { .op = CATALOG_DEREGISTER,
@@ -24,12 +24,11 @@ static size_t fill(size_t writes, size_t step, size_t text_bytes, int64_t stamp)
                                    .id = span_text(id),
                                    .text = span_of(text, text_bytes) };
         catalog_clear_blocking_query_wake_list(c);
-        provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1, 1 });
-        if (provisional_writes_add_write(p, &w, &(struct provisional_origin){ .stamp = stamp }) !=
-            ERR_OK)
+        provisional_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1, 1 });
+        if (provisional_add_write(p, &w, &(struct provisional_origin){ .stamp = stamp }) != ERR_OK)
             break;
     }
-    provisional_writes_close(p);
+    provisional_close(p);
     catalog_close(c);
     kv_close(kv);
     return taken;
@@ -74,18 +73,18 @@ TEST(provisional_merge_omits_writes_after_its_read_index)
     buf_open(&question, &heap);
     struct kv *kv = kv_open(&heap);
     struct catalog *c = catalog_open(&heap);
-    struct provisional *p = provisional_writes_open(c, 1);
-    provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1, 1 });
-    EXPECT(provisional_writes_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 0 }) ==
+    struct provisional *p = provisional_open(c, 1);
+    provisional_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1, 1 });
+    EXPECT(provisional_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 0 }) ==
            ERR_OK);
-    provisional_writes_select_all_for_next_merge(p);
-    EXPECT(provisional_writes_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 1 }) ==
+    provisional_select_all(p);
+    EXPECT(provisional_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 1 }) ==
            ERR_OK);
-    provisional_writes_begin_merge_batch(p, &question);
-    EXPECT(provisional_writes_build_next_merge_txn(p, &authorizer, &arena, &m));
-    provisional_writes_remove_committed(p, m.group, m.newest);
-    EXPECT(authorized[0] && !authorized[1] && provisional_writes_get_stats(p)->entries == 1);
-    provisional_writes_close(p);
+    provisional_begin_merge_batch(p, &question);
+    EXPECT(provisional_build_next_merge_txn(p, &authorizer, &arena, &m));
+    provisional_remove_committed(p, m.group, m.newest);
+    EXPECT(authorized[0] && !authorized[1] && provisional_get_stats(p)->entries == 1);
+    provisional_close(p);
     catalog_close(c);
     kv_close(kv);
     buf_close(&question);
@@ -111,30 +110,28 @@ TEST(provisional_write_follows_a_copy_that_arrived_while_it_waited)
     struct kv *kv = kv_open(&heap);
     for (size_t i = 0; i < 2; i++) {
         c[i] = catalog_open(&heap);
-        p[i] = provisional_writes_open(c[i], i + 1);
+        p[i] = provisional_open(c[i], i + 1);
     }
-    provisional_writes_set_store_and_clocks(p[0],
-                                            (struct provisional_context){ kv, 100, 100, 100 });
-    EXPECT(provisional_writes_add_write(
-               p[0], &w, &(struct provisional_origin){ .accepted_ms = 100 }) == ERR_OK);
-    provisional_writes_encode_pending(p[0], 0, SIZE_MAX, &copy);
+    provisional_set_store_and_clocks(p[0], (struct provisional_context){ kv, 100, 100, 100 });
+    EXPECT(provisional_add_write(p[0], &w, &(struct provisional_origin){ .accepted_ms = 100 }) ==
+           ERR_OK);
+    provisional_encode_pending(p[0], 0, SIZE_MAX, &copy);
     /* The write takes 10 ms to reach the second member, which estimates that delay as 5 ms. */
-    provisional_writes_set_store_and_clocks(p[1],
-                                            (struct provisional_context){ kv, 110, 110, 110 });
-    EXPECT(provisional_writes_decode_and_add_pending(p[1], buf_all(&copy), 5, false) == ERR_OK);
+    provisional_set_store_and_clocks(p[1], (struct provisional_context){ kv, 110, 110, 110 });
+    EXPECT(provisional_decode_pending(p[1], buf_all(&copy), 5, false) == ERR_OK);
     EXPECT(catalog_find_instance_by_key(c[1], &at));
     w.op = CATALOG_DEREGISTER;
     w.record = NULL;
     /* This deregistration was accepted at time 50, well before the registration that was copied
      * from the other member. So it loses, although it is added later. */
-    EXPECT(provisional_writes_add_write(
-               p[1], &w, &(struct provisional_origin){ .accepted_ms = 50 }) == ERR_OK);
+    EXPECT(provisional_add_write(p[1], &w, &(struct provisional_origin){ .accepted_ms = 50 }) ==
+           ERR_OK);
     EXPECT(catalog_find_instance_by_key(c[1], &at));
-    EXPECT(provisional_writes_add_write(
-               p[1], &w, &(struct provisional_origin){ .accepted_ms = 101 }) == ERR_OK);
+    EXPECT(provisional_add_write(p[1], &w, &(struct provisional_origin){ .accepted_ms = 101 }) ==
+           ERR_OK);
     EXPECT(!catalog_find_instance_by_key(c[1], &at));
     for (size_t i = 0; i < 2; i++) {
-        provisional_writes_close(p[i]);
+        provisional_close(p[i]);
         catalog_close(c[i]);
     }
     kv_close(kv);

@@ -313,8 +313,7 @@ static int64_t service_revision(const struct catalog_ns *ns, const struct catalo
     return at_least_one(revision > ns->floor ? revision : ns->floor);
 }
 
-int64_t catalog_service_revision_by_escaped_name(const struct catalog_ns *ns,
-                                                 struct span escaped_name)
+int64_t catalog_escaped_service_revision(const struct catalog_ns *ns, struct span escaped_name)
 {
     return service_revision(
         ns, (const struct catalog_service *)tree_find(&ns->services, &escaped_name));

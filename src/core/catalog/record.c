@@ -183,7 +183,7 @@ static const struct jdoc *object_of(struct span value, struct arena *arena)
     return v->type == JDOC_OBJECT ? v : NULL;
 }
 
-int64_t catalog_parse_provisional_commit_delay_ms(struct span value, struct span *rest)
+int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest)
 {
     struct span prefix =
         span_starts(value, SPAN(CATALOG_LATE)) ? SPAN(CATALOG_LATE) : SPAN(CATALOG_CHECK_LATE);
@@ -199,17 +199,16 @@ int64_t catalog_parse_provisional_commit_delay_ms(struct span value, struct span
     return ms;
 }
 
-bool catalog_values_equal_ignoring_commit_delay(struct span stored, struct span value)
+bool catalog_equal_ignoring_delay(struct span stored, struct span value)
 {
     struct span rest;
-    return catalog_parse_provisional_commit_delay_ms(stored, &rest)
-               ? span_equal(rest, span_from(value, 1))
-               : span_equal(stored, value);
+    return catalog_parse_commit_delay_ms(stored, &rest) ? span_equal(rest, span_from(value, 1))
+                                                        : span_equal(stored, value);
 }
 
 bool catalog_is_tombstone(struct span value)
 {
-    return catalog_values_equal_ignoring_commit_delay(value, SPAN(CATALOG_GONE));
+    return catalog_equal_ignoring_delay(value, SPAN(CATALOG_GONE));
 }
 
 bool catalog_decode_record(struct span value, struct arena *arena, struct catalog_record *out)

@@ -137,9 +137,9 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
     arena_close(&scratch);
 }
 
-size_t catalog_build_ops_to_publish_service_to_regions(const struct catalog *c, const struct kv *kv,
-                                                       const struct catalog_chunk_id *service,
-                                                       struct arena *arena, struct kv_op **out)
+size_t catalog_build_publish_ops(const struct catalog *c, const struct kv *kv,
+                                 const struct catalog_chunk_id *service, struct arena *arena,
+                                 struct kv_op **out)
 {
     const struct catalog_ns *ns =
         (const struct catalog_ns *)tree_find(&c->namespaces, &service->ns);
@@ -293,10 +293,9 @@ static void update_nodes(struct catalog_mirror *m, const struct catalog_chunk_id
             put_node(m->kv, &e, revision, arena);
 }
 
-void catalog_mirror_apply_change_from_remote_region(struct catalog_mirror *m,
-                                                    const struct catalog_chunk_id *chunk_id,
-                                                    struct span old_value, struct span new_value,
-                                                    int64_t revision, struct arena *arena)
+void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_chunk_id *chunk_id,
+                                 struct span old_value, struct span new_value, int64_t revision,
+                                 struct arena *arena)
 {
     struct kv_put list = { .key = catalog_build_instance_store_key(
                                CATALOG_LISTS, chunk_id->ns, SPAN(""), SPAN(""), SPAN(""), arena) };
@@ -356,7 +355,7 @@ bool catalog_has_healthy_instance(const struct catalog_service *s, const struct 
     return false;
 }
 
-bool catalog_has_instance_outside_maintenance(const struct catalog_service *s)
+bool catalog_has_active_instance(const struct catalog_service *s)
 {
     for (uint32_t i = 0; s && i < s->instances.n; i++)
         if (catalog_instance_status(s->instances.items[i]) != CATALOG_MAINTENANCE)
@@ -388,7 +387,7 @@ static struct catalog_region_choice fit_of(const struct catalog_region_query *w,
         catalog_find_service(other ? other->catalog : w->here, SPAN(CATALOG_NS), w->service);
     if (!w->service.len || catalog_has_healthy_instance(c.service, &w->tag, w->tag.len > 0))
         c.fit = (other ? other->avoided : w->regions->avoided) ? CATALOG_FIT_AVOIDED : CATALOG_FIT;
-    else if (catalog_has_instance_outside_maintenance(c.service))
+    else if (catalog_has_active_instance(c.service))
         c.fit = CATALOG_FIT_FAILING;
     else
         c.fit = c.service ? CATALOG_FIT_MAINTENANCE : CATALOG_FIT_EMPTY;
@@ -397,9 +396,8 @@ static struct catalog_region_choice fit_of(const struct catalog_region_query *w,
     return c;
 }
 
-struct catalog_region_choice
-catalog_choose_region_for_service_lookup(const struct catalog_region_query *query,
-                                         const struct span *names, size_t n)
+struct catalog_region_choice catalog_choose_region(const struct catalog_region_query *query,
+                                                   const struct span *names, size_t n)
 {
     struct catalog_region_choice best = { .fit = CATALOG_FIT_UNKNOWN };
     for (size_t i = 0; i < n && best.fit != CATALOG_FIT; i++) {

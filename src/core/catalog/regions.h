@@ -41,9 +41,9 @@ bool catalog_parse_exported_service_key(struct span key, struct catalog_chunk_id
 
 /* Builds the puts and deletes that publish a service to other regions, and returns their count. The
  * caller must write them in order. Only the region, namespace and name in `service` are used. */
-size_t catalog_build_ops_to_publish_service_to_regions(const struct catalog *c, const struct kv *kv,
-                                                       const struct catalog_chunk_id *service,
-                                                       struct arena *arena, struct kv_op **out);
+size_t catalog_build_publish_ops(const struct catalog *c, const struct kv *kv,
+                                 const struct catalog_chunk_id *service, struct arena *arena,
+                                 struct kv_op **out);
 
 /* ---- mirrors ---- */
 
@@ -57,10 +57,9 @@ void catalog_remote_region_mirror_close(struct catalog_mirror *m);
  * changed from `old_value` to `new_value` at the given revision. Either value may be empty.
  * Malformed instances are skipped. Afterwards catalog_get_blocking_queries_to_wake reports what
  * changed. */
-void catalog_mirror_apply_change_from_remote_region(struct catalog_mirror *m,
-                                                    const struct catalog_chunk_id *chunk_id,
-                                                    struct span old_value, struct span new_value,
-                                                    int64_t revision, struct arena *arena);
+void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_chunk_id *chunk_id,
+                                 struct span old_value, struct span new_value, int64_t revision,
+                                 struct arena *arena);
 
 /* ---- choosing a region ---- */
 
@@ -91,7 +90,7 @@ const struct catalog_region *catalog_find_region(const struct catalog_regions *r
 bool catalog_has_healthy_instance(const struct catalog_service *s, const struct span *tags,
                                   size_t n_tags);
 /* True if the service has an instance that is not in maintenance. s may be NULL. */
-bool catalog_has_instance_outside_maintenance(const struct catalog_service *s);
+bool catalog_has_active_instance(const struct catalog_service *s);
 /* Returns the first remote region that has a healthy instance with all these tags. Returns NULL if
  * the local region has such an instance, if no region does, or if r is NULL. */
 const struct catalog_region *catalog_find_failover_region(const struct catalog *local,
@@ -124,6 +123,5 @@ struct catalog_region_choice {
 };
 /* Returns the best region among `names` for a service lookup. Regions with a healthy instance come
  * first; enum catalog_fit gives the full ranking. On a tie, the earlier name wins. */
-struct catalog_region_choice
-catalog_choose_region_for_service_lookup(const struct catalog_region_query *query,
-                                         const struct span *names, size_t n);
+struct catalog_region_choice catalog_choose_region(const struct catalog_region_query *query,
+                                                   const struct span *names, size_t n);

@@ -156,8 +156,8 @@ static bool is_successor(const struct catalog_instance *other, const struct cata
            catalog_instance_get_create_revision(other) > revision;
 }
 
-bool catalog_has_newer_instance_at_same_address(const struct catalog *c,
-                                                const struct catalog_instance *i, int64_t revision)
+bool catalog_address_is_reused(const struct catalog *c, const struct catalog_instance *i,
+                               int64_t revision)
 {
     char text[CATALOG_ADDRESS_TEXT];
     struct span ns = i->agent->ns->name;
@@ -232,11 +232,9 @@ catalog_find_instance_by_check_id(const struct catalog *c, const struct catalog_
     return n ? n->instance : NULL;
 }
 
-size_t catalog_find_other_instances_with_check_id(const struct catalog *c,
-                                                  const struct catalog_instance *i,
-                                                  struct span check,
-                                                  const struct catalog_instance **out, size_t max,
-                                                  struct arena *arena)
+size_t catalog_find_check_id_users(const struct catalog *c, const struct catalog_instance *i,
+                                   struct span check, const struct catalog_instance **out,
+                                   size_t max, struct arena *arena)
 {
     struct span id;
     size_t found = 0, at;

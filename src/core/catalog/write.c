@@ -15,9 +15,8 @@ catalog_find_instance_targeted_by_write(const struct catalog *c, const struct ca
     return w->id.len ? catalog_find_instance(agent, w->id) : agent->itself;
 }
 
-bool catalog_instance_id_is_used_by_other_service(const struct catalog *c,
-                                                  const struct catalog_write *w,
-                                                  struct arena *arena)
+bool catalog_instance_id_is_taken(const struct catalog *c, const struct catalog_write *w,
+                                  struct arena *arena)
 {
     size_t at;
     if (!w->service.len || w->op == CATALOG_REGISTER || w->op == CATALOG_PUT)
@@ -116,7 +115,7 @@ static enum catalog_replacement replacement_of(const struct catalog_write *w)
 enum err catalog_build_write_txn(const struct catalog_write_context *context,
                                  const struct catalog_write *w, struct txn *out)
 {
-    if (catalog_instance_id_is_used_by_other_service(context->catalog, w, context->arena)) {
+    if (catalog_instance_id_is_taken(context->catalog, w, context->arena)) {
         out->n_ops = out->n_compares = 0;
         return ERR_INSTANCE_NOT_FOUND;
     }

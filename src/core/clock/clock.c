@@ -41,8 +41,7 @@ static bool find_majority(struct clock_verdict *v, const struct clock_readings *
     return false;
 }
 
-void clock_compare_local_time_with_peer_majority(struct clock_verdict *v,
-                                                 const struct clock_readings *poll)
+void clock_compare_with_majority(struct clock_verdict *v, const struct clock_readings *poll)
 {
     CHECK(poll->n_bases < poll->electorate);
     size_t needed = poll->electorate / 2 + 1, with_us = count_agreeing(poll, poll->own_base_ms);

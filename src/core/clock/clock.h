@@ -48,5 +48,5 @@ struct clock_verdict {
 };
 
 bool clock_times_within_tolerance(int64_t a_ms, int64_t b_ms);
-void clock_compare_local_time_with_peer_majority(struct clock_verdict *v,
-                                                 const struct clock_readings *poll);
+/* Compares this member's wall clock with those of the majority of its peers. */
+void clock_compare_with_majority(struct clock_verdict *v, const struct clock_readings *poll);

@@ -6,7 +6,7 @@ enum { RIGHT = 1000000, FAR = RIGHT + 3600000, OTHER = RIGHT - 3600000 };
 static enum clock_state vote(struct clock_verdict *v, int64_t now_ms, int64_t own_ms,
                              const int64_t *bases_ms, size_t count, size_t electorate)
 {
-    clock_compare_local_time_with_peer_majority(
+    clock_compare_with_majority(
         v, &(struct clock_readings){ now_ms, own_ms, bases_ms, count, electorate });
     return v->state;
 }

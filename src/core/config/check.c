@@ -270,9 +270,8 @@ static void require_rollout(struct validator *c, const struct guard_iterator *w)
      * flag. */
     if (v->kind == LINK_FLAG &&
         (!v->change || (!v->source[IMPACT_BEFORE].len &&
-                        value_memo_get_or_compute_predicate_result(
-                            &c->impact.memo, flagset_flag_is_off_and_serves_false,
-                            v->stored[IMPACT_AFTER].value, &c->kept))))
+                        value_memo_test(&c->impact.memo, flagset_flag_is_off_and_serves_false,
+                                        v->stored[IMPACT_AFTER].value, &c->kept))))
         return;
     add_guard_error(c, w, ERR_GUARD_ROLLOUT, rollout_advice(c, v));
 }
@@ -387,8 +386,8 @@ static bool batch_has_checked(struct validator *c, const struct kv_version *sche
                               const struct impact_value *v)
 {
     struct pending_writes *batch = c->impact.txn->pending;
-    return batch && !batch_key_changed_since_batch_was_planned(batch, kv_key(schema)) &&
-           !batch_config_may_have_changed_concurrently(&c->impact, v, c->scratch);
+    return batch && !batch_key_changed_since_plan(batch, kv_key(schema)) &&
+           !batch_config_may_have_changed(&c->impact, v, c->scratch);
 }
 
 static void enforce_schemas(struct validator *c, const struct impact_value *v)
@@ -429,7 +428,7 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
         bool refuses = false;
         while (!refuses && guard_walk_next(&w))
             refuses = w.guard.refuse_raw;
-        if (refuses && impact_txn_makes_value_depend_on_leased_key(&all, v, c->scratch))
+        if (refuses && impact_adds_leased_dependency(&all, v, c->scratch))
             add_guard_error(c, &w, ERR_GUARD_RAW,
                             "its guard has refuse_raw, and the value would depend on a key that "
                             "has a lease: write that key without a lease first");
@@ -550,7 +549,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         struct guard_iterator w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
         const struct rollout *r =
-            guarded ? impact_find_rollout_of_newly_added_dependency(&all, v, c->scratch) : NULL;
+            guarded ? impact_find_dependency_rollout(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
             hidden = impact_find_conflicting_rollout(&c->impact, &all, v, c->scratch);
@@ -565,11 +564,11 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         arena_reset(c->scratch);
     }
     if (c->guards)
-        impact_visit_changes_specific_to_rollout_clients(&all, on_staged_reader, c);
+        impact_visit_staged_changes(&all, on_staged_reader, c);
     const struct rollout *user = impact_find_rollout_broken_by_write(&all, c->scratch);
     if (user && !c->consent->forced)
         add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag's shared rule would fail");
-    impact_visit_overlap_of_write_and_rollouts(&c->impact, &all, on_staged_config, c);
+    impact_visit_rollout_overlap(&c->impact, &all, on_staged_config, c);
 }
 
 static bool must_check_rollouts(const struct validator *c)
@@ -605,7 +604,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
     }
     check_new_ancestors(c);
     if (c->consent->approvals && m->structural && m->seen)
-        impact_collect_dependencies_of_guarded_values(m);
+        impact_collect_guard_inputs(m);
     if (c->guards && !m->over && links_guard_may_refuse_raw(c->callbacks->links))
         check_new_leases(c, from, to);
     if (must_check_rollouts(c))
@@ -629,7 +628,7 @@ static void report_reach(struct validator *c)
     if (c->impact.values && !c->errors->reaches.len &&
         (c->err == ERR_GUARD_APPROVALS || c->err == ERR_GUARD_ROLLOUT ||
          c->err == ERR_GUARD_DELETES || c->err == ERR_GUARD_SIZE))
-        c->errors->reaches = impact_list_environments_and_guards_as_json(&c->impact, c->arena);
+        c->errors->reaches = impact_environments_json(&c->impact, c->arena);
 }
 
 /* ---- transactions ---- */
@@ -648,18 +647,17 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
 {
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
     bool fenced = c->callbacks->guards_11 && (c->guards || c->schemas);
-    bool links = flag_prerequisite_acl_checker_needs_fence_key(c->prerequisites);
+    bool links = prerequisite_acl_needs_fence(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
-    ranges[0] = config_build_prefix_unchanged_precondition(c->kv, KEYS_SCHEMA);
-    ranges[1] = config_build_prefix_unchanged_precondition(c->kv, KEYS_GUARD);
+    ranges[0] = config_prefix_unchanged(c->kv, KEYS_SCHEMA);
+    ranges[1] = config_prefix_unchanged(c->kv, KEYS_GUARD);
     /* Make the transaction fail if an environment's record is written concurrently. This is
      * unnecessary if `fenced` is set, because the transaction then compares the key
      * "confman/fence", and every change of an environment writes that key. */
     if (c->changes_environments && !fenced)
-        ranges[fixed++] = config_build_prefix_unchanged_precondition(c->kv, KEYS_ENV);
+        ranges[fixed++] = config_prefix_unchanged(c->kv, KEYS_ENV);
     if (links || !fenced)
-        fixed += flag_build_compares_for_prerequisite_acl_check(c->prerequisites, &ranges[fixed],
-                                                                n + fixed, c->arena);
+        fixed += prerequisite_acl_compares(c->prerequisites, &ranges[fixed], n + fixed, c->arena);
     c->impact.structural |= links;
     c->impact.seen = &c->seen;
     fenced |= links;
@@ -674,8 +672,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
         memcpy(all, txn->compares, n * sizeof(*all));
     memcpy(all + n, ranges, fixed * sizeof(*all));
     if (fenced) {
-        more = impact_build_compares_against_concurrent_writes(&c->impact, txn, all + n + fixed,
-                                                               available, c->arena);
+        more = impact_build_compares(&c->impact, txn, all + n + fixed, available, c->arena);
     } else if (!read_set_build_compares(&c->seen, c->callbacks, c->kv, all + n + fixed, available,
                                         &more)) {
         struct span text = SPAN("these configs have too many references to validate in one write: "
@@ -727,8 +724,7 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     c->conflicts_with_rollouts = true;
     if (!r)
         return;
-    if (meant->now &&
-        rollout_caller_may_bypass_with_direct_write(r, key, c->callbacks, c->kv, c->scratch))
+    if (meant->now && rollout_may_write_directly(r, key, c->callbacks, c->kv, c->scratch))
         return;
     rollout_parse_key_environment_and_name(key, &f.environment, &f.key);
     f.message = arena_format_span(
@@ -750,10 +746,10 @@ static void check_environment(struct validator *c, struct span key, bool deletes
      *   break the children. */
     if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
-    enum err e = deletes ? environment_check_deletion_leaves_no_orphans(c->callbacks, c->kv, txn,
-                                                                        key, c->scratch, &why)
-                         : environment_check_count_and_inheritance(c->callbacks->links, c->kv, txn,
-                                                                   key, c->scratch, &why);
+    enum err e = deletes
+                     ? environment_check_no_orphans(c->callbacks, c->kv, txn, key, c->scratch, &why)
+                     : environment_check_count_and_inheritance(c->callbacks->links, c->kv, txn, key,
+                                                               c->scratch, &why);
     if (e == ERR_OK)
         return;
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
@@ -771,8 +767,7 @@ static bool check_prerequisites(struct validator *c, const struct kv_put *put)
         span_starts(put->key, keys_prefix(KEYS_CONFIG)))
         return true;
     if (!c->prerequisites)
-        c->prerequisites =
-            flag_prerequisite_acl_checker_open(c->callbacks, c->kv, c->resolving.txn, &c->kept);
+        c->prerequisites = prerequisite_acl_open(c->callbacks, c->kv, c->resolving.txn, &c->kept);
     if (!flag_put_uses_unauthorized_prerequisite(c->prerequisites, put, c->arena, &f))
         return true;
     add_error(c, ERR_PERMISSION_DENIED, &f);
@@ -789,7 +784,7 @@ static void check_variants(struct validator *c, const struct kv_put *put)
     if (!c->variants)
         c->variants =
             feature_flag_variant_validator_open(c->callbacks, c->kv, c->resolving.txn, &c->kept);
-    if (feature_flag_put_would_use_undefined_variant(c->variants, put, c->scratch, c->arena, &f))
+    if (flag_put_has_unknown_variant(c->variants, put, c->scratch, c->arena, &f))
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 

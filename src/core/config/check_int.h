@@ -15,7 +15,7 @@ struct validator {
     enum err err;   /* the first error */
     bool ignores_rollouts, changes_environments;
     bool conflicts_with_rollouts; /* true if the write must fail during a rollout of its keys */
-    bool schemas, guards; /* true if any schemas or guards exist */
+    bool schemas, guards;         /* true if any schemas or guards exist */
     struct guard_counts deleted;
     struct resolve_context resolving;
     struct read_set seen; /* keys read while resolving references */
@@ -36,5 +36,5 @@ void config_validate_guard_definition(struct validator *c, const struct kv_put *
 
 /* True if another client's write may have changed the resolved value of the config `v` since the
  * batch was first validated. Use this only while validating a step of a batch. */
-bool batch_config_may_have_changed_concurrently(const struct impact *m,
-                                                const struct impact_value *v, struct arena *arena);
+bool batch_config_may_have_changed(const struct impact *m, const struct impact_value *v,
+                                   struct arena *arena);

@@ -77,9 +77,8 @@ size_t environment_load_ancestry(const struct kv *kv, struct span name, int64_t 
                                  struct arena *arena, struct span *out);
 /* True if the records of these environments can still be read at `revision`; false if they have
  * been compacted. */
-bool environment_ancestry_is_retained_at_revision(const struct kv *kv, int64_t revision,
-                                                  struct arena *arena, const struct span *chain,
-                                                  size_t n);
+bool environment_ancestry_is_retained(const struct kv *kv, int64_t revision, struct arena *arena,
+                                      const struct span *chain, size_t n);
 /* Fills `out` with the environment and its current ancestors, nearest first, and returns their
  * number. It has no revision parameter, so that it can be passed to flagsets_open as a callback. */
 size_t environment_load_current_ancestry(const struct kv *kv, struct span name, struct arena *arena,
@@ -92,7 +91,8 @@ bool environment_inherits_key(const struct kv *kv, struct span name, struct span
 struct span environment_record_key(struct arena *arena, struct span name);
 /* Returns SPAN_NONE if the record names no parent. */
 struct span environment_parse_parent(struct span record, struct arena *arena);
-struct kv_range environment_get_key_range_of_all_records(struct arena *arena);
+/* Returns the range of keys that holds the records of all environments. */
+struct kv_range environment_key_range(struct arena *arena);
 /* Iterates over the environments that have configs. *from is the cursor and starts empty. */
 bool environment_next_name(const struct kv *kv, struct span *from, struct arena *arena,
                            struct span *name);
@@ -409,7 +409,7 @@ struct change_set {
     const struct config_callbacks *world;
     struct config_write_options *consent;
     int64_t now_ms;       /* Unix time */
-    struct change *items; /* sorted by key after change_set_check_versions_and_drop_noops */
+    struct change *items; /* sorted by key after change_set_check_versions */
     size_t n, cap;
     size_t unchanged; /* requested changes that would have no effect */
     /* The request may set a key to the value that it already has, which needs no write. If such a
@@ -525,12 +525,11 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
                                   struct arena *arena) MUST_CHECK;
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
  * error for a version mismatch and for a duplicate key. */
-void change_set_check_versions_and_drop_noops(struct change_set *c, const struct kv *kv,
-                                              struct arena *arena);
+void change_set_check_versions(struct change_set *c, const struct kv *kv, struct arena *arena);
 /* A request can name keys that it ends up not changing, for example because they already have the
  * requested value. Returns the ID of an active rollout on one of those keys, or 0. Call this after
  * the commit, because the commit may end the rollout. */
-int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, struct arena *arena);
+int64_t change_set_find_noop_rollout(const struct change_set *c, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
 /* Runs all stages: plans the changes (or performs the draft action), drops those that have no
@@ -596,7 +595,7 @@ void config_txn_require_fence_key_unchanged(const struct kv *kv, struct kv_txn *
 /* Adds a put of the key "confman/fence" to the transaction of an import, rollback or undo.
  * Concurrent writes compare that key, and so notice that this transaction committed first
  * (guard/write_order.c). */
-void config_txn_force_concurrent_writes_to_retry(struct kv_txn *txn, struct arena *arena);
+void config_txn_add_fence(struct kv_txn *txn, struct arena *arena);
 
 /* ---- validating a write ---- */
 
@@ -652,7 +651,7 @@ void change_set_write_impact_json(struct jsonw *w, const struct change_set *c, c
 
 /* True if a raw (key-value API) write touches a config, flag or environment. The check is cheap for
  * writes to other keys: it costs one comparison. */
-bool raw_kv_write_touches_configs_flags_or_envs(const struct kv *kv, const struct request *r);
+bool raw_write_touches_configs(const struct kv *kv, const struct request *r);
 /*
  * True if a raw (key-value API) write touches a config, flag or environment, and some guard has
  * "refuse_raw" set.
@@ -675,9 +674,8 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
  * Returns ERR_PERMISSION_DENIED if a raw (key-value API) write adds a prerequisite or shared rule
  * that the caller is not allowed to read.
  */
-enum err flag_authorize_prerequisites_in_raw_kv_write(const struct config_callbacks *callbacks,
-                                                      const struct kv *kv, const struct request *r,
-                                                      struct alloc *alloc) MUST_CHECK;
+enum err flag_authorize_raw_write(const struct config_callbacks *callbacks, const struct kv *kv,
+                                  const struct request *r, struct alloc *alloc) MUST_CHECK;
 
 /* ---- drafts ----
  *

@@ -29,10 +29,9 @@ enum err environment_check_count_and_inheritance(const struct links *references,
                                                  const char **detail) MUST_CHECK;
 /* Returns ERR_REFERRED if the transaction deletes this environment while another one still has it
  * as its parent. *detail names the children that the caller may read. */
-enum err environment_check_deletion_leaves_no_orphans(const struct config_callbacks *callbacks,
-                                                      const struct kv *kv, const struct kv_txn *txn,
-                                                      struct span key, struct arena *arena,
-                                                      const char **detail) MUST_CHECK;
+enum err environment_check_no_orphans(const struct config_callbacks *callbacks, const struct kv *kv,
+                                      const struct kv_txn *txn, struct span key,
+                                      struct arena *arena, const char **detail) MUST_CHECK;
 
 /* ---- rule.c ---- */
 
@@ -40,8 +39,7 @@ enum err environment_check_deletion_leaves_no_orphans(const struct config_callba
  * revision. `keys` selects the prefix of the schemas, the guards or the environment records. The
  * compare's cost is bounded, because RULES_MAX and ENVIRONMENTS_MAX limit the number of those
  * keys. */
-struct kv_compare config_build_prefix_unchanged_precondition(const struct kv *kv,
-                                                             enum keys_prefix_id keys);
+struct kv_compare config_prefix_unchanged(const struct kv *kv, enum keys_prefix_id keys);
 
 /* Number of compares that are added to a write to detect a concurrent change of schemas or guards.
  * Compares for referenced keys are not included. */
@@ -246,9 +244,9 @@ feature_flag_variant_validator_open(const struct config_callbacks *callbacks, co
 void feature_flag_variant_validator_close(struct variant_checker *c);
 /* True if, after this put of a flag or of shared rules, a targeting rule would return a variant
  * that its flag does not define. The error's message is allocated in `arena`. */
-bool feature_flag_put_would_use_undefined_variant(struct variant_checker *c,
-                                                  const struct kv_put *put, struct arena *scratch,
-                                                  struct arena *arena, struct config_error *out);
+bool flag_put_has_unknown_variant(struct variant_checker *c, const struct kv_put *put,
+                                  struct arena *scratch, struct arena *arena,
+                                  struct config_error *out);
 
 /* ---- referrers.c ---- */
 
@@ -303,15 +301,13 @@ void change_set_record_unchanged_key(struct change_set *c, struct span key);
  * if they are enabled already). These flags matter because publishing the draft could undo an
  * operator's emergency switch-off. If the drafts are too large to read, the result includes the key
  * prefix of all flags, which stands for every flag. */
-struct change_set *draft_find_flags_due_to_be_enabled_or_deleted(const struct kv *kv,
-                                                                 struct arena *arena);
+struct change_set *draft_find_due_flags(const struct kv *kv, struct arena *arena);
 /* Removes the changes that would only write a key's current value again, like
- * change_set_check_versions_and_drop_noops. It keeps such a change if writing it would end a
+ * change_set_check_versions. It keeps such a change if writing it would end a
  * running rollout of the key (see change_would_end_active_rollout). */
-void change_set_drop_noops_unless_they_end_rollout(struct change_set *c, const struct kv *kv,
-                                                   struct arena *arena);
+void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.
- * Call change_set_check_versions_and_drop_noops first. */
+ * Call change_set_check_versions first. */
 void change_set_build_txn(struct change_set *c, struct arena *arena, struct change_outcome *out);
 /* Appends the operation for one change to ops, and another for the change log if there is one.
  * Returns the number of operations. */
@@ -345,8 +341,7 @@ enum err draft_authorize_publish(const struct change_set *c) MUST_CHECK;
 /* Returns a message that says which permission the caller needs to publish the changes. Returns
  * NULL unless the caller can read every changed key, because the message could reveal a key's
  * name. */
-const char *draft_explain_missing_publish_permission(const struct change_set *c,
-                                                     struct arena *arena);
+const char *draft_explain_publish_denial(const struct change_set *c, struct arena *arena);
 /* Checks that as_user (empty for the caller) can propose the changes. Each key needs one of the
  * permissions put, delete, "propose", "approve" or "publish". Write access to the key
  * "confman/draft" (without the trailing slash) also suffices. */
@@ -419,7 +414,7 @@ bool batch_is_last_writer_of_key(struct pending_writes *index, struct span key);
 bool batch_key_value_is_same_as_at_revision(const struct kv *kv, struct span key, int64_t revision);
 /* True if another writer may have changed the key since the batch was planned, except when one of
  * the batch's pending steps will overwrite the key anyway. */
-bool batch_key_changed_since_batch_was_planned(struct pending_writes *index, struct span key);
+bool batch_key_changed_since_plan(struct pending_writes *index, struct span key);
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 
@@ -453,5 +448,5 @@ struct span config_next_json_string(struct span json, size_t *at);
 /* Converts a rollback's target time into a target revision. Uses the revision of the last write to
  * any of the rollback's keys at or before that time. If there is no such write, uses revision 1,
  * which may have been compacted. */
-void change_set_resolve_rollback_time_to_revision(struct change_set *c, const struct kv *kv,
-                                                  struct arena *arena);
+void change_set_resolve_rollback_time(struct change_set *c, const struct kv *kv,
+                                      struct arena *arena);

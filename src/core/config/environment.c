@@ -147,9 +147,8 @@ size_t environment_ancestry_after_txn_cached(const struct links *l, const struct
     return n;
 }
 
-bool environment_ancestry_is_retained_at_revision(const struct kv *kv, int64_t revision,
-                                                  struct arena *arena, const struct span *chain,
-                                                  size_t n)
+bool environment_ancestry_is_retained(const struct kv *kv, int64_t revision, struct arena *arena,
+                                      const struct span *chain, size_t n)
 {
     const struct kv_version *v;
     bool known = true;
@@ -197,7 +196,7 @@ bool environment_next_name(const struct kv *kv, struct span *from, struct arena 
 
 /* ---- records ---- */
 
-struct kv_range environment_get_key_range_of_all_records(struct arena *arena)
+struct kv_range environment_key_range(struct arena *arena)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_ENV), .limit = ENVIRONMENTS_MAX };
     all.range_end = kv_prefix_end(all.key, arena);
@@ -208,7 +207,7 @@ struct kv_range environment_get_key_range_of_all_records(struct arena *arena)
 static struct span *names_after(const struct kv *kv, const struct kv_txn *txn, struct arena *arena,
                                 size_t *n)
 {
-    struct kv_range all = environment_get_key_range_of_all_records(arena);
+    struct kv_range all = environment_key_range(arena);
     struct kv_range_result r;
     enum err e = kv_range(kv, &all, arena, &r);
     CHECK(e == ERR_OK);
@@ -278,10 +277,9 @@ enum err environment_check_count_and_inheritance(const struct links *references,
     return ERR_OK;
 }
 
-enum err environment_check_deletion_leaves_no_orphans(const struct config_callbacks *callbacks,
-                                                      const struct kv *kv, const struct kv_txn *txn,
-                                                      struct span key, struct arena *arena,
-                                                      const char **detail)
+enum err environment_check_no_orphans(const struct config_callbacks *callbacks, const struct kv *kv,
+                                      const struct kv_txn *txn, struct span key,
+                                      struct arena *arena, const char **detail)
 {
     size_t n, children = 0, listed = 0;
     struct buf b;
@@ -314,7 +312,7 @@ static struct kv_txn record_txn(const struct kv *kv, struct kv_op *ops, size_t n
                                 struct arena *arena)
 {
     struct kv_compare *unchanged = ARENA_NEW(arena, struct kv_compare);
-    *unchanged = config_build_prefix_unchanged_precondition(kv, KEYS_ENV);
+    *unchanged = config_prefix_unchanged(kv, KEYS_ENV);
     return (
         struct kv_txn){ .compares = unchanged, .success = ops, .n_compares = 1, .n_success = n };
 }
@@ -347,8 +345,8 @@ enum err environment_build_delete_txn(const struct config_callbacks *callbacks, 
     *op = (struct kv_op){ .type = KV_OP_DELETE,
                           .del = { .key = environment_record_key(arena, name) } };
     *out = record_txn(kv, op, 1, arena);
-    if (forced || environment_check_deletion_leaves_no_orphans(callbacks, kv, out, op->del.key,
-                                                               arena, detail) == ERR_OK)
+    if (forced ||
+        environment_check_no_orphans(callbacks, kv, out, op->del.key, arena, detail) == ERR_OK)
         return ERR_OK;
     *detail = arena_format(arena, "%s; to delete it anyway, use ?force=true or --force", *detail);
     return ERR_REFERRED;

@@ -7,7 +7,7 @@ static const struct jdoc *only_field(const struct jdoc *v, struct span name)
     return v->type == JDOC_OBJECT && v->n == 1 ? jdoc_member(v, name) : NULL;
 }
 
-bool export_json_could_be_mistaken_for_binary(const struct jdoc *v)
+bool export_json_looks_binary(const struct jdoc *v)
 {
     while (only_field(v, SPAN("$json")))
         v = &v->items[0];

@@ -7,4 +7,4 @@
  * STRING}. That is the case if the config has this form, possibly nested in {"$json": ...}
  * wrappers. To mark such a config as JSON, an export adds one more {"$json": ...} wrapper, and an
  * import removes one. */
-bool export_json_could_be_mistaken_for_binary(const struct jdoc *v);
+bool export_json_looks_binary(const struct jdoc *v);

@@ -17,8 +17,8 @@ static int compare_result(const void *key, const struct tree_node *node)
     return memcmp(key, r->key, sizeof(r->key));
 }
 
-bool value_memo_get_or_compute_predicate_result(struct value_memo *memo, value_test *test,
-                                                struct span value, struct arena *arena)
+bool value_memo_test(struct value_memo *memo, value_test *test, struct span value,
+                     struct arena *arena)
 {
     static const struct tree_type type = { .compare = compare_result };
     struct result wanted = { .key = { (uintptr_t)value.data, value.len, (uintptr_t)test } };
@@ -44,7 +44,6 @@ static bool has_references(struct span value, struct arena *scratch)
 
 bool value_memo_has_references(struct value_memo *memo, struct span value, struct arena *arena)
 {
-    return value.len <= SCAN_BYTES_MAX
-               ? resolve_has_references(value)
-               : value_memo_get_or_compute_predicate_result(memo, has_references, value, arena);
+    return value.len <= SCAN_BYTES_MAX ? resolve_has_references(value)
+                                       : value_memo_test(memo, has_references, value, arena);
 }

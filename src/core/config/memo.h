@@ -13,7 +13,7 @@ struct value_memo {
 typedef bool value_test(struct span value, struct arena *scratch);
 
 /* Returns the result of `test` for the value. The arena must outlive the memo. */
-bool value_memo_get_or_compute_predicate_result(struct value_memo *memo, value_test *test,
-                                                struct span value, struct arena *arena);
-/* Like value_memo_get_or_compute_predicate_result, with resolve_has_references as the test. */
+bool value_memo_test(struct value_memo *memo, value_test *test, struct span value,
+                     struct arena *arena);
+/* Like value_memo_test, with resolve_has_references as the test. */
 bool value_memo_has_references(struct value_memo *memo, struct span value, struct arena *arena);

@@ -114,7 +114,7 @@ static struct level *level_of(struct prerequisite_checker *c, struct span name)
  * environments. */
 static struct level *load_levels(struct prerequisite_checker *c, struct span name)
 {
-    struct kv_range all = environment_get_key_range_of_all_records(&c->scratch);
+    struct kv_range all = environment_key_range(&c->scratch);
     struct kv_range_result found = { 0 };
     all.limit = IMPACT_ENVIRONMENTS_MAX;
     if (!c->all_loaded &&
@@ -330,7 +330,7 @@ static struct span staged_definition(struct prerequisite_checker *c, struct span
     struct kv_txn txn;
     struct typed_value found;
     bool written;
-    return r && rollout_build_txn_to_commit_staged_values(r, c->kv, &c->scratch, &txn) &&
+    return r && rollout_build_commit_txn(r, c->kv, &c->scratch, &txn) &&
                    config_lookup_after_txn(c->kv, &txn, NULL, key, 0, &written, &found)
                ? found.value
                : SPAN_NONE;
@@ -425,9 +425,9 @@ static bool link_is_denied(struct prerequisite_checker *c, const struct level *o
 
 /* ---- writes ---- */
 
-struct prerequisite_checker *
-flag_prerequisite_acl_checker_open(const struct config_callbacks *callbacks, const struct kv *kv,
-                                   const struct kv_txn *txn, struct arena *arena)
+struct prerequisite_checker *prerequisite_acl_open(const struct config_callbacks *callbacks,
+                                                   const struct kv *kv, const struct kv_txn *txn,
+                                                   struct arena *arena)
 {
     struct prerequisite_checker *c = ARENA_NEW(arena, struct prerequisite_checker);
     *c = (struct prerequisite_checker){
@@ -476,14 +476,13 @@ bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
     return denied;
 }
 
-bool flag_prerequisite_acl_checker_needs_fence_key(const struct prerequisite_checker *c)
+bool prerequisite_acl_needs_fence(const struct prerequisite_checker *c)
 {
     return c && c->links_unreadable && c->callbacks->guards_11;
 }
 
-size_t flag_build_compares_for_prerequisite_acl_check(const struct prerequisite_checker *c,
-                                                      struct kv_compare *out, size_t used,
-                                                      struct arena *arena)
+size_t prerequisite_acl_compares(const struct prerequisite_checker *c, struct kv_compare *out,
+                                 size_t used, struct arena *arena)
 {
     struct span flags = keys_prefix(KEYS_FLAG);
     size_t n = 1;
@@ -491,12 +490,10 @@ size_t flag_build_compares_for_prerequisite_acl_check(const struct prerequisite_
         may_read(c, flags, keys_prefix_end(KEYS_FLAG)))
         return 0;
     if (!c->links_unreadable) {
-        out[0] = config_build_precondition_against_puts_in_range(c->kv, keys_prefix(KEYS_FENCE),
-                                                                 SPAN_NONE);
+        out[0] = config_compare_no_puts(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
         return 1;
     }
-    out[0] = config_build_precondition_against_puts_in_range(c->kv, flags,
-                                                             keys_prefix_end(KEYS_FLAGSET));
+    out[0] = config_compare_no_puts(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
     for (const struct level *l = c->levels; l; l = l->next) {
         if (!l->linked)
             continue;
@@ -505,8 +502,7 @@ size_t flag_build_compares_for_prerequisite_acl_check(const struct prerequisite_
              * over all flags and shared rules. */
             return 1;
         struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
-        out[n++] = config_build_precondition_against_puts_in_range(c->kv, prefix,
-                                                                   kv_prefix_end(prefix, arena));
+        out[n++] = config_compare_no_puts(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
     /* Narrow the compare out[0]. So far it covers all flags and the shared rules, whose keys sort
      * after the flags. The loop above has added separate compares for the flags, so out[0] can
@@ -543,22 +539,21 @@ static bool raw_write_is_denied(struct prerequisite_checker *c, const struct req
            (r->type == REQUEST_TXN && raw_txn_is_denied(c, &r->txn));
 }
 
-void flag_txn_require_env_inheritance_unchanged(const struct config_callbacks *callbacks,
-                                                const struct kv *kv, const struct request *r,
-                                                struct request_fence *fence, struct arena *arena)
+void flag_txn_pin_inheritance(const struct config_callbacks *callbacks, const struct kv *kv,
+                              const struct request *r, struct request_fence *fence,
+                              struct arena *arena)
 {
     struct prerequisite_checker c = { .callbacks = callbacks, .kv = kv, .arena = arena };
     struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);
     /* Add a compare that fails if an environment's parent changes before the write commits. If the
      * guard check has already added compares, they detect such a change too. */
     if (!fence->condition.n_compares && !raw_write_is_denied(&c, r) &&
-        flag_build_compares_for_prerequisite_acl_check(&c, compare, KV_OPS_MAX - 1, arena))
+        prerequisite_acl_compares(&c, compare, KV_OPS_MAX - 1, arena))
         fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };
 }
 
-enum err flag_authorize_prerequisites_in_raw_kv_write(const struct config_callbacks *callbacks,
-                                                      const struct kv *kv, const struct request *r,
-                                                      struct alloc *alloc)
+enum err flag_authorize_raw_write(const struct config_callbacks *callbacks, const struct kv *kv,
+                                  const struct request *r, struct alloc *alloc)
 {
     struct arena arena;
     struct prerequisite_checker c = { .callbacks = callbacks, .kv = kv, .arena = &arena };

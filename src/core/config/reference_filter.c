@@ -186,9 +186,8 @@ static bool is_visible(const struct kv *kv, struct span key, const struct span *
     return visible;
 }
 
-bool reference_filter_any_config_may_be_affected(const struct reference_filter *f,
-                                                 const struct span *levels, size_t n_levels,
-                                                 size_t n_configs)
+bool reference_filter_may_match(const struct reference_filter *f, const struct span *levels,
+                                size_t n_levels, size_t n_configs)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     struct arena scratch;

@@ -58,6 +58,5 @@ bool reference_filter_may_match_config(const struct reference_filter *f, struct 
  *
  * `n_configs` is the number of configs that the caller would otherwise check one by one. If that
  * would be cheaper, this function skips its own check and returns true. */
-bool reference_filter_any_config_may_be_affected(const struct reference_filter *f,
-                                                 const struct span *levels, size_t n_levels,
-                                                 size_t n_configs);
+bool reference_filter_may_match(const struct reference_filter *f, const struct span *levels,
+                                size_t n_levels, size_t n_configs);

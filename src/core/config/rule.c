@@ -48,8 +48,7 @@ int64_t config_count_schemas_or_guards(const struct kv *kv, enum keys_prefix_id 
     return r.count;
 }
 
-struct kv_compare config_build_prefix_unchanged_precondition(const struct kv *kv,
-                                                             enum keys_prefix_id keys)
+struct kv_compare config_prefix_unchanged(const struct kv *kv, enum keys_prefix_id keys)
 {
     return (struct kv_compare){ .key = keys_prefix(keys),
                                 .range_end = keys_prefix_end(keys),

@@ -163,7 +163,7 @@ static void survey_rollouts(struct surveyor *s, const struct rollout_set *runnin
 
 static void load_declared(struct surveyor *s)
 {
-    struct kv_range all = environment_get_key_range_of_all_records(s->arena);
+    struct kv_range all = environment_key_range(s->arena);
     struct kv_range_result found;
     enum err e = kv_range(s->kv, &all, s->arena, &found);
     CHECK(e == ERR_OK);

@@ -332,9 +332,9 @@ bool flag_uses_undefined_variant(const struct kv *kv, struct span environment,
     return broken;
 }
 
-bool feature_flag_put_would_use_undefined_variant(struct variant_checker *c,
-                                                  const struct kv_put *put, struct arena *scratch,
-                                                  struct arena *arena, struct config_error *out)
+bool flag_put_has_unknown_variant(struct variant_checker *c, const struct kv_put *put,
+                                  struct arena *scratch, struct arena *arena,
+                                  struct config_error *out)
 {
     enum reference_kind kind;
     struct span environment, name, missing;

@@ -393,9 +393,8 @@ static void copy_member(const struct side *s, const char *name, struct buf *out)
     }
 }
 
-const char *flagset_build_conditional_flag_definition(struct span before, struct span after,
-                                                      struct span condition, struct arena *arena,
-                                                      struct buf *out)
+const char *flagset_build_conditional(struct span before, struct span after, struct span condition,
+                                      struct arena *arena, struct buf *out)
 {
     struct side sides[2], *old = &sides[0], *new = &sides[1];
     const struct flag *flag;

@@ -111,7 +111,7 @@ struct flagset_period {
     int64_t from_ms, until_ms;
 };
 /* Returns the period that contains now_ms, for all flags and shared rules, or for flag i alone. */
-struct flagset_period flagset_get_cacheable_period_of_all_flags(struct flagset *s, int64_t now_ms);
+struct flagset_period flagset_cacheable_period(struct flagset *s, int64_t now_ms);
 struct flagset_period flagset_get_cacheable_period_of_flag(struct flagset *s, size_t i,
                                                            int64_t now_ms);
 
@@ -133,9 +133,8 @@ enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span
 
 /* Appends one definition that evaluates as `after` where the rule `condition` holds, and as
  * `before` elsewhere. NULL, or why there is no such definition. */
-const char *flagset_build_conditional_flag_definition(struct span before, struct span after,
-                                                      struct span condition, struct arena *arena,
-                                                      struct buf *out);
+const char *flagset_build_conditional(struct span before, struct span after, struct span condition,
+                                      struct arena *arena, struct buf *out);
 /* Whether the definition switches its flag off for everybody. */
 bool flagset_is_flag_switched_off(struct span definition, struct arena *arena);
 

@@ -69,7 +69,7 @@ struct flagset_period flagset_get_cacheable_period_of_flag(struct flagset *s, si
     return *p;
 }
 
-struct flagset_period flagset_get_cacheable_period_of_all_flags(struct flagset *s, int64_t now_ms)
+struct flagset_period flagset_cacheable_period(struct flagset *s, int64_t now_ms)
 {
     struct flagset_period *p = &s->stable;
     if (p->from_ms <= now_ms && now_ms < p->until_ms)

@@ -91,8 +91,7 @@ bool kv_get_creation_time_and_author(const struct kv *kv, const struct kv_versio
 
 /* ---- dropping versions ---- */
 
-void kv_save_creation_info_before_freeing_version(struct kv *kv, const struct kv_key *key,
-                                                  const struct kv_version *gone)
+void kv_save_creation_info(struct kv *kv, const struct kv_key *key, const struct kv_version *gone)
 {
     const struct kv_version *next = key_newest(key) ? key_at(key, 0) : NULL;
     const struct birth *note = find_note(kv, key);
@@ -109,7 +108,7 @@ void kv_save_creation_info_before_freeing_version(struct kv *kv, const struct kv
                                  version_author(gone), true });
 }
 
-void kv_enable_tracking_creation_time_and_author(struct kv *kv)
+void kv_track_creation_info(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;
     struct kv_key *key;

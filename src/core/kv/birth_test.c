@@ -40,7 +40,7 @@ static bool births_are_right(const int steps[STEPS])
     arena_open(&arena, &heap);
     struct kv *kv = kv_open(&heap);
     kv_enable_history_retention(kv);
-    kv_enable_tracking_creation_time_and_author(kv);
+    kv_track_creation_info(kv);
     for (int at = 0, born = 0; right && at < STEPS; at++) {
         right = apply_step(kv, &arena, at, steps[at]);
         if (steps[at] == DELETE)

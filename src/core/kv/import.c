@@ -77,8 +77,7 @@ enum err kv_import(struct kv *kv, struct span bytes, const struct kv_record *v)
     enum err e = ERR_OK;
     if (!old || v->letter == 'V') {
         bool tombstone = v->letter == 'T', history = tombstone && keys_is_history_retained(bytes);
-        int64_t number =
-            kv_compute_default_version_number_offset(kv, key_newest(key), history, tombstone);
+        int64_t number = kv_default_version_offset(kv, key_newest(key), history, tombstone);
         struct kv_record own = renumbered(key_newest(key), *v);
         struct kv_facts f = kv_record_facts(&own, number);
         if (kv_record_follows(kv, key_newest(key), &own, false)) {

@@ -54,7 +54,7 @@ bool kv_trim_old_versions(struct kv *kv, struct kv_key *key, size_t passed)
     size_t n = kv_first_retained_version_index(&kv->keeping.rules, key, kv->compact);
     for (n = n < passed ? n : passed; n > 0; n--) {
         struct kv_version *v = key_take_oldest(kv->alloc, key);
-        kv_save_creation_info_before_freeing_version(kv, key, v);
+        kv_save_creation_info(kv, key, v);
         kv_forget(kv, v);
     }
     if (key_newest(key))
@@ -214,8 +214,7 @@ int64_t kv_get_cumulative_version_number(const struct kv_version *v)
     return kv_version(v) + version_base(v);
 }
 
-int64_t kv_get_version_number_offset_for_next_put(const struct kv *kv, const struct kv_key *key,
-                                                  struct span name)
+int64_t kv_next_version_offset(const struct kv *kv, const struct kv_key *key, struct span name)
 {
     const struct kv_keeping *k = &kv->keeping;
     if (!k->rules.on || !keys_is_history_retained(name))
@@ -225,8 +224,8 @@ int64_t kv_get_version_number_offset_for_next_put(const struct kv *kv, const str
     return version_base(key_newest(key));
 }
 
-int64_t kv_compute_default_version_number_offset(const struct kv *kv, const struct kv_version *prev,
-                                                 bool kept, bool tombstone)
+int64_t kv_default_version_offset(const struct kv *kv, const struct kv_version *prev, bool kept,
+                                  bool tombstone)
 {
     if (!kept || !prev)
         return 0;
@@ -247,7 +246,7 @@ int64_t kv_record_last_version_of_deleted_key(struct kv *kv, const struct kv_key
 
 /* Notes the first revision of each day, for the age limit on key histories. If the clock has moved
  * back, the last noted day is corrected. */
-void kv_retention_record_first_revision_of_day(struct kv *kv)
+void kv_retention_mark_day(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;
     int64_t day = kv->now_ms / DAY_MS, ended = k->ended;

@@ -321,8 +321,8 @@ static void begin_births(struct model *w)
     w->births = true;
     for (size_t i = 0; i < w->n; i++)
         w->events[i].unknown = w->events[i].lost;
-    kv_enable_tracking_creation_time_and_author(w->kv[0]);
-    kv_enable_tracking_creation_time_and_author(w->kv[1]);
+    kv_track_creation_info(w->kv[0]);
+    kv_track_creation_info(w->kv[1]);
 }
 
 static bool step(struct model *w)

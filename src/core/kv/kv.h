@@ -61,7 +61,7 @@ int64_t kv_get_cumulative_version_number(const struct kv_version *v);
 
 /* When the life of a key began that a version (no tombstone) belongs to, and who wrote it then.
  * False: that is not known any more; always known of keys that keep their history, for what was
- * written since kv_enable_tracking_creation_time_and_author. */
+ * written since kv_track_creation_info. */
 bool kv_get_creation_time_and_author(const struct kv *kv, const struct kv_version *v,
                                      int64_t *at_ms, struct span *author);
 
@@ -401,7 +401,7 @@ bool kv_is_retention_enabled(const struct kv *kv);
 /* From here on it is kept when the first version of such a key goes
  * (kv_get_creation_time_and_author). The same holds for it as for kv_enable_history_retention,
  * which has to come first. */
-void kv_enable_tracking_creation_time_and_author(struct kv *kv);
+void kv_track_creation_info(struct kv *kv);
 bool kv_is_tracking_creation_time_and_author(const struct kv *kv);
 /* such keys can be read from there on; 0: all */
 int64_t kv_oldest_retained_revision(const struct kv *kv);

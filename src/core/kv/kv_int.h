@@ -341,8 +341,7 @@ struct kv_key *kv_next_key_with_retained_history(const struct kv *kv, struct buf
 
 void kv_free_creation_metadata_of_all_keys(struct kv *kv);
 /* The oldest version of a key that keeps its history was taken out, and is about to be freed. */
-void kv_save_creation_info_before_freeing_version(struct kv *kv, const struct kv_key *key,
-                                                  const struct kv_version *gone);
+void kv_save_creation_info(struct kv *kv, const struct kv_key *key, const struct kv_version *gone);
 /* The record C of the first version of its key that is saved, if it needs one. */
 void kv_save_creation_time_and_author(const struct kv *kv, const struct kv_version *v,
                                       struct buf *out);
@@ -353,16 +352,15 @@ void kv_load_creation_time_and_author(struct kv *kv, const struct kv_version *v)
 
 /* The base of the next version of a key (NULL: there is none): what
  * kv_get_cumulative_version_number adds. */
-int64_t kv_get_version_number_offset_for_next_put(const struct kv *kv, const struct kv_key *key,
-                                                  struct span name);
+int64_t kv_next_version_offset(const struct kv *kv, const struct kv_key *key, struct span name);
 /* What follows from the version before (NULL: none is kept): of a put its base, of a deletion what
  * it ended. kept: the key keeps its history. Checkpoints tell it only where it is another one. */
-int64_t kv_compute_default_version_number_offset(const struct kv *kv, const struct kv_version *prev,
-                                                 bool kept, bool tombstone);
+int64_t kv_default_version_offset(const struct kv *kv, const struct kv_version *prev, bool kept,
+                                  bool tombstone);
 /* The key is being deleted: the base of its tombstone. */
 int64_t kv_record_last_version_of_deleted_key(struct kv *kv, const struct kv_key *key);
 /* the transaction at work is over, and took a revision */
-void kv_retention_record_first_revision_of_day(struct kv *kv);
+void kv_retention_mark_day(struct kv *kv);
 
 /* Whether what the key was at a revision from the floor on can still be told. */
 bool kv_key_has_history_at(const struct kv *kv, const struct kv_key *key, int64_t revision);
@@ -495,5 +493,5 @@ void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_resul
  * be older than the compact revision. */
 bool kv_record_follows(const struct kv *kv, const struct kv_version *prev,
                        const struct kv_record *v, bool kept);
-/* number: as kv_compute_default_version_number_offset. */
+/* number: as kv_default_version_offset. */
 struct kv_facts kv_record_facts(const struct kv_record *r, int64_t number);

@@ -128,7 +128,7 @@ static enum err load_version(struct kv *kv, const struct kv_record *r)
     if (!name.len || r->author > l->n_authors || !kv_record_follows(kv, prev, r, l->kept))
         return ERR_CORRUPT;
     bool history = l->kept || (r->letter == 'T' && keys_is_history_retained(name));
-    int64_t number = kv_compute_default_version_number_offset(kv, prev, history, r->letter == 'T');
+    int64_t number = kv_default_version_offset(kv, prev, history, r->letter == 'T');
     if (l->has_number)
         number = l->number;
     l->has_number = false;

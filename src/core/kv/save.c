@@ -26,7 +26,7 @@
  * it is without gaps; of that revision a store that was imported may have a part.
  *
  * Format 1 is written until keys keep their history (kv_enable_history_retention), format 2 until
- * it is kept when they came to be (kv_enable_tracking_creation_time_and_author). */
+ * it is kept when they came to be (kv_track_creation_info). */
 #include "core/kv/kv_int.h"
 
 struct kv_save {
@@ -93,7 +93,7 @@ static void save_number(const struct kv_save *s, const struct kv_version *v, str
 {
     const struct kv_version *prev = s->at > s->first ? key_at(s->key, s->at - 1) : NULL;
     int64_t number = version_base(v);
-    if (number == kv_compute_default_version_number_offset(s->kv, prev, true, v->tombstone))
+    if (number == kv_default_version_offset(s->kv, prev, true, v->tombstone))
         return;
     buf_u8(out, 'N');
     buf_varint(out, (uint64_t)number);

@@ -64,7 +64,7 @@ void kv_end(struct kv *kv, const struct kv_change **changes, size_t *n)
     kv->open = false;
     kv->stamper = NULL;
     if (kv->changes.n)
-        kv_retention_record_first_revision_of_day(kv);
+        kv_retention_mark_day(kv);
     *changes = kv->changes.items;
     *n = kv->changes.n;
 }
@@ -182,7 +182,7 @@ void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_resul
         .create_revision = prev ? kv_create_revision(prev) : kv->revision + 1,
         .version = prev ? kv_version(prev) + 1 : 1,
         .lease = put->ignore_lease && prev ? kv_lease(prev) : put->lease,
-        .base = kv_get_version_number_offset_for_next_put(kv, key, put->key),
+        .base = kv_next_version_offset(kv, key, put->key),
         .stamp = stamp,
         .type = put->ignore_value && prev ? (uint8_t)prev->type : put->type,
     };

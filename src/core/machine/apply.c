@@ -454,7 +454,7 @@ void machine_level_begins(struct machine *m)
     if (m->level >= MACHINE_LEVEL_KEEPS && !kv_is_retention_enabled(m->kv))
         kv_enable_history_retention(m->kv);
     if (m->level >= MACHINE_LEVEL_BIRTHS && !kv_is_tracking_creation_time_and_author(m->kv))
-        kv_enable_tracking_creation_time_and_author(m->kv);
+        kv_track_creation_info(m->kv);
 }
 
 /* A new cluster starts at MACHINE_LEVEL_FIRST, which no release has stayed at. */
@@ -531,7 +531,7 @@ static void put_rejoin_key(struct apply *a)
 static enum err apply_region(struct apply *a)
 {
     if (!a->machine->region)
-        machine_prepare_for_first_region_command(a->machine);
+        machine_prepare_regions(a->machine);
     bool may_join = a->request->region.kind == REGION_DO_GOSSIP &&
                     !regions_current_table(a->machine->regions) &&
                     a->machine->level >= MACHINE_LEVEL_JOINING;
@@ -601,8 +601,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     if (reply->err == ERR_OK)
         reply->err = request_barred(&m->alarms, &c.request);
     if (m->region)
-        reply->err = machine_validate_request_for_replicated_keys(m, &c.request, reply->err, arena,
-                                                                  &a.group);
+        reply->err = machine_check_shared_keys(m, &c.request, reply->err, arena, &a.group);
     if (reply->err == ERR_OK)
         reply->err = check_fence(m, &c.request);
     *changes = NULL;
@@ -611,7 +610,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     if (reply->err == ERR_OK && may_be_long &&
         machine_bulk_delete_begin(m, index, term, command, &c.request))
         return ERR_OK;
-    struct journaling_prior_state before = journaling_capture_alarms_and_cluster_version(m);
+    struct journaling_prior_state before = journaling_capture_state(m);
     if (reply->err == ERR_OK) {
         reply->err = handlers[c.number](&a);
         if (reply->err == ERR_OK && a.group)

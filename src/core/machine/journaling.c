@@ -4,7 +4,7 @@
 #include "base/format.h"
 #include "core/region/state.h"
 
-struct journaling_prior_state journaling_capture_alarms_and_cluster_version(const struct machine *m)
+struct journaling_prior_state journaling_capture_state(const struct machine *m)
 {
     return (struct journaling_prior_state){ .alarms = m->alarms.n, .level = m->level };
 }
@@ -126,7 +126,7 @@ static void add_replicated_user_deletions(struct machine *m, struct journal_entr
     line.what = JOURNAL_USER_DELETE;
     line.who = SPAN_NONE;
     line.more = SPAN("in another region");
-    struct span from_marker = region_get_user_just_deleted_by_anti_entropy(m->region);
+    struct span from_marker = region_just_deleted_user(m->region);
     for (size_t i = 0; i < count; i++) {
         line.name = logged_out[i];
         if (!auth_who(m->auth, line.name) && !span_equal(line.name, from_marker))

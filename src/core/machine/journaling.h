@@ -8,8 +8,8 @@ struct journaling_prior_state {
     size_t alarms;
     uint8_t level;
 };
-struct journaling_prior_state
-journaling_capture_alarms_and_cluster_version(const struct machine *m);
+/* Captures the alarms and the cluster version. */
+struct journaling_prior_state journaling_capture_state(const struct machine *m);
 /* Writes the journal entries for a command that was applied successfully. A request can give the
  * desired state of a user or role (request.goal) instead of a single change. `changes` then lists
  * the individual changes that were needed to reach that state. */

@@ -69,7 +69,7 @@ enum {
     MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
 
     MACHINE_LEVEL_CLUSTER_CA = 13, /* only root may write the keys below confman/cluster/ */
-    /* the region table can be upgraded: see regions_all_confirmed_min_cluster_version */
+    /* the region table can be upgraded: see regions_all_confirmed_version */
     MACHINE_LEVEL_REGIONS = 12,
 
     MACHINE_LEVEL_RESERVE = 13,     /* a command may carry a struct request_reserve */
@@ -392,7 +392,7 @@ enum err machine_authorize_raw_request(const struct machine *m, const struct req
 enum err machine_would(const struct machine *m, const struct request *r,
                        struct arena *arena) MUST_CHECK;
 /* Returns the error that applying a permitted request would return now, and changes nothing. Quotas
- * and regions are left to machine_would and machine_check_request_is_allowed_in_local_region,
+ * and regions are left to machine_would and machine_check_region_allows,
  * except a put's quota. */
 enum err machine_check(const struct machine *m, const struct request *r,
                        struct arena *arena) MUST_CHECK;
@@ -400,13 +400,13 @@ enum err machine_check(const struct machine *m, const struct request *r,
 /* Whether this region may do the request, and which group it writes (core/region/region.h). A read
  * is refused only where the region has no copy. machine_apply and machine_read ask again. */
 struct region_verdict;
-enum err machine_check_request_is_allowed_in_local_region(const struct machine *m,
-                                                          const struct request *r,
-                                                          struct region_verdict *out);
+/* Checks that the request may run in this region. */
+enum err machine_check_region_allows(const struct machine *m, const struct request *r,
+                                     struct region_verdict *out);
 /* True if the formats and rules of cluster version 12 may be used for shared keys: this cluster has
- * that version, and either it belongs to no federation or regions_all_confirmed_min_cluster_version
+ * that version, and either it belongs to no federation or regions_all_confirmed_version
  * holds. */
-bool machine_all_regions_have_min_cluster_version(const struct machine *m);
+bool machine_regions_have_version(const struct machine *m);
 /* True if several regions may write the key. Always false below MACHINE_LEVEL_DIGESTS, so that all
  * members of a region change the form of such a key's versions at once. */
 bool machine_key_is_multi_writer(const struct machine *m, struct span key);

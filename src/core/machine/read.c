@@ -85,7 +85,7 @@ enum err machine_check_read_is_available(const struct machine *m, const struct r
     enum err e = request_barred(&m->alarms, r);
     if (e != ERR_OK || !m->region)
         return e;
-    return machine_check_request_is_allowed_in_local_region(m, r, &(struct region_verdict){ 0 });
+    return machine_check_region_allows(m, r, &(struct region_verdict){ 0 });
 }
 
 void machine_read(const struct machine *m, const struct request *r, int64_t now_ms,

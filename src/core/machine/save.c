@@ -362,7 +362,7 @@ enum err machine_load_end(struct machine *m)
         return ERR_CORRUPT;
     machine_level_begins(m);
     if (m->region)
-        machine_enable_supported_replication_features(m);
+        machine_enable_region_features(m);
     return kv_loaded_leases(m->kv) || limit_prefixes(m->limit) ? attach(m, NULL) : ERR_OK;
 }
 

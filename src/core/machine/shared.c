@@ -34,21 +34,21 @@ void machine_open_region_replication_state(struct machine *m)
         m->region = region_state_open(m->alloc, m->kv, m->auth, &m->regions);
 }
 
-void machine_prepare_for_first_region_command(struct machine *m)
+void machine_prepare_regions(struct machine *m)
 {
     machine_open_region_replication_state(m);
     /* The cluster's first region command must run with the features of cluster version 21 at most,
      * even if the cluster's version is higher. Every existing release does this, and all members
      * must compute the same state. Changing it would therefore need a new cluster version. */
     unsigned level = m->level < MACHINE_LEVEL_CONFLICTS ? m->level : MACHINE_LEVEL_CONFLICTS;
-    region_set_features_enabled_by_cluster_version(m->region, features_of(level));
+    region_set_features(m->region, features_of(level));
 }
 
-bool machine_all_regions_have_min_cluster_version(const struct machine *m)
+bool machine_regions_have_version(const struct machine *m)
 {
     bool alone = !regions_current_table(m->regions) && !regions_proposed_table(m->regions);
     return m->level >= MACHINE_LEVEL_REGIONS &&
-           (alone || regions_all_confirmed_min_cluster_version(m->regions));
+           (alone || regions_all_confirmed_version(m->regions));
 }
 
 bool machine_key_is_multi_writer(const struct machine *m, struct span key)
@@ -84,9 +84,8 @@ static enum err check_record_size(const struct machine *m, const struct request 
                : ERR_OK;
 }
 
-enum err machine_check_request_is_allowed_in_local_region(const struct machine *m,
-                                                          const struct request *r,
-                                                          struct region_verdict *out)
+enum err machine_check_region_allows(const struct machine *m, const struct request *r,
+                                     struct region_verdict *out)
 {
     struct kv_op op;
     *out = (struct region_verdict){ 0 };
@@ -105,29 +104,28 @@ enum err machine_check_request_is_allowed_in_local_region(const struct machine *
     else
         return ERR_OK;
     out->by_server = r->auth_revision == REQUEST_BY_NODE;
-    region_check_kv_op_is_allowed_in_local_region(m->region, &op, out);
+    region_check_kv_op(m->region, &op, out);
     if (!out->err)
         out->err = check_record_size(m, r, out);
     return out->err;
 }
 
-void machine_enable_supported_replication_features(struct machine *m)
+void machine_enable_region_features(struct machine *m)
 {
-    region_set_features_enabled_by_cluster_version(m->region, features_of(m->level));
+    region_set_features(m->region, features_of(m->level));
 }
 
-enum err machine_validate_request_for_replicated_keys(struct machine *m, struct request *r,
-                                                      enum err err, struct arena *arena,
-                                                      uint32_t *group)
+enum err machine_check_shared_keys(struct machine *m, struct request *r, enum err err,
+                                   struct arena *arena, uint32_t *group)
 {
     struct region_verdict v;
     region_free_last_command_result(m->region);
-    machine_enable_supported_replication_features(m);
+    machine_enable_region_features(m);
     if (err)
         return err;
     if (r->id && region_find_revision_by_request_id(m->region, r->id))
         return ERR_REGION_REPEATED;
-    err = machine_check_request_is_allowed_in_local_region(m, r, &v);
+    err = machine_check_region_allows(m, r, &v);
     *group = v.group;
     if (err || !v.typed || (r->type != REQUEST_PUT && r->type != REQUEST_TXN))
         return err;
@@ -154,7 +152,7 @@ void machine_replicate_changes_to_regions(struct machine *m, const struct comman
     else if (changes_role(r))
         region_replicate_auth_change(m->region, REGION_ROLE, r->auth.role, &about);
     else if (r->type != REQUEST_AUTH_UPDATE)
-        region_replicate_changes_after_local_write(m->region, changes, n, &about, arena);
+        region_replicate_local_write(m->region, changes, n, &about, arena);
     if (r->goal && r->goal->role.len)
         region_replicate_auth_change(m->region, REGION_ROLE, r->goal->role, &about);
     if (r->goal && r->goal->user.len)

@@ -93,7 +93,7 @@ static void exchange_messages(struct side *from, struct side *to, int64_t now_ms
     }
     if (from->question.len)
         anti_entropy_server_on_request(to->source, damaged(&from->question), now_ms);
-    while (anti_entropy_server_continue_building_reply(to->source, now_ms, b))
+    while (anti_entropy_continue_reply(to->source, now_ms, b))
         ;
     region_sync_on_anti_entropy_reply(from->sync, to->name, damaged(b));
 }

@@ -97,8 +97,8 @@ const struct mount *mount_find_storage_conflict(const struct mount_table *t, con
 /* True if the auth method `m` and a method of a different type, `other_type`, would keep their
  * roles under the same store keys. That happens if both have the storage name `storage_name`. The
  * exception is the built-in AppRole mount, which has a key prefix of its own. */
-bool mount_auth_methods_would_share_storage_keys(const struct mount *m, const char *other_type,
-                                                 const char *storage_name)
+bool mount_auth_storage_overlaps(const struct mount *m, const char *other_type,
+                                 const char *storage_name)
 {
     return m->state != MOUNT_DUPLICATE && mount_is_auth_path(m->path) &&
            !strcmp(m->store, storage_name) && strcmp(m->type, other_type) != 0 &&
@@ -148,7 +148,7 @@ static bool is_in_the_way(const struct mount *m, const struct mount *r)
      * stored record. A record for `r` with the same storage name would hide `m`, so that is a
      * conflict. */
     return (same_store && has_path && !m->recorded) ||
-           mount_auth_methods_would_share_storage_keys(m, r->type, r->store);
+           mount_auth_storage_overlaps(m, r->type, r->store);
 }
 
 const struct mount *mount_find_conflict_with_new_mount(const struct mount_table *t,
@@ -224,7 +224,7 @@ static void mark_displaced(const struct mount_table *t, struct mount *m)
             (wins(above, m) ? m : above)->state = MOUNT_DISPLACED;
     }
     for (const struct mount *x = NULL; (x = mount_next_by_storage_name(t, m->store, x));)
-        if (mount_auth_methods_would_share_storage_keys(x, m->type, m->store) && wins(x, m))
+        if (mount_auth_storage_overlaps(x, m->type, m->store) && wins(x, m))
             m->state = MOUNT_DISPLACED;
 }
 

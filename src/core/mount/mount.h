@@ -64,8 +64,8 @@ const struct mount *mount_find_storage_conflict(const struct mount_table *t, con
                                                 const char *storage_name);
 /* True if the auth method `m` would store its roles or users under the same keys as another auth
  * method, which has the type `other_type` and the given storage name. */
-bool mount_auth_methods_would_share_storage_keys(const struct mount *m, const char *other_type,
-                                                 const char *storage_name);
+bool mount_auth_storage_overlaps(const struct mount *m, const char *other_type,
+                                 const char *storage_name);
 /* Returns a mount whose record is at, above or below the path, or NULL. */
 const struct mount *mount_find_overlapping_path(const struct mount_table *t, const char *path);
 /* True if a stored mount uses the path or the storage name of this built-in mount. */

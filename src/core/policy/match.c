@@ -341,7 +341,7 @@ static uint64_t parameters_weight(json_t *parameters)
     return weight;
 }
 
-bool policy_parameter_check_cost_is_within_limit(const struct policy_match *m, json_t *parameters)
+bool policy_parameter_cost_fits(const struct policy_match *m, json_t *parameters)
 {
     uint64_t weight = 0;
     for (const struct policy_rule *r = m->rules; r; r = r->next)
@@ -350,7 +350,7 @@ bool policy_parameter_check_cost_is_within_limit(const struct policy_match *m, j
     return weight <= 1 || weight * parameters_weight(parameters) <= POLICY_COMPARISONS_MAX;
 }
 
-bool policy_explicitly_denies_parameter_value(const struct policy_match *m, json_t *parameters)
+bool policy_denies_parameter(const struct policy_match *m, json_t *parameters)
 {
     const char *name;
     json_t *value;
@@ -384,7 +384,7 @@ bool policy_allows_parameters(const struct policy_match *m, json_t *parameters)
         if (allowed.any && !(allowed.named ? allowed.listed : allowed.star))
             return false;
     }
-    return !policy_explicitly_denies_parameter_value(m, parameters);
+    return !policy_denies_parameter(m, parameters);
 }
 
 static int64_t lowest(const struct policy_match *m, const char *key)

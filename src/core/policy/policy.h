@@ -69,7 +69,7 @@ bool policy_allows_parameters(const struct policy_match *m, json_t *parameters);
 bool policy_allows_response_wrapping_ttl(const struct policy_match *m, int64_t ttl_s);
 /* True if a matched rule explicitly rejects the value of a parameter. Missing required parameters
  * and parameters that no rule names are not checked. */
-bool policy_explicitly_denies_parameter_value(const struct policy_match *m, json_t *parameters);
+bool policy_denies_parameter(const struct policy_match *m, json_t *parameters);
 
 /* Matches text against a pattern in which "*" stands for any number of characters. */
 bool policy_glob_matches(const char *pattern, const char *text);
@@ -88,7 +88,7 @@ void policy_generate_password(json_t *policy, const uint64_t random[2 * POLICY_P
 
 /* False if checking these parameters against the matching rules would exceed
  * POLICY_COMPARISONS_MAX. */
-bool policy_parameter_check_cost_is_within_limit(const struct policy_match *m, json_t *parameters);
+bool policy_parameter_cost_fits(const struct policy_match *m, json_t *parameters);
 /* Checks that a policy that is about to be written does not grow too large when it is parsed. A
  * block's label is its name, such as "a/b" in `path "a/b" { ... }`. In JSON, many blocks can share
  * one label, but parsing gives each block its own copy. Returns false if these copies total more

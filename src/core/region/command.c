@@ -48,7 +48,7 @@ static uint64_t last_applied_number(void *state, uint32_t group, uint64_t origin
 
 static uint64_t last_chain_hash(void *state, uint32_t group, uint64_t origin)
 {
-    return region_get_chain_hash_of_applied_records(state, group, origin);
+    return region_applied_chain_hash(state, group, origin);
 }
 
 /* Stores the cluster id and the seal key's fingerprint that the command carries.
@@ -96,8 +96,7 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
  * use a different group. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
-    if (region_has_copy_recovery(s) &&
-        region_change_expands_former_group_of_a_prefix(state_table(s), c))
+    if (region_has_copy_recovery(s) && region_change_expands_old_group(state_table(s), c))
         c->force = true;
 }
 
@@ -139,9 +138,8 @@ static enum err do_table(struct execution *x)
 {
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
-    uint64_t cut = state_table(s)->cut,
-             confirmed = region_get_time_of_last_acked_prefix_rule_change(s);
-    struct saved_failover_epoch eras = key_version_range_save_before_rule_change(s, x->arena);
+    uint64_t cut = state_table(s)->cut, confirmed = region_last_rule_change_time(s);
+    struct saved_failover_epoch eras = version_range_save(s, x->arena);
     bool new_cluster = epoch && s->cluster && x->c->cluster && s->cluster != x->c->cluster;
     record_cluster_identity(x);
     struct state_before_table_change before = {
@@ -154,7 +152,7 @@ static enum err do_table(struct execution *x)
                        ? apply_table_change(x, &around)
                        : regions_gossip_apply(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
-        region_reconfigure_replication_for_new_table(
+        region_adopt_new_table(
             s, s->features.data_loss_recovery ? before : (struct state_before_table_change){ 0 });
     /* A cluster that was restored from a backup must pause its writes with the reason "restored".
      * Applying the new table may have paused them with the reason "forked" instead. That happens if
@@ -173,11 +171,11 @@ static enum err do_table(struct execution *x)
          * That happens only if we are the only region, and then nobody confirms anything. */
         if (x->c->kind != REGION_DO_CHANGE)
             region_pause_writes_if_disk_rolled_back(s, confirmed, x->now_ms);
-        region_move_crdts_to_new_replication_group(s);
-        key_version_range_restore_after_rule_change(s, eras, x->now_ms);
+        region_regroup_crdts(s);
+        version_range_restore(s, eras, x->now_ms);
     }
     if (epoch != state_table(s)->epoch)
-        key_version_range_init_for_newly_shared_prefixes(s, x->now_ms);
+        version_range_init_shared(s, x->now_ms);
     return err;
 }
 
@@ -205,7 +203,7 @@ static enum err do_move(struct execution *x)
     size_t n = 1;
     bool starts_eras =
         m.kind == REGION_MOVE_FORCE && !regions_get_key_version_range_index(s->table, m.prefix);
-    if (m.kind == REGION_MOVE_FORCE && regions_all_confirmed_min_cluster_version(s->table))
+    if (m.kind == REGION_MOVE_FORCE && regions_all_confirmed_version(s->table))
         ops[n++] = region_build_forced_failover_op(s->table, m.prefix, x->arena);
     struct region_write_info about = { .time_ms = x->now_ms };
     struct region_record_stamp mark =
@@ -213,10 +211,10 @@ static enum err do_move(struct execution *x)
     for (size_t i = 0; i < n; i++)
         region_apply_home_region_move(s, &ops[i], mark);
     if (starts_eras)
-        key_version_range_advance_past_used_versions(s, rule, x->now_ms);
+        version_range_skip_used(s, rule, x->now_ms);
     if (m.kind == REGION_MOVE_TAKE)
-        key_version_range_advance_if_writes_may_be_lost(s, rule, earlier_home, x->now_ms);
-    revocation_enforce_all_and_resend_discarded(s, NULL);
+        version_range_advance_on_loss(s, rule, earlier_home, x->now_ms);
+    revocation_enforce_and_resend(s, NULL);
     return ERR_OK;
 }
 
@@ -238,7 +236,7 @@ static enum err do_drain(struct execution *x)
 
 static enum err do_auth_groups(struct execution *x)
 {
-    if (!regions_all_confirmed_min_cluster_version(x->s->table))
+    if (!regions_all_confirmed_version(x->s->table))
         return ERR_LEVEL;
     x->s->table->auth_groups = (uint32_t)x->c->number;
     return ERR_OK;
@@ -273,7 +271,7 @@ static enum err do_stable(struct execution *x)
         region_is_catching_up(s, x->c->group) || !version_vector_dominates(&g->applied, &v))
         return ERR_REGION_PENDING;
     region_advance_stable_version_vector(s, x->c->group, &v);
-    region_purge_fully_replicated_tombstones(s, x->c->group, x->now_ms);
+    region_purge_tombstones(s, x->c->group, x->now_ms);
     region_expire_request_ids(s, x->now_ms - REGION_REQUEST_MS);
     return ERR_OK;
 }
@@ -292,15 +290,14 @@ static enum err end_comparison(struct execution *x)
     version_vector_copy(&before, x->s->alloc, &x->s->groups[AUTH_GROUP].applied);
     const struct region_table *t = state_table(x->s);
     bool joins = regions_local_region_is_joining_group(x->s->table, x->c->group);
-    enum err err = anti_entropy_finish_merging_remote_entries(x->s, x->c, x->arena);
+    enum err err = anti_entropy_finish_merge(x->s, x->c, x->arena);
     if (!err && joins)
-        key_version_range_init_for_newly_shared_prefixes(x->s, x->now_ms);
+        version_range_init_shared(x->s, x->now_ms);
     for (size_t i = 0; !err && joins && i < t->n_rules; i++)
         if (t->rules[i].group == x->c->group)
-            key_version_range_advance_if_writes_may_be_lost(x->s, &t->rules[i], SPAN_NONE,
-                                                            x->now_ms);
+            version_range_advance_on_loss(x->s, &t->rules[i], SPAN_NONE, x->now_ms);
     if (!err && x->c->group == AUTH_GROUP)
-        revocation_enforce_all_and_resend_discarded(x->s, &before);
+        revocation_enforce_and_resend(x->s, &before);
     version_vector_close(&before, x->s->alloc);
     return err;
 }
@@ -309,8 +306,7 @@ static enum err do_leftover(struct execution *x)
 {
     if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
         return ERR_BAD_REQUEST;
-    region_delete_key_left_by_old_prefix_rule(x->s, (uint8_t)x->c->number, x->c->bytes, x->c->flag,
-                                              x->now_ms);
+    region_delete_leftover_key(x->s, (uint8_t)x->c->number, x->c->bytes, x->c->flag, x->now_ms);
     return ERR_OK;
 }
 
@@ -318,7 +314,7 @@ static enum err do_merge(struct execution *x)
 {
     switch (x->c->kind) {
     case REGION_DO_COMPARE:
-        return anti_entropy_begin_merging_remote_entries(x->s, x->c, x->arena);
+        return anti_entropy_begin_merge(x->s, x->c, x->arena);
     case REGION_DO_ENTRY:
         return anti_entropy_merge_entry(x->s, x->c);
     case REGION_DO_JOINED:
@@ -344,12 +340,12 @@ static enum err do_cancel_restamp(struct execution *x)
     if (!x->s->features.cancels_clock_correction)
         return ERR_LEVEL;
     if (x->c->number != r->version || r->renewing != REGION_END_RESTAMPED ||
-        !region_new_writer_id_is_acked_by_all_regions(r))
+        !region_writer_id_is_acked(r))
         return ERR_REGION_PENDING;
     r->renewing = REGION_END_NONE;
     enum err err = region_table_withdraw_proposal(r);
     if (x->s->features.revokes_after_cancel)
-        revocation_enforce_all_and_resend_discarded(x->s, NULL);
+        revocation_enforce_and_resend(x->s, NULL);
     return err;
 }
 
@@ -376,7 +372,7 @@ static enum err do_purge(struct execution *x)
 {
     if (regions_local_region_removal_reason(x->s->table) != REGION_END_LEFT)
         return ERR_REGION_PENDING;
-    region_delete_local_copy_of_replicated_keys(x->s, x->now_ms, x->arena);
+    region_delete_local_copy(x->s, x->now_ms, x->arena);
     return ERR_OK;
 }
 
@@ -420,8 +416,8 @@ struct region_command_result region_execute_command(struct region_state *s,
     s->command_ms = now_ms;
     enum err err = kinds[c->kind].run(&x);
     if (!err)
-        region_resolve_concurrent_home_takeovers(s, now_ms);
+        region_resolve_takeovers(s, now_ms);
     s->command_ms = 0;
-    crdt_flush_merged_value_when_key_changes(s, SPAN_NONE);
+    crdt_flush_on_key_change(s, SPAN_NONE);
     return (struct region_command_result){ err, x.outcome, s->began };
 }

@@ -19,7 +19,7 @@ enum region_command_kind {
     /* Applies another region's gossip message about the region table. `bytes` is the message. If
      * `flag` is set, the sender's table wins after a split brain. `number` is a bit mask of the
      * replication groups in which the regions' write histories may have diverged
-     * (region_sync_find_possibly_diverged_groups). */
+     * (region_sync_find_diverged). */
     REGION_DO_GOSSIP,
     /* Sets the clock that gives replicated writes their timestamps. The new value is the leader's
      * time, which the command carries. */

@@ -30,8 +30,8 @@ static bool is_homed_here(const struct region_state *s, const struct kv_op *op)
     return ours;
 }
 
-struct global_quorum_requirement
-region_global_quorum_requirement_for_op(const struct region_state *s, const struct kv_op *op)
+struct global_quorum_requirement region_quorum_requirement_for_op(const struct region_state *s,
+                                                                  const struct kv_op *op)
 {
     struct global_quorum_requirement need = { REGION_NEEDS_ALL, SPAN_NONE };
     if (!s)

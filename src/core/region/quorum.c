@@ -71,10 +71,10 @@ static void write_own_heads(const struct region_state *s, uint32_t group, struct
 {
     const struct version_vector *v = region_applied_version_vector(s, group);
     for (const struct region_record_id *d = v->items; d < v->items + v->n; d++)
-        head_write(out, d->origin,
-                   (struct history_position){
-                       .number = d->number,
-                       .chain = region_get_chain_hash_of_applied_records(s, group, d->origin) });
+        head_write(
+            out, d->origin,
+            (struct history_position){ .number = d->number,
+                                       .chain = region_applied_chain_hash(s, group, d->origin) });
 }
 
 static bool has_heads(const struct region_sync *y, uint32_t group, struct span heads)
@@ -113,9 +113,8 @@ static bool may_vote(const struct region_state *s, uint32_t group)
            !region_is_catching_up(s, group);
 }
 
-bool region_global_quorum_answer_vote_request(const struct region_sync *sync,
-                                              struct span requesting_region,
-                                              const struct region_vote_request *p, struct buf *out)
+bool region_quorum_answer_vote(const struct region_sync *sync, struct span requesting_region,
+                               const struct region_vote_request *p, struct buf *out)
 {
     const struct region_state *s = *sync->state;
     if (!may_vote(s, p->group) || state_table(s)->epoch != p->epoch ||
@@ -135,10 +134,11 @@ static void begin_round(struct global_quorum_state *q, enum phase phase, int64_t
     q->deadline_ms = now_ms + REGION_QUORUM_MS;
 }
 
-struct global_quorum_state *
-region_global_quorum_request_open(struct region_sync *sync, const struct region_voters *voters,
-                                  uint32_t group, struct global_quorum_requirement requirement,
-                                  const uint8_t *request, int64_t now_ms)
+struct global_quorum_state *region_quorum_request_open(struct region_sync *sync,
+                                                       const struct region_voters *voters,
+                                                       uint32_t group,
+                                                       struct global_quorum_requirement requirement,
+                                                       const uint8_t *request, int64_t now_ms)
 {
     struct global_quorum_state *q = mem_alloc(sync->alloc, sizeof(*q));
     *q = (struct global_quorum_state){
@@ -153,14 +153,14 @@ region_global_quorum_request_open(struct region_sync *sync, const struct region_
     return q;
 }
 
-void region_global_quorum_request_close(struct global_quorum_state *q)
+void region_quorum_request_close(struct global_quorum_state *q)
 {
     arena_close(&q->arena);
     mem_free(q->y->alloc, q, sizeof(*q));
 }
 
-void region_global_quorum_on_vote(struct global_quorum_state *q, struct span voting_region,
-                                  uint64_t vote_request_id, struct span replication_positions)
+void region_quorum_on_vote(struct global_quorum_state *q, struct span voting_region,
+                           uint64_t vote_request_id, struct span replication_positions)
 {
     const struct region_state *s = *q->y->state;
     int place = s && vote_request_id == q->id
@@ -318,7 +318,7 @@ static enum global_quorum_step begin_run(struct global_quorum_state *q, bool ear
     return REGION_QUORUM_RUN;
 }
 
-bool region_global_quorum_request_skipped_catch_up(const struct global_quorum_state *q)
+bool region_quorum_skipped_catch_up(const struct global_quorum_state *q)
 {
     return q->early;
 }
@@ -368,8 +368,7 @@ static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
  * catches up now, before the confirmation round, except if it made a replicated write. For such a
  * write, the confirmation gives the same guarantee as catching up: a member of another region
  * confirms the write only after applying everything that its own region committed earlier. */
-void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool whole,
-                                              int64_t now_ms)
+void region_quorum_on_executed(struct global_quorum_state *q, bool whole, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     CHECK(q->phase == RUNS);
@@ -400,14 +399,13 @@ static enum global_quorum_step step_confirm_round(struct global_quorum_state *q,
         return fail_request(q);
     if (!q->reached_ms)
         q->reached_ms = now_ms;
-    bool upgraded = regions_all_confirmed_min_cluster_version((*q->y->state)->table);
+    bool upgraded = regions_all_confirmed_version((*q->y->state)->table);
     return upgraded || n.votes == n.all || now_ms - q->reached_ms > LINGER_MAX_MS
                ? REGION_QUORUM_DONE
                : REGION_QUORUM_LINGER;
 }
 
-enum global_quorum_step region_global_quorum_advance_request(struct global_quorum_state *q,
-                                                             int64_t now_ms)
+enum global_quorum_step region_quorum_advance_request(struct global_quorum_state *q, int64_t now_ms)
 {
     if (q->phase == RUNS)
         return REGION_QUORUM_WAIT;

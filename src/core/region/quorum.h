@@ -35,8 +35,8 @@ struct global_quorum_requirement {
     enum { REGION_NEEDS_ALL, REGION_NEEDS_KEY, REGION_NEEDS_HOME } kind;
     struct span key; /* REGION_NEEDS_KEY: the only key that the request reads */
 };
-struct global_quorum_requirement
-region_global_quorum_requirement_for_op(const struct region_state *s, const struct kv_op *op);
+struct global_quorum_requirement region_quorum_requirement_for_op(const struct region_state *s,
+                                                                  const struct kv_op *op);
 
 /* Asks another region for its vote on a GLOBAL_QUORUM request. `heads` lists positions in the
  * replication streams, and that region votes once it has applied all records up to them. If `heads`
@@ -58,35 +58,34 @@ struct region_voters {
 };
 
 enum global_quorum_step {
-    REGION_QUORUM_WAIT,   /* waiting for votes or records, or for the request to finish */
-    REGION_QUORUM_LINGER, /* waiting for time to pass: step again within a few ms */
-    REGION_QUORUM_RUN,    /* run the request, then call region_global_quorum_on_request_executed */
-    REGION_QUORUM_DONE,   /* return the response of the request */
+    REGION_QUORUM_WAIT,        /* waiting for votes or records, or for the request to finish */
+    REGION_QUORUM_LINGER,      /* waiting for time to pass: step again within a few ms */
+    REGION_QUORUM_RUN,         /* run the request, then call region_quorum_on_executed */
+    REGION_QUORUM_DONE,        /* return the response of the request */
     REGION_QUORUM_UNREACHABLE, /* failed, and the request has not run */
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */
 };
 
 /* The state of one GLOBAL_QUORUM request.
  *
- * region_global_quorum_request_open creates the state. Pass it the 16-byte id of a write as
+ * region_quorum_request_open creates the state. Pass it the 16-byte id of a write as
  * `request_id`, or NULL. It copies both that id and requirement.key. */
 struct global_quorum_state;
-struct global_quorum_state *
-region_global_quorum_request_open(struct region_sync *sync, const struct region_voters *voters,
-                                  uint32_t group, struct global_quorum_requirement requirement,
-                                  const uint8_t *request_id, int64_t now_ms);
-void region_global_quorum_request_close(
-    struct global_quorum_state *q); /* call before region_sync_close */
-enum global_quorum_step region_global_quorum_advance_request(struct global_quorum_state *q,
-                                                             int64_t now_ms);
+struct global_quorum_state *region_quorum_request_open(struct region_sync *sync,
+                                                       const struct region_voters *voters,
+                                                       uint32_t group,
+                                                       struct global_quorum_requirement requirement,
+                                                       const uint8_t *request_id, int64_t now_ms);
+void region_quorum_request_close(struct global_quorum_state *q); /* call before region_sync_close */
+enum global_quorum_step region_quorum_advance_request(struct global_quorum_state *q,
+                                                      int64_t now_ms);
 /* Reports that the request has run. `state_is_loaded` is false while a checkpoint is replacing the
  * state. */
-void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool state_is_loaded,
-                                              int64_t now_ms);
+void region_quorum_on_executed(struct global_quorum_state *q, bool state_is_loaded, int64_t now_ms);
 /* True if the request ran without first catching up with a majority of regions. */
-bool region_global_quorum_request_skipped_catch_up(const struct global_quorum_state *q);
-void region_global_quorum_on_vote(struct global_quorum_state *q, struct span voting_region,
-                                  uint64_t vote_request_id, struct span replication_positions);
+bool region_quorum_skipped_catch_up(const struct global_quorum_state *q);
+void region_quorum_on_vote(struct global_quorum_state *q, struct span voting_region,
+                           uint64_t vote_request_id, struct span replication_positions);
 
 /* Call this after this region has taken over as the home of prefixes in the group. Returns true
  * once both of these hold:
@@ -104,6 +103,5 @@ bool region_write_may_have_been_discarded(const struct region_state *s, const ui
  * Returns true if another region's vote request can be answered now, and then appends this region's
  * replication positions to `out`.
  */
-bool region_global_quorum_answer_vote_request(const struct region_sync *sync,
-                                              struct span requesting_region,
-                                              const struct region_vote_request *p, struct buf *out);
+bool region_quorum_answer_vote(const struct region_sync *sync, struct span requesting_region,
+                               const struct region_vote_request *p, struct buf *out);

@@ -202,8 +202,8 @@ struct version_vector region_client_visible_version_vector(const struct region_s
 const struct version_vector *region_get_stable_version_vector(const struct region_state *s,
                                                               uint32_t group);
 /* Returns the chain hash of the writer's applied records, or 0 if none is applied. */
-uint64_t region_get_chain_hash_of_applied_records(const struct region_state *s, uint32_t group,
-                                                  uint64_t writer_id);
+uint64_t region_applied_chain_hash(const struct region_state *s, uint32_t group,
+                                   uint64_t writer_id);
 /* Returns the version vector that the writer `writer_id` had when it wrote the last of its records
  * that this region has applied. */
 const struct version_vector *region_writer_last_known_version_vector(const struct region_state *s,
@@ -225,8 +225,8 @@ struct region_applied_record {
 };
 /* Returns the replication records that the last command applied, in order. They are valid until the
  * next command. */
-const struct region_applied_record *
-region_get_records_applied_by_last_command(const struct region_state *s, size_t *n);
+const struct region_applied_record *region_last_applied_records(const struct region_state *s,
+                                                                size_t *n);
 
 /* The result of applying another region's record. Only REGION_APPLIED changes the state. */
 enum region_outcome {
@@ -246,22 +246,20 @@ enum region_outcome {
 };
 
 /* Returns the outcome that applying the record would have now, without applying it. */
-enum region_outcome region_predict_outcome_of_applying_record(const struct region_state *s,
-                                                              uint32_t group, uint64_t writer_id,
-                                                              uint64_t chain_hash,
-                                                              const struct region_record *r);
+enum region_outcome region_predict_apply(const struct region_state *s, uint32_t group,
+                                         uint64_t writer_id, uint64_t chain_hash,
+                                         const struct region_record *r);
 /* `dep` names a record that must be applied before a replicated write that depends on it. Returns
  * the number of the record to actually wait for, which is normally dep.number. The exception is a
  * stream that was closed before it reached that number. The result is then the number of that
  * stream's final record. */
-uint64_t region_get_sequence_number_of_causal_dependency(const struct region_state *s,
-                                                         uint32_t group,
-                                                         struct region_record_id dep);
+uint64_t region_dependency_sequence(const struct region_state *s, uint32_t group,
+                                    struct region_record_id dep);
 /* Returns how many transactions in the version vector `v` are lost for good. When a region is
  * removed or restored, the region table records the last transaction that was accepted from it. Any
  * later transaction of that region is lost, because it will never be applied. */
-uint64_t region_count_permanently_lost_log_records(const struct region_state *s, uint32_t group,
-                                                   const struct version_vector *v);
+uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
+                                   const struct version_vector *v);
 
 /* A record's timestamp may be at most REGION_AHEAD_MS ahead of the local clock. A record that is
  * further ahead must wait before it enters the log. region_ms_to_wait_for_future_timestamp returns
@@ -273,7 +271,7 @@ int64_t region_ms_to_wait_for_future_timestamp(const struct region_state *s, uin
 /* Returns how often this region's position in a replication stream has jumped, instead of advancing
  * by one record. It jumps when anti-entropy ends, or when diverged records are discarded. Code that
  * sends or receives records must then restart from region_applied_version_vector and
- * region_get_chain_hash_of_applied_records. */
+ * region_applied_chain_hash. */
 uint64_t region_count_replication_position_jumps(const struct region_state *s);
 /* True while this region is catching up with the other regions of the replication group. The stored
  * keys may then not match the list of applied replication records (the version vector). */
@@ -285,7 +283,7 @@ bool region_key_awaits_initial_sync(const struct region_state *s, struct span ke
  * - ERR_OK if it has;
  * - ERR_REGION_ABSENT if it was removed from the federation, which makes it delete its copy;
  * - ERR_REGION_JOINING if it is new and has not received all configs yet. */
-enum err region_check_has_complete_copy_of_configs(const struct region_state *s) MUST_CHECK;
+enum err region_check_configs_complete(const struct region_state *s) MUST_CHECK;
 /* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. An unfinished
  * anti-entropy run holds compaction back: if its source region is lost, the copied keys must revert
  * to their previous versions.
@@ -363,9 +361,9 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena,
  * value, except that secret versions which have been destroyed since then stay destroyed.
  * `revision` is the revision at which this region stored the conflict, or INT64_MAX. `s` may be
  * NULL. */
-struct span region_compute_value_to_restore_from_conflict(const struct region_state *s,
-                                                          const struct region_conflict *c,
-                                                          int64_t revision, struct arena *arena);
+struct span region_conflict_restore_value(const struct region_state *s,
+                                          const struct region_conflict *c, int64_t revision,
+                                          struct arena *arena);
 
 /* True if the conflict `c` is about a secret that another region had already removed when `c` was
  * recorded. That happens if the removal reaches this region late.
@@ -377,7 +375,7 @@ bool region_conflict_is_for_deleted_secret(const struct region_state *s,
 
 /* True if restoring the conflict could bring back a credential, permission, secret or transit key
  * that was revoked or destroyed. */
-bool region_conflict_may_undo_revocation_if_restored(const struct region_conflict *c);
+bool region_restore_may_unrevoke(const struct region_conflict *c);
 /* Returns the setting min_available_version of a stored transit key, or 0 if it has none. */
 int64_t region_parse_transit_key_min_version(struct span value, struct arena *arena);
 
@@ -387,17 +385,16 @@ bool region_is_denylist_key(struct span key);
  * than the key's `current` value (denylist.c). Any revocation is stricter than an empty value, and
  * an immediate one is stricter than a scheduled one. An expired `losing_value` is never
  * stricter. */
-bool denylist_is_conflict_loser_stricter_than_current(struct span losing_value, struct span current,
-                                                      int64_t now_ms);
+bool denylist_is_stricter(struct span losing_value, struct span current, int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation
  * (revocation.c). Users never write such keys. */
 bool region_is_revocation_marker(struct span key);
 
-/* ---- where a request may write: machine_check_request_is_allowed_in_local_region ---- */
+/* ---- where a request may write: machine_check_region_allows ---- */
 
 /* True if the key is below a prefix that another region has proposed to share. */
-bool region_is_key_in_prefix_proposed_by_peer(const struct region_state *s, struct span key);
+bool region_peer_proposed_key(const struct region_state *s, struct span key);
 
 struct region_verdict {
     /* ERR_OK if this region may execute the request. ERR_REGION_ELSEWHERE if one other region is

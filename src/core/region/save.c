@@ -162,7 +162,7 @@ enum err region_load_non_kv_items(struct region_state *s, struct span *bytes)
         const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &e);
         non_kv_item_add(s, rule && rule->since ? rule->group : s->rows.items[row].group, &e,
                         (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
-        region_count_tombstone_kept_for_removed_region(s, non_kv_item_find(s, e.space, e.key));
+        region_count_kept_tombstone(s, non_kv_item_find(s, e.space, e.key));
     }
     *bytes = in.rest;
     return ERR_OK;

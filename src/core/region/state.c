@@ -69,8 +69,7 @@ void region_free_last_command_result(struct region_state *s)
         non_kv_items_free_removed(s);
 }
 
-void region_set_features_enabled_by_cluster_version(struct region_state *s,
-                                                    struct region_features features)
+void region_set_features(struct region_state *s, struct region_features features)
 {
     s->features = features;
     s->table->restore_rules = features.repeated_restores;
@@ -98,8 +97,7 @@ struct writer_state *region_find_writer_replication_state(const struct region_st
     return NULL;
 }
 
-uint32_t region_find_or_add_writer_replication_state(struct region_state *s, uint32_t group,
-                                                     uint64_t writer_id)
+uint32_t region_ensure_writer(struct region_state *s, uint32_t group, uint64_t writer_id)
 {
     const struct writer_state *row = region_find_writer_replication_state(s, group, writer_id);
     if (row)
@@ -176,7 +174,7 @@ bool region_has_applied_version_vector(const struct region_state *s, uint32_t gr
 {
     for (size_t i = 0; i < v->n; i++)
         if (version_vector_get(&s->groups[group].applied, v->items[i].origin) <
-            region_get_sequence_number_of_causal_dependency(s, group, v->items[i]))
+            region_dependency_sequence(s, group, v->items[i]))
             return false;
     return true;
 }
@@ -187,7 +185,7 @@ bool region_is_replication_paused(const struct region_state *s, uint32_t group)
            regions_local_region_is_joining_group(s->table, group);
 }
 
-bool region_may_apply_writes_from_other_regions(const struct region_state *s, uint32_t group)
+bool region_may_apply_remote(const struct region_state *s, uint32_t group)
 {
     if (s->features.clock_correction && s->table->renewing == REGION_END_RESTAMPED &&
         !s->table->reissuing)
@@ -213,7 +211,7 @@ void region_advance_stable_version_vector(struct region_state *s, uint32_t group
     g->unswept = true;
 }
 
-bool region_has_data_from_unfinished_anti_entropy(const struct region_state *s, uint32_t group)
+bool region_has_partial_repair(const struct region_state *s, uint32_t group)
 {
     const struct group *g = &s->groups[group];
     for (size_t i = 0; i < g->rows.n; i++) {
@@ -357,7 +355,7 @@ struct version_vector region_client_visible_version_vector(const struct region_s
                                                            uint32_t group, struct arena *arena)
 {
     const struct version_vector *applied = region_applied_version_vector(s, group);
-    if (applied == &empty || !region_has_data_from_unfinished_anti_entropy(s, group))
+    if (applied == &empty || !region_has_partial_repair(s, group))
         return *applied;
     const struct group *g = &s->groups[group];
     struct version_vector v = { 0 };
@@ -397,15 +395,14 @@ bool region_key_awaits_initial_sync(const struct region_state *s, struct span ke
            !region_is_initial_sync_done(s->table, rule);
 }
 
-enum err region_check_has_complete_copy_of_configs(const struct region_state *s)
+enum err region_check_configs_complete(const struct region_state *s)
 {
     if (s && regions_local_region_removal_reason(s->table))
         return ERR_REGION_ABSENT;
     return region_key_awaits_initial_sync(s, REGION_OWN_RULE) ? ERR_REGION_JOINING : ERR_OK;
 }
 
-uint64_t region_get_chain_hash_of_applied_records(const struct region_state *s, uint32_t group,
-                                                  uint64_t writer_id)
+uint64_t region_applied_chain_hash(const struct region_state *s, uint32_t group, uint64_t writer_id)
 {
     const struct writer_state *row = region_find_writer_replication_state(s, group, writer_id);
     return row ? row->chain : 0;
@@ -444,14 +441,14 @@ struct region_stats region_get_stats(const struct region_state *s)
     return s ? s->counts : (struct region_stats){ 0 };
 }
 
-const struct region_applied_record *
-region_get_records_applied_by_last_command(const struct region_state *s, size_t *n)
+const struct region_applied_record *region_last_applied_records(const struct region_state *s,
+                                                                size_t *n)
 {
     *n = s ? s->written.n : 0;
     return s ? s->written.items : NULL;
 }
 
-struct span region_get_user_just_deleted_by_anti_entropy(const struct region_state *s)
+struct span region_just_deleted_user(const struct region_state *s)
 {
     return s ? s->deleted_user : SPAN_NONE;
 }
@@ -465,26 +462,23 @@ const struct span *region_get_users_to_log_out(const struct region_state *s, siz
 bool region_is_catching_up(const struct region_state *s, uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX &&
-           (region_is_replication_paused(s, group) ||
-            region_has_data_from_unfinished_anti_entropy(s, group));
+           (region_is_replication_paused(s, group) || region_has_partial_repair(s, group));
 }
 
-uint64_t region_get_sequence_number_of_causal_dependency(const struct region_state *s,
-                                                         uint32_t group,
-                                                         struct region_record_id dep)
+uint64_t region_dependency_sequence(const struct region_state *s, uint32_t group,
+                                    struct region_record_id dep)
 {
     const struct region_retired_writer *e =
         s ? region_find_retired_writer_id(state_table(s), group, dep.origin) : NULL;
     return e && e->last < dep.number ? e->last : dep.number;
 }
 
-uint64_t region_count_permanently_lost_log_records(const struct region_state *s, uint32_t group,
-                                                   const struct version_vector *v)
+uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
+                                   const struct version_vector *v)
 {
     uint64_t lost = 0;
     for (size_t i = 0; i < v->n; i++)
-        lost += v->items[i].number -
-                region_get_sequence_number_of_causal_dependency(s, group, v->items[i]);
+        lost += v->items[i].number - region_dependency_sequence(s, group, v->items[i]);
     return lost;
 }
 

@@ -17,13 +17,12 @@ void region_state_close(struct region_state *s); /* also closes its table; s may
 void region_free_last_command_result(struct region_state *s);
 
 /* Must be called before each command, and after a checkpoint is loaded. */
-void region_set_features_enabled_by_cluster_version(struct region_state *s,
-                                                    struct region_features features);
+void region_set_features(struct region_state *s, struct region_features features);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been
  * recreated since. */
-struct span region_get_user_just_deleted_by_anti_entropy(const struct region_state *s);
+struct span region_just_deleted_user(const struct region_state *s);
 
 struct region_command_result {
     enum err err;    /* on error, nothing has changed */
@@ -43,9 +42,8 @@ enum err region_validate_prefix_rule_change(struct region_state *s, const struct
 
 /* Checks whether this region may execute op. Both branches of a transaction are checked, so the
  * result does not depend on its compares. */
-void region_check_kv_op_is_allowed_in_local_region(const struct region_state *s,
-                                                   const struct kv_op *op,
-                                                   struct region_verdict *out);
+void region_check_kv_op(const struct region_state *s, const struct kv_op *op,
+                        struct region_verdict *out);
 
 /* These two functions turn an operation on a CRDT key, such as {"add": 1}, into a put of the
  * resulting merged value. In a transaction, only the branches that will run are changed. The number
@@ -66,10 +64,8 @@ struct region_write_info {
 void region_begin_write_to_replicated_keys(struct region_state *s, uint32_t group);
 /* Call after kv_end. Writes a replication record if any of the changed keys is shared with other
  * regions. */
-void region_replicate_changes_after_local_write(struct region_state *s,
-                                                const struct kv_change *changes, size_t n,
-                                                const struct region_write_info *info,
-                                                struct arena *arena);
+void region_replicate_local_write(struct region_state *s, const struct kv_change *changes, size_t n,
+                                  const struct region_write_info *info, struct arena *arena);
 /* Writes a record for the user or role if it differs from its last replicated state. */
 void region_replicate_auth_change(struct region_state *s, enum region_space space, struct span name,
                                   const struct region_write_info *info);

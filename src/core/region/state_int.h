@@ -184,8 +184,7 @@ struct region_state {
 struct writer_state *region_find_writer_replication_state(const struct region_state *s,
                                                           uint32_t group, uint64_t writer_id);
 /* Returns the index of the writer's replication state in s->rows, adding a row if needed. */
-uint32_t region_find_or_add_writer_replication_state(struct region_state *s, uint32_t group,
-                                                     uint64_t writer_id);
+uint32_t region_ensure_writer(struct region_state *s, uint32_t group, uint64_t writer_id);
 /* Saves the current chain hash (writer->chain) as the hash for this region's record
  * `record_number`, so that it can later be compared with other regions' copies. */
 void region_save_chain_hash_at_record(struct region_state *s, struct writer_state *writer,
@@ -209,10 +208,10 @@ bool region_is_replication_paused(const struct region_state *s, uint32_t group);
 /* True if this region may now apply other regions' records in the replication group. That is
  * normally not allowed while replication is paused. A clock correction (restamp.c) pauses
  * replication too, but still allows it until this region starts to resend its own writes. */
-bool region_may_apply_writes_from_other_regions(const struct region_state *s, uint32_t group);
+bool region_may_apply_remote(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied some writes from another region, but the replication records that
  * made those writes do not count as applied here yet. */
-bool region_has_data_from_unfinished_anti_entropy(const struct region_state *s, uint32_t group);
+bool region_has_partial_repair(const struct region_state *s, uint32_t group);
 void region_advance_stable_version_vector(struct region_state *s, uint32_t group,
                                           const struct version_vector *v);
 /* Begins a store transaction, unless this command already has one. */
@@ -290,8 +289,9 @@ uint64_t region_count_home_moves_as_of_entry(const struct region_state *s,
                                              const struct region_entry *e);
 int region_entry_compare_write_order(const struct region_state *s, const struct region_entry *a,
                                      const struct region_entry *b);
-struct kv_stamp region_entry_pack_timestamp_and_record_id(struct region_state *s, uint32_t group,
-                                                          const struct region_entry *e);
+/* Packs an entry's timestamp and record ID. */
+struct kv_stamp region_entry_pack_stamp(struct region_state *s, uint32_t group,
+                                        const struct region_entry *e);
 /* Stores the value or tombstone `e` under e->key. If e->there is THERE_NOTHING, removes whatever is
  * stored there instead. */
 void region_store_replicated_entry(struct region_state *s, uint32_t group,
@@ -317,36 +317,33 @@ void non_kv_items_free_removed(struct region_state *s); /* does nothing while a 
 /* Drops a batch of the tombstones that every region of the replication group has received. Also
  * drops the backup copies of entries that anti-entropy overwrote (hidden.c). Must not be called
  * while this region is catching up with the group. */
-void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t group,
-                                              int64_t now_ms);
+void region_purge_tombstones(struct region_state *s, uint32_t group, int64_t now_ms);
 /* Call this for each item that is loaded from a checkpoint. s->held counts the tombstones that all
  * current regions have, and that are kept only in case a removed region returns. If the item is
  * such a tombstone, this increments s->held. */
-void region_count_tombstone_kept_for_removed_region(struct region_state *s,
-                                                    struct non_kv_item *item);
+void region_count_kept_tombstone(struct region_state *s, struct non_kv_item *item);
 
 /* ---- hidden.c: backups of entries that an unfinished anti-entropy run has overwritten ---- */
 
 /* Saves the entry `local`, so that it can be restored if anti-entropy is aborted. Call before
  * anti-entropy replaces it with `remote`. */
-void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_t group,
-                                                 const struct region_entry *local,
-                                                 const struct region_entry *remote);
+void anti_entropy_back_up_overwritten(struct region_state *s, uint32_t group,
+                                      const struct region_entry *local,
+                                      const struct region_entry *remote);
 /* Call this when another region's write `loser` loses to our entry `local`. If an unfinished
  * anti-entropy run copied `local` here, aborting that run would remove it, and `loser` should then
  * win after all. This function saves `loser` for that case, unless a newer value is already
  * saved. */
-void anti_entropy_back_up_losing_replicated_write(struct region_state *s, uint32_t group,
-                                                  const struct region_entry *local,
-                                                  const struct region_entry *loser);
+void anti_entropy_back_up_write(struct region_state *s, uint32_t group,
+                                const struct region_entry *local, const struct region_entry *loser);
 /* Call this when anti-entropy has received the entry `loser`, and it has lost to our entry
  * `winner`. Saves `loser`, so that it can be restored if `winner` is discarded later. It is saved
  * only if both of these hold:
  * - The source region has applied the replication record that wrote `loser`, and we have not.
  * - Neither we nor the source region have applied the replication record that wrote `winner`. */
-void anti_entropy_back_up_losing_remote_entry(struct region_state *s, uint32_t group,
-                                              const struct region_entry *winner,
-                                              const struct region_entry *loser);
+void anti_entropy_back_up_remote(struct region_state *s, uint32_t group,
+                                 const struct region_entry *winner,
+                                 const struct region_entry *loser);
 /* `saved` holds the backup copies of a key's overwritten entries (SPACE_HIDDEN). Decodes the newest
  * of them into *out, considering only those whose replication record is covered by the version
  * vector `applied`. Returns false if there is none. */
@@ -356,9 +353,9 @@ bool region_decode_newest_overwritten_entry(struct span saved, const struct vers
  * only because our clock was ahead. A clock correction (restamp.c) would then lower its timestamp,
  * and `loser` might win after all. So this function saves `loser` if the timestamp of `local` can
  * still be corrected. */
-void clock_correction_save_losing_write_if_needed(struct region_state *s, uint32_t group,
-                                                  const struct region_entry *local,
-                                                  const struct region_entry *loser);
+void clock_correction_save_loser(struct region_state *s, uint32_t group,
+                                 const struct region_entry *local,
+                                 const struct region_entry *loser);
 /* True if `e` is a write of this region that some region has not confirmed. */
 bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
                                          const struct region_entry *e);
@@ -417,16 +414,14 @@ void region_save_losing_write_as_conflict(struct region_state *s, uint32_t group
  *
  * A deletion whose record was discarded counts as lost data. That holds even if `winner` also
  * leaves the key without a value. */
-bool conflict_encode_command_to_save_losing_write(const struct region_state *s, uint32_t group,
-                                                  const struct region_entry *loser,
-                                                  const struct region_entry *winner,
-                                                  struct buf *out);
+bool conflict_encode_save_command(const struct region_state *s, uint32_t group,
+                                  const struct region_entry *loser,
+                                  const struct region_entry *winner, struct buf *out);
 /* Stores the write `loser` as a conflict. `loser` granted access while another region, with the
  * writer id `revoker`, concurrently revoked that access. The home region then undid the grant with
  * the write `winner`. */
-void conflict_save_write_undone_by_revocation(struct region_state *s,
-                                              const struct region_entry *loser,
-                                              const struct region_entry *winner, uint64_t revoker);
+void conflict_save_revoked_write(struct region_state *s, const struct region_entry *loser,
+                                 const struct region_entry *winner, uint64_t revoker);
 /* Deletes the stored conflict that holds the losing write `loser`, if there is one. */
 void region_delete_stored_conflict(struct region_state *s, const struct region_entry *loser);
 /* Stores the encoded conflict `e` under its key, unless that key already exists. */
@@ -446,32 +441,30 @@ bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
  *
  * Call this only after the whole transaction is applied. An ordinary deletion removes the archived
  * versions in the same transaction, and must leave no conflict. */
-void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct span key);
+void keyring_save_deleted_key(struct region_state *s, struct span key);
 /* Anti-entropy may copy archived versions of a Vault transit key that another region has deleted.
  * The deletion makes those versions unusable, so this function saves them as conflicts. Call it
  * when the anti-entropy run ends, before the version vector advances. */
-void keyring_save_remotely_deleted_keys_as_conflicts(struct region_state *s);
+void keyring_save_remote_deletions(struct region_state *s);
 /* True if `e` holds archived versions of a transit key. If a concurrent deletion removes such an
  * entry, the entry must be saved as a conflict. */
-bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
-                                               const struct region_entry *e);
+bool keyring_entry_is_archive(const struct region_state *s, const struct region_entry *e);
 /* Preserves the versions of a transit key that are destroyed during a possible split brain, in
  * which two regions both act as the home region. One of them may destroy versions with which the
  * other has encrypted data. If the remote write `incoming` destroys versions at such a time, this
  * saves our entry `local` in the conflict list.
  *
  * Call it when `incoming` overwrites `local` and would not otherwise cause a conflict. */
-void keyring_back_up_keys_destroyed_in_split_brain(struct region_state *s,
-                                                   const struct region_entry *local,
-                                                   const struct region_entry *incoming);
+void keyring_back_up_destroyed(struct region_state *s, const struct region_entry *local,
+                               const struct region_entry *incoming);
 
 /* ---- write.c ---- */
 
 uint64_t region_next_hlc(const struct region_state *s);
 /* Sets the timestamp, writer id and record number of `e` to those of the next record that this
  * region will write. */
-void region_set_entry_timestamp_and_record_id(const struct region_state *s, uint32_t group,
-                                              uint64_t hlc, struct region_entry *e);
+void region_entry_set_stamp(const struct region_state *s, uint32_t group, uint64_t hlc,
+                            struct region_entry *e);
 struct region_op region_build_replication_op_for_entry(const struct region_entry *e);
 struct region_record_stamp region_write_replication_record(struct region_state *s, uint32_t group,
                                                            uint64_t hlc,
@@ -514,18 +507,16 @@ struct region_op region_build_forced_failover_op(const struct regions *r, struct
  *
  * Call this while applying the command that lets this region write as the home. It does nothing
  * unless this region is the home. */
-void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
-                                                     const struct region_prefix_rule *rule,
-                                                     struct span earlier_home, int64_t now_ms);
+void version_range_advance_on_loss(struct region_state *s, const struct region_prefix_rule *rule,
+                                   struct span earlier_home, int64_t now_ms);
 /* Renumbers `e`, a write that this region made after a disk rollback and is now replicating again.
  * A write that was lost in the rollback may have had the same key version number, so `e` gets one
  * from an unused range (era.h). Does nothing unless this region is the key's home. */
-void region_assign_unused_key_version_after_fork(struct region_state *s, struct region_entry *e,
-                                                 int64_t now_ms);
+void region_assign_version_after_fork(struct region_state *s, struct region_entry *e,
+                                      int64_t now_ms);
 /* True if a write to e's key that arrives now may have been made while two regions both acted as
  * its home. */
-bool region_key_may_have_had_two_home_regions(const struct region_state *s,
-                                              const struct region_entry *e);
+bool region_key_may_have_two_homes(const struct region_state *s, const struct region_entry *e);
 
 /* Saves how often a prefix's home region has moved, while the prefix rule is being replaced
  * (reshare.c). The count must survive, because the keys' version numbers are derived from it
@@ -534,24 +525,24 @@ struct saved_failover_epoch {
     struct span prefix; /* the key prefix whose sharing changes; empty if no state was saved */
     uint64_t takeovers;
 };
-struct saved_failover_epoch key_version_range_save_before_rule_change(const struct region_state *s,
-                                                                      struct arena *arena);
-void key_version_range_restore_after_rule_change(struct region_state *s,
-                                                 struct saved_failover_epoch saved, int64_t now_ms);
+/* Saves the key version ranges before a prefix rule changes. */
+struct saved_failover_epoch version_range_save(const struct region_state *s, struct arena *arena);
+/* Restores the key version ranges after a prefix rule has changed. */
+void version_range_restore(struct region_state *s, struct saved_failover_epoch saved,
+                           int64_t now_ms);
 /* Makes new versions of the prefix's keys start above all version numbers that were assigned under
  * earlier prefix rules (era.h). Call this in the home region. */
-void key_version_range_advance_past_used_versions(struct region_state *s,
-                                                  const struct region_prefix_rule *rule,
-                                                  int64_t now_ms);
-/* Calls key_version_range_advance_past_used_versions for each prefix that this region is about to
+void version_range_skip_used(struct region_state *s, const struct region_prefix_rule *rule,
+                             int64_t now_ms);
+/* Calls version_range_skip_used for each prefix that this region is about to
  * start replicating as the home region. New writes then get higher version numbers than the
  * prefix's existing keys. */
-void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms);
+void version_range_init_shared(struct region_state *s, int64_t now_ms);
 /* Breaks the tie after this region and another one have both become a prefix's home, with equal
  * counts of home moves. If this region is still the home, it records one more move: it either takes
  * the prefix over again or hands it to the other region. The extra move makes the resulting home's
  * new writes win over late writes from the other home. */
-void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms);
+void region_resolve_takeovers(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
 
@@ -566,57 +557,52 @@ bool revocation_entry_is_regrant_marker(const struct region_entry *e);
 /* Finds the access that a local write has revoked, such as a role removed from a user. For each
  * item, queues a marker for the other regions, so that a concurrent write cannot undo the
  * revocation (revocation.c). */
-void revocation_queue_markers_for_local_write(struct region_state *s,
-                                              const struct region_entry *before,
-                                              const struct region_entry *after);
+void revocation_queue_markers(struct region_state *s, const struct region_entry *before,
+                              const struct region_entry *after);
 /* Writes `ops` as a replication record of the group that holds users and roles (AUTH_GROUP). Adds
  * the markers that tell other regions which access the write revoked. Call
- * revocation_queue_markers_for_local_write first to compute them. */
+ * revocation_queue_markers first to compute them. */
 void region_replicate_user_and_role_changes(struct region_state *s, uint64_t hlc,
                                             const struct region_op *ops, size_t n,
                                             const struct region_write_info *write_info);
 /* `losing_deletion` deletes a key, but lost a conflict to the write `winner`. Returns true if the
  * region that deleted the key also deleted the Vault mount or AppRole that contains it. The key
  * will then be deleted anyway, when the home region deletes all keys of that mount or AppRole. */
-bool revocation_is_covered_by_mount_or_role_deletion(const struct region_state *s,
-                                                     const struct region_entry *losing_deletion,
-                                                     const struct region_entry *winner);
+bool revocation_is_covered_by_parent(const struct region_state *s,
+                                     const struct region_entry *losing_deletion,
+                                     const struct region_entry *winner);
 /* `loser` and `winner` are concurrent writes to one secret. Returns true if nothing of `loser` is
  * lost, because it only made revocations, such as destroying a version. Revocations are replicated
  * separately, and will be applied to `winner` too. */
-bool secret_conflict_loser_contains_only_revocations(const struct region_state *s,
-                                                     const struct region_entry *loser,
-                                                     const struct region_entry *winner);
+bool secret_loser_only_revokes(const struct region_state *s, const struct region_entry *loser,
+                               const struct region_entry *winner);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
-bool secret_has_revocation_marker_from_same_writer(const struct region_state *s,
-                                                   const struct region_entry *e);
+bool secret_has_writers_marker(const struct region_state *s, const struct region_entry *e);
 
 /* Call before storing the secret `loser` as a conflict. Erases the versions that another home
  * region has destroyed, so that the conflict does not preserve their data. */
-void revocation_erase_destroyed_secret_versions(const struct region_state *s,
-                                                struct region_entry *loser, struct arena *arena);
+void revocation_erase_versions(const struct region_state *s, struct region_entry *loser,
+                               struct arena *arena);
 /* True if the deletion `e` was also replicated as a revocation of access (revocation.c). It then
  * takes effect even if it loses to another region's concurrent write. */
-bool region_deletion_overrides_concurrent_writes(const struct region_state *s,
-                                                 const struct region_entry *e);
+bool region_deletion_wins(const struct region_state *s, const struct region_entry *e);
 /* A revocation is replicated as the tombstone of a special key, `marker`. Returns true if that
  * tombstone is waiting to be sent again, because the replication record that carried it was
- * discarded. revocation_enforce_all_and_resend_discarded will send it. */
-bool revocation_is_waiting_to_be_replicated_again(const struct region_state *s, struct span marker);
+ * discarded. revocation_enforce_and_resend will send it. */
+bool revocation_awaits_resend(const struct region_state *s, struct span marker);
 /* Call this after applying another region's replication record `r`. One region may have revoked
  * access, such as a user's role, while a concurrent write kept that access. If this region is the
  * home, this function removes the revoked access from the entries that `r` affects. */
-void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64_t writer_id,
-                                                  const struct region_record *r);
+void revocation_remove_grants(struct region_state *s, uint64_t writer_id,
+                              const struct region_record *r);
 /* One region may revoke access, such as a user's role, while a concurrent write in another region
  * keeps that access. If this region is the home, this function removes all such access. In every
  * region, it also resends the revocations whose replication records were discarded.
  *
  * If an anti-entropy run has just ended, `before` is this region's version vector from before that
  * run. Otherwise it is NULL. */
-void revocation_enforce_all_and_resend_discarded(struct region_state *s,
-                                                 const struct version_vector *before);
+void revocation_enforce_and_resend(struct region_state *s, const struct version_vector *before);
 bool revocation_is_enforced_by_local_region(const struct region_state *s);
 /* True if there is a revocation marker that the home region may not have enforced yet. A marker is
  * assumed to be enforced once all regions have it, or once the version vector `enforced` covers
@@ -635,7 +621,7 @@ bool denylist_local_revocation_is_stricter(const struct region_state *s,
 /* Sends revocations of tokens and certificates to the other regions again. This is needed if the
  * transaction that made a revocation was discarded. Such a revocation is still stored in this
  * region, because anti-entropy does not remove it (denylist_local_revocation_is_stricter). */
-void denylist_rereplicate_revoked_credentials(struct region_state *s);
+void denylist_resend(struct region_state *s);
 
 /* ---- receive.c: applying the records of other regions ---- */
 
@@ -659,18 +645,17 @@ struct replication_positions {
     struct version_vector applied, stable;
     struct span homes;
 };
-void region_encode_group_replication_positions(const struct region_state *s, uint32_t group,
-                                               bool with_details, struct buf *out);
+/* Encodes the replication positions of a group. */
+void region_encode_positions(const struct region_state *s, uint32_t group, bool with_details,
+                             struct buf *out);
 bool replication_positions_decode(struct span bytes, struct arena *arena,
                                   struct replication_positions *out);
-enum err anti_entropy_begin_merging_remote_entries(struct region_state *s,
-                                                   const struct region_command *c,
-                                                   struct arena *arena);
+enum err anti_entropy_begin_merge(struct region_state *s, const struct region_command *c,
+                                  struct arena *arena);
 enum err anti_entropy_merge_entry(struct region_state *s, const struct region_command *c);
-enum err anti_entropy_finish_merging_remote_entries(struct region_state *s,
-                                                    const struct region_command *c,
-                                                    struct arena *arena);
-void anti_entropy_abort_merging_remote_entries(struct region_state *s, uint32_t group);
+enum err anti_entropy_finish_merge(struct region_state *s, const struct region_command *c,
+                                   struct arena *arena);
+void anti_entropy_abort_merge(struct region_state *s, uint32_t group);
 bool anti_entropy_entry_needs_repair(const struct region_state *s,
                                      const struct region_entry *remote);
 /* Finds the local value that `discarded_write` overwrote, so that the value can be put back.
@@ -678,9 +663,9 @@ bool anti_entropy_entry_needs_repair(const struct region_state *s,
  *
  * `discarded_write` is a write that anti-entropy copied from another region. Such writes are
  * discarded if that region is lost before the anti-entropy run completes. */
-bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
-                                                    const struct region_entry *discarded_write,
-                                                    struct region_entry *overwritten_out);
+bool anti_entropy_find_prior_value(const struct region_state *s,
+                                   const struct region_entry *discarded_write,
+                                   struct region_entry *overwritten_out);
 bool anti_entropy_must_replace_local_entry(const struct region_state *s, uint32_t group,
                                            const struct region_entry *local);
 enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c);
@@ -692,13 +677,12 @@ struct state_before_table_change {
     uint64_t origin; /* this region's writer id */
     /* Bit mask of the replication groups in which our history may have forked. In such a group, our
      * copies of a retired writer id's records may differ from the other regions' copies
-     * (region_sync_find_possibly_diverged_groups). */
+     * (region_sync_find_diverged). */
     uint64_t unverified;
     bool restored; /* this region was restored from a backup, and has written nothing since */
 };
 /* Call when a new version of the region table takes effect. */
-void region_reconfigure_replication_for_new_table(struct region_state *s,
-                                                  struct state_before_table_change before);
+void region_adopt_new_table(struct region_state *s, struct state_before_table_change before);
 void region_handle_diverged_replication_log(struct region_state *s, const struct region_command *c,
                                             int64_t now_ms);
 void region_encode_final_positions_of_writer(
@@ -707,8 +691,8 @@ void region_encode_final_positions_of_writer(
 enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
                                         int64_t now_ms, struct arena *arena);
 void region_resume_writes_to_replicated_keys(struct region_state *s);
-void region_delete_local_copy_of_replicated_keys(struct region_state *s, int64_t now_ms,
-                                                 struct arena *arena);
+/* Deletes this region's copy of replicated keys. */
+void region_delete_local_copy(struct region_state *s, int64_t now_ms, struct arena *arena);
 bool region_has_replicated_data(const struct region_state *s);
 
 /* ---- reshare.c ---- */
@@ -719,22 +703,21 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
                                                                const struct region_entry *e);
 /* True if the entry `e`, received in a replication record of `group`, was written before the last
  * change of its prefix rule. */
-bool region_entry_was_written_under_old_prefix_rule(const struct region_state *s, uint32_t group,
-                                                    const struct region_entry *e);
+bool region_entry_has_old_rule(const struct region_state *s, uint32_t group,
+                               const struct region_entry *e);
 /* True if `e` was replicated before the last change of its prefix rule. A rule change waits until
  * all regions that share the prefix have the same writes. So all those regions had `e` at the time
  * of the change. */
-bool region_entry_predates_prefix_rule_change(const struct region_state *s,
-                                              const struct region_entry *e);
+bool region_entry_predates_rule(const struct region_state *s, const struct region_entry *e);
 /* Stores the write `late` as a conflict. It was made under an earlier prefix rule, but arrived only
  * after that rule was replaced. */
-void region_store_conflict_for_write_under_old_rule(struct region_state *s,
-                                                    const struct region_entry *late);
+void region_save_old_rule_conflict(struct region_state *s, const struct region_entry *late);
 /* Call after prefix rules were replaced. Moves CRDT parts to their new replication group, and drops
  * the items that are no longer needed. */
-void region_move_crdts_to_new_replication_group(struct region_state *s);
-void region_delete_key_left_by_old_prefix_rule(struct region_state *s, uint8_t space,
-                                               struct span key, bool outdated, int64_t now_ms);
+void region_regroup_crdts(struct region_state *s);
+/* Deletes a key that an earlier prefix rule has left behind. */
+void region_delete_leftover_key(struct region_state *s, uint8_t space, struct span key,
+                                bool outdated, int64_t now_ms);
 
 /* ---- verdict.c ---- */
 

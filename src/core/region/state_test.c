@@ -39,7 +39,7 @@ TEST(region_state_keeps_oldest_and_newest_hashes)
     struct kv *kv = kv_open(&heap);
     struct regions *table;
     struct region_state *s = region_state_open(&heap, kv, NULL, &table);
-    region_find_or_add_writer_replication_state(s, 1, 7);
+    region_ensure_writer(s, 1, 7);
     keep_hashes(s, 1, LAST);
     s = reload(s);
     EXPECT(has_hashes(s, 1, MAX) && has_hashes(s, LAST - MAX + 1, LAST));

@@ -586,10 +586,8 @@ static bool is_denied(const struct machine *m, struct request r)
     return e != ERR_OK && e != ERR_AUTH_OLD_REVISION;
 }
 
-enum log_priority request_get_log_priority_when_disk_is_full(const struct machine *m,
-                                                             const struct request *r,
-                                                             enum reserve_class class,
-                                                             struct arena *arena)
+enum log_priority space_reserve_log_priority(const struct machine *m, const struct request *r,
+                                             enum reserve_class class, struct arena *arena)
 {
     static const enum log_priority by_class[] = { [RESERVE_NONE] = LOG_PRIORITY_OTHER,
                                                   [RESERVE_LOGIN] = LOG_PRIORITY_LOGIN,
@@ -661,9 +659,8 @@ static bool might_be_emergency_write(const struct kv *kv, struct span key, struc
     }
 }
 
-enum reserve_class space_reserve_get_priority_of_replicated_put(const struct kv *kv,
-                                                                struct span key, struct span value,
-                                                                struct arena *arena)
+enum reserve_class space_reserve_put_priority(const struct kv *kv, struct span key,
+                                              struct span value, struct arena *arena)
 {
     if (might_be_emergency_write(kv, key, value, arena))
         return RESERVE_EMERGENCY;

@@ -38,10 +38,8 @@ enum { LOG_PRIORITY_PARTS = 64 };
 
 /* Returns the request's priority for log space on a full disk. `class` is its reserve class, from
  * space_reserve_compute_write_priority. */
-enum log_priority request_get_log_priority_when_disk_is_full(const struct machine *m,
-                                                             const struct request *r,
-                                                             enum reserve_class class,
-                                                             struct arena *arena);
+enum log_priority space_reserve_log_priority(const struct machine *m, const struct request *r,
+                                             enum reserve_class class, struct arena *arena);
 
 /* Returns the priority with which a put from another region may use the space reserve:
  * - RESERVE_EMERGENCY if it might switch a flag off, end a rollout, delete a secret's version or
@@ -52,7 +50,6 @@ enum log_priority request_get_log_priority_when_disk_is_full(const struct machin
  *
  * This is only an estimate. Earlier writes of the key may still be queued, so the value that the
  * put will replace is unknown. */
-enum reserve_class space_reserve_get_priority_of_replicated_put(const struct kv *kv,
-                                                                struct span key, struct span value,
-                                                                struct arena *arena);
+enum reserve_class space_reserve_put_priority(const struct kv *kv, struct span key,
+                                              struct span value, struct arena *arena);
 bool deleting_key_might_revoke_access(struct span key);

@@ -236,7 +236,7 @@ static void count_away(const struct rollout_state *s, const struct rollout_censu
                        struct rollout_counts *k)
 {
     int64_t left[2] = { 0, 0 }, unsure = 0;
-    int64_t lost = rollout_count_crashing_and_vanished_clients(&s->roster, c, k, &unsure);
+    int64_t lost = rollout_count_lost_clients(&s->roster, c, k, &unsure);
     count_left_units(s, c, left);
     int64_t fewer = s->units - (k->in - k->polling) - left[1];
     int64_t fewer_others = s->others - (k->units - k->in - k->others_polling) - left[0];

@@ -14,8 +14,8 @@
  * later, so a long tag would crowd out the message. */
 enum { TAG_BYTES_MAX = 160 };
 
-struct span client_error_prepend_read_permission_tag(struct span error, struct span readable_key,
-                                                     bool is_prefix, struct arena *arena)
+struct span client_error_prepend_tag(struct span error, struct span readable_key, bool is_prefix,
+                                     struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);

@@ -179,8 +179,7 @@ static bool continue_rollout(struct step_context *x)
 static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
-    int64_t bound =
-        rollout_cap_wave_size_to_limit_app_restarts(&x->r->plan, s, x->f->census, x->arena);
+    int64_t bound = rollout_cap_wave_restarts(&x->r->plan, s, x->f->census, x->arena);
     bool writes = bound > rollout_current_wave_bound(s) || s->skip;
     if (!writes)
         return continue_rollout(x);
@@ -198,7 +197,7 @@ static bool fill_wave(struct step_context *x)
 
 static void set_goal(struct step_context *x, int64_t goal)
 {
-    int64_t stop = rollout_find_bucket_at_which_to_pause_wave(&x->r->plan, x->s, x->f->census);
+    int64_t stop = rollout_find_pause_bucket(&x->r->plan, x->s, x->f->census);
     x->s->goal = stop < goal ? stop : goal;
     x->s->final_goal = stop < goal ? goal : 0;
 }
@@ -304,8 +303,7 @@ static struct rollout_selection limit_refill(const struct step_context *x,
     size_t wave = grown.n_waves - 1;
     int64_t bound = x->s->bounds[wave];
     grown.bounds[wave] = 0;
-    int64_t paced =
-        rollout_cap_wave_size_to_limit_app_restarts(&x->r->plan, &grown, x->f->census, x->arena);
+    int64_t paced = rollout_cap_wave_restarts(&x->r->plan, &grown, x->f->census, x->arena);
     if (paced >= bound || !(old->limited >> wave & 1))
         return kept;
     if (kept.limits[wave] > paced)
@@ -461,7 +459,7 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
         &r->plan, next, inputs, rollout_census_interval_ms(leader, inputs->now_ms), arena);
     struct rollout_counts k = rollout_count_client_groups_by_status(next, inputs->census);
     struct step_context x = { r, leader, inputs, arena, next, &k };
-    rollout_evaluate_gates_needing_no_remote_call(r, leader, inputs, &k);
+    rollout_evaluate_local_gates(r, leader, inputs, &k);
     rebake_after_restarts(&x);
     struct span gate = SPAN_NONE;
     const char *why = rollback_reason(&x, &gate);

@@ -202,10 +202,9 @@ static struct rollout_gate_result evaluate_approvals(const struct rollout *r, in
         "wave %zu has %zu of %lld approvals", s->n_waves + 1, s->n_approvals, (long long)persons);
 }
 
-void rollout_evaluate_gates_needing_no_remote_call(const struct rollout *r,
-                                                   struct rollout_leader_state *leader,
-                                                   const struct rollout_inputs *inputs,
-                                                   const struct rollout_counts *counts)
+void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *leader,
+                                  const struct rollout_inputs *inputs,
+                                  const struct rollout_counts *counts)
 {
     struct rollout_gate_result *clients = &leader->gates[ROLLOUT_CLIENTS];
     struct rollout_gate_result exits = evaluate_suspects(r, leader, inputs, counts);
@@ -276,8 +275,7 @@ static bool hosts_pattern(const struct rollout_census *c, bool in, struct buf *o
     return n > 0;
 }
 
-bool rollout_promql_expand_host_list_variables(struct span query, const struct rollout_census *c,
-                                               struct buf *out)
+bool rollout_promql_expand_hosts(struct span query, const struct rollout_census *c, struct buf *out)
 {
     bool all = true;
     while (query.len) {

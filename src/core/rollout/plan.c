@@ -464,7 +464,7 @@ int64_t rollout_approvals_needed(const struct rollout_plan *p)
     return most;
 }
 
-bool rollout_accepts_client_reports_from_user(const struct rollout_plan *p, struct span user)
+bool rollout_accepts_reports_from(const struct rollout_plan *p, struct span user)
 {
     for (uint32_t i = 0; p->reporters && user.len && i < p->reporters->n; i++) {
         struct span name = p->reporters->items[i].text;

@@ -108,7 +108,7 @@ static struct rollout_gate_result judge_region(const struct rollout *r,
                                                const struct rollout_counts *k, bool alone)
 {
     struct rollout_gate_result *clients = &leader->gates[ROLLOUT_CLIENTS];
-    rollout_evaluate_gates_needing_no_remote_call(r, leader, inputs, k);
+    rollout_evaluate_local_gates(r, leader, inputs, k);
     /* Only the home region can replace a canary, so nothing here would try the values again. */
     if (alone && k->suspects && !k->intact && clients->verdict == ROLLOUT_GOOD)
         clients->verdict = ROLLOUT_HOLDS;

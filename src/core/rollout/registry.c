@@ -122,11 +122,9 @@ const struct kv_version *rollout_find_client_in_registry(struct rollout_index *i
     return other;
 }
 
-struct span rollout_get_extra_client_labels_from_registry(struct rollout_index *index,
-                                                          const struct kv *kv,
-                                                          struct span existing_labels,
-                                                          const struct rollout_registrants *trusted,
-                                                          struct arena *arena)
+struct span rollout_registry_labels(struct rollout_index *index, const struct kv *kv,
+                                    struct span existing_labels,
+                                    const struct rollout_registrants *trusted, struct arena *arena)
 {
     const struct kv_version *v = rollout_find_client_in_registry(
         index, kv, rollout_get_label(existing_labels, SPAN("client")),

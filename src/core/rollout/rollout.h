@@ -181,7 +181,7 @@ int64_t rollout_approvals_needed(const struct rollout_plan *p);
 /* Returns the checksum of a version's type and value, or 0 for NULL. */
 int64_t rollout_value_checksum(const struct kv_version *v);
 /* True if reports from this user's clients are counted. */
-bool rollout_accepts_client_reports_from_user(const struct rollout_plan *p, struct span user);
+bool rollout_accepts_reports_from(const struct rollout_plan *p, struct span user);
 bool rollout_plan_has_environment(const struct rollout_plan *p, struct span name);
 bool rollout_time_is_within_allowed_hours(struct span hours, int64_t wall_ms);
 
@@ -407,9 +407,8 @@ const struct kv_version *rollout_select_key_version_for_client(const struct roll
                                                                struct span key,
                                                                const struct kv_version *stored);
 /* Applies rollout_select_key_version_for_client to the result of a range read of configs. */
-void rollout_select_versions_in_range_for_client(const struct rollout_view *v,
-                                                 const struct kv_range *range, struct arena *arena,
-                                                 struct kv_range_result *found);
+void rollout_select_client_versions(const struct rollout_view *v, const struct kv_range *range,
+                                    struct arena *arena, struct kv_range_result *found);
 /* Counts the keys that running rollouts delete for this client. They are filtered out of the
  * client's lists, so a range read must raise its limit by this number. */
 size_t rollout_count_staged_deletes(const struct rollout_view *v);
@@ -473,10 +472,9 @@ const struct rollout_set *rollout_get_active_rollouts(const struct rollout_index
 const struct rollout_set *rollout_get_rollouts_still_in_effect(const struct rollout_index *index);
 /* Returns the rollouts that were active before the last rollout_index_apply_changes. If that call
  * did not change the set, this returns the same pointer as rollout_get_active_rollouts. */
-const struct rollout_set *
-rollout_index_get_previous_active_rollouts(const struct rollout_index *index);
+const struct rollout_set *rollout_index_previous(const struct rollout_index *index);
 /* Returns the revision since which the set of active rollouts has not changed. */
-int64_t rollout_get_mod_revision_of_active_rollouts(const struct rollout_index *index);
+int64_t rollout_active_mod_revision(const struct rollout_index *index);
 /* Returns the rollouts that were active at a revision. The set is empty for a compacted
  * revision. */
 const struct rollout_set *rollouts_active_at_revision(const struct rollout_index *index,
@@ -503,11 +501,9 @@ const struct kv_version *rollout_find_client_in_registry(struct rollout_index *i
                                                          const struct rollout_registrants *trusted);
 /* Returns extra labels for a client, taken from the zone and metadata of its service registration.
  * Names already in `existing_labels` are skipped. The result has the form "; name=value; ...". */
-struct span rollout_get_extra_client_labels_from_registry(struct rollout_index *index,
-                                                          const struct kv *kv,
-                                                          struct span existing_labels,
-                                                          const struct rollout_registrants *trusted,
-                                                          struct arena *arena);
+struct span rollout_registry_labels(struct rollout_index *index, const struct kv *kv,
+                                    struct span existing_labels,
+                                    const struct rollout_registrants *trusted, struct arena *arena);
 
 /* ---- the census: the clients that a rollout affects ---- */
 
@@ -647,8 +643,7 @@ size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
 /* True if the first wave is too large: in some guarded environment, it selects more client groups
  * than a 50% wave would. The check applies only to a wave whose size is given as a count. It is
  * skipped if the wave has a label filter or uses "each". */
-bool rollout_first_wave_exceeds_half_of_clients(const struct rollout_plan *p,
-                                                const struct rollout_census *c);
+bool rollout_first_wave_exceeds_half(const struct rollout_plan *p, const struct rollout_census *c);
 struct rollout_regions {
     const struct span *names; /* the local region first */
     size_t n;
@@ -683,8 +678,8 @@ rollout_make_gate_result(enum rollout_verdict verdict, const char *format, ...);
 bool rollout_promql_uses_host_list_variables(struct span query);
 /* Appends the Prometheus query, with $in replaced by a regex of the hosts that have the new values
  * and $out by a regex of the other hosts. Returns false if either list is empty. */
-bool rollout_promql_expand_host_list_variables(struct span query, const struct rollout_census *c,
-                                               struct buf *out);
+bool rollout_promql_expand_hosts(struct span query, const struct rollout_census *c,
+                                 struct buf *out);
 /* Evaluates a response from Prometheus or from a hook. */
 struct rollout_gate_result rollout_gate_parse_response(const struct rollout_gate *g, int status,
                                                        struct span body, struct arena *arena);

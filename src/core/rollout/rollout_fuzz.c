@@ -40,7 +40,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     rollout_gate_parse_response(&(struct rollout_gate){ ROLLOUT_QUERY, .max = SPAN("1") }, 200,
                                 first, &arena);
     rollout_gate_parse_response(&(struct rollout_gate){ .kind = ROLLOUT_HOOK }, 200, first, &arena);
-    flagset_build_conditional_flag_definition(first, second, SPAN("true"), &arena, &out);
+    flagset_build_conditional(first, second, SPAN("true"), &arena, &out);
     if (rollout_plan_decode(first, &arena, &r.plan)) {
         struct span text = rollout_plan_encode(&r.plan, &arena);
         CHECK(text.len > ROLLOUT_PLAN_BYTES_MAX || rollout_plan_decode(text, &arena, &r.plan));

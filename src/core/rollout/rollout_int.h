@@ -73,9 +73,9 @@ void rollout_start_tracking_processes(struct rollout_state *s, const struct roll
 /* Updates `counts` with the restarts and disconnects of the client processes that the rollout
  * tracks in `r`. Returns the number of client groups in which a process has disappeared without a
  * clean shutdown. Groups whose process has no boot_id are counted in *unsure instead. */
-int64_t rollout_count_crashing_and_vanished_clients(const struct rollout_tracked_processes *r,
-                                                    const struct rollout_census *c,
-                                                    struct rollout_counts *counts, int64_t *unsure);
+int64_t rollout_count_lost_clients(const struct rollout_tracked_processes *r,
+                                   const struct rollout_census *c, struct rollout_counts *counts,
+                                   int64_t *unsure);
 /* True if a process of this client group has ended early. Its other processes may run on. */
 bool rollout_group_has_early_exit(const struct rollout_tracked_processes *r, uint32_t bucket);
 /* Sets the counts `tried`, `suspects` and `trial`, and their examples. */
@@ -123,24 +123,20 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
  * A wave pauses to make up for a smaller wave that an environment has missed. For example, an
  * environment had no clients during the 10% wave, but has some now. The 50% wave then pauses once
  * it has reached 10% of that environment's clients. */
-int64_t rollout_find_bucket_at_which_to_pause_wave(const struct rollout_plan *p,
-                                                   const struct rollout_state *s,
-                                                   const struct rollout_census *c);
+int64_t rollout_find_pause_bucket(const struct rollout_plan *p, const struct rollout_state *s,
+                                  const struct rollout_census *c);
 /* Limits the current wave so that it does not restart too many instances of one application at
  * once. A wave reaches the clients whose label hash is below a threshold; this returns the highest
  * safe threshold. */
-int64_t rollout_cap_wave_size_to_limit_app_restarts(const struct rollout_plan *p,
-                                                    const struct rollout_state *s,
-                                                    const struct rollout_census *c,
-                                                    struct arena *arena);
+int64_t rollout_cap_wave_restarts(const struct rollout_plan *p, const struct rollout_state *s,
+                                  const struct rollout_census *c, struct arena *arena);
 
 /* ---- gates.c ---- */
 
 /* Evaluates the gates that need no remote call: clients, health and approvals. */
-void rollout_evaluate_gates_needing_no_remote_call(const struct rollout *r,
-                                                   struct rollout_leader_state *leader,
-                                                   const struct rollout_inputs *inputs,
-                                                   const struct rollout_counts *counts);
+void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *leader,
+                                  const struct rollout_inputs *inputs,
+                                  const struct rollout_counts *counts);
 
 /* Returns the time since the previous call, or 0 on the first. */
 static inline int64_t rollout_census_interval_ms(struct rollout_leader_state *m, int64_t now_ms)

@@ -230,11 +230,11 @@ TEST(rollout_a_reporter_survives_the_census_whatever_its_error)
     char text[512];
     memset(text, ':', sizeof(text));
     setup(HALF ",\"reporters\":[\"ann\",\"app-*\"]", 0);
-    EXPECT(rollout_accepts_client_reports_from_user(&r.plan, SPAN("ann")) &&
-           rollout_accepts_client_reports_from_user(&r.plan, SPAN("app-")));
-    EXPECT(!rollout_accepts_client_reports_from_user(&r.plan, SPAN("anna")) &&
-           !rollout_accepts_client_reports_from_user(&r.plan, SPAN("app")));
-    EXPECT(!rollout_accepts_client_reports_from_user(&r.plan, SPAN_NONE));
+    EXPECT(rollout_accepts_reports_from(&r.plan, SPAN("ann")) &&
+           rollout_accepts_reports_from(&r.plan, SPAN("app-")));
+    EXPECT(!rollout_accepts_reports_from(&r.plan, SPAN("anna")) &&
+           !rollout_accepts_reports_from(&r.plan, SPAN("app")));
+    EXPECT(!rollout_accepts_reports_from(&r.plan, SPAN_NONE));
     for (size_t i = 0; i < 3 * 3; i++) {
         struct rollout_client c = { .user = span_of(text, lengths[i / 3]),
                                     .error = span_of(text, lengths[1 + i % 3]),
@@ -302,7 +302,7 @@ TEST(rollout_hosts_stay_inside_the_string_of_a_query)
     census.clients[0].host = SPAN("a.b\"}\\|\xc3\xa4");
     census.clients[0].flags |= ROLLOUT_DELIVERED;
     buf_open(&b, &heap);
-    bool filled = rollout_promql_expand_host_list_variables(SPAN("$in $index $out"), &census, &b);
+    bool filled = rollout_promql_expand_hosts(SPAN("$in $index $out"), &census, &b);
     struct span query = arena_take(&arena, &b);
     EXPECT(filled && span_starts(query, SPAN("(a[.]b.....) $index (h")));
     for (size_t i = 0; i < query.len; i++)

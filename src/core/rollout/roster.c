@@ -596,9 +596,9 @@ static bool is_expected_to_stay(const struct rollout_process *p)
     return !p->left_ms && (!(p->flags & ROLLOUT_JOINED_LATER) || p->flags & ROLLOUT_WAS_HEALTHY);
 }
 
-int64_t rollout_count_crashing_and_vanished_clients(const struct rollout_tracked_processes *r,
-                                                    const struct rollout_census *c,
-                                                    struct rollout_counts *counts, int64_t *unsure)
+int64_t rollout_count_lost_clients(const struct rollout_tracked_processes *r,
+                                   const struct rollout_census *c, struct rollout_counts *counts,
+                                   int64_t *unsure)
 {
     int64_t lost = 0;
     const struct rollout_process *an_unsure = NULL;

@@ -291,13 +291,12 @@ const struct rollout_set *rollout_get_rollouts_still_in_effect(const struct roll
     return &index->in_effect;
 }
 
-const struct rollout_set *
-rollout_index_get_previous_active_rollouts(const struct rollout_index *index)
+const struct rollout_set *rollout_index_previous(const struct rollout_index *index)
 {
     return index->before;
 }
 
-int64_t rollout_get_mod_revision_of_active_rollouts(const struct rollout_index *index)
+int64_t rollout_active_mod_revision(const struct rollout_index *index)
 {
     return index->since;
 }

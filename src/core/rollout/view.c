@@ -174,9 +174,8 @@ static void add_created(const struct rollout_view *v, const struct rollout *r,
     found->n = n;
 }
 
-void rollout_select_versions_in_range_for_client(const struct rollout_view *v,
-                                                 const struct kv_range *range, struct arena *arena,
-                                                 struct kv_range_result *found)
+void rollout_select_client_versions(const struct rollout_view *v, const struct kv_range *range,
+                                    struct arena *arena, struct kv_range_result *found)
 {
     if (!v || !v->in || v->stable)
         return;
@@ -277,8 +276,8 @@ const char *rollout_build_percentage_split_flag(const struct rollout_plan *p,
             buf_u8(&rule, ',');
         }
     buf_text(&rule, "false]}");
-    const char *why = flagset_build_conditional_flag_definition(
-        old_flag, new_flag, arena_take(arena, &rule), arena, &mix);
+    const char *why =
+        flagset_build_conditional(old_flag, new_flag, arena_take(arena, &rule), arena, &mix);
     *out = arena_take(arena, &mix);
     return why;
 }

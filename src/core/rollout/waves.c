@@ -79,8 +79,7 @@ static bool next_environment(struct rollout_census *c)
     return next != 0;
 }
 
-bool rollout_first_wave_exceeds_half_of_clients(const struct rollout_plan *p,
-                                                const struct rollout_census *c)
+bool rollout_first_wave_exceeds_half(const struct rollout_plan *p, const struct rollout_census *c)
 {
     const struct rollout_wave *w = p->waves;
     if (!p->n_waves || w->count <= 1 || w->where || w->each.len ||
@@ -236,9 +235,8 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-int64_t rollout_find_bucket_at_which_to_pause_wave(const struct rollout_plan *p,
-                                                   const struct rollout_state *s,
-                                                   const struct rollout_census *c)
+int64_t rollout_find_pause_bucket(const struct rollout_plan *p, const struct rollout_state *s,
+                                  const struct rollout_census *c)
 {
     int64_t lowest = ROLLOUT_BOUND_ALL;
     for (struct rollout_census one = *c; next_environment(&one);)
@@ -289,10 +287,8 @@ static void count_once(int64_t *count, int64_t *last, const struct rollout_clien
     *last = (int64_t)x->place.bucket + 1;
 }
 
-int64_t rollout_cap_wave_size_to_limit_app_restarts(const struct rollout_plan *p,
-                                                    const struct rollout_state *s,
-                                                    const struct rollout_census *c,
-                                                    struct arena *arena)
+int64_t rollout_cap_wave_restarts(const struct rollout_plan *p, const struct rollout_state *s,
+                                  const struct rollout_census *c, struct arena *arena)
 {
     int64_t bound = s->goal;
     struct map programs;

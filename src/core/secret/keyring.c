@@ -24,8 +24,7 @@ bool store_key_holds_keyring(struct span key)
 
 /* Returns the store prefix of a key ring's archived encryption keys. It ends with "//", which no
  * key ring's name contains, so the prefix of ring "a" cannot match the entries of ring "a/b". */
-struct span keyring_build_store_prefix_of_key_archive(const char *root, struct span ring_key,
-                                                      struct arena *arena)
+struct span keyring_archive_prefix(const char *root, struct span ring_key, struct arena *arena)
 {
     CHECK(span_starts(ring_key, RESERVED));
     return ARENA_JOIN(arena, span_text(root), span_from(ring_key, RESERVED.len), SPAN("//"));
@@ -44,7 +43,7 @@ bool store_key_holds_archived_transit_key(struct span key)
            span_starts(span_from(rest, rest.len - ENTRY_SUFFIX_BYTES), SPAN("//"));
 }
 
-struct span keyring_get_transit_store_key_from_archive_key(struct span key, struct arena *arena)
+struct span keyring_transit_key_of_archive(struct span key, struct arena *arena)
 {
     CHECK(store_key_holds_archived_transit_key(key));
     struct span rest = span_from(key, strlen(KEYRING_KEPT));
@@ -65,8 +64,7 @@ struct keyring_entry keyring_encode_archive_entry(const char *root, struct span 
                                        siphash((struct siphash_key){ 0, 0 }, value, SPAN_NONE),
                                        siphash((struct siphash_key){ 1, 0 }, value, SPAN_NONE));
     return (struct keyring_entry){
-        ARENA_JOIN(arena, keyring_build_store_prefix_of_key_archive(root, ring_key, arena), id),
-        value
+        ARENA_JOIN(arena, keyring_archive_prefix(root, ring_key, arena), id), value
     };
 }
 
@@ -76,7 +74,7 @@ uint64_t keyring_key_fingerprint(const struct secret_key *k)
     return siphash(key, k->material, SPAN_NONE);
 }
 
-bool keyring_deletion_marker_contains_fingerprint(struct span marker, uint64_t fingerprint)
+bool keyring_marker_has_fingerprint(struct span marker, uint64_t fingerprint)
 {
     uint64_t listed;
     while (span_u64(&marker, &listed))
@@ -85,11 +83,10 @@ bool keyring_deletion_marker_contains_fingerprint(struct span marker, uint64_t f
     return false;
 }
 
-bool keyring_deletion_marker_lists_any_version(struct span marker, const struct secret_keys *keys)
+bool keyring_marker_has_any_version(struct span marker, const struct secret_keys *keys)
 {
     for (size_t i = 0; i < keys->n; i++)
-        if (keyring_deletion_marker_contains_fingerprint(marker,
-                                                         keyring_key_fingerprint(&keys->items[i])))
+        if (keyring_marker_has_fingerprint(marker, keyring_key_fingerprint(&keys->items[i])))
             return true;
     return false;
 }

@@ -29,13 +29,12 @@ bool store_key_holds_keyring(struct span key);
 bool store_key_holds_vault_transit_key(struct span key);
 /* Returns the key prefix for the saved encryption keys of the key ring stored at `ring_key`. `root`
  * is KEYRING_KEPT or KEYRING_NEW. */
-struct span keyring_build_store_prefix_of_key_archive(const char *root, struct span ring_key,
-                                                      struct arena *arena);
+struct span keyring_archive_prefix(const char *root, struct span ring_key, struct arena *arena);
 /* True if the store key is an entry below KEYRING_KEPT with archived versions of a transit key. */
 bool store_key_holds_archived_transit_key(struct span key);
 /* Given the store key of an archive entry with versions of a transit key, returns the store key of
  * the transit key itself. */
-struct span keyring_get_transit_store_key_from_archive_key(struct span key, struct arena *arena);
+struct span keyring_transit_key_of_archive(struct span key, struct arena *arena);
 
 struct keyring_entry {
     /* The store key and value; both empty if there is nothing to archive. */
@@ -55,9 +54,9 @@ int64_t keyring_next_version(int64_t last, int64_t failover_epoch);
 uint64_t keyring_key_fingerprint(const struct secret_key *k);
 /* True if `marker`, the stored record of a transit key's deletion (KEYRING_DELETED), lists the key
  * version with this fingerprint. */
-bool keyring_deletion_marker_contains_fingerprint(struct span marker, uint64_t fingerprint);
+bool keyring_marker_has_fingerprint(struct span marker, uint64_t fingerprint);
 /* True if `marker` lists the fingerprint of at least one of `keys`. */
-bool keyring_deletion_marker_lists_any_version(struct span marker, const struct secret_keys *keys);
+bool keyring_marker_has_any_version(struct span marker, const struct secret_keys *keys);
 /* True if the transit key `before` has a version that `after`, which may be empty, lacks. */
 bool keyring_has_dropped_key_versions(struct span before, struct span after, struct arena *arena);
 

@@ -43,10 +43,9 @@ TEST(keyring_keeps_what_only_the_loser_has)
     struct keyring_loss loss = keyring_find_keys_lost_in_conflict(NAMESPACE, lost, won, false, &a);
     struct keyring_loss other = keyring_find_keys_lost_in_conflict(NAMESPACE, won, lost, false, &a);
     EXPECT(loss.only_keys && keeps(loss, "bc", &a) && keeps(other, "x", &a));
-    EXPECT(span_starts(loss.keep.name,
-                       keyring_build_store_prefix_of_key_archive(KEYRING_NEW, NAMESPACE, &a)));
-    EXPECT(!span_starts(loss.keep.name, keyring_build_store_prefix_of_key_archive(
-                                            KEYRING_NEW, SPAN(SECRET_SEAL), &a)));
+    EXPECT(span_starts(loss.keep.name, keyring_archive_prefix(KEYRING_NEW, NAMESPACE, &a)));
+    EXPECT(
+        !span_starts(loss.keep.name, keyring_archive_prefix(KEYRING_NEW, SPAN(SECRET_SEAL), &a)));
     EXPECT(!span_equal(loss.keep.name, other.keep.name));
     loss = keyring_find_keys_lost_in_conflict(NAMESPACE, ring_of("a", "", &a), won, false, &a);
     EXPECT(loss.only_keys && !loss.keep.name.len);

@@ -332,7 +332,7 @@ static void read_large_revision(struct watch_hub *hub, struct run *r, const stru
     }
     size_t n = kv_past(kv, &r->cursor, past, LONG_STEP), i = 0;
     for (; i < n && past[i]->mod_revision == r->next; i++)
-        watch_matcher_find_watchers_of_past_change(r->match, kv, past[i]);
+        watch_matcher_find_past(r->match, kv, past[i]);
     if (n && i == n)
         return;
     struct watch_matcher *m = r->match;
@@ -362,7 +362,7 @@ static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
         return;
     }
     for (size_t i = 0; i < whole; i++)
-        watch_matcher_find_watchers_of_past_change(m, kv, past[i]);
+        watch_matcher_find_past(m, kv, past[i]);
     r->next = next;
     watch_matcher_build_event_batches(m, next - 1, &events->batches, &events->n);
     size_t n_events = events->n;

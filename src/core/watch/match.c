@@ -253,8 +253,8 @@ struct watch_matcher *watch_matcher_open(struct watch_hub *hub, struct index *x,
     return m;
 }
 
-void watch_matcher_find_watchers_of_past_change(struct watch_matcher *m, const struct kv *kv,
-                                                const struct kv_version *v)
+void watch_matcher_find_past(struct watch_matcher *m, const struct kv *kv,
+                             const struct kv_version *v)
 {
     m->at = m->n_changes;
     m->kv = kv;

@@ -72,8 +72,9 @@ void *watch_matcher_grow_array(struct arena *arena, void *items, size_t n, size_
                                size_t size);
 struct watch_matcher *watch_matcher_open(struct watch_hub *hub, struct index *x,
                                          struct arena *arena);
-void watch_matcher_find_watchers_of_past_change(struct watch_matcher *m, const struct kv *kv,
-                                                const struct kv_version *v);
+/* Finds the watchers of a past change. */
+void watch_matcher_find_past(struct watch_matcher *m, const struct kv *kv,
+                             const struct kv_version *v);
 /* Call when the last watcher of a key or range has been removed. */
 void watch_matcher_remove_watcher_group(struct watch_matcher *m, const struct group *g);
 void watch_matcher_build_event_batches(struct watch_matcher *m, int64_t revision,

@@ -64,7 +64,7 @@ bool crypto_rsa_oaep_encrypt_or_decrypt(const struct crypto_key_type *t, struct 
 enum { CRYPTO_NUMBERS_MAX = 8 };
 /* Copies the template `pattern` to `out`, replacing each # with the next component of the RSA or
  * elliptic curve key. */
-bool crypto_expand_template_with_key_components(const struct crypto_key_type *t, struct span key,
-                                                const char *pattern, struct buf *out);
+bool crypto_expand_key_template(const struct crypto_key_type *t, struct span key,
+                                const char *pattern, struct buf *out);
 bool crypto_key_from_components(const struct crypto_key_type *t,
                                 const char *const *decimal_components, struct buf *out);

@@ -210,8 +210,8 @@ static bool write_component(EVP_PKEY *pkey, const char *name, struct buf *out)
     return good;
 }
 
-bool crypto_expand_template_with_key_components(const struct crypto_key_type *t, struct span key,
-                                                const char *pattern, struct buf *out)
+bool crypto_expand_key_template(const struct crypto_key_type *t, struct span key,
+                                const char *pattern, struct buf *out)
 {
     const char *const *names = t->family == CRYPTO_RSA ? rsa_numbers : ec_numbers;
     EVP_PKEY *pkey = load_key(t, key);

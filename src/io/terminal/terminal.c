@@ -110,7 +110,7 @@ static FILE *wrap_stream(FILE *plain, struct stream *s, int buffering)
     return f;
 }
 
-void terminal_start_escaping_control_characters(void)
+void terminal_start_escaping(void)
 {
     static struct stream out = { .fd = STDOUT_FILENO }, err = { .fd = STDERR_FILENO };
     guarded = isatty(STDOUT_FILENO);

@@ -8,7 +8,7 @@
 
 /* Makes stdout and stderr, if they are terminals, print control characters other than newline and
  * tab as \xNN or \uNNNN. Call it once, before any output. */
-void terminal_start_escaping_control_characters(void);
+void terminal_start_escaping(void);
 /* Appends *bytes to out, writing control characters other than newline and tab as \xNN or \uNNNN.
  * An incomplete UTF-8 character at the end is left in *bytes for the next call. */
 void terminal_escape_controls(struct span *bytes, struct buf *out);

@@ -522,7 +522,7 @@ static bool is_narrower(const NAME_CONSTRAINTS *before, const NAME_CONSTRAINTS *
     return false;
 }
 
-bool x509_reissued_ca_narrows_name_constraints(struct span ca, struct span reissued)
+bool x509_narrows_constraints(struct span ca, struct span reissued)
 {
     static const NAME_CONSTRAINTS none;
     X509 *a = read_certificate(ca), *b = read_certificate(reissued);

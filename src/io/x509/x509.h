@@ -72,7 +72,7 @@ const char *x509_verify_member_cert(struct span certificate, struct span chain,
 const char *x509_verify_member_chain_to_root(struct span certificate, struct span ca);
 /* True if `reissued` is the same CA as `ca` (same subject and key), but has name constraints that
  * may reject a name which `ca` allows. Only the first certificate of each PEM text is used. */
-bool x509_reissued_ca_narrows_name_constraints(struct span ca, struct span reissued);
+bool x509_narrows_constraints(struct span ca, struct span reissued);
 
 /* Creates a CRL that is valid as long as the issuer. Each serial has X509_SERIAL_DIGITS digits. */
 struct span x509_create_crl(struct span issuer, struct span key, const struct span *serials,

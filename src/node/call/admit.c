@@ -247,7 +247,7 @@ static bool visits_too_many(const struct call *call, const struct request *r,
         return false;
     /* Large read-only transactions are allowed if long_range.c runs and answers them in steps. */
     return v->compared > max || request_writes(r) || v->value_sorts > 2 || call_gateway(call) ||
-           !chunked_range_request_is_too_large_for_one_step(call, r);
+           !chunked_range_request_is_large(call, r);
 }
 
 /* Sets *unpaced if the transaction scans many keys, and this check has not done all that work. */

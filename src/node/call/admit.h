@@ -77,7 +77,7 @@ void admit_free_stream(struct call *call);
  * does not pause and resume for every message. Includes admit_stream_is_within_iteration_budget. */
 bool admit_stream_has_drained(struct call *call);
 /* Counts the changes queued for a watch or subscription against this loop iteration's limit. */
-void admit_count_stream_bytes_toward_iteration_limit(struct call *call, size_t bytes);
+void admit_charge_stream_bytes(struct call *call, size_t bytes);
 /* False once streams of the call's kind have reached that limit. The stream then catches up in a
  * later iteration. */
 bool admit_stream_is_within_iteration_budget(const struct call *call);
@@ -89,4 +89,4 @@ bool admit_has_space_for_new_stream(const struct node *n);
 /* Records the size of a push stream's queue, after a message was added to it. */
 void admit_record_stream_send_queue_size(struct call *call);
 /* Called every second. Measures the queues, and aborts unread streams if they hold too much. */
-void admit_abort_slow_streams_if_over_memory_limit(struct node *n);
+void admit_abort_slow_streams(struct node *n);

@@ -73,7 +73,7 @@ void admit_free_stream(struct call *call)
     mem_free(&call->node->mem.pool.alloc, call->push, sizeof(*call->push));
 }
 
-inline void admit_count_stream_bytes_toward_iteration_limit(struct call *call, size_t bytes)
+inline void admit_charge_stream_bytes(struct call *call, size_t bytes)
 {
     struct serve *s = call->node->state.serve;
     *(call_watch(call) ? &s->watch_change_bytes : &s->subscription_change_bytes) += bytes;
@@ -168,7 +168,7 @@ static void abort_unread_streams(struct serve *s)
     }
 }
 
-void admit_abort_slow_streams_if_over_memory_limit(struct node *n)
+void admit_abort_slow_streams(struct node *n)
 {
     struct serve *s = n->state.serve;
     size_t used = net_memory_used_bytes(s->net);

@@ -29,7 +29,7 @@ inline size_t call_build_consistency_headers(struct call *call, struct http_head
     return call->reports_age;
 }
 
-void call_save_revision_and_consistency_headers(struct call *call)
+void call_save_read_point(struct call *call)
 {
     if (call->read_point)
         return;
@@ -56,7 +56,7 @@ bool call_consistency_needs_read_index(const struct call *call)
            (call->rest && consistency_needs_read_index(call->rest->consistency));
 }
 
-bool call_watch_resume_token_is_from_other_region(const struct call *call, struct span token_region)
+bool call_resume_token_is_foreign(const struct call *call, struct span token_region)
 {
     return token_region.len &&
            !span_equal(token_region, regions_local_name(call->node->machine.regions));

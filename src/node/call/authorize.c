@@ -13,7 +13,7 @@ struct call_resource call_acl_resource_for_prefix(enum call_verb verb, struct sp
     return (struct call_resource){ verb, prefix, kv_prefix_end(prefix, arena) };
 }
 
-struct request call_build_kv_request_for_permission_check(struct call_resource item)
+struct request call_resource_to_request(struct call_resource item)
 {
     switch (item.verb) {
     case CALL_ANYONE:
@@ -52,7 +52,7 @@ enum err call_authorize_list_item(const struct call_request *request, struct cal
         return ERR_PERMISSION_DENIED;
     if (!auth_enabled(m->auth))
         return ERR_OK;
-    struct request r = call_build_kv_request_for_permission_check(item);
+    struct request r = call_resource_to_request(item);
     r.author = request->user;
     r.auth_revision = request->auth_revision;
     enum err e = machine_permits(m, &r);
@@ -77,7 +77,7 @@ enum err call_reauthorize_kv_request(const struct call *call, const struct reque
 
 enum err call_authorize(struct call *call, struct call_resource resource)
 {
-    struct request r = call_build_kv_request_for_permission_check(resource);
+    struct request r = call_resource_to_request(resource);
     return cluster_can_serve_reads(call->node) ? call_authorize_kv_request(call, &r)
                                                : ERR_UNHEALTHY;
 }
@@ -98,6 +98,6 @@ enum err authorize_user_for_kv_request(const struct node *n, struct span user, s
 enum err authorize_user_for_resource(const struct node *n, struct span user,
                                      struct call_resource resource)
 {
-    struct request r = call_build_kv_request_for_permission_check(resource);
+    struct request r = call_resource_to_request(resource);
     return authorize_user_for_kv_request(n, user, &r);
 }

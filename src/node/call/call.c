@@ -225,7 +225,7 @@ void call_finish(struct call *call, int code, const char *text)
         return;
     }
     if (!call->stream && !call_gateway(call)) {
-        call_send_grpc_status_to_forwarding_region(call, code, text);
+        call_relay_grpc_status(call, code, text);
         return;
     }
     struct http_header detail = { .name = SPAN_NONE };
@@ -398,7 +398,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     }
     slow_log_record_call_if_slow(call, a->status);
     if (c->relay) {
-        call_send_http_response_to_forwarding_region(call, a);
+        call_relay_http_response(call, a);
         return;
     }
     struct http_header headers[1 + CALL_HEADERS_MAX];
@@ -686,14 +686,14 @@ static void read_now(struct call *call, const struct request *r, struct span mes
         arena_reset(&n->apply);
         return;
     }
-    if (chunked_range_request_is_too_large_for_one_step(call, r)) {
+    if (chunked_range_request_is_large(call, r)) {
         chunked_range_begin(call, message);
         arena_reset(&n->apply);
         return;
     }
     replica_read_local(n, r, &n->apply, &reply);
     call_filter_list_by_permission(call, r, &n->apply, &reply);
-    if (chunked_range_reply_is_too_large_for_one_step(call, &reply)) {
+    if (chunked_range_reply_is_large(call, &reply)) {
         chunked_range_begin(call, message);
         arena_reset(&n->apply);
         return;
@@ -883,7 +883,7 @@ static void dispatch_decoded(struct call *call, struct request *r, struct span m
     if (message.len > (size_t)n->params.request_bytes_max && r->type != REQUEST_NONE &&
         request_writes(r))
         call_end(call, ERR_REQUEST_TOO_LARGE);
-    else if (!call_answer_early_if_dry_run_unsupported(call, r) &&
+    else if (!call_answer_unchecked_dry_run(call, r) &&
              !n->subsystems.hooks->regions->message(call, r, message))
         call_dispatch(call, r, message);
 }
@@ -964,8 +964,7 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
         call_native_grpc_on_headers(call, head);
     if (call_lacks_leader(call))
         e = ERR_NO_LEADER;
-    if (transfer_is_loading_snapshot(n) &&
-        call_method_is_refused_during_snapshot_load(call->method))
+    if (transfer_is_loading_snapshot(n) && call_is_refused_while_loading(call->method))
         e = ERR_UNHEALTHY;
     if (e != ERR_OK)
         return e;

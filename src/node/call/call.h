@@ -105,7 +105,7 @@ struct call {
     uint16_t cost_class; /* see cooldown.c; 0 until the call is classified */
     bool bounded;        /* the caller accepts state up to staleness_ms old */
     int64_t staleness_ms;
-    /* The revision and headers that call_save_revision_and_consistency_headers has saved for a
+    /* The revision and headers that call_save_read_point has saved for a
      * delayed response, or NULL. */
     const struct read_point *read_point;
     uint32_t place;              /* index in the node's list of all calls */

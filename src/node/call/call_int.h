@@ -466,7 +466,7 @@ void call_refuse_http10_stream(struct call *call); /* responds with 426: streams
 
 /* ---- loading.c: calls while a checkpoint replaces the state ---- */
 
-bool call_method_is_refused_during_snapshot_load(const struct grpc_method *method);
+bool call_is_refused_while_loading(const struct grpc_method *method);
 /* Answers an HTTP request with "unavailable" if a checkpoint is being loaded. True if it did. */
 bool call_refuse_if_loading_checkpoint(struct call *call, const struct http_request *r);
 /* Ends every open call that could still read the state. */
@@ -474,8 +474,8 @@ void call_abort_all(struct node *n);
 
 /* ---- relay.c ---- */
 
-void call_send_http_response_to_forwarding_region(struct call *call, const struct http_answer *a);
-void call_send_grpc_status_to_forwarding_region(struct call *call, int code, const char *text);
+void call_relay_http_response(struct call *call, const struct http_answer *a);
+void call_relay_grpc_status(struct call *call, int code, const char *text);
 
 /* ---- read consistency and the age of this member's state ---- */
 
@@ -484,7 +484,7 @@ void call_send_grpc_status_to_forwarding_region(struct call *call, int code, con
 size_t call_build_consistency_headers(struct call *call, struct http_header *out);
 /* Saves the store's current revision and the consistency headers in call->read_point, for a
  * response that is sent later. */
-void call_save_revision_and_consistency_headers(struct call *call);
+void call_save_read_point(struct call *call);
 /* If this cluster is a region, the ID of a server-sent event must start with the region's name.
  * This function then sends "id: REGION:" and returns the part of `event` after its "id: ".
  * Otherwise it returns `event` unchanged. */
@@ -581,14 +581,14 @@ void slow_log_record_request_key(struct call *call, const struct request *r);
 /* Logs the call if it was slow. `status` is a gRPC code or an HTTP status. Calling it again for the
  * same call has no effect. */
 void slow_log_record_call_if_slow(struct call *call, int status);
-void slow_log_report_count_of_omitted_requests(struct node *n);
+void slow_log_report_omitted(struct node *n);
 
 /* ---- dry_run.c ---- */
 
 /* If the call is a dry run that its handler does not support, answers it without running the
  * handler, which could change state. Returns true if it answered. r is the gRPC request, or NULL to
  * use call->rest. */
-bool call_answer_early_if_dry_run_unsupported(struct call *call, const struct request *r);
+bool call_answer_unchecked_dry_run(struct call *call, const struct request *r);
 /* For a dry run, checks a write instead of proposing it. Either answers the call or returns an
  * error. */
 enum err call_check_write_without_proposing(struct call *call, const struct request *r) MUST_CHECK;

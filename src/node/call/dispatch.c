@@ -287,9 +287,8 @@ static void store_write(struct call *call, const struct request *r, struct span 
 {
     struct node *n = call->node;
     bool needs_current_state =
-        r->plain &&
-        (call->waiter.dry_run || (n->machine.level >= MACHINE_LEVEL_GUARDS &&
-                                  raw_kv_write_touches_configs_flags_or_envs(n->machine.kv, r)));
+        r->plain && (call->waiter.dry_run || (n->machine.level >= MACHINE_LEVEL_GUARDS &&
+                                              raw_write_touches_configs(n->machine.kv, r)));
     if (needs_current_state && !replica_can_skip_read_index(n))
         store_barrier(call, message);
     else if (call_validate_write(call))

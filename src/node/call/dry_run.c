@@ -110,7 +110,7 @@ static bool supports_request(const struct request *r)
            (r->type >= REQUEST_MEMBER_ADD && r->type <= REQUEST_MOVE_LEADER);
 }
 
-bool call_answer_early_if_dry_run_unsupported(struct call *call, const struct request *r)
+bool call_answer_unchecked_dry_run(struct call *call, const struct request *r)
 {
     if (!call->waiter.dry_run)
         return false;

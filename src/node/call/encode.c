@@ -77,7 +77,7 @@ static void enqueue(struct call *call, struct encoder *encoder, call_store_encod
     alloc_heap(&j->heap);
     j->heap.wipes = n->alloc.wipes;
     arena_open(&j->arena, &j->heap);
-    call_save_revision_and_consistency_headers(call);
+    call_save_read_point(call);
     call_push_work_item(call, &j->work, &ops);
     call_hold(call);
     thread_submit_for_client(s->encode_worker, &j->job, call_hash_user_or_host(call));
@@ -103,9 +103,8 @@ void call_run_response_encoder(struct call *call, struct encoder *encoder, call_
     arena_close(&scratch);
 }
 
-void call_run_response_encoder_and_cache_result(struct call *call, struct encoder *encoder,
-                                                call_store_encoded_fn *store, call_encoded_fn *done,
-                                                void *context)
+void call_encode_and_cache(struct call *call, struct encoder *encoder, call_store_encoded_fn *store,
+                           call_encoded_fn *done, void *context)
 {
     CHECK(store);
     enqueue(call, encoder, store, done, context);

@@ -24,9 +24,8 @@ typedef void call_store_encoded_fn(struct node *n, void *context, const struct e
  *
  * Each API must run only one such encoder at a time. This limits the memory that the encoders'
  * input uses, which does not count against the memory budget. */
-void call_run_response_encoder_and_cache_result(struct call *call, struct encoder *encoder,
-                                                call_store_encoded_fn *store, call_encoded_fn *done,
-                                                void *context);
+void call_encode_and_cache(struct call *call, struct encoder *encoder, call_store_encoded_fn *store,
+                           call_encoded_fn *done, void *context);
 /* Returns the size of the largest response that the member sends. An encoder can stop there. */
 size_t call_response_bytes_max(const struct node *n);
 /* Returns the size of the largest response body that a REST call can get. The limit is lower if the

@@ -2,7 +2,7 @@
  * old state is dropped, and new ones are refused until the new state is complete. */
 #include "node/call/call_int.h"
 
-bool call_method_is_refused_during_snapshot_load(const struct grpc_method *method)
+bool call_is_refused_while_loading(const struct grpc_method *method)
 {
     return method->kind != GRPC_REFLECTION && strcmp(method->service, "grpc.health.v1.Health") != 0;
 }
@@ -22,7 +22,7 @@ static bool depends_on_state(const struct call *call)
     if (!call->conn || call->ended || call->work->ops->stateless)
         return false;
     if (call->method)
-        return call_method_is_refused_during_snapshot_load(call->method);
+        return call_is_refused_while_loading(call->method);
     /* An HTTP/2 request does not use the store while its body is still arriving, so it can stay
      * open while a checkpoint is loaded. If the load is still running when the body is complete,
      * the request is refused then. */

@@ -137,8 +137,7 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     /* Refuse the write if this member is stalled while the other members have a quorum, so that the
      * client moves to one of them. Otherwise the write would be based on this member's old state,
      * and would not reach the others until the stall ends. */
-    if (consistency == CALL_AVAILABLE && request->writes &&
-        replica_is_stalled_while_majority_is_healthy(n)) {
+    if (consistency == CALL_AVAILABLE && request->writes && replica_is_stalled_alone(n)) {
         call_refuse(request, ERR_UNHEALTHY);
         return false;
     }
@@ -683,7 +682,7 @@ void call_reauthorize_suspended_requests(struct node *n)
     }
     for (size_t i = 0; i < s->calls.n; i++)
         if (s->calls.items[i]->method && !s->calls.items[i]->asked)
-            login_recheck_credential_on_first_message(s->calls.items[i]);
+            login_recheck_first_message(s->calls.items[i]);
 }
 
 /* ---- starting and ending a request ---- */

@@ -348,7 +348,7 @@ enum err authorize_user_against_state_machine(const struct machine *m, struct sp
                                               struct request *r) MUST_CHECK;
 /* Converts `resource` to a store request that needs the same permission, so that the state
  * machine's permission check can be applied to it. */
-struct request call_build_kv_request_for_permission_check(struct call_resource resource);
+struct request call_resource_to_request(struct call_resource resource);
 
 /* Waits for a read index and then calls `resume`. This needs no credential and checks no
  * permission, so that public routes can use it. `resume` must authorize the caller. */

@@ -94,7 +94,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     struct node *n = call->node;
     struct arena scratch;
     struct request_fence fence = { 0 };
-    if (!raw_kv_write_touches_configs_flags_or_envs(n->machine.kv, r))
+    if (!raw_write_touches_configs(n->machine.kv, r))
         return ERR_OK;
     struct config_callbacks world = { .permits =
                                           auth_enabled(n->machine.auth) ? call_permits : NULL,
@@ -105,7 +105,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
     if (guards_must_check_raw_kv_write(world.links, n->machine.kv, r))
         verdict = guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
-    flag_txn_require_env_inheritance_unchanged(&world, n->machine.kv, r, &fence, &scratch);
+    flag_txn_pin_inheritance(&world, n->machine.kv, r, &fence, &scratch);
     if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)
         *out = copy_fence(fence, &n->turn);
     arena_close(&scratch);
@@ -125,9 +125,7 @@ static enum err authorize_raw_write(struct call *call, const struct request *r)
         return ERR_OK;
     struct config_callbacks world = { .permits = call_permits, .context = call };
     enum err e = machine_authorize_raw_request(&n->machine, r);
-    return e == ERR_OK
-               ? flag_authorize_prerequisites_in_raw_kv_write(&world, n->machine.kv, r, &n->alloc)
-               : e;
+    return e == ERR_OK ? flag_authorize_raw_write(&world, n->machine.kv, r, &n->alloc) : e;
 }
 
 enum err call_check_raw_write(struct call *call, const struct request *r,

@@ -83,8 +83,7 @@ struct regional_hooks {
 
 /* True if `token_region`, taken from the token with which a client resumes a watch, names another
  * region. An empty name gives false. */
-bool call_watch_resume_token_is_from_other_region(const struct call *call,
-                                                  struct span token_region);
+bool call_resume_token_is_foreign(const struct call *call, struct span token_region);
 
 /* ---- calls relayed from another region, without a socket ---- */
 

@@ -63,7 +63,7 @@ static void calls_tick(struct node *n)
         call_end_strict_blocking_queries(n);
     if (!n->subsystems.loading)
         login_recheck_streams_if_due(n, n->state.serve->calls.items, n->state.serve->calls.n);
-    slow_log_report_count_of_omitted_requests(n);
+    slow_log_report_omitted(n);
 }
 
 static void calls_measure(struct node *n, struct gauges *g)

@@ -129,7 +129,7 @@ inline void slow_log_record_call_if_slow(struct call *call, int status)
         write_line(call, took_us, status);
 }
 
-void slow_log_report_count_of_omitted_requests(struct node *n)
+void slow_log_report_omitted(struct node *n)
 {
     int64_t omitted = n->state.serve->slow_requests - SLOW_LOG_LINES_MAX;
     if (omitted > 0)

@@ -26,7 +26,7 @@ static bool has_provider(void *context, struct span name)
     return a->node->subsystems.hooks->provides(a->node, name);
 }
 
-struct config_callbacks config_make_callbacks_to_validate_as_author(struct change_author *author)
+struct config_callbacks config_callbacks_as_author(struct change_author *author)
 {
     struct config_callbacks callbacks = { .permits = authorize_request_as_change_author,
                                           .permits_user = authorize_request_as_user,
@@ -42,6 +42,6 @@ config_make_validation_context_for_user(struct node *n, struct span user, struct
     struct change_author *a = ARENA_NEW(arena, struct change_author);
     struct config_callbacks *callbacks = ARENA_NEW(arena, struct config_callbacks);
     *a = (struct change_author){ .node = n, .author = user };
-    *callbacks = config_make_callbacks_to_validate_as_author(a);
+    *callbacks = config_callbacks_as_author(a);
     return callbacks;
 }

@@ -122,7 +122,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
                              struct request *r)
 {
     struct change_author requester = { n, kv_author(n->machine.kv, b->head) };
-    struct config_callbacks callbacks = config_make_callbacks_to_validate_as_author(&requester);
+    struct config_callbacks callbacks = config_callbacks_as_author(&requester);
     struct config_write_options consent = {
         .batch_step = true, .confirmed = true, .forced = true, .now = !b->without_now
     };
@@ -232,7 +232,7 @@ static const struct waiter_ops flight_ops = { .replied = on_step_reply };
 static bool verify_and_end(struct node *n, struct running *r, const struct batch *b)
 {
     struct change_author author = { n, kv_author(n->machine.kv, b->head) };
-    struct config_callbacks callbacks = config_make_callbacks_to_validate_as_author(&author);
+    struct config_callbacks callbacks = config_callbacks_as_author(&author);
     const char *why;
     if (batch_verification_check_next_configs(&r->verification, &callbacks, b, n->machine.kv,
                                               &n->turn, &why))

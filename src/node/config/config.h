@@ -39,14 +39,14 @@ struct change_author {
 enum err authorize_request_as_change_author(void *context, struct request *r);
 enum err authorize_request_as_user(void *context, struct span user, struct request *r);
 /* Returns the callbacks that validate a write on the author's behalf. They point to `author`. */
-struct config_callbacks config_make_callbacks_to_validate_as_author(struct change_author *author);
+struct config_callbacks config_callbacks_as_author(struct change_author *author);
 
 /* ---- throttling of imports and rollbacks ---- */
 
 /* True if a bulk write should pause, because other clients may be active on any member. */
 bool throttle_should_pause_bulk_write(struct node *n);
 /* Keeps the current request from counting as load from other clients. */
-void throttle_exclude_request_from_client_load(struct node *n);
+void throttle_exclude_request(struct node *n);
 /* Call this after each step of a bulk write. If other clients are active, it sets the timer to ms,
  * and the next step must wait until the timer fires. */
 void throttle_pause_bulk_write_if_busy(struct node *n, struct loop_timer *timer, int64_t ms);

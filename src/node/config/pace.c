@@ -23,7 +23,7 @@ bool throttle_should_pause_bulk_write(struct node *n)
     return !replica_members(n)->alone || loop_now_ms(n->loop) < p->busy_ms;
 }
 
-void throttle_exclude_request_from_client_load(struct node *n)
+void throttle_exclude_request(struct node *n)
 {
     n->state.config->pace.own++;
 }

@@ -51,7 +51,7 @@ static void respond(struct consul_query *q, struct span body, bool zipped, bool 
     if (zipped)
         http_answer_add_header(&a, "content-encoding", SPAN("gzip"));
     if (q->call.kind == CONSUL_LOCAL)
-        consul_tell_agent_which_instances_caller_may_read(q, &a);
+        consul_tell_agent_readable(q, &a);
     else
         consul_add_meta_headers(q, consul_keep_index_monotonic(index, q->call.index), &a);
     consul_respond(q->owner, &a);
@@ -100,8 +100,8 @@ static void store_list(struct node *n, void *context, const struct encoded *resu
     (void)result;
     x->zipped = buf_all(&x->response->zipped);
     if (x->answer->status == 200 && !x->api->encoding_is_outdated)
-        response_cache_store_response_from_worker(&x->api->large_lists, &n->alloc, x->key,
-                                                  (uint64_t[2]){ x->index }, x->response);
+        response_cache_store_encoded(&x->api->large_lists, &n->alloc, x->key,
+                                     (uint64_t[2]){ x->index }, x->response);
 }
 
 static void on_list_encoded(struct call *call, void *context, const struct encoded *result)
@@ -132,12 +132,11 @@ static void start_worker(struct consul_query *q, const struct catalog *c, struct
                                 .response = ARENA_NEW(arena, struct worker_response),
                                 .answer = ARENA_NEW(arena, struct http_answer),
                                 .key = arena_copy(arena, key),
-                                .index = consul_clamp_index_for_remote_region_read(q, c, index) };
+                                .index = consul_clamp_remote_index(q, c, index) };
     CHECK(!x->api->encoding);
     x->api->encoding = true;
     x->api->encoding_is_outdated = false;
-    call_run_response_encoder_and_cache_result(q->owner, &x->encoder, store_list, on_list_encoded,
-                                               x);
+    call_encode_and_cache(q->owner, &x->encoder, store_list, on_list_encoded, x);
 }
 
 /* Sends a large catalog response from the cache, if the cached one is recent enough. Otherwise has
@@ -219,7 +218,7 @@ void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c
         struct http_answer a;
         if (!encode_on_core_thread(q, c, &s->body, &a)) {
             response_cache_abandon_entry(all, s);
-            begin_large_list(q, consul_clamp_index_for_remote_region_read(q, c, state[0]));
+            begin_large_list(q, consul_clamp_remote_index(q, c, state[0]));
             return;
         }
         if (a.status != 200) {
@@ -228,7 +227,7 @@ void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c
             return;
         }
     }
-    bool zipped = response_cache_finalize_entry_and_maybe_gzip(all, s, wants_gzip(q));
+    bool zipped = response_cache_finish_entry(all, s, wants_gzip(q));
     respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped, !miss,
-            consul_clamp_index_for_remote_region_read(q, c, state[0]));
+            consul_clamp_remote_index(q, c, state[0]));
 }

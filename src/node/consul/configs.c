@@ -265,9 +265,7 @@ bool consul_try_serve_kv_get_from_configs(struct consul_query *q)
     c->poll.request.consistency = c->poll.accepts_stale ? CALL_LOCAL : CALL_STRICT;
     c->poll.without_secrets = true;
     c->poll.wait_ms =
-        request->blocks
-            ? consul_cap_blocking_wait_after_checkpoint_load(q->owner->node, request->wait_ms)
-            : 0;
+        request->blocks ? consul_cap_wait_after_load(q->owner->node, request->wait_ms) : 0;
     c->poll.respond = respond;
     if (parse_key(q, c))
         config_poll_submit_request(q->owner, &c->poll);

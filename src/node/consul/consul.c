@@ -16,8 +16,7 @@ static void add_agent_headers(struct call *call, struct http_answer *a)
     struct node *n = call->node;
     long long revision = (long long)kv_revision(n->machine.kv);
     /* A stalled member may still know a leader, for example if it can receive but not send. */
-    bool has_quorum = replica_leader_id(n) && !registry_is_accepting_writes_without_quorum(n) &&
-                      !replica_is_stalled(n);
+    bool has_quorum = replica_leader_id(n) && !registry_is_provisional(n) && !replica_is_stalled(n);
     http_answer_add_header(a, CONSUL_QUORUM_HEADER, has_quorum ? SPAN("true") : SPAN("false"));
     http_answer_add_header(a, CONSUL_HISTORY_HEADER,
                            arena_format_span(&call->arena, "%llu/%lld/%lld",
@@ -150,8 +149,8 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
                                span_text(words[is_stale ? CONSUL_STALE : mode]));
 }
 
-uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
-                                                   const struct catalog *c, uint64_t index)
+uint64_t consul_clamp_remote_index(const struct consul_query *q, const struct catalog *c,
+                                   uint64_t index)
 {
     const struct node *n = q->owner->node;
     if (c == registry_get_catalog_if_ready(n))
@@ -168,8 +167,7 @@ uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
 
 static uint64_t index_for_client(const struct consul_query *q, const struct catalog *c)
 {
-    uint64_t index =
-        consul_clamp_index_for_remote_region_read(q, c, consul_compute_response_index(&q->call, c));
+    uint64_t index = consul_clamp_remote_index(q, c, consul_compute_response_index(&q->call, c));
     return consul_keep_index_monotonic(index, q->call.index);
 }
 
@@ -278,8 +276,7 @@ static struct span select_readable(struct consul_query *q, struct span list)
     return arena_take(arena, &b);
 }
 
-void consul_tell_agent_which_instances_caller_may_read(struct consul_query *q,
-                                                       struct http_answer *a)
+void consul_tell_agent_readable(struct consul_query *q, struct http_answer *a)
 {
     struct span list;
     if (q->agent_node.len && http_header_find(&q->owner->http, CONSUL_READABLE_HEADER, &list))
@@ -292,7 +289,7 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
     struct buf body;
     buf_open(&body, &q->owner->node->alloc);
     consul_encode_catalog_response(q, c, &body, &a);
-    consul_tell_agent_which_instances_caller_may_read(q, &a);
+    consul_tell_agent_readable(q, &a);
     struct span hash = header_of(&a, "x-consul-contenthash");
     if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
         wait_for_change(q, consul_remaining_blocking_wait_ms(q));
@@ -338,7 +335,7 @@ static void run_kv_session_or_event_request(struct consul_query *q)
         return;
     }
     end_wait_for_catalog(q);
-    consul_handle_kv_session_or_event_request(q);
+    consul_handle_coordination(q);
 }
 
 static void refuse_datacenter(struct call *call, const char *text)
@@ -600,7 +597,7 @@ static void submit(struct consul_query *q)
     else if (q->call.kind == CONSUL_WRITE)
         describe_registration(q);
     else if (q->call.kind == CONSUL_PREPARED)
-        consul_prepared_query_set_required_permissions(q);
+        consul_query_set_resources(q);
     else
         describe_lookup(q);
     if (q->call.op == CONSUL_QUERY_EXECUTE || q->call.op == CONSUL_AGENT_SERVICE ||
@@ -648,7 +645,7 @@ static void forward_to_datacenter(struct consul_query *q)
     if (!forwards || call->from->relayed)
         refuse_datacenter(call, "No path to datacenter: only kv, txn and reads of the catalog "
                                 "reach another region; send this request to a member there");
-    else if (!regions_all_confirmed_min_cluster_version(call->node->machine.regions))
+    else if (!regions_all_confirmed_version(call->node->machine.regions))
         refuse_datacenter(call, "No path to datacenter: this request reaches another region once "
                                 "all regions run cluster version 12");
     else
@@ -873,7 +870,7 @@ static void changed(struct node *n, const struct machine_done *d)
 {
     consul_wake_queries_on_kv_changes(n, d);
     consul_queue_cleanup_of_ended_sessions(n, d);
-    consul_update_session_checks_on_kv_changes(n, d);
+    consul_update_session_checks(n, d);
 }
 
 /* Proposes a write that raises X-Consul-Index on all members, after the catalog node of a cluster
@@ -908,8 +905,8 @@ static void wake_queries_if_index_was_raised(struct node *n)
 static bool turn(struct node *n)
 {
     wake_queries_if_index_was_raised(n);
-    bool more = consul_release_locks_of_ended_sessions_step(n);
-    more = consul_evaluate_session_health_checks_step(n) || more;
+    bool more = consul_release_locks_step(n);
+    more = consul_session_checks_step(n) || more;
     return consul_resume_blocking_queries_step(n) || more;
 }
 
@@ -927,7 +924,7 @@ static void installed(struct node *n)
  * this kind of change, the index is raised only later, and only if there is a quorum. */
 static void on_catalog_changed(struct node *n, const struct catalog *c)
 {
-    uint64_t changes = catalog_count_cluster_membership_changes(registry_mutable_catalog(n));
+    uint64_t changes = catalog_count_member_changes(registry_mutable_catalog(n));
     consul_wake_affected_queries(n, c);
     if (changes == n->state.consul->member_changes)
         return;
@@ -935,7 +932,7 @@ static void on_catalog_changed(struct node *n, const struct catalog *c)
     n->state.consul->member_change_revision = kv_revision(n->machine.kv);
     n->state.consul->must_raise_index = n->state.consul->catalog_was_read;
     consul_cache_invalidate(n);
-    consul_time_out_blocking_queries_on_catalog(n);
+    consul_time_out_catalog_queries(n);
 }
 
 static void tick(struct node *n)
@@ -944,7 +941,7 @@ static void tick(struct node *n)
     consul_session_checks_tick(n);
     raise_index_after_member_change(n);
     consul_wake_queries_on_acl_change(n);
-    consul_wake_queries_on_remote_catalog_reload(n);
+    consul_wake_on_remote_reload(n);
     consul_cache_clear(n);
 }
 

@@ -163,8 +163,8 @@ void consul_wake_affected_queries(struct node *n, const struct catalog *c);
  *   not notice the change.
  * - For the list of services, it may not be below the index at which the copy was loaded. A service
  *   may have been deleted at any time before the load, and the copy has no record of when. */
-uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
-                                                   const struct catalog *c, uint64_t index);
+uint64_t consul_clamp_remote_index(const struct consul_query *q, const struct catalog *c,
+                                   uint64_t index);
 /* Shortens the wait of a blocking query if this member has recently installed a checkpoint. Returns
  * `wait_ms`, capped at the time since the installation, but with a cap of at least 1 s. A client's
  * successive waits therefore roughly double in length.
@@ -173,17 +173,17 @@ uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
  * changes, but its X-Consul-Index does not. The installation ends all blocking queries, and each
  * client retries with the same index as before, so the retry blocks. Without the cap, the client
  * would get the new result only after its full wait time. */
-int64_t consul_cap_blocking_wait_after_checkpoint_load(struct node *n, int64_t wait_ms);
+int64_t consul_cap_wait_after_load(struct node *n, int64_t wait_ms);
 /* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
  * permission, so they may differ now even though the data has not changed. */
 void consul_wake_queries_on_acl_change(struct node *n);
 /* Rechecks all blocking queries after the other regions' catalogs were reloaded, for example
  * because a region was added. Changes made during a reload wake no queries. */
-void consul_wake_queries_on_remote_catalog_reload(struct node *n);
+void consul_wake_on_remote_reload(struct node *n);
 /* Makes all blocked queries respond, a few in each loop iteration. */
 void consul_time_out_all_blocking_queries(struct node *n);
 /* Makes the blocking queries on the catalog respond. Queries on keys and sessions keep waiting. */
-void consul_time_out_blocking_queries_on_catalog(struct node *n);
+void consul_time_out_catalog_queries(struct node *n);
 /* Rechecks all blocking queries, and answers those whose X-Consul-Index has changed. */
 void consul_recheck_all_queries(struct node *n);
 bool consul_resume_blocking_queries_step(struct node *n);
@@ -203,8 +203,7 @@ void consul_cache_invalidate(struct node *n);
 /* Tells `confman agent` which of its instances the caller may read. The agent lists the instances
  * in the request's CONSUL_READABLE_HEADER, and the same header in the response lists the readable
  * ones. */
-void consul_tell_agent_which_instances_caller_may_read(struct consul_query *q,
-                                                       struct http_answer *a);
+void consul_tell_agent_readable(struct consul_query *q, struct http_answer *a);
 /* Responds with an error and returns true if the request's region or this one has been removed. */
 bool consul_refuse_if_datacenter_was_removed(struct consul_query *q) MUST_CHECK;
 struct consul_sessions {
@@ -311,7 +310,8 @@ void consul_handle_catalog_write(struct call *call); /* handles catalog/register
 bool consul_kv_request_has_write(const struct consul_call *c);
 /* Sets the resources and consistency in q->request. */
 void consul_kv_set_resources_to_authorize(struct consul_query *q);
-void consul_handle_kv_session_or_event_request(struct consul_query *q);
+/* Handles a request for keys, sessions or events. */
+void consul_handle_coordination(struct consul_query *q);
 /* True if the caller has used up its fair share of the keys below `prefix`. At most `limit` such
  * keys may exist. The share is used up once the caller has at least as many keys as there are free
  * slots. With a limit of 100, for example, a sole user can write 50. */
@@ -346,7 +346,7 @@ void consul_list_events(struct consul_query *q);
 
 /* ---- queries.c: prepared queries ---- */
 
-void consul_prepared_query_set_required_permissions(struct consul_query *q);
+void consul_query_set_resources(struct consul_query *q);
 /* Handles every request on prepared queries except executing a query. */
 void consul_handle_prepared_query_crud(struct consul_query *q);
 void consul_execute_prepared_query(struct consul_query *q, const struct catalog *local);
@@ -357,7 +357,8 @@ void consul_queue_cleanup_of_ended_sessions(struct node *n, const struct machine
 /* Starts a scan for ended sessions that were never cleaned up. A cleanup is missed if the leader
  * changed before it was done, or if it could not be proposed. */
 void consul_sessions_tick(struct node *n);
-bool consul_release_locks_of_ended_sessions_step(struct node *n);
+/* Releases some of the locks of sessions that have ended. */
+bool consul_release_locks_step(struct node *n);
 void consul_sessions_close(struct node *n, struct consul_sessions *s);
 
 /* ---- session_checks.c ---- */
@@ -365,14 +366,14 @@ void consul_sessions_close(struct node *n, struct consul_sessions *s);
 void consul_session_checks_open(struct node *n, struct consul_session_checks *checks);
 void consul_session_checks_close(struct node *n);
 void consul_session_checks_rebuild_index(struct node *n);
-void consul_update_session_checks_on_kv_changes(struct node *n, const struct machine_done *d);
-bool consul_evaluate_session_health_checks_step(struct node *n);
+void consul_update_session_checks(struct node *n, const struct machine_done *d);
+bool consul_session_checks_step(struct node *n);
 void consul_session_checks_tick(struct node *n);
 /* Finds the instance on Consul node `a` that has the health check `check_id`, on which a session
  * depends. Returns NULL if there is none, or if `a` is NULL. */
-const struct catalog_instance *
-consul_find_instance_by_session_check_id(struct node *n, const struct catalog_agent *a,
-                                         struct span check_id, size_t *check_index,
-                                         struct arena *arena);
+const struct catalog_instance *consul_find_session_check(struct node *n,
+                                                         const struct catalog_agent *a,
+                                                         struct span check_id, size_t *check_index,
+                                                         struct arena *arena);
 /* Returns the lease of some session of the node, or 0 if it has none. */
-int64_t consul_find_lease_of_any_session_on_node(struct node *n, struct span agent);
+int64_t consul_find_node_session_lease(struct node *n, struct span agent);

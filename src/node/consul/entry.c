@@ -409,7 +409,7 @@ static void end_next_session(struct consul_query *q, const struct reply *reply)
     struct catalog_address ip;
     (void)reply;
     if (catalog_parse_address(q->entering->agent, &ip))
-        r.lease.id = consul_find_lease_of_any_session_on_node(q->owner->node, q->entering->agent);
+        r.lease.id = consul_find_node_session_lease(q->owner->node, q->entering->agent);
     if (!r.lease.id || r.lease.id == q->entering->revoked) {
         remove_next(q->owner, ERR_OK);
     } else if (!may_write_node(q->owner)) {

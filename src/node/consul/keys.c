@@ -492,8 +492,7 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
     const struct catalog *c = registry_get_catalog_if_ready(n);
     const struct catalog_agent *a =
         c ? catalog_find_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
-    const struct catalog_instance *i =
-        consul_find_instance_by_session_check_id(n, a, id, &at, &n->turn);
+    const struct catalog_instance *i = consul_find_session_check(n, a, id, &at, &n->turn);
     /* Treat a missing "serfHealth" check as passing, unless a `confman agent` is creating a session
      * for its own node. An agent's session needs a real check, whose failure ends the session when
      * the host dies. */
@@ -743,7 +742,7 @@ void consul_kv_set_resources_to_authorize(struct consul_query *q)
     }
 }
 
-void consul_handle_kv_session_or_event_request(struct consul_query *q)
+void consul_handle_coordination(struct consul_query *q)
 {
     enum consul_op op = q->call.op;
     if (op == CONSUL_EVENT_LIST)

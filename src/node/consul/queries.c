@@ -3,7 +3,7 @@
 #include "core/txn/txn.h"
 #include "node/consul/consul_int.h"
 
-void consul_prepared_query_set_required_permissions(struct consul_query *q)
+void consul_query_set_resources(struct consul_query *q)
 {
     /* Require no specific permission here, only an authenticated user for writes. The key on which
      * the caller needs permission depends on the prepared query, so each handler checks the

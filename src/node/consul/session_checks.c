@@ -186,7 +186,7 @@ static void instance_changed(struct node *n, const struct kv_change *change)
     set_due(n, key_of(p.agent, SPAN_NONE));
 }
 
-void consul_update_session_checks_on_kv_changes(struct node *n, const struct machine_done *d)
+void consul_update_session_checks(struct node *n, const struct machine_done *d)
 {
     for (size_t i = 0; i < d->n_own; i++) {
         const struct kv_change *change = &d->own[i];
@@ -206,10 +206,10 @@ void consul_update_session_checks_on_kv_changes(struct node *n, const struct mac
  * The check ID "serfHealth" (CONSUL_HOST_CHECK) is reserved for a node's heartbeat, but earlier
  * releases let services use it. A service's check with that ID is ignored. Otherwise, permission to
  * write a service would give control over the node's sessions. */
-const struct catalog_instance *
-consul_find_instance_by_session_check_id(struct node *n, const struct catalog_agent *a,
-                                         struct span check_id, size_t *check_index,
-                                         struct arena *arena)
+const struct catalog_instance *consul_find_session_check(struct node *n,
+                                                         const struct catalog_agent *a,
+                                                         struct span check_id, size_t *check_index,
+                                                         struct arena *arena)
 {
     const struct catalog_instance *i =
         a ? catalog_find_instance_by_check_id(registry_get_catalog_if_ready(n), a, check_id,
@@ -231,7 +231,7 @@ static bool has_failed(struct node *n, const struct session_check *c)
         return !a && !catalog_parse_address(c->agent, &address);
     arena_reset(&index_of(n)->scratch);
     const struct catalog_instance *i =
-        consul_find_instance_by_session_check_id(n, a, c->id, &at, &index_of(n)->scratch);
+        consul_find_session_check(n, a, c->id, &at, &index_of(n)->scratch);
     /* A missing check counts as failed. The exception is "serfHealth", which counts as failed only
      * if it is known to have existed. */
     if (!i)
@@ -239,7 +239,7 @@ static bool has_failed(struct node *n, const struct session_check *c)
     return catalog_get_check_status(i, at) == CATALOG_CRITICAL;
 }
 
-int64_t consul_find_lease_of_any_session_on_node(struct node *n, struct span agent)
+int64_t consul_find_node_session_lease(struct node *n, struct span agent)
 {
     while (index_of(n)->cursor.len)
         rebuild_step(n);
@@ -278,7 +278,7 @@ static void evaluate(struct node *n, uint64_t key)
         revoke_leases(n, c);
 }
 
-bool consul_evaluate_session_health_checks_step(struct node *n)
+bool consul_session_checks_step(struct node *n)
 {
     struct consul_session_checks *x = index_of(n);
     if (!registry_get_catalog_if_ready(n))

@@ -104,7 +104,7 @@ static void sweep_step(struct node *n)
     }
 }
 
-bool consul_release_locks_of_ended_sessions_step(struct node *n)
+bool consul_release_locks_step(struct node *n)
 {
     struct consul_sessions *s = sessions_of(n);
     for (int i = 0; i < RELEASES_PER_ITERATION && s->released.n; i++) {

@@ -82,7 +82,7 @@ static struct span truncate_prefix(struct span key)
     return span_of(key.data, key.len < CONSUL_TREE_MAX ? key.len : CONSUL_TREE_MAX);
 }
 
-int64_t consul_cap_blocking_wait_after_checkpoint_load(struct node *n, int64_t wait_ms)
+int64_t consul_cap_wait_after_load(struct node *n, int64_t wait_ms)
 {
     if (!waits_of(n)->installed_ms || !cluster_can_serve_reads(n) || !auth_enabled(n->machine.auth))
         return wait_ms;
@@ -112,8 +112,7 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
      * meantime. */
     if (q->call.kind != CONSUL_KEYS && q->request.consistency == CALL_STRICT)
         call->current = false;
-    call_suspend(&q->request,
-                 wait_ms > 0 ? consul_cap_blocking_wait_after_checkpoint_load(n, wait_ms) : 1);
+    call_suspend(&q->request, wait_ms > 0 ? consul_cap_wait_after_load(n, wait_ms) : 1);
 }
 
 static int64_t remaining_ms(struct consul_query *q, int64_t total_ms)
@@ -275,7 +274,7 @@ void consul_time_out_all_blocking_queries(struct node *n)
     }
 }
 
-void consul_time_out_blocking_queries_on_catalog(struct node *n)
+void consul_time_out_catalog_queries(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
     for (size_t i = 0; i < w->topics.cap; i++) {
@@ -297,7 +296,7 @@ void consul_recheck_all_queries(struct node *n)
             set_due(w, w->topics.slots[i].value);
 }
 
-void consul_wake_queries_on_remote_catalog_reload(struct node *n)
+void consul_wake_on_remote_reload(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
     const struct catalog_regions *remote = registry_remote_catalogs(n);

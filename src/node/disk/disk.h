@@ -249,9 +249,9 @@ struct place {
 enum err restore_dir_check_target_is_empty(struct place *p, const char *dir, char *why) MUST_CHECK;
 /* Removes the leftovers of an earlier restore. Returns ERR_LOCKED if another restore is running
  * there. */
-enum err restore_dir_remove_files_of_earlier_restore(const struct place *p, char *why) MUST_CHECK;
+enum err restore_dir_remove_leftovers(const struct place *p, char *why) MUST_CHECK;
 /* Durably turns the completed temporary directory (p->part) into the data directory. */
-enum err restore_dir_promote_temp_dir_to_data_dir(const struct place *p, char *why) MUST_CHECK;
+enum err restore_dir_promote(const struct place *p, char *why) MUST_CHECK;
 
 /* Removes a directory that has only data files. */
 enum err storage_remove_data_dir(const char *dir) MUST_CHECK;

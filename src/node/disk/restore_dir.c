@@ -100,7 +100,7 @@ static enum err move_all(const char *from, const char *to)
     return s.err;
 }
 
-enum err restore_dir_remove_files_of_earlier_restore(const struct place *p, char *why)
+enum err restore_dir_remove_leftovers(const struct place *p, char *why)
 {
     char path[PATH_BYTES];
     struct file *lock;
@@ -137,7 +137,7 @@ static enum err move_up(const struct place *p)
     return e == ERR_OK ? storage_remove_data_dir(p->part) : e;
 }
 
-enum err restore_dir_promote_temp_dir_to_data_dir(const struct place *p, char *why)
+enum err restore_dir_promote(const struct place *p, char *why)
 {
     char parent[PATH_BYTES];
     enum err e;

@@ -283,7 +283,7 @@ static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena 
  * home region, and each set a parent. The two writes can be valid alone and invalid together. */
 static struct span find_broken_ancestry(const struct kv *kv, struct arena *arena)
 {
-    struct kv_range all = environment_get_key_range_of_all_records(arena);
+    struct kv_range all = environment_key_range(arena);
     struct kv_range_result records;
     enum err e = kv_range(kv, &all, arena, &records);
     CHECK(e == ERR_OK);
@@ -383,9 +383,9 @@ static void respond(struct survey *s)
     self->version = self->facts.version;
     c->now_ms = loop_wall_ms(n->loop);
     c->leader = replica_leader_id(n);
-    c->self_refuses_writes = replica_refuses_writes_for_lack_of_space(n);
+    c->self_refuses_writes = replica_is_out_of_space(n);
     c->quorum_confirmed = read_barrier_has_passed(n, s->barrier);
-    c->change_pending = reconfigure_has_uncommitted_member_change(n);
+    c->change_pending = reconfigure_is_pending(n);
     c->managed_ttl_s = doctor_auto_renewed_cert_lifetime_s(n);
     c->version = n->machine.level;
     c->clock = replica_clock_state(n);

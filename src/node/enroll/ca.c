@@ -553,7 +553,7 @@ enum err enroll_rotate_ca(struct enroll_call *c)
      * constraints would also apply to the members' existing certificates, and this member does not
      * know all the names in those. If a member's certificate became invalid, the cluster could lose
      * the quorum that it needs to undo the change. */
-    if (x509_reissued_ca_narrows_name_constraints(former.certificate, fresh.record.certificate))
+    if (x509_narrows_constraints(former.certificate, fresh.record.certificate))
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "this certificate has the current CA's key but narrower name "
                              "constraints, which could disconnect members; keep every name that "

@@ -99,7 +99,7 @@ static void on_end(struct node *n)
         reconfigure_detach_done_callback(s->change);
     s->change = NULL;
     if (s->regions.task)
-        region_admin_task_detach_done_callback(n, s->regions.task);
+        region_task_detach_done_callback(n, s->regions.task);
     s->regions.task = NULL;
 }
 
@@ -112,7 +112,7 @@ static void on_tick(struct node *n)
 {
     if (n->state.stopping)
         return;
-    enroll_update_region_table_and_ca_status(n);
+    enroll_update_status(n);
     if (!n->params.managed_tls_dir[0])
         return;
     enroll_renew_cert_if_due(n);

@@ -145,7 +145,7 @@ const char *enroll_start_membership_change_for_join(struct node *n, struct span 
 /* ---- region.c ---- */
 
 /* Validates the names in a request to create a join token for a new region. */
-enum err enroll_validate_region_join_token_request(struct enroll_call *c) MUST_CHECK;
+enum err enroll_check_region_token(struct enroll_call *c) MUST_CHECK;
 /* Fails if a region with this name and address cannot be added to the region table. The address may
  * be empty. */
 enum err enroll_check_region_can_be_added(struct enroll_call *c, struct span name,
@@ -158,7 +158,7 @@ bool enroll_decode_pending_region_join(const struct kv_version *v, struct enroll
 bool enroll_is_region_add_pending(const struct node *n, struct span peer_address);
 /* Called on each tick. On the leader, adds newly joined regions to the region table, and keeps this
  * region's addresses and CA status up to date. */
-void enroll_update_region_table_and_ca_status(struct node *n);
+void enroll_update_status(struct node *n);
 
 /* ---- renew.c ---- */
 

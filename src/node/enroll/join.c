@@ -172,7 +172,7 @@ static enum err write_seal(struct enroll_call *c)
     uint8_t *key = arena_alloc(&c->arena, CIPHER_KEY);
     char *digits = arena_zero(&c->arena, 2 * CIPHER_KEY + 1);
     if (c->args->own_seal) {
-        jsonw_put_text(&c->w, "seal", seal_encode_key_id_and_settings_for_join(c->node));
+        jsonw_put_text(&c->w, "seal", seal_encode_for_join(c->node));
         return ERR_OK;
     }
     enum seal_source source = seal_export_key_for_join(c->node, key);
@@ -349,7 +349,7 @@ static const char *leader_refusal(struct node *n, const struct request *r)
         (is_running(n, r->member.id) || replica_is_follower_recently_active(n, r->member.id)))
         return "the member that this one is to replace has just answered the leader; stop it if "
                "it is running";
-    enum err e = reconfigure_validate_membership_or_leader_change(n, r);
+    enum err e = reconfigure_validate(n, r);
     if (e == ERR_OK)
         return NULL;
     const char *why = reconfigure_explain_refusal(n, r, e, &n->turn);

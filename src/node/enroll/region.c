@@ -44,7 +44,7 @@ enum err enroll_check_region_can_be_added(struct enroll_call *c, struct span nam
     return ERR_OK;
 }
 
-enum err enroll_validate_region_join_token_request(struct enroll_call *c)
+enum err enroll_check_region_token(struct enroll_call *c)
 {
     const struct enroll_request *r = c->args;
     struct span own = regions_local_name(c->node->machine.regions);
@@ -89,7 +89,7 @@ static void start_change(struct node *n, struct region_change change)
     snprintf(s->name, sizeof(s->name), "%.*s", SPAN_ARG(change.name));
     s->adds = change.kind == REGION_CHANGE_ADD;
     s->attempts++;
-    s->task = region_admin_task_start(n, &task, on_change_done, n);
+    s->task = region_task_start(n, &task, on_change_done, n);
 }
 
 /* ---- new regions ---- */
@@ -103,7 +103,7 @@ bool enroll_is_region_add_pending(const struct node *n, struct span peer_address
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_table *next = regions_proposed_table(n->machine.regions);
-    if (!t || !next || !regions_get_bitmask_of_missing_table_acks(n->machine.regions))
+    if (!t || !next || !regions_missing_table_acks(n->machine.regions))
         return false;
     for (const struct region_info *x = next->regions; x < next->regions + next->n_regions; x++)
         if (lists_address(x, peer_address) && region_find_index_by_name(t, x->name) < 0)
@@ -148,11 +148,11 @@ static void advance_pending_join(struct node *n, const struct kv_version *v,
     if (s->task || loop_now_ms(n->loop) < s->retry_ms)
         return;
     if (next && region_find_index_by_name(next, a->region) >= 0 &&
-        regions_get_bitmask_of_missing_table_acks(n->machine.regions))
+        regions_missing_table_acks(n->machine.regions))
         start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
     else if (answers && !t)
         start_change(n, (struct region_change){ REGION_CHANGE_FOUND, .name = a->founder });
-    else if (answers && !next && !registry_is_publishing_services_for_first_time(n))
+    else if (answers && !next && !registry_is_first_publishing(n))
         start_change(n, (struct region_change){ REGION_CHANGE_ADD, .name = a->region, .urls = &peer,
                                                 .n_urls = 1 });
 }
@@ -169,7 +169,7 @@ static void abandon_pending_join(struct node *n, const struct kv_version *v,
     int at = t ? region_find_index_by_name(t, a->region) : -1;
     if (s->task) {
         if (s->adds && span_is(a->region, s->name))
-            region_admin_task_stop_before_next_step(n, s->task);
+            region_task_stop_before_next_step(n, s->task);
     } else if (enroll_is_region_add_pending(n, peer)) {
         if (loop_now_ms(n->loop) >= s->retry_ms)
             start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
@@ -232,7 +232,7 @@ static void update_addresses(struct node *n, const struct region_table *t)
         start_change(n, c);
 }
 
-void enroll_update_region_table_and_ca_status(struct node *n)
+void enroll_update_status(struct node *n)
 {
     const struct region_changes *s = &n->state.enroll->regions;
     if (!replica_is_caught_up_leader(n) || !kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0))

@@ -80,7 +80,7 @@ static void run(struct call_request *request)
         c->detail = "this region was removed, so it no longer has the cluster CA; run the command "
                     "in another region, or confman region rejoin here";
     else if (e == ERR_CLUSTER_CA_NONE &&
-             region_check_has_complete_copy_of_configs(c->node->machine.region) != ERR_OK)
+             region_check_configs_complete(c->node->machine.region) != ERR_OK)
         c->detail = "this region is joining; if the others have a cluster CA, it has not arrived "
                     "yet, so try again";
     if (!c->waits && !request->call->ended)

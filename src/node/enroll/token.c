@@ -183,7 +183,7 @@ enum err enroll_create_join_token(struct enroll_call *c)
     uint8_t pin[ENROLL_PIN_BYTES], hash[CIPHER_HASH];
     enum err e = enroll_read_ca(n, &ca);
     if (e == ERR_OK && c->args->region.len)
-        e = enroll_validate_region_join_token_request(c);
+        e = enroll_check_region_token(c);
     if (e != ERR_OK)
         return e;
     struct span fingerprint = x509_fingerprint(ca.certificate, &c->arena);

@@ -43,8 +43,8 @@ static bool may_read(void *context, struct span ns, struct span service)
     return registry_authorize_read(&q->request, ns, service);
 }
 
-bool eureka_instance_owner_may_register_service(struct node *n, const struct catalog_instance *i,
-                                                struct span service)
+bool eureka_owner_may_register(struct node *n, const struct catalog_instance *i,
+                               struct span service)
 {
     struct span author = kv_author(n->machine.kv, i->record);
     struct span key =
@@ -56,8 +56,7 @@ bool eureka_instance_owner_may_register_service(struct node *n, const struct cat
 
 static bool may_join(void *context, const struct catalog_instance *i, struct span service)
 {
-    return eureka_instance_owner_may_register_service(((struct eureka_query *)context)->owner->node,
-                                                      i, service);
+    return eureka_owner_may_register(((struct eureka_query *)context)->owner->node, i, service);
 }
 
 static bool charge(void *context, size_t bytes)
@@ -140,8 +139,7 @@ static void freeze_list_revision(struct node *n, int64_t began_us)
 
 static void commit_and_respond(struct eureka_query *q, struct response_cache_entry *s)
 {
-    bool zipped = response_cache_finalize_entry_and_maybe_gzip(
-        &q->owner->node->state.eureka->shares, s, q->zips);
+    bool zipped = response_cache_finish_entry(&q->owner->node->state.eureka->shares, s, q->zips);
     if (s->body.len)
         respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped);
     else
@@ -192,8 +190,7 @@ static void store_list(struct node *n, void *context, const struct encoded *resu
     x->zipped = buf_all(&x->response->zipped);
     if (result->err != ERR_OK || x->api->encoding_is_outdated)
         return;
-    response_cache_store_response_from_worker(&x->api->shares, &n->alloc, x->key, x->state,
-                                              x->response);
+    response_cache_store_encoded(&x->api->shares, &n->alloc, x->key, x->state, x->response);
     freeze_list_revision(n, x->began_us);
 }
 
@@ -230,8 +227,7 @@ static void finish_on_worker(struct eureka_query *q, struct response_cache_entry
     CHECK(!x->api->encoding);
     x->api->encoding = x;
     x->api->encoding_is_outdated = false;
-    call_run_response_encoder_and_cache_result(q->owner, &x->encoder, store_list, on_list_encoded,
-                                               x);
+    call_encode_and_cache(q->owner, &x->encoder, store_list, on_list_encoded, x);
 }
 
 /* Handles a cache miss by encoding the response into the cache entry `s`. A large response is

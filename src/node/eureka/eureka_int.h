@@ -95,8 +95,8 @@ void eureka_refuse(struct eureka_query *q, enum err e, const char *detail);
 void eureka_respond_not_found(struct eureka_query *q);
 /* True if the user who wrote the instance's record may register `service`. The name must be escaped
  * as in store keys. */
-bool eureka_instance_owner_may_register_service(struct node *n, const struct catalog_instance *i,
-                                                struct span service);
+bool eureka_owner_may_register(struct node *n, const struct catalog_instance *i,
+                               struct span service);
 
 /* ---- write.c ---- */
 

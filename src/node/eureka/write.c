@@ -216,7 +216,7 @@ static enum err build_unique_record(struct eureka_query *q, const struct eureka_
     if (e != ERR_OK)
         return e;
     const struct catalog *catalog = registry_get_catalog_if_ready(q->owner->node);
-    eureka_change_status_check_id_on_collision(catalog, host, q->id, &q->record, &q->owner->arena);
+    eureka_avoid_check_id_collision(catalog, host, q->id, &q->record, &q->owner->arena);
     q->why = eureka_find_id_conflict(catalog, host, q->id, &q->record, &q->owner->arena);
     return q->why ? ERR_CONFLICT : ERR_OK;
 }
@@ -236,7 +236,7 @@ static bool owns_vip(struct node *n, const struct catalog_service *s, struct spa
         if (eureka_instance_certainly_lacks_vip(i, vip) ||
             span_equal(kv_author(n->machine.kv, i->record), refused))
             continue;
-        if (eureka_instance_owner_may_register_service(n, i, escaped))
+        if (eureka_owner_may_register(n, i, escaped))
             owns = eureka_instance_has_vip(i, vip, scratch);
         else
             refused = kv_author(n->machine.kv, i->record);
@@ -514,7 +514,7 @@ static enum err merge_metadata(struct call *call, const struct catalog_instance 
     (void)write;
     if (!stored)
         return ERR_INSTANCE_NOT_FOUND;
-    q->why = eureka_merge_request_metadata_into_record(stored, &q->call, &call->arena, &q->record);
+    q->why = eureka_merge_metadata(stored, &q->call, &call->arena, &q->record);
     return q->why ? ERR_BAD_REQUEST : ERR_OK;
 }
 

@@ -14,7 +14,7 @@ static struct request *add_request(struct can_i_evaluation *x, struct request r)
 
 static struct request *add_resource(struct can_i_evaluation *x, struct call_resource resource)
 {
-    return add_request(x, call_build_kv_request_for_permission_check(resource));
+    return add_request(x, call_resource_to_request(resource));
 }
 
 static void add_update(struct can_i_evaluation *x, struct span key)
@@ -35,7 +35,7 @@ static enum err plan_rest(struct can_i_evaluation *x, const char *verb, struct r
                           const char **detail)
 {
     struct rest_call *c = ARENA_NEW(x->arena, struct rest_call);
-    enum err e = can_i_build_and_parse_sample_rest_request(x->query, verb, x->arena, c, detail);
+    enum err e = can_i_build_sample_request(x->query, verb, x->arena, c, detail);
     c->world = x->caller;
     c->flags = config_get_flag_cache(x->node);
     if (e == ERR_OK)
@@ -56,8 +56,8 @@ static enum err add_rest(struct can_i_evaluation *x, const char *verb, const cha
  * Otherwise, naming a parent environment would reveal that the key exists in it. */
 static void add_read(struct can_i_evaluation *x, struct request read)
 {
-    struct request own = call_build_kv_request_for_permission_check(
-        call_acl_resource_for_key(CALL_READ, x->action.key));
+    struct request own =
+        call_resource_to_request(call_acl_resource_for_key(CALL_READ, x->action.key));
     struct span name;
     CHECK(read.type == REQUEST_RANGE);
     add_request(x, read);

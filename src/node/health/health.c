@@ -27,8 +27,8 @@ static bool may_keep_house(const struct node *n)
 
 static void tick(struct node *n)
 {
-    heartbeat_request_ttl_check_ages_from_peers(n);
-    registry_sync_consul_indexes_across_members(n);
+    heartbeat_request_ages(n);
+    registry_sync_consul_indexes(n);
     if (may_keep_house(n))
         registry_purge_expired_instances_step(n);
 }
@@ -40,7 +40,7 @@ static bool turn(struct node *n)
     bool more = heartbeat_expire_ttl_checks_step(n);
     more = probers_run_due_checks_step(n) || more;
     if (may_keep_house(n))
-        registry_propose_hashes_of_changed_service_lists(n);
+        registry_propose_list_hashes(n);
     return more;
 }
 

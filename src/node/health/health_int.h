@@ -48,12 +48,13 @@ void heartbeat_init_ttl_tracking(struct node *n);
 void heartbeat_free_ttl_tracking(struct node *n);
 void heartbeat_restart_ttl_tracking(struct node *n); /* called when the catalog is rebuilt */
 bool heartbeat_expire_ttl_checks_step(struct node *n);
-void heartbeat_request_ttl_check_ages_from_peers(struct node *n);
+/* Asks the other members for the ages of TTL checks. */
+void heartbeat_request_ages(struct node *n);
 bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Handles the result of probing the port of an instance whose TTL has expired. t is NULL if
  * the check no longer exists. */
-void heartbeat_on_expired_instance_probe_result(struct node *n, struct catalog_check_timer *t,
-                                                enum catalog_status status);
+void heartbeat_on_expiry_probe(struct node *n, struct catalog_check_timer *t,
+                               enum catalog_status status);
 
 /* ---- probe.c: running one health check on this member ---- */
 

@@ -51,8 +51,7 @@ static bool is_assigned_here(struct node *n, const struct catalog_check_timer *t
     const struct catalog *c = n->state.health->catalog;
     if (node_is_copy(n))
         return false;
-    if (registry_is_accepting_writes_without_quorum(n) ||
-        kv_version_is_standalone(t->instance->record))
+    if (registry_is_provisional(n) || kv_version_is_standalone(t->instance->record))
         return true;
     if (!is_shared(n))
         return is_ready_leader(n);
@@ -111,7 +110,7 @@ static void adopt_instance(void *context, const struct catalog_instance *i)
 {
     struct catalog *c = context;
     if (i->ttl && catalog_probe_was_reassigned_to_self(c, i))
-        catalog_schedule_probes_after_reassignment(c, i);
+        catalog_reschedule_probes(c, i);
 }
 
 static bool adopt_assignment(struct node *n)
@@ -141,8 +140,8 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_member_runs_health_probes(d->catalog, c->second))
         return c->second;
-    if (catalog_mass_failure_guard_admit_failure(d->guard, i, registry_clock_excluding_stalls_ms(n),
-                                                 loop_wall_ms(n->loop)))
+    if (catalog_admit_probe_failure(d->guard, i, registry_clock_excluding_stalls_ms(n),
+                                    loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
     return catalog_pick_prober_to_confirm_timeout(d->catalog, i, from);
@@ -169,7 +168,7 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_pr
                                           .status = f->status,
                                           .output = f->output,
                                           .second = second_opinion(n, from, i, check, f),
-                                          .damps = catalog_may_delay_flapping_instance_recovery(i),
+                                          .damps = catalog_may_delay_recovery(i),
                                           .assignment = SPAN(CATALOG_PROBERS),
                                           .assigned = p->revision };
     enum err e = catalog_build_probe_result_txn(&x, &found, &t);
@@ -204,8 +203,8 @@ void health_probe_report_result_if_needed(struct node *n, struct catalog_probe_r
     const struct catalog_instance *i =
         registry_get_catalog_if_ready(n) ? catalog_find_instance_by_key(d->catalog, &place) : NULL;
     struct catalog_check_timer *t = catalog_find_check_timer(i, report->at);
-    if (report->look && !registry_is_accepting_writes_without_quorum(n)) {
-        heartbeat_on_expired_instance_probe_result(n, t, report->status);
+    if (report->look && !registry_is_provisional(n)) {
+        heartbeat_on_expiry_probe(n, t, report->status);
         return;
     }
     if (t)
@@ -214,10 +213,9 @@ void health_probe_report_result_if_needed(struct node *n, struct catalog_probe_r
         return;
     /* The result is outdated if the check or its instance's address changed during the probe. */
     bool outdated = catalog_instance_mod_revision(i) != report->revision;
-    if (!outdated && registry_try_apply_probe_result_provisionally(n, i, report))
+    if (!outdated && registry_try_provisional_probe(n, i, report))
         return;
-    bool needed =
-        outdated || catalog_probe_result_changes_check_state(i, report->at, report->status);
+    bool needed = outdated || catalog_probe_changes_state(i, report->at, report->status);
     if (needed && t && t->active && !i->hidden)
         catalog_retry_probe(d->catalog, t);
     if (outdated ||

@@ -247,9 +247,8 @@ static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
     const struct catalog_instance *i = t->instance;
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
-           (alone || catalog_mass_failure_guard_admit_failure(d->guard, i,
-                                                              registry_clock_excluding_stalls_ms(n),
-                                                              loop_wall_ms(n->loop)));
+           (alone || catalog_admit_probe_failure(d->guard, i, registry_clock_excluding_stalls_ms(n),
+                                                 loop_wall_ms(n->loop)));
 }
 
 /* Returns how long the check's expiry has been postponed, or 0 if it is not postponed. The start
@@ -316,8 +315,8 @@ static void handle_overdue(struct node *n, struct catalog_check_timer *t)
     }
 }
 
-void heartbeat_on_expired_instance_probe_result(struct node *n, struct catalog_check_timer *t,
-                                                enum catalog_status status)
+void heartbeat_on_expiry_probe(struct node *n, struct catalog_check_timer *t,
+                               enum catalog_status status)
 {
     struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t ? t->instance : NULL;
@@ -414,7 +413,7 @@ bool heartbeat_expire_ttl_checks_step(struct node *n)
     struct heartbeats *h = &n->state.health->heartbeats;
     registry_advance_clock_excluding_stalls(n);
     bool more = send_ages_page(n);
-    if (registry_is_accepting_writes_without_quorum(n))
+    if (registry_is_provisional(n))
         probe_overdue_ports(n);
     if (!replica_is_leader(n) || !replica_is_caught_up_leader(n) ||
         !registry_get_catalog_if_ready(n)) {
@@ -424,7 +423,7 @@ bool heartbeat_expire_ttl_checks_step(struct node *n)
     return run_as_leader(n) || more;
 }
 
-void heartbeat_request_ttl_check_ages_from_peers(struct node *n)
+void heartbeat_request_ages(struct node *n)
 {
     registry_advance_clock_excluding_stalls(n);
     note_connected_members(n);

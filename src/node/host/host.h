@@ -145,10 +145,10 @@ void subsystems_on_auth_command_applied(struct node *n, const struct reply *repl
 void subsystems_on_catalog_changed(struct node *n, const struct catalog *c);
 void subsystems_on_members_changed(struct node *n);
 void subsystems_recheck_permissions(struct node *n);
-bool subsystems_try_release_mvcc_version_refs(
+bool subsystems_try_release_versions(
     struct node *n); /* true if no subsystem still uses old key versions */
 /* Saves the current gauge values, which are reported while a checkpoint is being loaded. */
-void subsystems_cache_gauges_before_checkpoint_load(struct node *n);
+void subsystems_cache_gauges(struct node *n);
 void subsystems_on_state_machine_unloaded(struct node *n);
 void subsystems_on_state_machine_installed(struct node *n);
 bool subsystems_run_background_step(struct node *n);
@@ -158,7 +158,7 @@ void subsystems_tick_during_shutdown(struct node *n);
 bool subsystems_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void subsystems_collect_gauges(struct node *n, struct gauges *g);
 void subsystems_write_metric_series(struct node *n, struct buf *out);
-void subsystems_write_readiness_check_response(struct node *n, struct buf *out);
+void subsystems_write_readiness(struct node *n, struct buf *out);
 /* makes the next loop iteration run without waiting */
 void node_schedule_immediate_loop_iteration(struct node *n);
 

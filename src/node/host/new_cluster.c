@@ -34,7 +34,7 @@ bool cluster_id_is_test_copy(uint64_t cluster)
     return (uint32_t)cluster == COPY_MARK;
 }
 
-uint64_t cluster_id_regenerate_for_forced_new_cluster(uint64_t cluster)
+uint64_t cluster_id_regenerate(uint64_t cluster)
 {
     uint64_t id = cluster;
     while (id == cluster || !id)

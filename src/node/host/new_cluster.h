@@ -29,4 +29,4 @@ bool cluster_id_is_test_copy(uint64_t cluster);
  * the same, for two reasons. They show whether the cluster is a test copy (`snapshot restore
  * --copy`). They also seed the checksums in the member's journal of registry writes, which must
  * remain readable. */
-uint64_t cluster_id_regenerate_for_forced_new_cluster(uint64_t cluster);
+uint64_t cluster_id_regenerate(uint64_t cluster);

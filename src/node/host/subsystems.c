@@ -82,7 +82,7 @@ void subsystems_recheck_permissions(struct node *n)
             n->subsystems.table[i]->reauthorize(n);
 }
 
-bool subsystems_try_release_mvcc_version_refs(struct node *n)
+bool subsystems_try_release_versions(struct node *n)
 {
     bool all = true;
     for (size_t i = 0; i < n->subsystems.n; i++)
@@ -91,7 +91,7 @@ bool subsystems_try_release_mvcc_version_refs(struct node *n)
     return all;
 }
 
-void subsystems_cache_gauges_before_checkpoint_load(struct node *n)
+void subsystems_cache_gauges(struct node *n)
 {
     n->subsystems.before_load = (struct gauges){ 0 };
     subsystems_collect_gauges(n, &n->subsystems.before_load);
@@ -194,7 +194,7 @@ void subsystems_on_members_changed(struct node *n)
             n->subsystems.table[i]->members(n);
 }
 
-void subsystems_write_readiness_check_response(struct node *n, struct buf *out)
+void subsystems_write_readiness(struct node *n, struct buf *out)
 {
     for (size_t i = 0; i < n->subsystems.n; i++)
         if (n->subsystems.table[i]->health && may_run(n, n->subsystems.table[i]))

@@ -153,8 +153,7 @@ int client_token_count_ancestors(struct node *n, const struct bearer_token *t)
     return find_first_ancestor(n, &first);
 }
 
-bool client_token_is_usable_outside_vault_api(struct node *n, struct span key,
-                                              struct bearer_token *out)
+bool client_token_works_outside_vault(struct node *n, struct span key, struct bearer_token *out)
 {
     /* Reject a token that is restricted by policies, source networks or a use count, because only
      * the Vault API enforces these restrictions. Also reject a token whose user has a policy with a
@@ -167,7 +166,7 @@ enum err client_token_authenticate(struct node *n, struct span text, struct span
                                    uint64_t *index)
 {
     struct bearer_token t;
-    if (!client_token_is_usable_outside_vault_api(n, client_token_to_store_key(n, text, index), &t))
+    if (!client_token_works_outside_vault(n, client_token_to_store_key(n, text, index), &t))
         return ERR_AUTH_TOKEN;
     *user = t.user;
     return ERR_OK;
@@ -204,8 +203,7 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
     return true;
 }
 
-struct bearer_origin
-client_token_get_original_login_credential(struct node *n, const struct bearer_token *vault_token)
+struct bearer_origin client_token_origin(struct node *n, const struct bearer_token *vault_token)
 {
     struct bearer_token first = *vault_token;
     find_first_ancestor(n, &first);

@@ -44,7 +44,7 @@ bool login_authenticate_from_conn_cache(struct call *call, struct span credentia
     return true;
 }
 
-enum err login_force_reconnect_to_request_mesh_cert(struct call *call, const struct request *r)
+enum err login_reconnect_for_mesh_cert(struct call *call, const struct request *r)
 {
     struct origin *from = call->from;
     if (!from->predates_mesh_ca || !from->tls || from->certificate.len ||

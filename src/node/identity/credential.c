@@ -79,8 +79,7 @@ static int64_t certificate_end_ms(struct node *n, const struct bearer_origin *o)
     return end_ms > 0 ? end_ms : BEARER_ENDED;
 }
 
-struct bearer_origin credential_describe_for_authenticated_call(struct call *call,
-                                                                struct span token)
+struct bearer_origin credential_describe_call(struct call *call, struct span token)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -168,7 +167,7 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t)
                                    : BEARER_ENDED;
 }
 
-bool credential_expired_after_member_last_synced(struct node *n, int64_t expiry_ms)
+bool credential_expired_since_sync(struct node *n, int64_t expiry_ms)
 {
     int64_t now_ms = loop_wall_ms(n->loop);
     return expiry_ms > BEARER_ENDED && expiry_ms <= now_ms && !replica_members(n)->alone &&
@@ -181,7 +180,7 @@ bool credential_may_have_been_renewed(struct node *n, struct span token)
     int64_t expiry_ms = span_starts(token, SPAN(BEARER_PREFIX))
                             ? client_token_expiry_ms(n, client_token_to_store_key(n, token, &index))
                             : token_revoked_from_ms(n, token);
-    return credential_expired_after_member_last_synced(n, expiry_ms);
+    return credential_expired_since_sync(n, expiry_ms);
 }
 
 /* Parsing and verifying a certificate is slow, so a positive result is cached for
@@ -207,7 +206,7 @@ bool credential_client_cert_is_still_trusted(struct node *n, const struct bearer
 /* Encodes an ID of the caller's credential (a struct bearer_origin), for checking later whether the
  * credential was revoked. The check works only until the credential expires (ends_ms). After that,
  * the cluster forgets or refuses the credential anyway. */
-struct span credential_encode_id_for_revocation_check(struct call *call)
+struct span credential_encode_id(struct call *call)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -216,7 +215,7 @@ struct span credential_encode_id_for_revocation_check(struct call *call)
         (!c->who && (call->from->relayed || call->from->child || !call->from->certificate.len)))
         return SPAN_NONE;
     struct bearer_token t = { .user = principal_name(c->who),
-                              .origin = credential_describe_for_authenticated_call(call, c->said) };
+                              .origin = credential_describe_call(call, c->said) };
     if (!c->who)
         /* The caller used a client certificate. Do not tie the credential to the user's password,
          * because changing the password must not revoke it. */
@@ -236,7 +235,7 @@ struct span credential_id_for_forwarding(struct call *call)
     if (call->from->relayed)
         return call->from->forwarded_credential;
     bool is_vault_token = !c->basic && span_starts(c->said, SPAN(BEARER_PREFIX));
-    return !c->who || is_vault_token ? SPAN_NONE : credential_encode_id_for_revocation_check(call);
+    return !c->who || is_vault_token ? SPAN_NONE : credential_encode_id(call);
 }
 
 bool credential_id_is_revoked(struct node *n, struct span user, struct span reference,

@@ -213,7 +213,7 @@ enum err login_get_error_for_invalid_credential(const struct call *call);
 bool login_user_is_blocked(struct node *n, struct span user);
 /* True if the credential that opened this stream is no longer valid, but the stream has not been
  * ended yet. No data may be sent on such a stream; treat it as if its send queue were full. */
-bool login_stream_credential_is_no_longer_valid(struct call *call, struct span user);
+bool login_stream_credential_ended(struct call *call, struct span user);
 /* Ends the streams and waiting requests that have lost their credential. Must be called on every
  * tick, with all open calls. */
 void login_recheck_streams_if_due(struct node *n, struct call *const *calls, size_t count);
@@ -224,7 +224,7 @@ void login_identify_refused_caller(struct call *call);
 /* Checks the credential again when a gRPC call's first message arrives, and makes the request fail
  * if it is no longer valid. The call was authenticated from its headers, and a client can send the
  * message much later. */
-void login_recheck_credential_on_first_message(struct call *call);
+void login_recheck_first_message(struct call *call);
 /* True if the token has a revocation record that is in effect, as after a logout (revoke.h). */
 bool token_is_revoked(struct node *n, struct span token);
 /* True if the call's credential must still be checked against up-to-date state. The credential may
@@ -294,8 +294,7 @@ int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a 
 
 /* Returns a record of the credential that has just authenticated the call, allocated in the call's
  * arena. token is the string that the caller presented. */
-struct bearer_origin credential_describe_for_authenticated_call(struct call *call,
-                                                                struct span token);
+struct bearer_origin credential_describe_call(struct call *call, struct span token);
 struct bearer_origin credential_describe_for_password_login(struct node *n, struct span user,
                                                             struct arena *arena);
 /* Returns the expiry time of the credential that was used to obtain the Vault token t, according to
@@ -303,14 +302,14 @@ struct bearer_origin credential_describe_for_password_login(struct node *n, stru
 int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);
 /* Returns bytes that identify the call's credential but contain no secret, allocated in the call's
  * arena. They are empty if the call has no credential that this cluster could revoke. */
-struct span credential_encode_id_for_revocation_check(struct call *call);
+struct span credential_encode_id(struct call *call);
 /* True if the credential that `reference` identifies has been revoked. Also true if it had already
  * expired at presented_at_ms (Unix milliseconds), the time when `user` presented it. A credential
  * that expired only after that time does not count as revoked. */
 bool credential_id_is_revoked(struct node *n, struct span user, struct span reference,
                               int64_t presented_at_ms);
 /* Returns the ID of the call's credential, to send with a forwarded request. The home region uses
- * it to check whether the credential was revoked (see credential_encode_id_for_revocation_check).
+ * it to check whether the credential was revoked (see credential_encode_id).
  * The ID is empty for Vault tokens and certificates, because only the region that accepted them can
  * verify them. */
 struct span credential_id_for_forwarding(struct call *call);
@@ -334,8 +333,7 @@ int client_token_count_ancestors(struct node *n, const struct bearer_token *t);
  * by following the token's parents up to the token that the login created. If `vault_token` creates
  * a child token, the child depends on this credential too. The result is valid for this event loop
  * iteration. */
-struct bearer_origin
-client_token_get_original_login_credential(struct node *n, const struct bearer_token *vault_token);
+struct bearer_origin client_token_origin(struct node *n, const struct bearer_token *vault_token);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */

@@ -367,7 +367,7 @@ static bool awaits_accounts(const struct node *n)
         return false;
     if (!regions_current_table(n->machine.regions))
         return cluster_awaits_region(n);
-    return region_check_has_complete_copy_of_configs(n->machine.region) == ERR_REGION_JOINING;
+    return region_check_configs_complete(n->machine.region) == ERR_REGION_JOINING;
 }
 
 /* An unknown service account key may have just been created on another member. */
@@ -472,8 +472,7 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
     if (!enabled && unary && !look)
         return;
     if (!find_credential(call, head, &said, &c->basic)) {
-        if (enabled && !url_ticket_authenticate_flag_stream_request(call, head) &&
-            !mesh_cert_is_valid(call))
+        if (enabled && !url_ticket_authenticate(call, head) && !mesh_cert_is_valid(call))
             c->err = ERR_AUTH_TOKEN;
         return;
     }
@@ -562,8 +561,8 @@ enum err login_check_body_size(const struct call *call, size_t bytes)
 bool login_user_is_unchanged(const struct call *call, struct span user)
 {
     const struct caller *c = &call->caller;
-    return !c->revision || password_is_unchanged_since_auth_revision(
-                               &call->node->state.identity->logins.ages, user, c->revision);
+    return !c->revision ||
+           password_is_unchanged_since(&call->node->state.identity->logins.ages, user, c->revision);
 }
 
 /* True if the request must be rejected because this region may have missed a revocation of
@@ -658,11 +657,11 @@ enum err login_set_request_author(struct call *call, struct request *r)
         return ERR_AUTH_TOKEN;
     /* This request cancels a stuck membership change. Without a quorum no read index would arrive,
      * so the credential is not rechecked. */
-    if (reconfigure_request_undoes_pending_change(n, r) && read_barrier_is_unnecessary(n))
+    if (reconfigure_undoes_pending(n, r) && read_barrier_is_unnecessary(n))
         c->confirmed = true;
     if (r->author.len)
         r->auth_revision = c->granted ? REQUEST_BY_NODE : revision_for(call);
-    return r->author.len ? check_author(n, r) : login_force_reconnect_to_request_mesh_cert(call, r);
+    return r->author.len ? check_author(n, r) : login_reconnect_for_mesh_cert(call, r);
 }
 
 void login_set_identity(struct call *call, struct span name, bool granted)

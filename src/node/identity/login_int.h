@@ -148,8 +148,7 @@ void token_reset_idle_timeout_on_all_members(struct node *n, struct proof *p);
 bool token_on_peer_usage_report(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* Reads the Vault token stored at `key`. True if it is valid, also outside Vault's API. */
-bool client_token_is_usable_outside_vault_api(struct node *n, struct span key,
-                                              struct bearer_token *out);
+bool client_token_works_outside_vault(struct node *n, struct span key, struct bearer_token *out);
 /* Returns in *user the owner of the Vault token string, or ERR_AUTH_TOKEN if the token is not
  * valid. */
 enum err client_token_authenticate(struct node *n, struct span text, struct span *user,
@@ -167,7 +166,7 @@ int64_t client_token_expiry_ms(struct node *n, struct span key);
  * milliseconds. */
 int64_t credential_verified_token_expiry_ms(struct call *call, struct span token);
 /* True if expiry_ms has passed, but this member's state is from before that time. */
-bool credential_expired_after_member_last_synced(struct node *n, int64_t expiry_ms);
+bool credential_expired_since_sync(struct node *n, int64_t expiry_ms);
 /* True if a Vault token or OIDC session has expired in this member's state, but that state is older
  * than the expiry. The member may then have missed a renewal. */
 bool credential_may_have_been_renewed(struct node *n, struct span token);
@@ -205,4 +204,4 @@ void login_retry_authentication(struct call *call);
 
 /* Returns ERR_UNHEALTHY, and makes the client reconnect, if the request may be anonymous only
  * because the TLS handshake did not ask for a mesh certificate. */
-enum err login_force_reconnect_to_request_mesh_cert(struct call *call, const struct request *r);
+enum err login_reconnect_for_mesh_cert(struct call *call, const struct request *r);

@@ -211,7 +211,7 @@ static enum err accept_user(struct call *call, const struct oidc_claims *c, stru
     int64_t ttl_ms = n->params.oidc_session_ttl * 1000;
     caller->session_ms =
         ttl_ms ? loop_wall_ms(n->loop) + ttl_ms : (c->expires_s + OIDC_SKEW_S) * 1000;
-    oidc_store_session_id_for_backchannel_logout(call, c);
+    oidc_store_session_id(call, c);
     return update_roles(call, ERR_OK);
 }
 

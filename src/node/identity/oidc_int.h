@@ -185,7 +185,7 @@ bool oidc_request_userinfo(struct call *call, struct span token);
 
 /* Derives the new session's name from the token's subject and session ID, and stores it in
  * caller.session for back-channel logout. */
-void oidc_store_session_id_for_backchannel_logout(struct call *call, const struct oidc_claims *c);
+void oidc_store_session_id(struct call *call, const struct oidc_claims *c);
 /* Adds a cookie with the login's ID token, which a later logout sends to the issuer as
  * id_token_hint. */
 void oidc_add_logout_hint_cookie(struct call *call, bool secure, struct http_answer *out);

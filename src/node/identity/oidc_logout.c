@@ -26,7 +26,7 @@ static struct span hash_name(struct arena *arena, struct span issuer, struct spa
     return ARENA_JOIN(arena, span_of(hex, sizeof(hex)), SPAN(":"));
 }
 
-void oidc_store_session_id_for_backchannel_logout(struct call *call, const struct oidc_claims *c)
+void oidc_store_session_id(struct call *call, const struct oidc_claims *c)
 {
     struct arena *arena = &call->arena;
     call->caller.session = SPAN_NONE;

@@ -104,7 +104,7 @@ enum err login_get_error_for_invalid_credential(const struct call *call)
     return call->caller.maybe_renewed ? ERR_UNHEALTHY : ERR_AUTH_TOKEN;
 }
 
-void login_recheck_credential_on_first_message(struct call *call)
+void login_recheck_first_message(struct call *call)
 {
     struct caller *c = &call->caller;
     if (c->who && login_credential_is_revoked(call, principal_name(c->who)))
@@ -144,7 +144,7 @@ static bool may_revoke(const struct node *n, const struct kv_change *change)
 /* Rechecks the credentials of all streams, or postpones that to a later tick if the time budget is
  * used up. There is a budget because the cost grows with the number of streams, and any logged-in
  * user can trigger a recheck. While a recheck is postponed, streams with invalid credentials get no
- * data (login_stream_credential_is_no_longer_valid). */
+ * data (login_stream_credential_ended). */
 static void recheck_streams(struct node *n)
 {
     struct logins *l = &n->state.identity->logins;
@@ -164,7 +164,7 @@ static bool may_have_expired(const struct call *call)
     return (c->said.len || c->ticket) && c->recheck_at_ms <= loop_wall_ms(call->node->loop);
 }
 
-inline bool login_stream_credential_is_no_longer_valid(struct call *call, struct span user)
+inline bool login_stream_credential_ended(struct call *call, struct span user)
 {
     const struct node *n = call->node;
     return (n->state.identity->logins.look || login_mesh_cert_is_expired_or_revoked(call) ||

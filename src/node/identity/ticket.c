@@ -30,7 +30,7 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
 
 static void append_origin(struct call *call, struct buf *ticket)
 {
-    struct bearer_origin o = credential_describe_for_authenticated_call(call, call->caller.said);
+    struct bearer_origin o = credential_describe_call(call, call->caller.said);
     struct buf bytes;
     /* Leave a login session's expiry out of the ticket; the session is looked up when the ticket is
      * used. The expiry keeps advancing, so it would keep changing the ticket and the ETag of the
@@ -104,7 +104,7 @@ static int64_t origin_expiry_ms(struct call *call, struct span user, struct span
     if (bearer_has_ended(end_ms, loop_wall_ms(n->loop)))
         return end_ms;
     if (is_vault_token)
-        return client_token_is_usable_outside_vault_api(n, id, &t) ? end_ms : BEARER_ENDED;
+        return client_token_works_outside_vault(n, id, &t) ? end_ms : BEARER_ENDED;
     if (!credential_client_cert_is_still_trusted(n, &t.origin))
         return BEARER_ENDED;
     /* Record the auth revision, so that this stream ends if authentication is disabled later.
@@ -164,7 +164,7 @@ int64_t url_ticket_expiry_ms(struct call *call)
     return verify_ticket(call, ticket, environment, false, &user);
 }
 
-bool url_ticket_authenticate_flag_stream_request(struct call *call, const struct http_request *head)
+bool url_ticket_authenticate(struct call *call, const struct http_request *head)
 {
     struct span ticket, environment, user = SPAN_NONE;
     if (call->method || !span_is(head->path, EVENTS_PATH) ||
@@ -174,7 +174,7 @@ bool url_ticket_authenticate_flag_stream_request(struct call *call, const struct
     call->caller.ticket = !bearer_has_ended(expiry_ms, loop_wall_ms(call->node->loop));
     if (call->caller.ticket)
         call->caller.who = principal_new(&call->node->alloc, user);
-    else if (credential_expired_after_member_last_synced(call->node, expiry_ms))
+    else if (credential_expired_since_sync(call->node, expiry_ms))
         call->caller.err = ERR_UNHEALTHY;
     else
         call->caller.err = ERR_AUTH_TOKEN;

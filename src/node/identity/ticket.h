@@ -17,8 +17,7 @@ struct call;
 struct http_request;
 
 /* True if the request carries a valid ticket; call->caller.who is then the ticket's user. */
-bool url_ticket_authenticate_flag_stream_request(struct call *call,
-                                                 const struct http_request *head);
+bool url_ticket_authenticate(struct call *call, const struct http_request *head);
 /* Returns when the stream that a ticket opened must end, in Unix milliseconds: 0 if never,
  * and a time in the past if the ticket or its credential is no longer valid. */
 int64_t url_ticket_expiry_ms(struct call *call);

@@ -37,8 +37,8 @@ bool password_changed_after_auth_revision(const struct password_revisions *revis
 
 /* Users are tracked by a hash of their name. A collision is safe: one user's password change then
  * also invalidates the other user's tokens, and that user only has to log in again. */
-bool password_is_unchanged_since_auth_revision(const struct password_revisions *revisions,
-                                               struct span user, uint64_t auth_revision)
+bool password_is_unchanged_since(const struct password_revisions *revisions, struct span user,
+                                 uint64_t auth_revision)
 {
     return auth_revision >= revisions->since &&
            !password_changed_after_auth_revision(revisions, user, auth_revision);

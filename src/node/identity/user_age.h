@@ -32,8 +32,8 @@ void password_revisions_record_change(struct password_revisions *revisions, stru
                                       uint64_t revision);
 /* True if the user has certainly not been deleted or given a new password since the auth revision
  * `auth_revision`. A credential that was verified at that revision is then still valid. */
-bool password_is_unchanged_since_auth_revision(const struct password_revisions *revisions,
-                                               struct span user, uint64_t auth_revision);
+bool password_is_unchanged_since(const struct password_revisions *revisions, struct span user,
+                                 uint64_t auth_revision);
 /* True if the user is known to have been deleted or given a new password after the given auth
  * revision. */
 bool password_changed_after_auth_revision(const struct password_revisions *revisions,

@@ -297,7 +297,7 @@ static size_t find_laggards(struct node *n, struct laggards *l)
     return l->n;
 }
 
-bool mesh_ca_rotation_is_waiting_for_sidecars(struct node *n)
+bool mesh_ca_awaits_sidecars(struct node *n)
 {
     struct laggards l;
     return find_laggards(n, &l) > 0;
@@ -396,8 +396,7 @@ void mesh_tick_ca_rotation(struct node *n)
     alloc_heap(&wiping);
     wiping.wipes = true;
     arena_open(&arena, &wiping);
-    if (task != AUTHORITY_WAIT && !waits_for_region(n) &&
-        !mesh_ca_rotation_is_waiting_for_sidecars(n))
+    if (task != AUTHORITY_WAIT && !waits_for_region(n) && !mesh_ca_awaits_sidecars(n))
         run_rotation_task(n, task, &arena);
     else if (m->regions.n)
         adopt_revocations(n, &arena);

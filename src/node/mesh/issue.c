@@ -162,7 +162,7 @@ enum err mesh_issue_certificate(struct mesh_call *c)
     enum err e = authorize_issue(c, &t);
     /* A standby or removed cluster issues no certificates. The active regions may not trust its CA,
      * and its list of revocations is outdated. */
-    const char *inactive = region_why_shared_crypto_keys_are_unusable(c->node);
+    const char *inactive = region_explain_unusable_keys(c->node);
     if (e == ERR_OK && inactive)
         e = http_refuse(&c->detail, ERR_REGION_JOINING,
                         arena_format(&c->arena,

@@ -141,7 +141,7 @@ enum err mesh_create_intermediate_ca(struct node *n, struct span domain, struct 
                                      struct span root_key, struct arena *arena,
                                      struct ca_signer *signer);
 /* True if a CA rotation still has to wait for a sidecar in this region. */
-bool mesh_ca_rotation_is_waiting_for_sidecars(struct node *n);
+bool mesh_ca_awaits_sidecars(struct node *n);
 enum err mesh_create_ca(struct mesh_call *c);
 enum err mesh_rotate_ca(struct mesh_call *c); /* also handles MESH_RENEW */
 enum err mesh_revoke_certificate(struct mesh_call *c);

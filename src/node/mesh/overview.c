@@ -141,8 +141,7 @@ void mesh_append_service_settings_json(struct node *n, const struct mesh_name *o
     jsonw_put_text(&w, "traffic", source.text);
     /* Omit the rules on who may call the service until this region has a complete copy of the
      * configs. Rules that have not arrived yet would be sent as "allow all callers". */
-    if (include_caller_rules &&
-        region_check_has_complete_copy_of_configs(n->machine.region) == ERR_OK) {
+    if (include_caller_rules && region_check_configs_complete(n->machine.region) == ERR_OK) {
         xds_load_authorization_rules(n->machine.kv, *of, &n->turn, &callers, sources);
         source = sources[MESH_ALLOW];
         jsonw_put_text(&w, "callers",

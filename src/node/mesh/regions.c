@@ -196,8 +196,7 @@ static enum err update_end(struct region_update *u)
     if (ca_update_local_region_rotation_state(&m->authority, &u->all, mesh_now_s(n)) &&
         loop_now_ms(n->loop) >= m->laggards_ms) {
         m->laggards_ms = loop_now_ms(n->loop) + MESH_UPKEEP_MS;
-        own->done_epoch =
-            mesh_ca_rotation_is_waiting_for_sidecars(n) ? own->done_epoch : own->epoch;
+        own->done_epoch = mesh_ca_awaits_sidecars(n) ? own->done_epoch : own->epoch;
     }
     buf_open(&b, &n->alloc);
     ca_encode_region_record(own, &b);

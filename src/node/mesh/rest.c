@@ -42,7 +42,7 @@ static bool awaits_first_copy(const struct node *n)
 {
     if (!regions_current_table(n->machine.regions))
         return cluster_awaits_region(n);
-    return region_check_has_complete_copy_of_configs(n->machine.region) == ERR_REGION_JOINING;
+    return region_check_configs_complete(n->machine.region) == ERR_REGION_JOINING;
 }
 
 static void run(struct call_request *request)

@@ -81,7 +81,7 @@ static enum xds_host find_host(void *node, struct span name, struct catalog_addr
  * Ending the streams is safe, because a proxy then keeps its last configuration. */
 static bool end_streams_without_configs(struct node *n)
 {
-    enum err e = region_check_has_complete_copy_of_configs(n->machine.region);
+    enum err e = region_check_configs_complete(n->machine.region);
     if (e == ERR_OK)
         return false;
     for (struct mesh_stream *s = n->state.mesh->streams, *next; s; s = next) {
@@ -115,7 +115,7 @@ static void push(void *context)
         struct mesh_stream *s = m->cursor;
         m->cursor = s->next;
         if (!s->call->ended && admit_stream_has_space(s->call) &&
-            !login_stream_credential_is_no_longer_valid(s->call, s->request.user) &&
+            !login_stream_credential_ended(s->call, s->request.user) &&
             !xds_session_send_updates(s->session, &view))
             end_with_error(s, GRPC_RESOURCE_EXHAUSTED,
                            "a stream can use at most 8192 services, 8192 clusters and 300000 route "
@@ -276,5 +276,5 @@ void mesh_streams_reauthorize(struct node *n)
 void mesh_visit_xds_client_status(struct node *n, xds_visit *visit, void *context)
 {
     for (struct mesh_stream *s = n->state.mesh->streams; s; s = s->next)
-        xds_session_visit_used_services_and_nacks(s->session, visit, context);
+        xds_session_visit_usage(s->session, visit, context);
 }

@@ -12,7 +12,7 @@ static struct net_preparsed *pop_preparsed(struct net_thread *t, struct net_batc
     struct net_preparsed *p = preparsed_request_list_pop(&b->preparsed);
     CHECK(p);
     if (p->next)
-        preparsed_request_prefetch_into_cpu_cache(p->next);
+        preparsed_request_prefetch(p->next);
     p->thread = t;
     t->net->preparsed_bytes += p->counted;
     t->net->preparsed_count++;
@@ -46,7 +46,7 @@ static void close_stream(struct net_thread *t, struct net_stream *s)
  * NET_EARLY_CLOSE_BYTES_MAX, the core thread closes its side of the stream in this loop iteration,
  * without waiting for EVENT_CLOSED. The network thread tests the same limit, and does not send that
  * event for such a stream. */
-void net_core_release_stream_if_response_is_small(struct net_stream *s)
+void net_core_release_small_stream(struct net_stream *s)
 {
     struct net_thread *t = s->conn->thread;
     if (s->written > NET_EARLY_CLOSE_BYTES_MAX || s->finished_place)

@@ -46,7 +46,7 @@ void net_stream_write_deferred(struct net_stream *s, const struct deferred *data
     queue_stream_deferred(s, ORDER_WRITE_DEFERRED, data)->flag = end;
     if (end) {
         s->finished = true;
-        net_core_release_stream_if_response_is_small(s);
+        net_core_release_small_stream(s);
     }
 }
 

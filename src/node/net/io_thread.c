@@ -12,7 +12,7 @@ void io_thread_open(struct io_thread *thread, struct runner *runner, struct loop
     thread->batches.like = &thread->heap;
     thread->on.options = &thread->net->options;
     thread->on.events = &io_thread_events;
-    thread->on.flushed = io_thread_report_sent_bytes_to_core_thread;
+    thread->on.flushed = io_thread_report_sent_bytes;
     thread->on.loop = loop;
     thread->on.alloc = &thread->heap;
     thread->on.pool = &thread->pool.alloc;
@@ -88,13 +88,13 @@ static void run_stream_command(const struct net_batch *b, const struct record *r
     struct io_thread_stream *s = h2_stream_user(h2);
     if (r->kind == ORDER_WRITE) {
         net_stream_write(&s->local, bytes_of(b, r), r->flag);
-        io_thread_stream_add_to_queued_byte_count(s, r->data.len);
+        io_thread_add_queued_bytes(s, r->data.len);
     } else if (r->kind == ORDER_WRITE_DEFERRED || r->kind == ORDER_MESSAGE_DEFERRED) {
         send_deferred(&s->local, r);
         /* Add the core thread's estimate of the response's size, not the actual encoded size. The
          * core thread has added that estimate to its own count of queued bytes, and the two
          * threads' counts must agree. */
-        io_thread_stream_add_to_queued_byte_count(s, r->deferred->bytes);
+        io_thread_add_queued_bytes(s, r->deferred->bytes);
     } else if (r->kind == ORDER_CHECK_STALL) {
         net_stream_evict_if_slow_reader(&s->local, (enum net_eviction)r->number);
     } else if (r->kind == ORDER_GRPC_RESPOND) {

@@ -216,7 +216,7 @@ const struct net_events io_thread_events = { .secured = on_secured,
  * bytes that the network thread has reported as sent. The result includes both the bytes that are
  * still in a batch and those queued on the network thread. */
 
-void io_thread_stream_add_to_queued_byte_count(struct io_thread_stream *s, size_t bytes)
+void io_thread_add_queued_bytes(struct io_thread_stream *s, size_t bytes)
 {
     struct io_thread_conn *c = (struct io_thread_conn *)s->local.conn;
     s->local.written += (int64_t)bytes;
@@ -229,7 +229,7 @@ void io_thread_stream_add_to_queued_byte_count(struct io_thread_stream *s, size_
     c->unreported = s;
 }
 
-void io_thread_report_sent_bytes_to_core_thread(struct net_conn *c)
+void io_thread_report_sent_bytes(struct net_conn *c)
 {
     for (struct io_thread_stream *s = ((struct io_thread_conn *)c)->unreported, *next; s;
          s = next) {

@@ -240,8 +240,7 @@ void net_thread_join(
     struct net_thread *t); /* call after net_thread_abort_all_conns for all threads */
 void net_thread_free(struct net_thread *t);
 void net_thread_release_conn(struct net_conn *c);
-void net_core_release_stream_if_response_is_small(
-    struct net_stream *s); /* called when the response is complete */
+void net_core_release_small_stream(struct net_stream *s); /* called when the response is complete */
 
 static inline struct record *net_thread_add_command(struct net_conn *c, enum order_kind kind)
 {
@@ -285,6 +284,6 @@ struct io_thread_conn {
 extern const struct net_events io_thread_events;
 void io_thread_open(struct io_thread *thread, struct runner *runner, struct loop *loop);
 enum runner_next io_thread_run_loop_iteration(struct io_thread *thread);
-void io_thread_stream_add_to_queued_byte_count(struct io_thread_stream *s, size_t bytes);
-void io_thread_report_sent_bytes_to_core_thread(
+void io_thread_add_queued_bytes(struct io_thread_stream *s, size_t bytes);
+void io_thread_report_sent_bytes(
     struct net_conn *local); /* reports to the core how many bytes have been sent */

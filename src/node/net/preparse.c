@@ -84,7 +84,7 @@ void preparsed_request_list_recycle(struct preparsed_list *spares, struct prepar
     }
 }
 
-void preparsed_request_prefetch_into_cpu_cache(const struct net_preparsed *p)
+void preparsed_request_prefetch(const struct net_preparsed *p)
 {
     for (size_t at = 0; at < sizeof(struct preparsed_block); at += CACHE_LINE_BYTES)
         __builtin_prefetch((const char *)p + at, 1);

@@ -26,5 +26,5 @@ struct net_preparsed *preparse_rest_request_on_network_thread(struct preparsed_l
                                                               const struct http_request *r,
                                                               bool copy_request, bool wipe_on_free);
 /* Prefetches the request into this CPU's cache, because another CPU wrote it. */
-void preparsed_request_prefetch_into_cpu_cache(const struct net_preparsed *p);
+void preparsed_request_prefetch(const struct net_preparsed *p);
 void preparsed_request_free(struct net_preparsed *p);

@@ -19,7 +19,7 @@ static void finish(struct net_stream *s)
 {
     s->finished = true;
     if (!s->h2)
-        net_core_release_stream_if_response_is_small(s);
+        net_core_release_small_stream(s);
 }
 
 /* Queues the bytes of the batch's buffer from offset `start` on as output of the stream.

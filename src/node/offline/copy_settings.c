@@ -20,7 +20,7 @@ static void replace(struct params *p, const char *name, char *setting, const cha
                  name, value[0] ? "it is replaced by " : "it is not used", value);
 }
 
-bool test_copy_disable_production_settings_after_join(struct params *p)
+bool test_copy_on_join(struct params *p)
 {
     char audit_log[PARAM_TEXT_MAX];
     if (p->settings_for_copy || !cluster_id_is_test_copy(storage_read_cluster_id(p->data_dir)))
@@ -36,7 +36,7 @@ bool test_copy_disable_production_settings_after_join(struct params *p)
 
 void test_copy_disable_production_settings(struct params *p)
 {
-    if (!test_copy_disable_production_settings_after_join(p))
+    if (!test_copy_on_join(p))
         return;
     if (strcmp(p->advertise_peer, p->listen_peers) != 0)
         replace(p, "advertise-peer", p->advertise_peer, "");

@@ -60,7 +60,7 @@ static enum err check_hash(const struct database *d, struct span *file, char *wh
  * if it contains confman's reserved keys, or if its size is not a multiple of SECTOR. */
 static enum err check_missing_hash(const struct database *d, const struct machine *m, char *why)
 {
-    if (!d->skip_hash && (d->size_bytes % SECTOR || store_has_keys_that_etcd_file_would_omit(m)))
+    if (!d->skip_hash && (d->size_bytes % SECTOR || store_has_non_etcd_keys(m)))
         return storage_format_path_error(
             ERR_CORRUPT, why, d->path,
             "has no checksum, so it may be damaged; use another backup, or confman "
@@ -127,14 +127,14 @@ enum err database_load_etcd_file(struct database *d, struct machine *m, char *wh
     return e;
 }
 
-bool store_has_keys_that_etcd_file_would_omit(const struct machine *m)
+bool store_has_non_etcd_keys(const struct machine *m)
 {
     return kv_count(m->kv, SPAN("confman/"), SPAN("confman0")) > 0;
 }
 
 void etcd_export_warn_of_omitted_data(const char *path, const struct machine *m)
 {
-    if (store_has_keys_that_etcd_file_would_omit(m))
+    if (store_has_non_etcd_keys(m))
         fprintf(stderr,
                 "warning: %s is in etcd's format, which " DATABASE_LACKS
                 ". With authentication, scheduled and other unpublished drafts must be proposed "

@@ -32,6 +32,6 @@ enum err database_load_etcd_file(struct database *d, struct machine *m, char *wh
 
 /* True if the store has any of confman's reserved keys. An export in etcd's file format would then
  * lose some of the state. */
-bool store_has_keys_that_etcd_file_would_omit(const struct machine *m);
+bool store_has_non_etcd_keys(const struct machine *m);
 /* Warns on standard error if an export in etcd's file format loses some of confman's state. */
 void etcd_export_warn_of_omitted_data(const char *path, const struct machine *m);

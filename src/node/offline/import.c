@@ -210,8 +210,7 @@ static int import(struct import *i)
         unlink(i->file); /* removes our download */
     if (status == 0)
         status = print_summary(i);
-    if (status == 0 && snapshot_restore_into_configured_data_dir(&i->m, &i->params, 0, &i->words,
-                                                                 i->why) != ERR_OK)
+    if (status == 0 && snapshot_restore_in_place(&i->m, &i->params, 0, &i->words, i->why) != ERR_OK)
         status = print_error(1, i->why);
     return status;
 }

@@ -20,4 +20,4 @@ void test_copy_disable_production_settings(struct params *p);
 /* Call after this member has joined a cluster. If the cluster is a test copy, overrides the
  * settings that could affect production and returns true. The peer addresses are kept, because the
  * member has just joined with them. With --settings-for-copy, changes nothing and returns false. */
-bool test_copy_disable_production_settings_after_join(struct params *p);
+bool test_copy_on_join(struct params *p);

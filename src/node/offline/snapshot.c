@@ -147,7 +147,7 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
     CHECK(m->applied_index > 0 && o->members.len > 0);
     enum err e = restore_dir_check_target_is_empty(&place, o->dir, why);
     if (e == ERR_OK)
-        e = restore_dir_remove_files_of_earlier_restore(&place, why);
+        e = restore_dir_remove_leftovers(&place, why);
     if (e != ERR_OK)
         return e;
     buf_reset(&m->members); /* the old members are not part of the new cluster */
@@ -162,7 +162,7 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
     e = with_storage(m, o, place.part, write_state, why);
     if (e == ERR_OK)
         e = with_storage(m, o, place.part, write_log, why);
-    return e == ERR_OK ? restore_dir_promote_temp_dir_to_data_dir(&place, why) : e;
+    return e == ERR_OK ? restore_dir_promote(&place, why) : e;
 }
 
 /* ---- rehearsing a restore ---- */

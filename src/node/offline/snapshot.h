@@ -65,7 +65,5 @@ enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *
  * result. `cluster` is the id of the source cluster, or 0 for an import. The new ids are derived
  * from that id, the state and --bump-revision. On failure, `why` (STORAGE_WHY_MAX bytes) has a
  * message. */
-enum err snapshot_restore_into_configured_data_dir(struct machine *m, struct params *p,
-                                                   uint64_t cluster,
-                                                   const struct restore_options *options,
-                                                   char *why) MUST_CHECK;
+enum err snapshot_restore_in_place(struct machine *m, struct params *p, uint64_t cluster,
+                                   const struct restore_options *options, char *why) MUST_CHECK;

@@ -272,9 +272,8 @@ static void print_result(const struct machine *m, const struct params *p,
     print_next_step(p, count);
 }
 
-enum err snapshot_restore_into_configured_data_dir(struct machine *m, struct params *p,
-                                                   uint64_t cluster,
-                                                   const struct restore_options *words, char *why)
+enum err snapshot_restore_in_place(struct machine *m, struct params *p, uint64_t cluster,
+                                   const struct restore_options *words, char *why)
 {
     struct raft_member members[RAFT_MEMBERS_MAX];
     struct snapshot_restore o = { .dir = p->data_dir,
@@ -360,8 +359,7 @@ static int restore(struct machine *m, int argc, char **argv)
                               "--settings-for-copy if all settings are the copy's own");
     if (snapshot_read_any(argv[1], m, words.skip_hash, &info, why) != ERR_OK)
         return print_error(1, why);
-    return snapshot_restore_into_configured_data_dir(m, &params, info.cluster, &words, why) ==
-                   ERR_OK
+    return snapshot_restore_in_place(m, &params, info.cluster, &words, why) == ERR_OK
                ? 0
                : print_error(1, why);
 }
@@ -370,7 +368,7 @@ int node_run_snapshot_command(int argc, char **argv)
 {
     struct alloc heap;
     struct machine m;
-    terminal_start_escaping_control_characters(); /* member names are untrusted text */
+    terminal_start_escaping(); /* member names are untrusted text */
     alloc_heap(&heap);
     machine_open(&m, &heap);
     int result = strcmp(argv[0], "status") == 0 ? status(&m, argc, argv) : restore(&m, argc, argv);

@@ -160,8 +160,7 @@ static enum err force_loaded(struct takeover *t, uint64_t cluster, uint64_t self
     slog(SLOG_WARN,
          "forcing a new cluster of one member; writes that only the other members have are lost",
          "members_before=%zu revision=%lld", count, (long long)kv_revision(t->m.kv));
-    return write_sole_member(t, cluster_id_regenerate_for_forced_new_cluster(cluster), self,
-                             info.peer_url);
+    return write_sole_member(t, cluster_id_regenerate(cluster), self, info.peer_url);
 }
 
 static enum err force_own_dir(struct takeover *t)
@@ -223,7 +222,7 @@ static enum err convert_etcd_dir(struct takeover *t)
     enum err e = database_load_etcd_file(&d, &t->m, t->why);
     if (e != ERR_OK)
         return e == ERR_NOT_FOUND ? refuse(t, etcd_refusal) : e;
-    if (store_has_keys_that_etcd_file_would_omit(&t->m))
+    if (store_has_non_etcd_keys(&t->m))
         slog(SLOG_WARN, "confman's data is restored from etcd's format", "problem=%s",
              slog_quote("it " DATABASE_LACKS));
     slog(SLOG_INFO, "converting etcd's data directory", "revision=%lld",
@@ -236,8 +235,8 @@ static enum err convert_etcd_dir(struct takeover *t)
     snprintf(p->initial_cluster_token, sizeof(p->initial_cluster_token), "etcd");
     snprintf(p->data_dir, sizeof(p->data_dir), "%s", t->next);
     p->join[0] = 0;
-    return snapshot_restore_into_configured_data_dir(
-        &t->m, p, t->etcd.log.cluster, &(struct restore_options){ .silent = true }, t->why);
+    return snapshot_restore_in_place(&t->m, p, t->etcd.log.cluster,
+                                     &(struct restore_options){ .silent = true }, t->why);
 }
 
 static void detect_etcd_dir(void *context, const char *name)
@@ -323,7 +322,7 @@ static enum err install_replacement(const char *dir, char *why)
     return e;
 }
 
-bool data_dir_force_new_cluster_or_convert_etcd(const struct params *p)
+bool data_dir_force_or_convert(const struct params *p)
 {
     struct alloc heap;
     alloc_heap(&heap);

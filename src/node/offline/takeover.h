@@ -7,4 +7,4 @@
 /* Performs --force-new-cluster, or converts a directory created by `etcdutl snapshot restore`. If a
  * crash interrupted one of these operations, finishes it. Any other confman data directory is left
  * unchanged. Returns false, and logs the reason, if the server must not start. */
-bool data_dir_force_new_cluster_or_convert_etcd(const struct params *p);
+bool data_dir_force_or_convert(const struct params *p);

@@ -33,26 +33,26 @@ static void retire(void *context, const struct catalog_instance *i)
 
 /* Proposes a new hash for each namespace whose list of services has changed. To avoid duplicate
  * proposals, it then does nothing until that write is applied or a second has passed. */
-void registry_propose_hashes_of_changed_service_lists(struct node *n)
+void registry_propose_list_hashes(struct node *n)
 {
     struct registry *d = n->state.registry;
     if (!d->lists_due || loop_now_ms(n->loop) < d->lists_again_ms)
         return;
     struct txn t = { .arena = &n->turn };
     d->lists_due = false;
-    catalog_add_changed_service_list_hashes_to_txn(d->catalog, &t);
+    catalog_add_list_hashes(d->catalog, &t);
     if (!t.n_ops)
         return;
     d->lists_again_ms = loop_now_ms(n->loop) + NODE_TICK_MS;
     d->lists_due = replica_propose_txn(n, &t) != ERR_OK;
 }
 
-void registry_sync_consul_indexes_across_members(struct node *n)
+void registry_sync_consul_indexes(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
     if (!registry_get_catalog_if_ready(n) || !replica_leader_id(n))
         return;
-    catalog_build_txn_to_sync_blocking_query_indexes(n->state.registry->catalog, &t);
+    catalog_build_index_sync_txn(n->state.registry->catalog, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "cannot realign the indexes of queries", "count=%zu", t.n_ops);
 }
@@ -81,14 +81,14 @@ void registry_purge_expired_instances_step(struct node *n)
     /* Keep the tombstones of deregistered instances while any member may still hold provisional
      * writes, which it accepted without a quorum. Without the tombstone, merging an older
      * provisional registration would bring the instance back. */
-    bool keeps_tombstones = registry_any_member_may_hold_provisional_writes(n);
+    bool keeps_tombstones = registry_any_may_be_provisional(n);
     /* While provisional writes may remain, keep the revocation records of expired tokens. A merge
      * needs them to check whether the writer's token was revoked before it expired. */
     revocations_keep_expired(n, keeps_tombstones);
     d->lists_due = true;
     if (!replica_clock_is_trusted(n))
         return;
-    r.contact_ms = registry_ms_since_all_members_became_reachable(n);
+    r.contact_ms = registry_all_reachable_for_ms(n);
     catalog_visit_instances(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
     if (keeps_tombstones)
         return;

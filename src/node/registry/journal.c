@@ -49,8 +49,8 @@ static size_t load_batch(struct node *n, struct span in)
         !span_take(&in, size, &entries) || crc != checksum(n, batch, size))
         return 0;
     int64_t since_ms = now > written_ms ? (int64_t)(now - written_ms) : 0;
-    enum err e = provisional_writes_decode_and_add_pending(
-        registry_get_provisional_writes_at(n, clocks), entries, since_ms, true);
+    enum err e = provisional_decode_pending(registry_get_provisional_writes_at(n, clocks), entries,
+                                            since_ms, true);
     return e == ERR_OK ? padded(HEAD + size) : 0;
 }
 
@@ -63,14 +63,14 @@ static void load(struct node *n, struct span all)
     }
     slog(damaged ? SLOG_WARN : SLOG_INFO, "read the journal of provisional registry writes",
          "entries=%zu damaged_blocks=%zu",
-         provisional_writes_get_stats(registry_get_provisional_writes(n))->entries, damaged);
+         provisional_get_stats(registry_get_provisional_writes(n))->entries, damaged);
     /* Make the next write replace the journal file instead of appending, because the file may end
      * in a partly written batch. The file is replaced whenever `merges` differs from the real
      * number of merges, so set it to an impossible value. */
     journal_of(n)->merges = UINT64_MAX;
 }
 
-bool registry_load_provisional_writes_from_disk(struct node *n)
+bool registry_journal_load(struct node *n)
 {
     struct buf *all = &journal_of(n)->batch;
     char path[PATH_BYTES];
@@ -144,7 +144,7 @@ static void link_wait(struct journal_wait **list, struct journal_wait *w)
     *list = w;
 }
 
-void registry_cancel_provisional_journal_wait(struct journal_wait *w)
+void registry_journal_cancel_wait(struct journal_wait *w)
 {
     if (!w->back)
         return;
@@ -163,7 +163,7 @@ static void done(struct job *job)
     for (struct journal_wait *w = j->waits, *next; w; w = next) {
         next = w->next;
         if (w->number <= j->newest) {
-            registry_cancel_provisional_journal_wait(w);
+            registry_journal_cancel_wait(w);
             link_wait(&due, w);
         }
     }
@@ -172,7 +172,7 @@ static void done(struct job *job)
              slog_quote(j->why));
     /* Do not iterate with a saved next pointer, because a callback may remove other entries. */
     for (struct journal_wait *w; (w = due) != NULL;) {
-        registry_cancel_provisional_journal_wait(w);
+        registry_journal_cancel_wait(w);
         w->stored(w, j->err);
     }
     j->size += j->batch.len;
@@ -181,7 +181,7 @@ static void done(struct job *job)
         j->merges = UINT64_MAX;
     j->busy = false;
     buf_shrink(&j->batch, BLOCK);
-    registry_start_flushing_provisional_writes(j->node);
+    registry_journal_start_flush(j->node);
 }
 
 static void make_batch(struct node *n, uint64_t after, struct buf *out)
@@ -190,8 +190,7 @@ static void make_batch(struct node *n, uint64_t after, struct buf *out)
     struct loop_clocks now = loop_read_clocks(n->loop);
     buf_u64(out, 0);
     buf_u64(out, (uint64_t)now.system_ms);
-    provisional_writes_encode_pending(registry_get_provisional_writes_at(n, now), after, SIZE_MAX,
-                                      out);
+    provisional_encode_pending(registry_get_provisional_writes_at(n, now), after, SIZE_MAX, out);
     size_t end = out->len;
     memset(buf_room(out, BLOCK), 0, BLOCK);
     out->len = 4;
@@ -201,11 +200,10 @@ static void make_batch(struct node *n, uint64_t after, struct buf *out)
     out->len = padded(end);
 }
 
-void registry_start_flushing_provisional_writes(struct node *n)
+void registry_journal_start_flush(struct node *n)
 {
     struct registry_journal *j = journal_of(n);
-    const struct provisional_stats *s =
-        provisional_writes_get_stats(registry_get_provisional_writes(n));
+    const struct provisional_stats *s = provisional_get_stats(registry_get_provisional_writes(n));
     if (j->busy || j->ended || j->failed || (j->newest == s->newest && j->merges == s->merges))
         return;
     if (j->merges != s->merges || j->size > 2 * s->bytes + SLACK)
@@ -220,14 +218,14 @@ void registry_start_flushing_provisional_writes(struct node *n)
     thread_submit(j->worker, &j->job);
 }
 
-void registry_await_provisional_writes_on_disk(struct node *n, struct journal_wait *w)
+void registry_journal_await(struct node *n, struct journal_wait *w)
 {
-    w->number = provisional_writes_get_stats(registry_get_provisional_writes(n))->newest;
+    w->number = provisional_get_stats(registry_get_provisional_writes(n))->newest;
     link_wait(&journal_of(n)->waits, w);
-    registry_start_flushing_provisional_writes(n);
+    registry_journal_start_flush(n);
 }
 
-void registry_stop_provisional_journal_writer(struct node *n)
+void registry_journal_stop(struct node *n)
 {
     struct registry_journal *j = journal_of(n);
     thread_close(j->worker);

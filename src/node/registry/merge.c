@@ -26,8 +26,8 @@ static struct merging *merging_of(struct node *n)
 static void end_group(struct node *n, struct span group, uint64_t newest, size_t losers)
 {
     n->metrics.provisional_dropped += losers;
-    provisional_writes_remove_committed(registry_get_mutable_provisional_writes(n), group, newest);
-    registry_notify_watchers_of_provisional_writes(n);
+    provisional_remove_committed(registry_get_mutable_provisional_writes(n), group, newest);
+    registry_notify_provisional(n);
 }
 
 static void on_replied(struct waiter *t, const struct reply *reply)
@@ -111,9 +111,9 @@ static void propose_all(struct node *n)
     struct provisional_merge m;
     merging_of(n)->phase = MERGE_IDLE;
     for (bool more = true; more;) {
-        more = provisional_writes_build_next_merge_txn(registry_get_mutable_provisional_writes(n),
-                                                       &authorizer, &n->turn, &m);
-        registry_notify_watchers_of_provisional_writes(n);
+        more = provisional_build_next_merge_txn(registry_get_mutable_provisional_writes(n),
+                                                &authorizer, &n->turn, &m);
+        registry_notify_provisional(n);
         if (more && m.txn.n_ops)
             propose(n, &m);
         else if (more)
@@ -128,7 +128,7 @@ static bool has_all_ages(struct node *n)
     bool healing = now - n->state.registry->partition->no_leader_ms < MERGE_WAIT_MS;
     for (size_t i = 0; i < replica_members(n)->n && now - since < MERGE_WAIT_MS; i++) {
         const struct partition_peer *p =
-            registry_get_partition_recovery_state_for_peer(n, replica_members(n)->members[i].id);
+            registry_recovery_state(n, replica_members(n)->members[i].id);
         if (p && p->answered_ms < since && (healing || peers_connected(n, p->id)))
             return false;
     }
@@ -152,7 +152,7 @@ static void on_read_index(struct waiter *t, enum err e)
     if (e != ERR_OK || !registry_get_catalog_if_ready(m->node))
         return;
     buf_reset(&m->question);
-    provisional_writes_begin_merge_batch(registry_get_provisional_writes(m->node), &m->question);
+    provisional_begin_merge_batch(registry_get_provisional_writes(m->node), &m->question);
     m->since_ms = loop_lasting_ms();
     m->applied = m->node->machine.applied_index;
     if (!m->question.len)
@@ -161,7 +161,7 @@ static void on_read_index(struct waiter *t, enum err e)
     request_ages(m->node);
 }
 
-void registry_continue_committing_provisional_writes(struct node *n)
+void registry_merge_step(struct node *n)
 {
     static const struct waiter_ops ops = { .read = on_read_index };
     struct merging *m = merging_of(n);
@@ -172,11 +172,10 @@ void registry_continue_committing_provisional_writes(struct node *n)
         propose_all(n);
     } else if (m->phase == MERGE_AWAITS_AGES) {
         request_ages(n);
-    } else if (m->phase == MERGE_IDLE && !m->proposals &&
-               !registry_provisional_write_queue_is_empty(n)) {
+    } else if (m->phase == MERGE_IDLE && !m->proposals && !registry_has_no_provisional(n)) {
         m->phase = MERGE_AWAITS_INDEX;
         m->waiter.ops = &ops;
-        provisional_writes_select_all_for_next_merge(registry_get_provisional_writes(n));
+        provisional_select_all(registry_get_provisional_writes(n));
         forward_await_read_index(n, &m->waiter, 0);
     }
 }
@@ -191,7 +190,7 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     struct loop_clocks now = loop_read_clocks(n->loop);
     struct provisional *writes = registry_get_provisional_writes_at(n, now);
     buf_open(&ages, &n->alloc);
-    provisional_writes_encode_write_age_reply(writes, a->versions, &ages);
+    provisional_encode_age_reply(writes, a->versions, &ages);
     if (peers_protocol_version(n, to) >= peer_since(f.type)) {
         f.arrivals_dated = (struct peer_arrivals_dated){ .asked_ms = a->asked_ms,
                                                          .wall_ms = now.system_ms,
@@ -232,17 +231,15 @@ static int64_t transit_ms(const struct peer_arrivals_dated *reply, struct loop_c
 static void receive_ages(struct node *n, uint64_t from, const struct peer_arrivals *a,
                          struct loop_clocks now, int64_t since_ms, uint64_t limit_ms)
 {
-    struct partition_peer *p = registry_get_partition_recovery_state_for_peer(n, from);
+    struct partition_peer *p = registry_recovery_state(n, from);
     if (!p || (a->asked_ms && (uint64_t)now.lasting_ms - a->asked_ms > limit_ms))
         return;
-    provisional_writes_record_ages_reported_by_peer(registry_get_provisional_writes_at(n, now),
-                                                    a->ages, since_ms);
+    provisional_record_peer_ages(registry_get_provisional_writes_at(n, now), a->ages, since_ms);
     if (a->asked_ms && !a->behind)
         p->answered_ms = (int64_t)a->asked_ms;
 }
 
-bool registry_handle_peer_frame_about_write_ages(struct node *n, uint64_t from,
-                                                 const struct peer_frame *f)
+bool registry_handle_age_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_ARRIVALS_ASK) {
         send_ages(n, from, &f->arrivals_ask);

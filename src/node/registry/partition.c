@@ -25,16 +25,16 @@ bool registry_supports_writes_without_quorum(const struct node *n)
     return !replica_members(n)->alone && n->machine.level >= MACHINE_LEVEL_PROVISIONAL;
 }
 
-bool registry_is_accepting_writes_without_quorum(const struct node *n)
+bool registry_is_provisional(const struct node *n)
 {
     int64_t since = replica_members(n)->leaderless_ms;
     return since && loop_now_ms(n->loop) - since >= PARTITION_WAIT_MS &&
            registry_supports_writes_without_quorum(n);
 }
 
-bool registry_provisional_write_queue_is_empty(const struct node *n)
+bool registry_has_no_provisional(const struct node *n)
 {
-    return provisional_writes_get_stats(state(n)->entries)->groups == 0;
+    return provisional_get_stats(state(n)->entries)->groups == 0;
 }
 
 struct provisional *registry_get_provisional_writes_at(struct node *n, struct loop_clocks now)
@@ -44,7 +44,7 @@ struct provisional *registry_get_provisional_writes_at(struct node *n, struct lo
                                            .clock_ms = now.lasting_ms,
                                            .wall_ms = now.wall_ms,
                                            .stamp_ms = loop_wall_ms(n->loop) };
-    provisional_writes_set_store_and_clocks(state(n)->entries, context);
+    provisional_set_store_and_clocks(state(n)->entries, context);
     return state(n)->entries;
 }
 
@@ -63,27 +63,26 @@ struct provisional *registry_get_mutable_provisional_writes(struct node *n)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
     if (self)
-        provisional_writes_set_local_member_index(
-            state(n)->entries, (uint8_t)(self - replica_members(n)->members + 1));
+        provisional_set_member_index(state(n)->entries,
+                                     (uint8_t)(self - replica_members(n)->members + 1));
     registry_advance_clock_excluding_stalls(n);
     catalog_set_log_replay_mode(n->state.registry->catalog, false);
     catalog_clear_blocking_query_wake_list(n->state.registry->catalog);
     return registry_get_provisional_writes(n);
 }
 
-void registry_notify_watchers_of_provisional_writes(struct node *n)
+void registry_notify_provisional(struct node *n)
 {
     const struct catalog_invalidated_query *touched;
     if (catalog_get_blocking_queries_to_wake(n->state.registry->catalog, &touched))
         subsystems_on_catalog_changed(n, n->state.registry->catalog);
-    if (!registry_provisional_write_queue_is_empty(n))
+    if (!registry_has_no_provisional(n))
         arm_timer(n);
 }
 
 /* ---- other members ---- */
 
-struct partition_peer *registry_get_partition_recovery_state_for_peer(struct node *n,
-                                                                      uint64_t member_id)
+struct partition_peer *registry_recovery_state(struct node *n, uint64_t member_id)
 {
     const struct member *m = cluster_find_member(n, member_id);
     if (!m || member_id == n->header.member_id)
@@ -127,9 +126,9 @@ static void send_entries(struct node *n, uint64_t to, const struct peer_journal_
     buf_open(&entries, &n->alloc);
     f.journal.asked_ms = a->asked_ms;
     f.journal.process = state(n)->process;
-    f.journal.last = provisional_writes_encode_pending(
-        registry_get_provisional_writes(n), a->process == state(n)->process ? a->after : 0,
-        COPY_BYTES, &entries);
+    f.journal.last = provisional_encode_pending(registry_get_provisional_writes(n),
+                                                a->process == state(n)->process ? a->after : 0,
+                                                COPY_BYTES, &entries);
     f.journal.entries = buf_all(&entries);
     if (entries.len && entries.len <= PEER_ANSWER_MAX)
         registry_send_to_peer(n, to, &f);
@@ -141,9 +140,9 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     uint64_t took_ms = (uint64_t)loop_lasting_ms() - j->asked_ms;
     if (!p || took_ms > PARTITION_REPLY_MS)
         return;
-    enum err e = provisional_writes_decode_and_add_pending(
-        registry_get_mutable_provisional_writes(n), j->entries, (int64_t)took_ms / 2, false);
-    registry_notify_watchers_of_provisional_writes(n);
+    enum err e = provisional_decode_pending(registry_get_mutable_provisional_writes(n), j->entries,
+                                            (int64_t)took_ms / 2, false);
+    registry_notify_provisional(n);
     /* Only log a failure to copy the peer's provisional writes. They are not lost, because the
      * member that accepted them still has them. */
     if (e != ERR_OK)
@@ -161,7 +160,7 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
  * the partition, no delayed frames are left, because frames arrive in order. */
 static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
 {
-    return !registry_provisional_write_queue_is_empty(n) &&
+    return !registry_has_no_provisional(n) &&
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
@@ -177,7 +176,7 @@ static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_fr
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
         return false;
-    const struct partition_peer *p = registry_get_partition_recovery_state_for_peer(n, from);
+    const struct partition_peer *p = registry_recovery_state(n, from);
     struct span ages = f->arrivals.ages, question = buf_all(&state(n)->merging.question);
     uint64_t version, known_version;
     if (!p || !may_be_delayed(n, p->answered_ms) || !span_u64(&ages, &version))
@@ -193,9 +192,9 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     if (f->type == PEER_JOURNAL_ASK)
         send_entries(n, from, &f->journal_ask);
     else if (f->type == PEER_JOURNAL)
-        receive_entries(n, registry_get_partition_recovery_state_for_peer(n, from), &f->journal);
+        receive_entries(n, registry_recovery_state(n, from), &f->journal);
     else if (!has_delayed_ages(n, from, f))
-        return registry_handle_peer_frame_about_write_ages(n, from, f);
+        return registry_handle_age_frame(n, from, f);
     return true;
 }
 
@@ -209,15 +208,13 @@ static void send_ages(struct node *n)
     buf_reset(ages);
 }
 
-void registry_record_write_time_for_conflict_check(struct node *n, const struct catalog_write *w,
-                                                   const struct catalog_key_parts *key_parts,
-                                                   int64_t accepted_ms, bool write_was_noop)
+void registry_record_write_time(struct node *n, const struct catalog_write *w,
+                                const struct catalog_key_parts *key_parts, int64_t accepted_ms,
+                                bool write_was_noop)
 {
-    provisional_writes_record_health_check_edit_time(registry_get_provisional_writes(n), w,
-                                                     key_parts, accepted_ms);
-    provisional_writes_record_committed_write_time(registry_get_provisional_writes(n), w->op,
-                                                   key_parts, accepted_ms,
-                                                   write_was_noop ? &state(n)->ages : NULL);
+    provisional_record_check_time(registry_get_provisional_writes(n), w, key_parts, accepted_ms);
+    provisional_record_commit_time(registry_get_provisional_writes(n), w->op, key_parts,
+                                   accepted_ms, write_was_noop ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
@@ -244,12 +241,12 @@ void registry_record_ttl_check_update_time(struct node *n, const struct catalog_
                                            int64_t accepted_ms)
 {
     bool shares = w->status != CATALOG_PASSING && lacks_a_member(n);
-    provisional_writes_record_ttl_update_time(registry_get_provisional_writes(n), w, key_parts,
-                                              accepted_ms, shares ? &state(n)->ages : NULL);
+    provisional_record_ttl_time(registry_get_provisional_writes(n), w, key_parts, accepted_ms,
+                                shares ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
-bool registry_any_member_may_hold_provisional_writes(struct node *n)
+bool registry_any_may_be_provisional(struct node *n)
 {
     struct partition *p = state(n);
     int64_t now = loop_lasting_ms();
@@ -267,7 +264,7 @@ bool registry_any_member_may_hold_provisional_writes(struct node *n)
     return registry_supports_writes_without_quorum(n) && now - p->complete_ms < MERGE_MS;
 }
 
-int64_t registry_ms_since_all_members_became_reachable(const struct node *n)
+int64_t registry_all_reachable_for_ms(const struct node *n)
 {
     return replica_members(n)->alone ? INT64_MAX : loop_lasting_ms() - state(n)->complete_ms;
 }
@@ -277,26 +274,26 @@ int64_t registry_ms_since_all_members_became_reachable(const struct node *n)
 void registry_record_provisional_heartbeat(struct node *n, const struct catalog_instance *i)
 {
     state(n)->good += !replica_leader_id(n);
-    if (!registry_provisional_write_queue_is_empty(n))
-        provisional_writes_record_instance_heartbeat(registry_get_provisional_writes(n), i);
+    if (!registry_has_no_provisional(n))
+        provisional_record_heartbeat(registry_get_provisional_writes(n), i);
 }
 
-bool registry_try_apply_probe_result_provisionally(struct node *n, const struct catalog_instance *i,
-                                                   const struct catalog_probe_report *report)
+bool registry_try_provisional_probe(struct node *n, const struct catalog_instance *i,
+                                    const struct catalog_probe_report *report)
 {
     struct partition *p = state(n);
     bool good = report->status != CATALOG_CRITICAL,
          uncommitted = kv_version_is_standalone(i->record);
     if (good && !report->look && uncommitted)
-        provisional_writes_record_instance_heartbeat(registry_get_provisional_writes(n), i);
-    if (!registry_is_accepting_writes_without_quorum(n))
+        provisional_record_heartbeat(registry_get_provisional_writes(n), i);
+    if (!registry_is_provisional(n))
         return uncommitted;
     *(good ? &p->good : &p->bad) += 1;
     /* Trust a failed probe only while at most half of the probes fail. Beyond that, this member's
      * own network is the more likely cause. */
-    provisional_writes_record_probe_result(registry_get_mutable_provisional_writes(n), i, report,
-                                           p->bad <= p->good);
-    registry_notify_watchers_of_provisional_writes(n);
+    provisional_record_probe_result(registry_get_mutable_provisional_writes(n), i, report,
+                                    p->bad <= p->good);
+    registry_notify_provisional(n);
     return true;
 }
 
@@ -311,20 +308,19 @@ static void tick(void *context)
     struct partition *p = state(n);
     if (!registry_get_catalog_if_ready(n) || n->state.stopping)
         return;
-    provisional_writes_make_visible_in_catalog(registry_get_mutable_provisional_writes(n),
-                                               replica_leader_id(n) != 0);
-    registry_notify_watchers_of_provisional_writes(n);
+    provisional_show_in_catalog(registry_get_mutable_provisional_writes(n),
+                                replica_leader_id(n) != 0);
+    registry_notify_provisional(n);
     p->journal.failed = false;
-    registry_start_flushing_provisional_writes(n);
+    registry_journal_start_flush(n);
     if (replica_leader_id(n)) {
         p->good = p->bad = 0;
-        registry_continue_committing_provisional_writes(n);
+        registry_merge_step(n);
         return;
     }
     p->no_leader_ms = loop_lasting_ms();
     for (size_t i = 0; i < replica_members(n)->n; i++)
-        request_entries(n, registry_get_partition_recovery_state_for_peer(
-                               n, replica_members(n)->members[i].id));
+        request_entries(n, registry_recovery_state(n, replica_members(n)->members[i].id));
     arm_timer(n);
 }
 
@@ -335,7 +331,7 @@ static void each_second(struct node *n)
         p->good = (p->good + 1) / 2;
         p->bad /= 2;
     }
-    if (!replica_leader_id(n) || !registry_provisional_write_queue_is_empty(n) || p->journal.failed)
+    if (!replica_leader_id(n) || !registry_has_no_provisional(n) || p->journal.failed)
         arm_timer(n);
 }
 
@@ -346,38 +342,38 @@ static void each_second(struct node *n)
  * look newer than provisional writes that were really made after it. */
 static bool applies_late(struct node *n)
 {
-    return !registry_provisional_write_queue_is_empty(n) &&
+    return !registry_has_no_provisional(n) &&
            replica_staleness_ms(n) >= n->params.election_timeout_ms / 2;
 }
 
 static void changed(struct node *n, const struct machine_done *d)
 {
-    if (!registry_supports_writes_without_quorum(n) && registry_provisional_write_queue_is_empty(n))
+    if (!registry_supports_writes_without_quorum(n) && registry_has_no_provisional(n))
         return;
     bool fresh = replica_is_caught_up(n) && !applies_late(n) &&
                  !may_be_delayed(n, state(n)->merging.since_ms);
-    provisional_writes_on_kv_changes_committed(registry_get_provisional_writes(n), d->own, d->n_own,
-                                               fresh, &state(n)->ages);
+    provisional_on_commit(registry_get_provisional_writes(n), d->own, d->n_own, fresh,
+                          &state(n)->ages);
     send_ages(n);
-    if (!registry_provisional_write_queue_is_empty(n))
+    if (!registry_has_no_provisional(n))
         arm_timer(n);
 }
 
 static void rebuild(struct node *n)
 {
-    provisional_writes_prepare_for_catalog_rebuild(state(n)->entries);
+    provisional_prepare_rebuild(state(n)->entries);
 }
 
 static void measure(struct node *n, struct gauges *g)
 {
-    g->provisional_entries = (double)provisional_writes_get_stats(state(n)->entries)->entries;
+    g->provisional_entries = (double)provisional_get_stats(state(n)->entries)->entries;
     g->provisional_history_bytes =
         (double)catalog_provisional_value_history_bytes(n->state.registry->catalog);
 }
 
 static void health(struct node *n, struct buf *out)
 {
-    size_t entries = provisional_writes_get_stats(state(n)->entries)->entries;
+    size_t entries = provisional_get_stats(state(n)->entries)->entries;
     if (entries)
         buf_format(out, "services: %zu provisional writes wait to be merged\n", entries);
 }
@@ -388,7 +384,7 @@ static bool open(struct node *n)
 {
     struct registry *d = n->state.registry;
     struct partition *p = d->partition = mem_zero(&n->alloc, sizeof(*p));
-    p->entries = provisional_writes_open(d->catalog, loop_random());
+    p->entries = provisional_open(d->catalog, loop_random());
     p->process = loop_random() | 1;
     p->timer = (struct loop_timer){ .callback = tick, .context = n };
     p->journal.node = p->merging.node = n;
@@ -404,7 +400,7 @@ static void close(struct node *n)
 {
     struct partition *p = state(n);
     loop_timer_clear(n->loop, &p->timer);
-    provisional_writes_close(p->entries);
+    provisional_close(p->entries);
     buf_close(&p->journal.batch);
     buf_close(&p->merging.question);
     buf_close(&p->ages);
@@ -413,8 +409,8 @@ static void close(struct node *n)
 
 const struct subsystem partition_subsystem = { .name = "partition",
                                                .open = open,
-                                               .begin = registry_load_provisional_writes_from_disk,
-                                               .end = registry_stop_provisional_journal_writer,
+                                               .begin = registry_journal_load,
+                                               .end = registry_journal_stop,
                                                .close = close,
                                                .changed = changed,
                                                .ours_alone = true,

@@ -39,13 +39,12 @@ struct registry_journal {
     char why[256];
 };
 
-bool registry_load_provisional_writes_from_disk(
-    struct node *n); /* logs the reason and returns false on failure */
-void registry_start_flushing_provisional_writes(struct node *n);
+bool registry_journal_load(struct node *n); /* logs the reason and returns false on failure */
+void registry_journal_start_flush(struct node *n);
 /* Calls w->stored once all provisional writes accepted so far are on disk. */
-void registry_await_provisional_writes_on_disk(struct node *n, struct journal_wait *w);
-void registry_cancel_provisional_journal_wait(struct journal_wait *w);
-void registry_stop_provisional_journal_writer(struct node *n);
+void registry_journal_await(struct node *n, struct journal_wait *w);
+void registry_journal_cancel_wait(struct journal_wait *w);
+void registry_journal_stop(struct node *n);
 
 /* ---- merge.c ---- */
 
@@ -63,9 +62,9 @@ struct merging {
     size_t proposals; /* proposals in flight */
 };
 
-void registry_continue_committing_provisional_writes(struct node *n);
-bool registry_handle_peer_frame_about_write_ages(struct node *n, uint64_t from,
-                                                 const struct peer_frame *f);
+/* Continues to commit the provisional writes. */
+void registry_merge_step(struct node *n);
+bool registry_handle_age_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* ---- partition.c ---- */
 
@@ -112,14 +111,14 @@ struct provisional *registry_get_provisional_writes(struct node *n);
  * Use it when the ages are stored or sent together with that timestamp. */
 struct provisional *registry_get_provisional_writes_at(struct node *n, struct loop_clocks now);
 /* Returns the provisional writes, for an operation that changes the catalog. Afterwards, call
- * registry_notify_watchers_of_provisional_writes. */
+ * registry_notify_provisional. */
 struct provisional *registry_get_mutable_provisional_writes(struct node *n);
-void registry_notify_watchers_of_provisional_writes(struct node *n);
-bool registry_provisional_write_queue_is_empty(const struct node *n);
+/* Notifies the watchers of provisional writes. */
+void registry_notify_provisional(struct node *n);
+bool registry_has_no_provisional(const struct node *n);
 /* Returns the state for peer `member_id`, or NULL if `member_id` is our own id or does not belong
  * to a member. */
-struct partition_peer *registry_get_partition_recovery_state_for_peer(struct node *n,
-                                                                      uint64_t member_id);
+struct partition_peer *registry_recovery_state(struct node *n, uint64_t member_id);
 void registry_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f);
 void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f);
 /* Records when this member accepted a normal (not provisional) registry write. A later merge uses
@@ -127,17 +126,17 @@ void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f);
  *
  * `write_was_noop` is true if the write changed nothing. The other members cannot see such a write
  * in the log, so this member tells them directly how long ago it was accepted. */
-void registry_record_write_time_for_conflict_check(struct node *n, const struct catalog_write *w,
-                                                   const struct catalog_key_parts *key_parts,
-                                                   int64_t accepted_ms, bool write_was_noop);
+void registry_record_write_time(struct node *n, const struct catalog_write *w,
+                                const struct catalog_key_parts *key_parts, int64_t accepted_ms,
+                                bool write_was_noop);
 /* Records when this member accepted a TTL check update that it did not journal. A later merge uses
  * the time to decide whether this update or a provisional one is newer. */
 void registry_record_ttl_check_update_time(struct node *n, const struct catalog_write *w,
                                            const struct catalog_key_parts *key_parts,
                                            int64_t accepted_ms);
 /* True if a member may still have provisional writes to merge. The leader calls it each second. */
-bool registry_any_member_may_hold_provisional_writes(struct node *n);
+bool registry_any_may_be_provisional(struct node *n);
 /* Returns how long this leader has been in unbroken contact with all members, or INT64_MAX if it is
- * the only member. Call registry_any_member_may_hold_provisional_writes first, because that is what
+ * the only member. Call registry_any_may_be_provisional first, because that is what
  * checks the contact. */
-int64_t registry_ms_since_all_members_became_reachable(const struct node *n);
+int64_t registry_all_reachable_for_ms(const struct node *n);

@@ -96,9 +96,8 @@ bool registry_is_loading_remote_catalogs(const struct node *n)
     return n->state.registry->remote->joining && awaits_first_copy(n);
 }
 
-bool registry_lookup_must_await_remote_catalogs(const struct node *n, struct span ns,
-                                                struct span service, const struct span *tags,
-                                                size_t n_tags)
+bool registry_lookup_awaits_remote(const struct node *n, struct span ns, struct span service,
+                                   const struct span *tags, size_t n_tags)
 {
     return service.len && registry_is_loading_remote_catalogs(n) &&
            !catalog_has_healthy_instance(
@@ -127,8 +126,7 @@ int64_t registry_remote_staleness_ms(struct node *n, struct span region)
 {
     struct span key = ARENA_JOIN(&n->turn, SPAN(CATALOG_PIECES), region, SPAN("/"));
     uint32_t group = region_get_key_placement(n->machine.regions, key).group;
-    return longer(region_staleness_ms(n, region, group),
-                  region_ms_since_catalog_became_read_only(n, region));
+    return longer(region_staleness_ms(n, region, group), region_catalog_read_only_ms(n, region));
 }
 
 struct span registry_datacenter(const struct node *n)
@@ -182,8 +180,8 @@ static void publish_one(struct remote *r)
     struct stale *s = (struct stale *)tree_remove(&r->due, tree_first(&r->due));
     struct catalog_chunk_id of = { r->view.self, s->ns, s->service, 0 };
     struct kv_op *ops;
-    size_t count = catalog_build_ops_to_publish_service_to_regions(
-        registry_get_catalog_if_ready(n), n->machine.kv, &of, &r->scratch, &ops);
+    size_t count = catalog_build_publish_ops(registry_get_catalog_if_ready(n), n->machine.kv, &of,
+                                             &r->scratch, &ops);
     for (size_t i = 0; i < count; i++, r->writes++) {
         struct txn t = { .arena = &r->scratch, .ops = { ops[i] }, .n_ops = 1 };
         if (replica_propose_txn(n, &t) != ERR_OK)
@@ -194,7 +192,7 @@ static void publish_one(struct remote *r)
     free_stale(&s->node, &n->alloc);
 }
 
-bool registry_is_publishing_services_for_first_time(const struct node *n)
+bool registry_is_first_publishing(const struct node *n)
 {
     enum { FIRST_COPY_MS = 10000 };
     const struct remote *r = n->state.registry->remote;
@@ -254,9 +252,8 @@ static void apply_piece(struct remote *r, size_t first_mirror, const struct kv_v
         struct catalog_mirror *m = &r->mirrors[i].of;
         if (!span_is(p.region, r->mirrors[i].name))
             continue;
-        catalog_mirror_apply_change_from_remote_region(m, &p, before ? kv_value(before) : SPAN_NONE,
-                                                       kv_value(now), now->mod_revision,
-                                                       &r->scratch);
+        catalog_mirror_apply_change(m, &p, before ? kv_value(before) : SPAN_NONE, kv_value(now),
+                                    now->mod_revision, &r->scratch);
         subsystems_on_catalog_changed(r->node, m->catalog);
     }
 }
@@ -338,7 +335,7 @@ static void rank(struct remote *r)
         /* `away` is how long the other region has been silent, or how long its catalog has been
          * read-only, whichever is longer. Replication lag is left out, because our own region may
          * be the cause of the lag. */
-        int64_t away = longer(silence, region_ms_since_catalog_became_read_only(r->node, name));
+        int64_t away = longer(silence, region_catalog_read_only_ms(r->node, name));
         int64_t distance =
             away > CATALOG_AWAY_MS ? away : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
         bool avoided = update_avoided(r, health, &r->mirrors[i].standing);

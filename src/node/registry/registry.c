@@ -22,7 +22,7 @@ static void installed(struct node *n)
 
 void registry_forget_old_provisional_values(struct node *n, unsigned periods)
 {
-    catalog_expire_provisional_value_history(n->state.registry->catalog, periods);
+    catalog_expire_history(n->state.registry->catalog, periods);
 }
 
 const struct catalog *registry_get_catalog_if_ready(const struct node *n)
@@ -177,9 +177,9 @@ static bool rebuild(struct node *n)
         if (!loop_left(n->loop))
             return true;
     n->state.catalog_awaits_members = false;
-    provisional_writes_make_visible_in_catalog(registry_get_mutable_provisional_writes(n),
-                                               replica_leader_id(n) != 0);
-    registry_notify_watchers_of_provisional_writes(n);
+    provisional_show_in_catalog(registry_get_mutable_provisional_writes(n),
+                                replica_leader_id(n) != 0);
+    registry_notify_provisional(n);
     return false;
 }
 

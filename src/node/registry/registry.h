@@ -28,7 +28,7 @@ bool registry_is_loading_remote_catalogs(const struct node *n);
 /* True while this region's leader is publishing the region's services for the first time, and the
  * federation has no other region yet. If services keep changing, the publishing never completes, so
  * the result becomes false after 10 s in any case. */
-bool registry_is_publishing_services_for_first_time(const struct node *n);
+bool registry_is_first_publishing(const struct node *n);
 /* Returns how stale the local copy of a region's catalog may be, in milliseconds. For example, 3000
  * means that the copy has everything that the region published more than 3 s ago. If the region has
  * been unable to publish its changes for some time, the result includes that time. */
@@ -151,19 +151,19 @@ struct catalog *registry_mutable_catalog(struct node *n);
 int64_t registry_clock_excluding_stalls_ms(const struct node *n);
 void registry_advance_clock_excluding_stalls(struct node *n);
 /* True if this member has been without a leader for so long that its writes are provisional. */
-bool registry_is_accepting_writes_without_quorum(const struct node *n);
+bool registry_is_provisional(const struct node *n);
 void registry_record_provisional_heartbeat(struct node *n, const struct catalog_instance *i);
 /* Handles a probe result locally if this member has no quorum, or instance `i` is only
  * provisionally registered. Returns true if it did. The caller must then neither send the result to
  * the leader nor use the pointer `i` again. */
-bool registry_try_apply_probe_result_provisionally(struct node *n, const struct catalog_instance *i,
-                                                   const struct catalog_probe_report *report);
+bool registry_try_provisional_probe(struct node *n, const struct catalog_instance *i,
+                                    const struct catalog_probe_report *report);
 /* Provisional writes can raise this member's X-Consul-Index values above those of the other
  * members. This function proposes writes that make them equal again. Call it every second on each
  * member. */
-void registry_sync_consul_indexes_across_members(struct node *n);
+void registry_sync_consul_indexes(struct node *n);
 /* Call these two functions only on the leader, once the catalog is ready. */
-void registry_propose_hashes_of_changed_service_lists(struct node *n);
+void registry_propose_list_hashes(struct node *n);
 void registry_purge_expired_instances_step(struct node *n);
 
 /* ---- subsystems ---- */
@@ -175,4 +175,4 @@ extern const struct subsystem partition_subsystem; /* must directly follow regis
 void services_handle_rest(struct call *call); /* registrations and lookups over REST */
 /* Adds the registry changes of a REST transaction to call->rest->change. Call it before each
  * attempt to write the transaction. */
-void services_add_registrations_to_change_set(struct call *call);
+void services_add_to_change_set(struct call *call);

@@ -53,7 +53,7 @@ void service_feeds_open(struct node *n);
 void service_feeds_close(struct node *n);
 /* Marks the service feeds that must send an update after the last change to catalog `c`. `c` is the
  * local catalog or a copy of another region's. */
-void service_feeds_mark_dirty_on_catalog_change(struct node *n, const struct catalog *c);
+void service_feeds_mark_dirty(struct node *n, const struct catalog *c);
 void service_feeds_mark_all_dirty(struct node *n);
 bool service_feeds_send_updates_step(struct node *n);
 
@@ -95,9 +95,8 @@ struct registry {
 
 /* True if a lookup has to fail over, but the other regions' catalogs are still loading. The local
  * catalog must be ready. */
-bool registry_lookup_must_await_remote_catalogs(const struct node *n, struct span ns,
-                                                struct span service, const struct span *tags,
-                                                size_t n_tags);
+bool registry_lookup_awaits_remote(const struct node *n, struct span ns, struct span service,
+                                   const struct span *tags, size_t n_tags);
 /* True if the named region has joined, but this member has no copy of its service catalog yet. The
  * name "*" stands for any region. */
 bool registry_lacks_catalog_of_region(const struct node *n, struct span name);

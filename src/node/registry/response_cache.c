@@ -87,8 +87,8 @@ void response_cache_abandon_entry(struct response_cache *cache, struct response_
     clear_entry(cache, entry);
 }
 
-bool response_cache_finalize_entry_and_maybe_gzip(struct response_cache *cache,
-                                                  struct response_cache_entry *entry, bool zips)
+bool response_cache_finish_entry(struct response_cache *cache, struct response_cache_entry *entry,
+                                 bool zips)
 {
     if (zips && !entry->zipped.len && entry->body.len >= GZIP_BYTES_MIN &&
         entry->body.len <= GZIP_BYTES_MAX)
@@ -144,9 +144,9 @@ static void move_buffer(struct buf *from, struct buf *to)
     buf_open(from, from->alloc);
 }
 
-void response_cache_store_response_from_worker(struct response_cache *cache, struct alloc *alloc,
-                                               struct span key, const uint64_t data_version[2],
-                                               struct worker_response *r)
+void response_cache_store_encoded(struct response_cache *cache, struct alloc *alloc,
+                                  struct span key, const uint64_t data_version[2],
+                                  struct worker_response *r)
 {
     bool miss;
     struct response_cache_entry *s =

@@ -27,15 +27,14 @@ struct response_cache {
 
 /* Returns the cache entry for the key `key`. Sets *miss if the entry is new or out of date; the
  * caller must then fill in its body. The caller must call
- * response_cache_finalize_entry_and_maybe_gzip afterwards. */
+ * response_cache_finish_entry afterwards. */
 struct response_cache_entry *
 response_cache_find_or_create_entry(struct response_cache *cache, struct alloc *alloc,
                                     struct span key, const uint64_t data_version[2], bool *miss);
 /* Finishes a cache entry after its body has been filled in, and compresses the body if that is
  * useful. Returns true if the caller should send entry->zipped instead of entry->body. */
-bool response_cache_finalize_entry_and_maybe_gzip(struct response_cache *cache,
-                                                  struct response_cache_entry *entry,
-                                                  bool accepts_gzip);
+bool response_cache_finish_entry(struct response_cache *cache, struct response_cache_entry *entry,
+                                 bool accepts_gzip);
 /* Discards a new cache entry whose body could not be written. Do not finalize the entry
  * afterwards. */
 void response_cache_abandon_entry(struct response_cache *cache, struct response_cache_entry *entry);
@@ -53,6 +52,6 @@ void worker_response_gzip(struct worker_response *r);
 void response_cache_free_worker_response(struct worker_response *r);
 /* Moves the buffers of `r` into the cache, without copying their bytes. Spans of them stay valid
  * until the cache is changed again. */
-void response_cache_store_response_from_worker(struct response_cache *cache, struct alloc *alloc,
-                                               struct span key, const uint64_t data_version[2],
-                                               struct worker_response *r);
+void response_cache_store_encoded(struct response_cache *cache, struct alloc *alloc,
+                                  struct span key, const uint64_t data_version[2],
+                                  struct worker_response *r);

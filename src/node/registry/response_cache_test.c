@@ -11,7 +11,7 @@ static bool is_cached(struct response_cache *all, struct alloc *heap, const char
         response_cache_find_or_create_entry(all, heap, span_text(key), state, &miss);
     if (miss)
         buf_room(&s->body, size);
-    response_cache_finalize_entry_and_maybe_gzip(all, s, false);
+    response_cache_finish_entry(all, s, false);
     return !miss;
 }
 

@@ -123,7 +123,7 @@ static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf
 
 static bool awaits_remote_catalogs(struct node *n, const struct feed *f)
 {
-    return registry_lookup_must_await_remote_catalogs(n, f->topic.ns, f->topic.service, NULL, 0);
+    return registry_lookup_awaits_remote(n, f->topic.ns, f->topic.service, NULL, 0);
 }
 
 static void forget_full_state(struct service_feeds *all)
@@ -281,7 +281,7 @@ static struct feed *find_feed(struct node *n, struct span ns, struct span servic
     return f;
 }
 
-void service_feeds_mark_dirty_on_catalog_change(struct node *n, const struct catalog *c)
+void service_feeds_mark_dirty(struct node *n, const struct catalog *c)
 {
     const struct catalog_invalidated_query *touched;
     if (!feeds_of(n)->by_name.n || !c)

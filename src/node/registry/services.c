@@ -56,7 +56,7 @@ static bool awaits_other_regions(const struct node *n, const struct service_requ
     if (s->region.len)
         return registry_is_loading_remote_catalogs(n);
     return s->verb == SERVICE_INSTANCES && !s->any &&
-           registry_lookup_must_await_remote_catalogs(n, s->ns, s->name, s->tags, s->n_tags);
+           registry_lookup_awaits_remote(n, s->ns, s->name, s->tags, s->n_tags);
 }
 
 /* If the lookup needs other regions' catalogs that are still loading, runs one step of loading
@@ -356,7 +356,7 @@ static bool open(struct node *n)
 static void changed(struct node *n, const struct machine_done *d)
 {
     (void)d;
-    service_feeds_mark_dirty_on_catalog_change(n, registry_get_catalog_if_ready(n));
+    service_feeds_mark_dirty(n, registry_get_catalog_if_ready(n));
 }
 
 const struct subsystem services_subsystem = { .name = "services",
@@ -364,7 +364,7 @@ const struct subsystem services_subsystem = { .name = "services",
                                               .close = close,
                                               .changed = changed,
                                               .ours_alone = true,
-                                              .catalog = service_feeds_mark_dirty_on_catalog_change,
+                                              .catalog = service_feeds_mark_dirty,
                                               .installed = service_feeds_mark_all_dirty,
                                               .iteration = service_feeds_send_updates_step,
                                               .tick = count,

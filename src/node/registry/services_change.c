@@ -117,7 +117,7 @@ static void add(struct plan *p, const struct txn *t)
     p->n_ops += t->n_ops;
 }
 
-void services_add_registrations_to_change_set(struct call *call)
+void services_add_to_change_set(struct call *call)
 {
     struct change_set *set = call->rest->change;
     struct service_changes *c = set->services;

@@ -112,7 +112,7 @@ static void record_heartbeat(struct node *n, const struct catalog_write *a)
     const struct catalog_instance *i =
         c ? catalog_find_instance_targeted_by_write(c, a, &at, &n->turn) : NULL;
     if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN ||
-        catalog_instance_id_is_used_by_other_service(c, a, &n->turn))
+        catalog_instance_id_is_taken(c, a, &n->turn))
         return;
     for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (a->op != CATALOG_CHECK_UPDATE || t->at == at)
@@ -123,7 +123,7 @@ static void cancel_waits(struct call_request *request)
 {
     struct registry_work *w = request->context;
     loop_timer_clear(w->call->node->loop, &w->timer);
-    registry_cancel_provisional_journal_wait(&w->stored);
+    registry_journal_cancel_wait(&w->stored);
 }
 
 static const char *explain(const struct registry_work *w, enum err e)
@@ -193,23 +193,22 @@ static void add_to_journal(struct registry_work *w)
                                          .accepted_ms = w->accepted_ms,
                                          .stamp = w->stamp,
                                          .extended = n->machine.level >= MACHINE_LEVEL_CALLERS,
-                                         .credential =
-                                             credential_encode_id_for_revocation_check(w->call) };
+                                         .credential = credential_encode_id(w->call) };
     /* Record that the quorum was missing at this time. This may be our only sign of a short
      * partition, because the member can keep its leader throughout.
      *
      * Record nothing if there is a quorum, and the write is provisional only because it must queue
      * behind the instance's earlier provisional writes. */
-    if (!provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->write) ||
+    if (!provisional_exist_for_instance(registry_get_provisional_writes(n), &w->write) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
-    enum err e = provisional_writes_add_write(registry_get_mutable_provisional_writes(n), &w->write,
-                                              &origin);
-    if (e == ERR_JOURNAL_FULL && !registry_is_accepting_writes_without_quorum(n)) {
+    enum err e =
+        provisional_add_write(registry_get_mutable_provisional_writes(n), &w->write, &origin);
+    if (e == ERR_JOURNAL_FULL && !registry_is_provisional(n)) {
         await_merge(w);
         return;
     }
-    registry_notify_watchers_of_provisional_writes(n);
+    registry_notify_provisional(n);
     audit_event(w->call, "provisional", names, &w->instance.key, 1, e);
     w->stored.stored = stored;
     if (e != ERR_OK) {
@@ -219,7 +218,7 @@ static void add_to_journal(struct registry_work *w)
     /* From now on the write can take effect even if the disk sync fails or the call is aborted. Its
      * journal entry is already in memory, and is committed from there. */
     w->journaled = w->may_take_effect = w->call->proposed = true;
-    registry_await_provisional_writes_on_disk(n, &w->stored);
+    registry_journal_await(n, &w->stored);
 }
 
 /* True if the transaction moves a health check from another instance to this one. Such a write
@@ -261,7 +260,7 @@ static bool journals_repeat(const struct registry_work *w)
     enum { LONG_TTL_MS = 60000, SHARE = 10 };
     struct node *n = w->call->node;
     const struct provisional_stats *used =
-        provisional_writes_get_stats(registry_get_provisional_writes(n));
+        provisional_get_stats(registry_get_provisional_writes(n));
     size_t at = 0;
     const struct catalog_instance *i = catalog_find_instance_targeted_by_write(
         registry_get_catalog_if_ready(n), &w->write, &at, &n->turn);
@@ -282,8 +281,8 @@ static void run_provisional(struct call_request *request)
     enum err e = plan(w, &t);
     if (e == ERR_INSTANCE_NOT_FOUND && w->write.op == CATALOG_DEREGISTER && w->write.service.len &&
         !w->write.moved_to.len &&
-        !catalog_instance_id_is_used_by_other_service(registry_get_catalog_if_ready(w->call->node),
-                                                      &w->write, &w->call->arena))
+        !catalog_instance_id_is_taken(registry_get_catalog_if_ready(w->call->node), &w->write,
+                                      &w->call->arena))
         e = ERR_OK;
     if (e != ERR_OK) {
         finish(w, e);
@@ -362,10 +361,9 @@ static bool must_be_provisional(const struct registry_work *w)
 {
     struct node *n = w->call->node;
     return may_be_provisional(w) &&
-           (w->writer->provisional || w->commit.barrier_skipped ||
-            registry_is_accepting_writes_without_quorum(n) ||
-            (!registry_provisional_write_queue_is_empty(n) &&
-             provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->write)));
+           (w->writer->provisional || w->commit.barrier_skipped || registry_is_provisional(n) ||
+            (!registry_has_no_provisional(n) &&
+             provisional_exist_for_instance(registry_get_provisional_writes(n), &w->write)));
 }
 
 /* True if the error `e` means that there is no quorum, so that the write can be accepted
@@ -378,8 +376,7 @@ static bool found_no_quorum(const struct node *n, enum err e)
 {
     return e == ERR_NO_LEADER || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||
            e == ERR_LEADER_CHANGED ||
-           (e == ERR_NOSPACE && replica_writes_blocked_by_full_peer_disks(n) &&
-            replica_quorum_is_stalled(n));
+           (e == ERR_NOSPACE && replica_peer_disks_are_full(n) && replica_quorum_is_stalled(n));
 }
 
 static void succeed(struct registry_work *w);
@@ -418,8 +415,7 @@ static void succeed(struct registry_work *w)
         w->write.record = NULL;
     if (w->write.op != CATALOG_CHECK_UPDATE && registry_supports_writes_without_quorum(n) &&
         registry_get_catalog_if_ready(n) && !w->call->waiter.dry_run)
-        registry_record_write_time_for_conflict_check(n, &w->write, &w->place, w->accepted_ms,
-                                                      !w->revision);
+        registry_record_write_time(n, &w->write, &w->place, w->accepted_ms, !w->revision);
     finish(w, ERR_OK);
 }
 
@@ -433,8 +429,7 @@ static bool claims_ids(const struct registry_work *w)
 static bool plan_duplicate_removal(const struct registry_work *w, struct txn *out)
 {
     struct catalog_write_context x = scope_of(w);
-    return x.catalog &&
-           catalog_build_txn_to_remove_duplicate_ids(&x, w->place.service, w->place.id, out);
+    return x.catalog && catalog_build_dedup_txn(&x, w->place.service, w->place.id, out);
 }
 
 /* True if this write must be reverted and planned again when it has raced with another registration
@@ -592,8 +587,7 @@ static bool heartbeat_is_current(struct registry_work *w)
      * So a "passing" heartbeat extends the TTL even though it is refused. A heartbeat that reports
      * a failure does not. The failure is not stored, so extending the TTL would only keep the check
      * passing for longer. */
-    bool extends_ttl =
-        w->write.status == CATALOG_PASSING || !replica_is_stalled_while_majority_is_healthy(n);
+    bool extends_ttl = w->write.status == CATALOG_PASSING || !replica_is_stalled_alone(n);
     if (extends_ttl && w->denial == ERR_OK && !w->call->waiter.dry_run)
         record_heartbeat(n, &w->write);
     return call_pass_or_await_read_barrier(&w->commit, CALL_AVAILABLE);
@@ -623,8 +617,7 @@ static bool plan_output(struct registry_work *w, struct txn *out)
  * merged. */
 static bool needs_journal(const struct registry_work *w, bool repeats_status)
 {
-    bool no_quorum =
-        w->commit.barrier_skipped || registry_is_accepting_writes_without_quorum(w->call->node);
+    bool no_quorum = w->commit.barrier_skipped || registry_is_provisional(w->call->node);
     return (!repeats_status || (no_quorum && journals_repeat(w))) && must_be_provisional(w);
 }
 
@@ -633,9 +626,8 @@ static bool needs_journal(const struct registry_work *w, bool repeats_status)
 static bool must_await_merge(const struct registry_work *w)
 {
     struct node *n = w->call->node;
-    return w->write.strict && !w->call->waiter.dry_run &&
-           !registry_provisional_write_queue_is_empty(n) &&
-           provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->write);
+    return w->write.strict && !w->call->waiter.dry_run && !registry_has_no_provisional(n) &&
+           provisional_exist_for_instance(registry_get_provisional_writes(n), &w->write);
 }
 
 /* Suspends a write until its instance's provisional writes are merged.
@@ -649,8 +641,7 @@ static void await_merge_of_instance(struct registry_work *w)
         call_refuse(w->request, w->denial);
         return;
     }
-    provisional_writes_mark_instance_alive(registry_get_provisional_writes(w->call->node),
-                                           &w->place);
+    provisional_mark_instance_alive(registry_get_provisional_writes(w->call->node), &w->place);
     await_merge(w);
 }
 
@@ -703,7 +694,7 @@ static enum call_consistency consistency_of(const struct registry_work *w)
 {
     if (w->write.op == CATALOG_CHECK_UPDATE)
         return CALL_LOCAL;
-    if (may_be_provisional(w) && replica_is_stalled_while_majority_is_healthy(w->call->node))
+    if (may_be_provisional(w) && replica_is_stalled_alone(w->call->node))
         /* This member is stalled while the others have a quorum, so it must refuse the write.
          * CALL_AVAILABLE makes the pipeline do that. */
         return CALL_AVAILABLE;

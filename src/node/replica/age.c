@@ -18,9 +18,8 @@ enum { CONFIRM_INTERVAL_MS = 200 };
  * If that index is not applied yet, it is saved in t->due, and higher indexes are ignored until it
  * is applied. Otherwise a member that always lags slightly would chase a moving target, and never
  * appear to catch up. */
-void staleness_tracker_update_last_caught_up_time(struct staleness_tracker *t,
-                                                  struct raft_known known_commit,
-                                                  uint64_t applied_index)
+void staleness_mark_caught_up(struct staleness_tracker *t, struct raft_known known_commit,
+                              uint64_t applied_index)
 {
     if (t->due.at_ms && t->due.index <= applied_index) {
         t->at_ms = t->due.at_ms;
@@ -47,9 +46,9 @@ void replica_recompute_staleness(struct node *n)
     /* Do not treat this member as the leader while a Raft update is being handled (`taking`),
      * because its stored role may then be out of date. */
     bool leads = replica_is_leader(n) && !n->state.replica->taking;
-    staleness_tracker_update_last_caught_up_time(&a->reported, known, n->machine.applied_index);
-    staleness_tracker_update_last_caught_up_time(&a->confirmed, leads ? known : a->read_index,
-                                                 n->machine.applied_index);
+    staleness_mark_caught_up(&a->reported, known, n->machine.applied_index);
+    staleness_mark_caught_up(&a->confirmed, leads ? known : a->read_index,
+                             n->machine.applied_index);
 }
 
 void replica_request_periodic_read_index(struct node *n)

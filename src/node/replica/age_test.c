@@ -5,10 +5,10 @@
 TEST(age_advances_on_a_member_that_always_lags)
 {
     struct staleness_tracker t = { .at_ms = 0 };
-    staleness_tracker_update_last_caught_up_time(&t, (struct raft_known){ 10, 1000 }, 9);
-    staleness_tracker_update_last_caught_up_time(&t, (struct raft_known){ 20, 1200 }, 9);
+    staleness_mark_caught_up(&t, (struct raft_known){ 10, 1000 }, 9);
+    staleness_mark_caught_up(&t, (struct raft_known){ 20, 1200 }, 9);
     EXPECT(t.at_ms == 0);
-    staleness_tracker_update_last_caught_up_time(&t, (struct raft_known){ 30, 1400 }, 10);
+    staleness_mark_caught_up(&t, (struct raft_known){ 30, 1400 }, 10);
     EXPECT(t.at_ms == 1000);
 }
 
@@ -17,9 +17,9 @@ TEST(age_advances_on_a_member_that_always_lags)
 TEST(age_advances_after_a_read_index_that_is_never_committed)
 {
     struct staleness_tracker t = { .at_ms = 500 };
-    staleness_tracker_update_last_caught_up_time(&t, (struct raft_known){ 101, 1000 }, 10);
-    staleness_tracker_update_last_caught_up_time(&t, (struct raft_known){ 11, 3000 }, 10);
+    staleness_mark_caught_up(&t, (struct raft_known){ 101, 1000 }, 10);
+    staleness_mark_caught_up(&t, (struct raft_known){ 11, 3000 }, 10);
     EXPECT(t.at_ms == 500);
-    staleness_tracker_update_last_caught_up_time(&t, (struct raft_known){ 11, 3000 }, 11);
+    staleness_mark_caught_up(&t, (struct raft_known){ 11, 3000 }, 11);
     EXPECT(t.at_ms == 3000);
 }

@@ -209,7 +209,7 @@ void large_delete_abort(struct node *n, enum err e)
     n->state.replica->long_done = NULL;
 }
 
-void large_delete_reply_with_timeout_if_overdue(struct node *n, int64_t wait_began_before_ms)
+void large_delete_time_out(struct node *n, int64_t wait_began_before_ms)
 {
     if (n->state.replica->long_proposal.since_ms < wait_began_before_ms)
         proposal_time_out(n, &n->state.replica->long_proposal);
@@ -280,7 +280,7 @@ void apply_committed_entries(struct node *n)
     int64_t start_us = loop_clock_us();
     if (!machine_is_bulk_delete_running(&n->machine) || !continue_long_entry(n))
         apply_committed(n);
-    store_space_mark_full_if_over_size_limit(n);
+    store_space_check_full(n);
     raft_state_bytes(n->state.replica->raft, n->mem.store->used);
     if (n->machine.applied_index > before)
         raft_applied(n->state.replica->raft, n->machine.applied_index);

@@ -56,7 +56,7 @@ enum err auto_join_start(struct node *n, const struct raft_member *members, size
     return e;
 }
 
-bool auto_join_have_all_peers_reported_no_cluster(const struct node *n)
+bool auto_join_no_peer_has_cluster(const struct node *n)
 {
     const struct peers *p = n->state.replica->peers;
     if (!p->o.auto_join || n->header.member_id)
@@ -137,7 +137,7 @@ static const char *change_membership(struct node *n, const struct peer_auto_join
         r.member.peer_url = j->peer_url;
         r.member.incarnation = j->incarnation;
     }
-    enum err e = reconfigure_validate_membership_or_leader_change(n, &r);
+    enum err e = reconfigure_validate(n, &r);
     if (e != ERR_OK)
         return err_text(e);
     if (!n->state.replica->reconfigures.n)

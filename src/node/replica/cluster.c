@@ -296,7 +296,7 @@ void cluster_propose_member_details(struct node *n)
         news = merge_report(n, &m) || news;
         membership_builder_add(&w, m.id, m.votes, &m.info);
     }
-    membership_builder_attach_info_to_members(&w);
+    membership_builder_attach_info(&w);
     enum err e = ERR_OK;
     if (news)
         e = cluster_propose_members(n, raft_members_digest(n->state.replica->raft), w.members, w.n,
@@ -419,7 +419,7 @@ void cluster_tick(struct node *n)
     ask_whether_learner_was_removed(n);
     replica_check_for_stall(n);
     member_health_poll_peers_and_check_self(n);
-    leader_priority_send_or_transfer_leadership(n);
+    leader_priority_send_or_transfer(n);
     cluster_add_journal_event_if_restored(n);
 }
 

@@ -57,7 +57,7 @@ static const struct priority *highest_report(struct node *n)
     return best;
 }
 
-void leader_priority_send_or_transfer_leadership(struct node *n)
+void leader_priority_send_or_transfer(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop);
     if (n->state.replica->update.role != RAFT_LEADER) {

@@ -32,4 +32,4 @@ struct priorities {
 };
 
 void leader_priority_set_for_member(struct node *n, uint64_t id, uint64_t value);
-void leader_priority_send_or_transfer_leadership(struct node *n); /* called every second */
+void leader_priority_send_or_transfer(struct node *n); /* called every second */

@@ -17,7 +17,7 @@ TEST(priority_of_a_disconnected_member_starts_no_transfer)
     leader_priority_set_for_member(n, 2, 1);
     EXPECT(c->priorities.n == 1);
     c->priorities.reported[0].since_ms -= PRIORITY_STEADY_MS;
-    leader_priority_send_or_transfer_leadership(n);
+    leader_priority_send_or_transfer(n);
     EXPECT(c->priorities.n == 0 && c->priorities.not_before_ms == 0);
     EXPECT(!cluster_transfer_leadership(n, 2));
     loop_close(n->loop);

@@ -73,7 +73,7 @@ static enum err check_command_size(struct node *n, const struct request *request
     bool full = r->commands.len + r->records.len > WAITING_BYTES_MAX && size > COMMAND_SMALL_BYTES;
     enum err e = size > COMMAND_BYTES_MAX ? ERR_REQUEST_TOO_LARGE
                  : full                   ? ERR_TOO_MANY_REQUESTS
-                                          : store_space_check_log_has_space_for_request(n, request);
+                                          : store_space_check_log(n, request);
     if (e != ERR_OK)
         r->commands.len = start;
     return e;
@@ -213,8 +213,7 @@ enum err replica_dry_run(struct node *n, const struct request *r)
     r = &classified;
     enum err e = check_admission(n, r, true);
     if (e == ERR_OK)
-        e = leader_lacks_space_for(n, r) ? ERR_NOSPACE
-                                         : store_space_check_log_has_space_for_request(n, r);
+        e = leader_lacks_space_for(n, r) ? ERR_NOSPACE : store_space_check_log(n, r);
     if (e == ERR_OK)
         e = request_barred(&n->machine.alarms, r);
     return e == ERR_OK ? machine_would(&n->machine, r, &n->turn) : e;
@@ -349,7 +348,7 @@ static void queue_records(struct node *n, const struct raft_update *u)
         log_batch_record(&n->state.replica->records, &r);
         n->state.replica->records_last = e->index;
     }
-    store_space_update_estimate_of_follower_log_size(n, n->state.replica->records.len - start);
+    store_space_update_follower(n, n->state.replica->records.len - start);
 }
 
 /* A member that restarts without a leader applies its log only up to the last commit record. Every
@@ -377,7 +376,7 @@ void proposer_on_commit_timer(void *context)
     if (!needs_commit_record(n))
         return;
     n->state.replica->stored_commit = r.index;
-    store_space_update_estimate_of_follower_log_size(n, 0);
+    store_space_update_follower(n, 0);
     log_batch_record(&n->state.replica->records, &r);
     node_schedule_immediate_loop_iteration(n);
 }
@@ -783,7 +782,7 @@ void proposer_expire_requests(struct node *n)
         if (p->since_ms < before)
             proposal_time_out(n, p);
     }
-    large_delete_reply_with_timeout_if_overdue(n, before);
+    large_delete_time_out(n, before);
     forward_expire_requests(n);
     n->state.replica->renewals_due = true; /* the retry fails those that are overdue */
 }

@@ -56,7 +56,7 @@ void membership_builder_add(struct membership_builder *builder, uint64_t id, uns
     builder->ends[builder->n++] = builder->infos.len;
 }
 
-void membership_builder_attach_info_to_members(struct membership_builder *builder)
+void membership_builder_attach_info(struct membership_builder *builder)
 {
     for (size_t i = 0, start = 0; i < builder->n; start = builder->ends[i++])
         builder->members[i].info = span_of(builder->infos.data + start, builder->ends[i] - start);
@@ -351,12 +351,12 @@ static enum err cancel_change(struct node *n, struct reconfigure *x)
     return e;
 }
 
-bool reconfigure_has_uncommitted_member_change(const struct node *n)
+bool reconfigure_is_pending(const struct node *n)
 {
     return raft_members_index(n->state.replica->raft) > n->state.replica->update.commit_index;
 }
 
-bool reconfigure_request_undoes_pending_change(const struct node *n, const struct request *r)
+bool reconfigure_undoes_pending(const struct node *n, const struct request *r)
 {
     size_t count;
     const struct raft_member *before = raft_members_before(n->state.replica->raft, &count);
@@ -384,7 +384,7 @@ static enum err try_change(struct node *n, struct reconfigure *x)
                                &n->state.replica->cluster.members[i].info);
     enum err e =
         type == REQUEST_MEMBER_ADD ? build_with_added(n, x, &w) : build_with_changed(n, x, &w);
-    membership_builder_attach_info_to_members(&w);
+    membership_builder_attach_info(&w);
     if (e == ERR_OK && x->waiter.dry_run)
         e = replica_is_leader(n) ? reconfigure_check_quorum(n, w.members, w.n) : ERR_OK;
     else if (e == ERR_OK)
@@ -414,7 +414,7 @@ static enum err move_leader(struct node *n, uint64_t to)
     return e == ERR_OK ? proposer_step_raft_and_update(n, &event) : e;
 }
 
-enum err reconfigure_validate_membership_or_leader_change(struct node *n, const struct request *r)
+enum err reconfigure_validate(struct node *n, const struct request *r)
 {
     struct reconfigure x = { .waiter.dry_run = true, .node = n, .request = *r };
     if (r->type == REQUEST_MOVE_LEADER)

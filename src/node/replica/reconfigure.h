@@ -30,7 +30,7 @@ struct membership_builder {
 };
 void membership_builder_add(struct membership_builder *builder, uint64_t id, unsigned votes,
                             const struct peer_info *info);
-void membership_builder_attach_info_to_members(
+void membership_builder_attach_info(
     struct membership_builder *builder); /* call after the last add; makes members[].info valid */
 
 /* The result of a membership request. `why` is a detailed error message or NULL, and `member` is
@@ -56,8 +56,7 @@ void reconfigure_add_precondition(struct reconfigure *change, const struct kv_ve
 void reconfigure_detach_done_callback(struct reconfigure *change);
 /* Validates a membership change or leadership transfer as far as this member can, without
  * performing it. */
-enum err reconfigure_validate_membership_or_leader_change(struct node *n,
-                                                          const struct request *r) MUST_CHECK;
+enum err reconfigure_validate(struct node *n, const struct request *r) MUST_CHECK;
 /* Returns an error message that names the voters that are down or the member that cannot lead, and
  * says what to do. Returns NULL if e has a different cause. */
 const char *reconfigure_explain_refusal(const struct node *n, const struct request *r, enum err e,
@@ -74,9 +73,9 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
                                   size_t count) MUST_CHECK;
 
 /* True if the newest membership change in this member's log is not yet known to be committed. */
-bool reconfigure_has_uncommitted_member_change(const struct node *n);
+bool reconfigure_is_pending(const struct node *n);
 
 /* True if the request `r` undoes this leader's uncommitted membership change. It can do so by
  * cancelling the change, or by removing a voter that the change added. Such a request must not wait
  * for a read index, because the new membership may have no quorum. */
-bool reconfigure_request_undoes_pending_change(const struct node *n, const struct request *r);
+bool reconfigure_undoes_pending(const struct node *n, const struct request *r);

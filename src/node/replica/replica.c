@@ -158,7 +158,7 @@ static bool on_iteration(struct node *n)
     proposer_process_pending(n);
     cluster_version_try_raise(n);
     replica_request_periodic_read_index(n);
-    member_health_check_clock_skew_if_not_yet_known(n);
+    member_health_ensure_clock_check(n);
     reconfigure_advance_membership_changes(n);
     cluster_propose_member_details(n);
     peers_flush(n);

@@ -177,8 +177,8 @@ enum clock_state replica_clock_state(const struct node *n);
 /* Call before replica_load_data_dir_or_require_join. `log_segment_bytes` is the size of a log
  * segment. `on_member_removed` is called each time a peer reports that this member was removed or
  * that its data directory was replaced. */
-void replica_set_segment_size_and_removal_hook(struct node *n, uint32_t log_segment_bytes,
-                                               void (*on_member_removed)(struct node *n));
+void replica_configure_segments(struct node *n, uint32_t log_segment_bytes,
+                                void (*on_member_removed)(struct node *n));
 
 enum replica_start_result {
     REPLICA_STARTED, /* the state is loaded */
@@ -239,18 +239,18 @@ const char *replica_peer_url(const struct node *n); /* the address that other me
 bool replica_is_out_of_disk_or_memory(const struct node *n);
 /* True if this member refuses ordinary writes for lack of space. A follower with a full disk does
  * not refuse them as long as it can keep up with the log; it forwards them to the leader. */
-bool replica_refuses_writes_for_lack_of_space(const struct node *n);
+bool replica_is_out_of_space(const struct node *n);
 /* True if the log has space for logins. When disks are nearly full, logins are refused so that the
  * remaining log space is left for more urgent writes. */
 bool replica_has_log_space_for_logins(const struct node *n);
 /* True if the full disks of other members are the only reason why ordinary writes are refused. */
-bool replica_writes_blocked_by_full_peer_disks(const struct node *n);
+bool replica_peer_disks_are_full(const struct node *n);
 /* True if nothing can be committed, because too many voters are down or do not store entries. */
 bool replica_quorum_is_stalled(const struct node *n);
 /* True if this member is stalled (replica_is_stalled), but a majority of the voters has recently
  * reported that they are working. A member that gets no such reports returns false, because it may
  * be cut off by a partition. */
-bool replica_is_stalled_while_majority_is_healthy(const struct node *n);
+bool replica_is_stalled_alone(const struct node *n);
 /* True if the write would exceed --quota-backend-bytes, and does not fit in the reserve that a full
  * store keeps for emergency writes either. */
 bool replica_is_over_quota(struct node *n, const struct request *r);

@@ -281,7 +281,7 @@ enum err auto_join_start(struct node *n, const struct raft_member *members, size
                          uint64_t cluster, uint64_t self, char *why) MUST_CHECK;
 /* True if --auto-join is in progress, and every other initial member has replied that the cluster
  * does not exist yet. */
-bool auto_join_have_all_peers_reported_no_cluster(const struct node *n);
+bool auto_join_no_peer_has_cluster(const struct node *n);
 
 /* ---- restored.c ---- */
 
@@ -325,9 +325,8 @@ void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);
 void proposer_on_commit_timer(void *context);
 
-void staleness_tracker_update_last_caught_up_time(struct staleness_tracker *t,
-                                                  struct raft_known known_commit,
-                                                  uint64_t applied_index);
+void staleness_mark_caught_up(struct staleness_tracker *t, struct raft_known known_commit,
+                              uint64_t applied_index);
 /* Called when Raft may know a newer commit index. */
 void replica_recompute_staleness(struct node *n);
 /* On a follower: requests a read index if none was requested recently. */
@@ -336,8 +335,7 @@ void replica_check_for_stall(struct node *n); /* called every second */
 
 /* ---- space.c ---- */
 
-void store_space_mark_full_if_over_size_limit(
-    struct node *n); /* called after entries were applied */
+void store_space_check_full(struct node *n); /* called after entries were applied */
 /* Measures disk and store usage, and updates whether they count as full. `segment_alloc_failed` is
  * true if no spare log segment could be allocated. */
 void store_space_update_usage(struct node *n, bool segment_alloc_failed);
@@ -359,11 +357,10 @@ enum err store_space_admit_write(struct node *n, const struct request *r) MUST_C
 int64_t store_space_log_bytes_left(const struct node *n);
 /* Returns ERR_NOSPACE if disks are full and `r` would use preallocated log space that is reserved
  * for more important requests. Call it after adding `r` to the pending commands. */
-enum err store_space_check_log_has_space_for_request(struct node *n,
-                                                     const struct request *r) MUST_CHECK;
+enum err store_space_check_log(struct node *n, const struct request *r) MUST_CHECK;
 /* Adds `bytes`, the size of a batch of log records, to follower_log_bytes. That field estimates how
  * much log space the followers with full disks have used. */
-void store_space_update_estimate_of_follower_log_size(struct node *n, size_t bytes);
+void store_space_update_follower(struct node *n, size_t bytes);
 /* If the write `r` uses the store space that is reserved for emergency writes, counts it against
  * that reserve. Call it after the write is proposed. */
 void store_space_charge_write_to_reserve(struct node *n, const struct request *r);
@@ -371,7 +368,8 @@ void store_space_charge_write_to_reserve(struct node *n, const struct request *r
 /* ---- vitals.c ---- */
 
 void member_health_poll_peers_and_check_self(struct node *n);
-void member_health_check_clock_skew_if_not_yet_known(struct node *n);
+/* Checks the clock's skew, unless it is known already. */
+void member_health_ensure_clock_check(struct node *n);
 void member_health_handle_peer_message(struct node *n, uint64_t from, const struct peer_frame *f);
 bool member_health_clock_is_suspect(const struct node *n);
 bool member_health_is_fit_to_lead(const struct node *n);
@@ -384,7 +382,7 @@ bool replica_member_has_full_disk(const struct node *n, uint64_t id);
 bool replica_is_quorum_blocked_by_full_disks(const struct node *n);
 /* On the leader: estimates how many more bytes of log a quorum can store, ignoring the leader's own
  * disk. */
-int64_t member_health_estimate_free_log_bytes_of_quorum(const struct node *n);
+int64_t member_health_quorum_free_bytes(const struct node *n);
 
 /* ---- apply.c ---- */
 
@@ -394,7 +392,7 @@ void apply_committed_entries(struct node *n);
 void large_delete_abort(struct node *n, enum err e);
 /* Sends ERR_TIMEOUT to the client of the running large delete, if its wait began earlier than
  * `wait_began_before_ms`. */
-void large_delete_reply_with_timeout_if_overdue(struct node *n, int64_t wait_began_before_ms);
+void large_delete_time_out(struct node *n, int64_t wait_began_before_ms);
 void replica_record_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */

@@ -29,7 +29,7 @@ static bool defers_to_leader(const struct node *n)
  * The leader also refuses writes if the members with free disk space are too few for a quorum.
  * Every commit would then need a member whose disk is full. That member has only a little log space
  * left, which must be saved for deletes and emergency writes. */
-bool replica_refuses_writes_for_lack_of_space(const struct node *n)
+bool replica_is_out_of_space(const struct node *n)
 {
     return (replica_is_out_of_disk_or_memory(n) || space_of(n)->quorum_low) && !defers_to_leader(n);
 }
@@ -60,11 +60,11 @@ static bool exceeds_backend_quota(const struct node *n, int64_t cost)
 
 bool store_space_is_exhausted(const struct node *n)
 {
-    return replica_refuses_writes_for_lack_of_space(n) ||
-           alarm_any(&n->machine.alarms, ALARM_NOSPACE) || exceeds_backend_quota(n, 1);
+    return replica_is_out_of_space(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
+           exceeds_backend_quota(n, 1);
 }
 
-bool replica_writes_blocked_by_full_peer_disks(const struct node *n)
+bool replica_peer_disks_are_full(const struct node *n)
 {
     return (space_of(n)->quorum_low || replica_is_quorum_blocked_by_full_disks(n)) &&
            !replica_is_out_of_disk_or_memory(n) && !alarm_any(&n->machine.alarms, ALARM_NOSPACE) &&
@@ -111,7 +111,7 @@ enum err store_space_admit_write(struct node *n, const struct request *r)
         return fits_reserve(n, r, cost) ? ERR_OK : ERR_NOSPACE;
     /* The NOSPACE alarm is not checked here. The state machine enforces it, after it has checked
      * permissions. */
-    return replica_refuses_writes_for_lack_of_space(n) ? ERR_NOSPACE : ERR_OK;
+    return replica_is_out_of_space(n) ? ERR_NOSPACE : ERR_OK;
 }
 
 /* Refills the space reserve with the space that deletes and compaction have freed. */
@@ -151,7 +151,7 @@ void store_space_charge_write_to_reserve(struct node *n, const struct request *r
  * the remaining space from the bytes that it has sent since the follower last had a spare
  * segment. */
 
-void store_space_update_estimate_of_follower_log_size(struct node *n, size_t bytes)
+void store_space_update_follower(struct node *n, size_t bytes)
 {
     if (space_of(n)->quorum_low)
         space_of(n)->follower_log_bytes += (int64_t)bytes + LOG_BLOCK;
@@ -164,7 +164,7 @@ int64_t store_space_log_bytes_left(const struct node *n)
     size_t writing = r->disk_busy || r->disk_job.waiting ? r->disk_job.records.len : 0;
     int64_t left = (int64_t)s->unused_segment_bytes + (r->spare ? r->spare_bytes : 0) -
                    (int64_t)(writing + r->records.len);
-    int64_t of_followers = member_health_estimate_free_log_bytes_of_quorum(n);
+    int64_t of_followers = member_health_quorum_free_bytes(n);
     if (s->quorum_low && (!s->disk_low || of_followers < left))
         left = of_followers;
     left -= (int64_t)r->commands.len;
@@ -183,7 +183,7 @@ bool replica_has_log_space_for_logins(const struct node *n)
            log_has_space_for(n, LOG_PRIORITY_LOGIN);
 }
 
-enum err store_space_check_log_has_space_for_request(struct node *n, const struct request *r)
+enum err store_space_check_log(struct node *n, const struct request *r)
 {
     if (!space_of(n)->disk_low && !space_of(n)->quorum_low)
         return ERR_OK;
@@ -192,8 +192,7 @@ enum err store_space_check_log_has_space_for_request(struct node *n, const struc
     if ((replica_leader_id(n) && !replica_is_leader(n)) || transfer_is_loading_snapshot(n))
         return ERR_OK;
     enum reserve_class class = store_space_get_write_priority(n, r).class;
-    enum log_priority priority =
-        request_get_log_priority_when_disk_is_full(&n->machine, r, class, &n->turn);
+    enum log_priority priority = space_reserve_log_priority(&n->machine, r, class, &n->turn);
     return log_has_space_for(n, priority) ? ERR_OK : ERR_NOSPACE;
 }
 
@@ -215,7 +214,7 @@ void store_space_check_disk_after_log_append(struct node *n, size_t bytes)
 
 /* Checks the store's size after entries were applied, so that a fast writer cannot go far beyond
  * the limit before the next periodic check. */
-void store_space_mark_full_if_over_size_limit(struct node *n)
+void store_space_check_full(struct node *n)
 {
     if (n->machine.applied_index > replica_last_index_at_startup(n) &&
         counted_bytes(n) > replica_store_bytes_max(n))

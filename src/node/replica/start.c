@@ -203,8 +203,8 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
     return true;
 }
 
-void replica_set_segment_size_and_removal_hook(struct node *n, uint32_t log_segment_bytes,
-                                               void (*on_member_removed)(struct node *n))
+void replica_configure_segments(struct node *n, uint32_t log_segment_bytes,
+                                void (*on_member_removed)(struct node *n))
 {
     n->state.replica->segment_bytes = log_segment_bytes;
     n->state.replica->on_removed = on_member_removed;
@@ -238,7 +238,7 @@ enum replica_start_result replica_load_data_dir_or_require_join(struct node *n)
 bool replica_poll_join_completion(struct node *n)
 {
     peers_flush(n);
-    n->state.replica->all_are_new = auto_join_have_all_peers_reported_no_cluster(n);
+    n->state.replica->all_are_new = auto_join_no_peer_has_cluster(n);
     bool over = n->header.member_id || n->state.replica->all_are_new;
     if (over)
         peers_close(n);

@@ -310,7 +310,7 @@ static void begin_load(struct node *n)
     struct receiving *r = &n->state.replica->transfer->receiving;
     subsystems_on_state_machine_unloaded(n);
     large_delete_abort(n, ERR_LEADER_FAILED);
-    bool recalled = subsystems_try_release_mvcc_version_refs(
+    bool recalled = subsystems_try_release_versions(
         n); /* done in transfer_advance_receiver, and nothing was pinned since */
     CHECK(recalled);
     machine_reset(&n->machine);
@@ -372,14 +372,14 @@ void transfer_advance_receiver(struct node *n)
         abort_receive(n, "there is no room to install a checkpoint", ERR_DISK_FULL);
     if (r->phase != RECEIVE_DRAINING || n->state.replica->disk_busy ||
         n->state.replica->records.len || r->chunks || upkeep_has_disk_work(n) ||
-        transfer_has_send_jobs(n) || !subsystems_try_release_mvcc_version_refs(n))
+        transfer_has_send_jobs(n) || !subsystems_try_release_versions(n))
         return;
     if (n->state.replica->update.role != RAFT_FOLLOWER ||
         !raft_wants(n->state.replica->raft, r->offer.index, r->offer.term)) {
         abort_receive(n, "a checkpoint is not needed any more", ERR_OK);
         return;
     }
-    subsystems_cache_gauges_before_checkpoint_load(n);
+    subsystems_cache_gauges(n);
     r->phase = RECEIVE_CHECKING;
     submit_job(n, n->state.replica->writer, check_run, check_done);
 }

@@ -481,7 +481,7 @@ static bool compact_step(struct node *n)
 {
     if (!kv_compact_due(n->machine.kv))
         return false;
-    n->state.replica->recalling = !subsystems_try_release_mvcc_version_refs(n);
+    n->state.replica->recalling = !subsystems_try_release_versions(n);
     return !n->state.replica->recalling && kv_compact_step(n->machine.kv, COMPACT_STEP);
 }
 

@@ -119,7 +119,7 @@ static void vote_on_clock(struct node *n)
         poll.electorate +=
             v || can_be_queried(n, m->id) || n->machine.level >= MACHINE_LEVEL_VITALS;
     }
-    clock_compare_local_time_with_peer_majority(verdict, &poll);
+    clock_compare_with_majority(verdict, &poll);
     loop_anchor_wall(n->loop, verdict->majority_base_ms,
                      verdict->has_majority ? CLOCK_TOLERANCE_MS : 0);
     log_clock_state(n, poll.own_base_ms);
@@ -182,7 +182,7 @@ bool replica_quorum_is_stalled(const struct node *n)
     return working <= voters / 2 || n->state.replica->age.cannot_commit;
 }
 
-bool replica_is_stalled_while_majority_is_healthy(const struct node *n)
+bool replica_is_stalled_alone(const struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
     size_t voters = 0, working = 0;
@@ -206,7 +206,7 @@ static int64_t estimate_log_bytes_left(const struct node *n, const struct member
     return m->id == n->header.member_id || peers_connected(n, m->id) ? r->segment_bytes : 0;
 }
 
-int64_t member_health_estimate_free_log_bytes_of_quorum(const struct node *n)
+int64_t member_health_quorum_free_bytes(const struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
     int64_t sorted[RAFT_MEMBERS_MAX] = { 0 }; /* in descending order */
@@ -375,7 +375,7 @@ void member_health_poll_peers_and_check_self(struct node *n)
 
 /* Compares clocks with the other members at once, instead of at the next tick, if we do not yet
  * know whether our clock can be trusted. That is the case after startup. */
-void member_health_check_clock_skew_if_not_yet_known(struct node *n)
+void member_health_ensure_clock_check(struct node *n)
 {
     if (replica_clock_state(n) != CLOCK_UNKNOWN || !replica_leader_id(n) ||
         loop_now_ms(n->loop) - vitals_of(n)->requested_ms < QUERY_RETRY_MS)

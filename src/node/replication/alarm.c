@@ -63,9 +63,8 @@ void region_alarms_raise(struct replication *r, enum alarm_kind kind, struct spa
              slog_quote(arena_text(&r->n->turn, buf_all(&a->text))));
 }
 
-void region_alarms_mark_as_needing_manual_clear(struct replication *r, enum alarm_kind kind,
-                                                struct span region, struct span key_to_delete,
-                                                int64_t since_ms)
+void region_alarms_set_manual_clear(struct replication *r, enum alarm_kind kind, struct span region,
+                                    struct span key_to_delete, int64_t since_ms)
 {
     struct raised *a = find_alarm(r, kind, region);
     if (!a)
@@ -257,7 +256,7 @@ static void check_flag_overrides(struct replication *r)
 static void check_proposal(struct replication *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_get_bitmask_of_missing_table_acks(r->n->machine.regions);
+    uint32_t awaited = regions_missing_table_acks(r->n->machine.regions);
     const struct region_prefix_rule *target = &region_active_table(r)->target;
     if ((!awaited && !target->prefix.len) || !r->alarms.proposed_ms)
         r->alarms.proposed_ms = region_now_ms(r);

@@ -70,13 +70,12 @@ static uint8_t newest_version(const struct replication *r)
 static uint8_t oldest_version(const struct replication *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    return regions_all_confirmed_min_cluster_version(r->n->machine.regions) ||
-                   (next && next->upgraded)
+    return regions_all_confirmed_version(r->n->machine.regions) || (next && next->upgraded)
                ? REGION_PROTOCOL_VERSION_UPGRADED
                : REGION_PROTOCOL_VERSION_MIN;
 }
 
-void region_channel_drop_if_protocol_outdated(const struct replication *r, struct region_channel *c)
+void region_channel_drop_if_outdated(const struct replication *r, struct region_channel *c)
 {
     if (c->version < oldest_version(r) || c->offered < newest_version(r))
         region_conn_disconnect(c->line, "reconnecting with a newer protocol version");
@@ -237,7 +236,7 @@ static bool dispatch_inbound(struct replication *r, struct region_channel *c,
     case REGION_FRAME_SUBSCRIBE:
     case REGION_FRAME_CREDIT:
     case REGION_FRAME_QUESTION:
-        replication_sender_dispatch_peer_request(r, c, f);
+        replication_sender_dispatch(r, c, f);
         return true;
     case REGION_FRAME_POLL:
         global_quorum_on_vote_request_frame(r, c, &f->poll);

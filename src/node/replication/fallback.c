@@ -29,11 +29,10 @@ static struct fallback *find_or_open(struct replication *r, struct span region, 
     return b;
 }
 
-struct region_channel *region_fallback_pick_conn_to_untried_member(struct replication *r,
-                                                                   const struct region_info *region,
-                                                                   uint32_t *tried_mask,
-                                                                   int64_t deadline_ms,
-                                                                   bool *connecting)
+struct region_channel *region_fallback_pick_untried(struct replication *r,
+                                                    const struct region_info *region,
+                                                    uint32_t *tried_mask, int64_t deadline_ms,
+                                                    bool *connecting)
 {
     *connecting = false;
     for (size_t i = 0; i < region->n_urls; i++) {
@@ -110,7 +109,7 @@ static void close_at(struct replication *r, size_t at)
     mem_free(&r->n->alloc, b, sizeof(*b));
 }
 
-void region_ping_or_close_idle_fallback_connections(struct replication *r)
+void region_fallback_check_idle(struct replication *r)
 {
     int64_t now = region_now_ms(r);
     for (size_t i = r->fallbacks.n; i-- > 0;) {
@@ -122,7 +121,7 @@ void region_ping_or_close_idle_fallback_connections(struct replication *r)
                    !region_conn_has_partial_frame(c->line)) {
             region_conn_disconnect(c->line, "the member is silent");
         } else if (c->up && now - b->sent_ms >= HEARTBEAT_MS) {
-            region_channel_drop_if_protocol_outdated(r, c);
+            region_channel_drop_if_outdated(r, c);
             send_heartbeat(r, b);
         }
     }

@@ -189,7 +189,7 @@ bool region_has_published_services(const struct node *n, const struct region_inf
            p->complete_ms >= x->publishing_ms + REPUBLISH_MS;
 }
 
-int64_t region_ms_since_catalog_became_read_only(const struct node *n, struct span name)
+int64_t region_catalog_read_only_ms(const struct node *n, struct span name)
 {
     const struct replication *r = n->state.region;
     const struct remote_region *x = remote_region_find(r, name);
@@ -198,8 +198,8 @@ int64_t region_ms_since_catalog_became_read_only(const struct node *n, struct sp
     return x->writable_ms ? region_now_ms(r) - x->writable_ms : REGION_NEVER_MS;
 }
 
-const char *region_explain_why_rollout_reports_are_blocked(const struct node *n, struct span name,
-                                                           bool survives_drain)
+const char *region_explain_blocked_reports(const struct node *n, struct span name,
+                                           bool survives_drain)
 {
     const struct remote_region *x = remote_region_find(n->state.region, name);
     if (!x || (x->fault == REGION_FAULT_ONLY_DRAINED && survives_drain))

@@ -89,8 +89,7 @@ static void send_vectors(struct replication *r, struct region_channel *c)
 static void send_progress_of_others(struct replication *r, struct region_channel *c)
 {
     const struct region_table *t = region_active_table(r);
-    for (size_t i = 0;
-         regions_all_confirmed_min_cluster_version(r->n->machine.regions) && i < t->n_regions;
+    for (size_t i = 0; regions_all_confirmed_version(r->n->machine.regions) && i < t->n_regions;
          i++) {
         const struct remote_region *x =
             c->unreachable >> i & 1 ? remote_region_find(r, t->regions[i].name) : NULL;
@@ -119,7 +118,7 @@ static void send_gossip(struct replication *r, struct region_channel *c)
         r, c, &(struct region_frame){ REGION_FRAME_TABLE, .table = { buf_all(&r->scratch) } });
 }
 
-uint64_t region_count_requests_refused_while_partitioned(const struct replication *r)
+uint64_t region_count_partition_refusals(const struct replication *r)
 {
     const struct metrics *m = &r->n->metrics;
     return r->refused + m->region_writes_fenced + m->region_sessions_refused;
@@ -146,7 +145,7 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
         .state = r->state,
         .fault = c->member ? r->fault : fault_for_other_regions(r),
         .drills = region_partition_drill_is_active(r),
-        .refused = region_count_requests_refused_while_partitioned(r),
+        .refused = region_count_partition_refusals(r),
         .takes_homes = n->params.region_failover_seconds != 0,
     };
     if (!c->member && standby_mode_is_on(r)) {
@@ -290,7 +289,7 @@ void region_heartbeat_on_frame(struct replication *r, struct region_channel *c,
     c->origin = h->origin;
     c->fault = h->fault;
     c->recovering = h->state == REGION_REPORTED_RECOVERING;
-    standby_detect_rival_cluster_from_heartbeat(r, c, h);
+    standby_detect_rival(r, c, h);
     c->unreachable = unreachable_regions(t, h);
     c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
     c->current =
@@ -320,7 +319,7 @@ static void update_staleness(const struct replication *r, struct region_group_pr
     if (region_last_applied(r, p->group, last.origin) >= last.number)
         p->complete_ms = p->reported_ms;
     else if (region_last_applied(r, p->group, p->awaited.origin) >=
-             region_get_sequence_number_of_causal_dependency(s, p->group, p->awaited))
+             region_dependency_sequence(s, p->group, p->awaited))
         p->complete_ms = p->awaited_ms;
     else
         return;
@@ -396,14 +395,14 @@ static void evaluate_gossip(struct replication *r, struct region_channel *c)
         regions_gossip_validate(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &is_new);
     if (c->word_err != ERR_OK || !is_new)
         return;
-    standby_detect_if_this_cluster_was_replaced(r, c);
+    standby_detect_replacement(r, c);
     if (!replica_leader_id(r->n))
         return;
     struct region_command word = { .kind = REGION_DO_GOSSIP, .bytes = buf_all(&c->word) };
     /* Propose the gossip message to Raft without waiting for the result. A failed proposal is
      * retried anyway, because the message is evaluated again every second. */
     if (replica_is_leader(r->n) || !x || !x->channel.current || (!c->remote && c->recovering))
-        region_propose_command_with_seal_fingerprint(r, word, c->federation, NULL);
+        region_propose_with_fingerprint(r, word, c->federation, NULL);
 }
 
 void region_send_due_heartbeats(struct replication *r)
@@ -414,7 +413,7 @@ void region_send_due_heartbeats(struct replication *r)
         r->state = (uint8_t)own_state(r);
         r->heartbeat_ms =
             now + (r->state == REGION_REPORTED_JOINING || is_behind(r) ? TICK_MS : HEARTBEAT_MS);
-        region_relay_gossip_to_unreachable_regions(r);
+        region_relay_gossip(r);
     }
     if (vectors) {
         r->vectors_due = false;

@@ -73,14 +73,14 @@ static bool failover_is_recorded(const struct replication *r)
 /* On the leader, records in the store whether any region uses automatic failover. A home region
  * must know this, because it then needs a home lease. If it restarts during a network partition, it
  * cannot ask the other regions, and relies on the stored setting. */
-void home_lease_persist_auto_failover_setting(struct replication *r)
+void home_lease_save_auto_failover(struct replication *r)
 {
     const struct region_table *table = region_active_table(r);
     bool automatic = any_region_takes_homes(r);
     struct txn t = { .arena = &r->n->turn };
     struct buf empty;
     buf_open(&empty, &r->n->alloc);
-    if (!regions_all_confirmed_min_cluster_version(r->n->machine.regions) ||
+    if (!regions_all_confirmed_version(r->n->machine.regions) ||
         automatic == failover_is_recorded(r))
         return;
     for (size_t i = 0; !automatic && i < table->n_regions; i++)
@@ -126,7 +126,7 @@ static bool awaits_rollback_check(struct replication *r)
 
 static bool can_be_fenced(const struct replication *r)
 {
-    return regions_all_confirmed_min_cluster_version(r->n->machine.regions) &&
+    return regions_all_confirmed_version(r->n->machine.regions) &&
            region_active_table(r)->n_regions >= FENCED_REGIONS_MIN &&
            !regions_local_region_removal_reason(r->n->machine.regions);
 }
@@ -188,7 +188,7 @@ enum region_lease region_home_lease_state(const struct node *n)
                : REGION_LEASE_HELD;
 }
 
-bool home_region_needs_lease_to_accept_writes(const struct replication *r)
+bool home_region_needs_lease(const struct replication *r)
 {
     return can_be_fenced(r) && (any_region_takes_homes(r) || failover_is_recorded(r));
 }
@@ -199,7 +199,7 @@ bool home_lease_lacks_majority_of_regions(const struct replication *r)
     size_t in_contact = 1;
     for (size_t i = 0; i < t->n_regions; i++)
         in_contact += remote_region_is_alive(r, remote_region_find(r, t->regions[i].name));
-    return in_contact <= t->n_regions / 2 && home_region_needs_lease_to_accept_writes(r);
+    return in_contact <= t->n_regions / 2 && home_region_needs_lease(r);
 }
 
 void home_lease_update_state_and_wake_writes(struct replication *r)

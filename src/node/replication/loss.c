@@ -79,7 +79,7 @@ void data_loss_detect_and_queue_alarms(struct replication *r)
 {
     bool forked =
         r->term && regions_get_reason_for_new_writer_id(r->n->machine.regions) == REGION_END_FORKED;
-    if (forked && !r->alarms.forked && !standby_needs_new_writer_id_to_become_active(r))
+    if (forked && !r->alarms.forked && !standby_needs_new_writer_id(r))
         data_loss_enqueue_alarm(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     r->alarms.forked = forked;
     for (size_t i = 0; i < r->remotes.n; i++) {
@@ -94,14 +94,14 @@ void data_loss_detect_and_queue_alarms(struct replication *r)
     }
 }
 
-bool region_raise_alarm_if_gossip_resurrects_data(struct replication *r, struct span gossip)
+bool region_alarm_on_resurrection(struct replication *r, struct span gossip)
 {
     const struct region_table *own = region_active_table(r);
     uint64_t origin = regions_local_writer_id(r->n->machine.regions);
     struct region_table t, next;
     if (!own || !regions_gossip_decode_tables(gossip, &r->n->turn, &t, &next) ||
         t.epoch <= own->epoch || region_find_index_by_writer_id(&t, origin) >= 0 ||
-        !region_new_table_would_resurrect_deleted_data(r->sync, gossip) ||
+        !region_table_would_resurrect(r->sync, gossip) ||
         kv_get(r->n->machine.kv, key_of(r, LOSS_FORGOTTEN, region_own_name(r)), 0))
         return false;
     data_loss_enqueue_alarm(r, LOSS_FORGOTTEN, region_own_name(r), 0);
@@ -122,8 +122,8 @@ static void put_alarm(struct node *n, struct txn *t, struct span key, enum data_
     txn_put(t, key, &value);
 }
 
-void region_raise_alarm_for_ended_flag_override(struct node *n, struct txn *t, struct span flag_key,
-                                                bool flag_deleted)
+void region_alarm_ended_override(struct node *n, struct txn *t, struct span flag_key,
+                                 bool flag_deleted)
 {
     struct span flag = span_from(flag_key, keys_prefix(KEYS_FLAG).len);
     const char *text = arena_format(
@@ -175,7 +175,7 @@ static bool raise_stored(void *context, struct span key, const struct kv_version
     if (span_u8(&text, &loss) && loss < LOSSES && span_whole(&text, &wall_ms) &&
         span_sized(&text, REGION_NAME_MAX, &region)) {
         region_alarms_raise(context, alarm_of[loss], region, "%.*s", SPAN_ARG(text));
-        region_alarms_mark_as_needing_manual_clear(context, alarm_of[loss], region, key, wall_ms);
+        region_alarms_set_manual_clear(context, alarm_of[loss], region, key, wall_ms);
     }
     return true;
 }

@@ -117,7 +117,7 @@ void replication_outbox_append(struct outbox *o, const struct region_applied_rec
     spool_append(s->chains, record->number, span_of(chain, sizeof(chain)), wall_ms);
 }
 
-void replication_outbox_drop_unapplied_records(struct outbox *o, const struct region_state *state)
+void replication_outbox_drop_unapplied(struct outbox *o, const struct region_state *state)
 {
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
@@ -211,7 +211,7 @@ bool replication_outbox_get_chain_hash(struct outbox *o, const struct region_sta
         return true;
     if (record.number ==
         version_vector_get(region_applied_version_vector(state, group), record.origin)) {
-        *chain = region_get_chain_hash_of_applied_records(state, group, record.origin);
+        *chain = region_applied_chain_hash(state, group, record.origin);
         return true;
     }
     if (!s)

@@ -37,7 +37,7 @@ void replication_outbox_append(struct outbox *o, const struct region_applied_rec
                                int64_t wall_ms);
 /* Drops the records that are newer than the version vectors of `state`. Drops all records if
  * `state` is NULL. */
-void replication_outbox_drop_unapplied_records(struct outbox *o, const struct region_state *state);
+void replication_outbox_drop_unapplied(struct outbox *o, const struct region_state *state);
 void replication_outbox_sync_to_disk(struct outbox *o);
 
 struct outbox_limits {

@@ -47,20 +47,20 @@ global_quorum_request_open(struct node *n, uint32_t group,
     struct replication *r = n->state.region;
     struct region_voters voters = { r, connection_id, send_vote_request, &r->last_id };
     struct global_quorum_request *q = mem_alloc(&n->alloc, sizeof(*q));
-    *q = (struct global_quorum_request){ region_global_quorum_request_open(r->sync, &voters, group,
-                                                                           requirement, request_id,
-                                                                           region_now_ms(r)),
+    *q = (struct global_quorum_request){ region_quorum_request_open(r->sync, &voters, group,
+                                                                    requirement, request_id,
+                                                                    region_now_ms(r)),
                                          callback, context };
     VEC_PUSH(&r->quorums, &n->alloc, q);
     region_schedule_replication_timer(r, 0);
     return q;
 }
 
-void global_quorum_request_mark_executed_locally(struct node *n, struct global_quorum_request *q)
+void global_quorum_mark_executed(struct node *n, struct global_quorum_request *q)
 {
     CHECK(q->next); /* The request is still open. */
-    region_global_quorum_on_request_executed(q->quorum, !transfer_is_loading_snapshot(n),
-                                             region_now_ms(n->state.region));
+    region_quorum_on_executed(q->quorum, !transfer_is_loading_snapshot(n),
+                              region_now_ms(n->state.region));
     region_schedule_replication_timer(n->state.region, 0);
 }
 
@@ -83,17 +83,16 @@ void global_quorum_on_vote_frame(struct replication *r, const struct remote_regi
                                  const struct region_frame_vote *v)
 {
     for (size_t i = 0; !transfer_is_loading_snapshot(r->n) && i < r->quorums.n; i++)
-        region_global_quorum_on_vote(r->quorums.items[i]->quorum, remote->name, v->id, v->heads);
+        region_quorum_on_vote(r->quorums.items[i]->quorum, remote->name, v->id, v->heads);
 }
 
 static void step_request(struct replication *r, struct global_quorum_request *q)
 {
-    enum global_quorum_step next =
-        region_global_quorum_advance_request(q->quorum, region_now_ms(r));
+    enum global_quorum_step next = region_quorum_advance_request(q->quorum, region_now_ms(r));
     bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
     r->n->metrics.region_quorums_failed += failed;
     r->n->metrics.region_quorums_early +=
-        next == REGION_QUORUM_RUN && region_global_quorum_request_skipped_catch_up(q->quorum);
+        next == REGION_QUORUM_RUN && region_quorum_skipped_catch_up(q->quorum);
     r->refused += failed;
     if (next == REGION_QUORUM_LINGER)
         region_schedule_replication_timer(r, LINGER_MS);
@@ -141,8 +140,8 @@ static bool try_finish_vote_request(struct replication *r, const struct poll *p)
         return true;
     struct region_vote_request request = { p->id, p->epoch, p->group, buf_all(&p->heads) };
     buf_reset(&r->scratch);
-    if (!region_channel_is_trusted(r, c) || !region_global_quorum_answer_vote_request(
-                                                r->sync, span_text(c->name), &request, &r->scratch))
+    if (!region_channel_is_trusted(r, c) ||
+        !region_quorum_answer_vote(r->sync, span_text(c->name), &request, &r->scratch))
         return false;
     region_channel_send_frame(
         r, c, &(struct region_frame){ REGION_FRAME_VOTE, .vote = { p->id, buf_all(&r->scratch) } });
@@ -163,7 +162,7 @@ static void quorum_free(struct replication *r, size_t at)
 {
     struct global_quorum_request *q = r->quorums.items[at];
     r->quorums.items[at] = r->quorums.items[--r->quorums.n];
-    region_global_quorum_request_close(q->quorum);
+    region_quorum_request_close(q->quorum);
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 

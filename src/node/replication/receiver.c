@@ -146,8 +146,8 @@ static void add_receiver(struct replication *r, uint32_t group, uint64_t origin,
                                          .last = last,
                                          .logged = applied,
                                          .received = applied,
-                                         .chain = region_get_chain_hash_of_applied_records(
-                                             m->region, group, origin) };
+                                         .chain =
+                                             region_applied_chain_hash(m->region, group, origin) };
     buf_open(&in->queue, &r->n->alloc);
     VEC_PUSH(&r->intakes.all, &r->n->alloc, in);
 }
@@ -293,7 +293,7 @@ static bool pause_for(struct replication_receiver *in, enum alarm_kind trouble, 
 static bool has_space(const struct replication *r)
 {
     const struct intakes *all = &r->intakes;
-    if (!replica_refuses_writes_for_lack_of_space(r->n))
+    if (!replica_is_out_of_space(r->n))
         return true;
     bool edits_fit =
         (int64_t)all->reserve_used_bytes < space_reserve_limit_for_write_priority(RESERVE_LOGIN) &&
@@ -318,7 +318,7 @@ static bool may_propose(struct replication *r, struct replication_receiver *in, 
         .proposed = r->intakes.proposer.waiter.waiting ? last_logged : NULL,
         .context = r,
     };
-    switch (region_decide_if_received_record_must_wait(r->n->machine.region, &a)) {
+    switch (region_record_must_wait(r->n->machine.region, &a)) {
     case REGION_PROPOSE:
         return has_space(r) || pause_for(in, TROUBLE_NO_SPACE, 0);
     case REGION_WAIT_RELEASE:
@@ -348,8 +348,7 @@ static enum reserve_class class_of_op(struct replication *r, const struct region
 {
     switch (op->kind) {
     case REGION_OP_PUT:
-        return space_reserve_get_priority_of_replicated_put(r->n->machine.kv, op->put.key,
-                                                            op->put.value, &r->arena);
+        return space_reserve_put_priority(r->n->machine.kv, op->put.key, op->put.value, &r->arena);
     case REGION_OP_DELETE:
         return deleting_key_might_revoke_access(op->put.key) ? RESERVE_EMERGENCY : RESERVE_NONE;
     case REGION_OP_USER:
@@ -407,7 +406,7 @@ static bool propose_next(struct replication *r, struct replication_receiver *in)
     int64_t delay_ms = loop_wall_ms(r->n->loop) - region_hlc_ms(rec.hlc);
     histogram_add(&r->n->metrics.region_delay_seconds, delay_ms > 0 ? delay_ms * 1000 : 0);
     r->intakes.logged_bytes += c.bytes.len;
-    if (replica_refuses_writes_for_lack_of_space(r->n))
+    if (replica_is_out_of_space(r->n))
         r->intakes.reserve_used_bytes += c.bytes.len + RECORD_OVERHEAD_BYTES;
     CHECK(in->logged < in->received);
     in->head = in->queue.len - rest.len;
@@ -455,7 +454,7 @@ static bool propose_queued(struct replication *r, struct replication_receiver *i
 void replication_receivers_propose_records(struct replication *r)
 {
     struct intakes *all = &r->intakes;
-    bool full = replica_refuses_writes_for_lack_of_space(r->n);
+    bool full = replica_is_out_of_space(r->n);
     if (!full)
         all->reserve_used_bytes = 0;
     for (size_t i = 0; full && i < all->all.n; i++)
@@ -502,7 +501,7 @@ size_t replication_receivers_queued_bytes(const struct replication *r)
     return bytes;
 }
 
-int64_t replication_get_newest_future_dated_record_ms(struct replication *r)
+int64_t replication_newest_future_ms(struct replication *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {

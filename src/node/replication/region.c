@@ -26,26 +26,24 @@ uint64_t region_federation_id(const struct replication *r)
 enum err region_propose_command(struct replication *r, const struct region_command *c,
                                 struct waiter *waiter)
 {
-    if (c->kind == REGION_DO_GOSSIP && region_raise_alarm_if_gossip_resurrects_data(r, c->bytes))
+    if (c->kind == REGION_DO_GOSSIP && region_alarm_on_resurrection(r, c->bytes))
         return ERR_REGION_PENDING;
     return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, waiter,
                            0);
 }
 
-enum err region_propose_command_with_seal_fingerprint(struct replication *r,
-                                                      struct region_command c,
-                                                      uint64_t federation_id, struct waiter *waiter)
+enum err region_propose_with_fingerprint(struct replication *r, struct region_command c,
+                                         uint64_t federation_id, struct waiter *waiter)
 {
     /* A cluster on standby must propose nothing.
      *
      * A cluster that is not on standby yet may have learned from a peer that another cluster has
      * replaced it. It may then propose anything except gossip. Applying gossip could make it take
      * the region back from the cluster that replaced it. */
-    if (standby_mode_is_on(r) ||
-        (c.kind == REGION_DO_GOSSIP && standby_peer_reports_this_cluster_replaced(r)))
+    if (standby_mode_is_on(r) || (c.kind == REGION_DO_GOSSIP && standby_peer_reports_replaced(r)))
         return ERR_REGION_STANDBY;
     if (c.kind == REGION_DO_GOSSIP)
-        c.number = region_sync_find_possibly_diverged_groups(r->sync, c.bytes);
+        c.number = region_sync_find_diverged(r->sync, c.bytes);
     c.cluster = r->n->header.cluster_id;
     c.proof = secrets_seal_key_fingerprint(r->n, federation_id);
     /* Regions that have a seal key must refuse a joining cluster that has none. For such a cluster,
@@ -163,8 +161,7 @@ static void follow_leadership(struct replication *r)
     if (!leads || r->term || r->sync_proposer.waiter.waiting)
         return;
     struct region_command clock = { .kind = REGION_DO_CLOCK };
-    if (region_propose_command_with_seal_fingerprint(r, clock, region_federation_id(r), NULL) !=
-        ERR_OK)
+    if (region_propose_with_fingerprint(r, clock, region_federation_id(r), NULL) != ERR_OK)
         return;
     r->term = n->header.term;
     data_loss_detect_and_queue_alarms(r);
@@ -184,10 +181,10 @@ static void tick(struct replication *r)
     data_loss_detect_and_queue_alarms(r);
     region_ping_close_idle_conns(r);
     standby_persist_state_and_try_takeover(r);
-    forwarded_requests_send_pending_and_fail_expired(r);
+    forwarded_requests_flush(r);
     clock_skew_check_against_peer_majority(r);
     home_lease_update_state_and_wake_writes(r);
-    replicated_auth_recheck_permissions_if_stale(r);
+    replicated_auth_recheck(r);
     region_update_health_of_all_regions(r);
     replication_receivers_tick(r);
     if (region_now_ms(r) >= r->second_ms) {
@@ -200,7 +197,7 @@ static void on_timer(void *context)
 {
     struct replication *r = context;
     if (transfer_is_loading_snapshot(r->n)) {
-        forwarded_requests_send_pending_and_fail_expired(r);
+        forwarded_requests_flush(r);
         region_schedule_replication_timer(r, TICK_MS);
         return;
     }
@@ -216,7 +213,7 @@ static void on_timer(void *context)
     region_send_due_heartbeats(r);
     global_quorum_advance_pending_requests(r);
     if (r->local_requests)
-        forwarded_requests_send_pending_and_fail_expired(r);
+        forwarded_requests_flush(r);
     region_advance_running_admin_tasks(r);
     unreplicated_writes_run_queries_step(r);
     if (r->advanced && r->hooks && r->hooks->advanced)
@@ -267,7 +264,7 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
         return ERR_OK;
     if (q->type == REQUEST_COMPACT)
         return admit_compaction(n, q->compact.revision);
-    enum err e = machine_check_request_is_allowed_in_local_region(&n->machine, q, &v);
+    enum err e = machine_check_region_allows(&n->machine, q, &v);
     if (e == ERR_OK && !v.group)
         return ERR_OK;
     if (standby_mode_is_on(n->state.region))
@@ -301,7 +298,7 @@ static void follow_users(struct replication *r)
     for (size_t i = 0; i < count; i++)
         subsystems_on_auth_command_applied(
             r->n, &(struct reply){ .type = REQUEST_USER_PASSWORD, .login.user = users[i] });
-    struct span deleted = region_get_user_just_deleted_by_anti_entropy(r->n->machine.region);
+    struct span deleted = region_just_deleted_user(r->n->machine.region);
     if (deleted.len)
         subsystems_on_auth_command_applied(
             r->n, &(struct reply){ .type = REQUEST_USER_DELETE, .login.user = deleted });
@@ -316,7 +313,7 @@ static void follow_state(struct replication *r)
     if (r->jumps == region_count_replication_position_jumps(m->region) &&
         r->version == regions_get_gossip_sequence_number(m->regions))
         return;
-    replication_outbox_drop_unapplied_records(&r->outbox, m->region);
+    replication_outbox_drop_unapplied(&r->outbox, m->region);
     r->jumps = region_count_replication_position_jumps(m->region);
     r->version = regions_get_gossip_sequence_number(m->regions);
     r->intakes.stale = true;
@@ -330,7 +327,7 @@ static void on_applied(struct node *n, const struct reply *reply)
     struct replication *r = n->state.region;
     size_t count;
     const struct region_applied_record *records =
-        region_get_records_applied_by_last_command(n->machine.region, &count);
+        region_last_applied_records(n->machine.region, &count);
     if (reply->type == REQUEST_REGION) {
         follow_state(r);
         follow_users(r);
@@ -439,7 +436,7 @@ static void disconnect_all(struct replication *r)
 static void dropped(struct node *n)
 {
     disconnect_all(n->state.region);
-    replication_outbox_drop_unapplied_records(&n->state.region->outbox, NULL);
+    replication_outbox_drop_unapplied(&n->state.region->outbox, NULL);
 }
 
 static void end(struct node *n)
@@ -477,7 +474,7 @@ static void close_subsystem(struct node *n)
  * member still reports itself as ready, so that an operator can reach it to run `region rejoin`. */
 static void write_health(struct node *n, struct buf *out)
 {
-    const char *why = region_why_shared_crypto_keys_are_unusable(n);
+    const char *why = region_explain_unusable_keys(n);
     if (why)
         buf_format(out, "region: %s\n", why);
 }

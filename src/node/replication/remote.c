@@ -77,13 +77,13 @@ uint64_t remote_region_count_unacked_records(const struct replication *r, struct
     return count_unacked(r, name, false, NULL);
 }
 
-uint64_t remote_region_count_records_blocking_drain(const struct replication *r, struct span name,
-                                                    struct region_record_id drained_at)
+uint64_t remote_region_drain_backlog(const struct replication *r, struct span name,
+                                     struct region_record_id drained_at)
 {
     return count_unacked(r, name, false, &drained_at);
 }
 
-uint64_t remote_region_count_records_with_overdue_ack(const struct replication *r, struct span name)
+uint64_t remote_region_count_overdue(const struct replication *r, struct span name)
 {
     return count_unacked(r, name, true, NULL);
 }
@@ -219,7 +219,7 @@ static void check_connection(struct replication *r, struct region_channel *c)
     const struct region_info *info = c->remote && !c->member ? info_of(r, c->remote->name) : NULL;
     bool listed = !info;
     int64_t patience_ms = c->origin && c->last_seen_ms > c->fresh_ms ? STALE_MS : REGION_AWAY_MS;
-    region_channel_drop_if_protocol_outdated(r, c);
+    region_channel_drop_if_outdated(r, c);
     for (size_t i = 0; info && i < info->n_urls; i++)
         listed |= span_is(info->urls[i], c->remote->url);
     if (!listed)
@@ -234,7 +234,7 @@ static void check_connection(struct replication *r, struct region_channel *c)
 
 void remote_regions_tick(struct replication *r)
 {
-    region_ping_or_close_idle_fallback_connections(r);
+    region_fallback_check_idle(r);
     dial_regions_of(r, region_active_table(r));
     dial_regions_of(r, regions_proposed_table(r->n->machine.regions));
     dial_leader(r, region_federation_id(r) ? replica_leader_id(r->n) : 0);

@@ -36,11 +36,11 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
  *
  * Returns 0 once the region has accepted writes for long enough to publish its services. Returns
  * REGION_NEVER_MS if this member has never seen the region accept them. */
-int64_t region_ms_since_catalog_became_read_only(const struct node *n, struct span name);
+int64_t region_catalog_read_only_ms(const struct node *n, struct span name);
 /* Returns the reason why another region may be unable to write its rollout reports, or NULL. Set
  * `survives_drain` if that region is known to keep writing reports while it is drained. */
-const char *region_explain_why_rollout_reports_are_blocked(const struct node *n, struct span name,
-                                                           bool survives_drain);
+const char *region_explain_blocked_reports(const struct node *n, struct span name,
+                                           bool survives_drain);
 /* True if this member has received the services that `region` published under its current writer
  * id. This is inferred from time: publishing is assumed to take at most REPUBLISH_MS, so this
  * member must have applied the region's writes up to that long after publishing could start. */
@@ -52,8 +52,8 @@ int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if u
 /* Adds to `t` a put that raises the "lost" alarm, to report that this region's override of the flag
  * `flag_key` has ended. `flag_deleted` is true if the home region deleted the flag, and false if it
  * switched the flag on again. */
-void region_raise_alarm_for_ended_flag_override(struct node *n, struct txn *t, struct span flag_key,
-                                                bool flag_deleted);
+void region_alarm_ended_override(struct node *n, struct txn *t, struct span flag_key,
+                                 bool flag_deleted);
 /* True if --region-trust-strict is set and this region's copy of the users and roles cannot be
  * trusted. That is the case if the copy is older than --region-trust, or this region has been
  * removed. */
@@ -63,7 +63,7 @@ bool region_auth_data_is_too_stale_to_trust(const struct node *n);
 bool region_is_on_standby(const struct node *n);
 /* Returns why this cluster must not encrypt or sign with shared keys, or NULL if it is allowed to.
  * A cluster that is on standby or was removed may have keys that no active region has. */
-const char *region_why_shared_crypto_keys_are_unusable(const struct node *n);
+const char *region_explain_unusable_keys(const struct node *n);
 
 /* True if a server has recently answered at this peer address. The first call starts connecting.
  * Call it every tick to keep the connection attempts going. */
@@ -107,7 +107,8 @@ struct global_quorum_request *
 global_quorum_request_open(struct node *n, uint32_t group,
                            struct global_quorum_requirement requirement, const uint8_t *request_id,
                            global_quorum_callback *callback, void *context);
-void global_quorum_request_mark_executed_locally(struct node *n, struct global_quorum_request *q);
+/* Notes that the request has run in this region. */
+void global_quorum_mark_executed(struct node *n, struct global_quorum_request *q);
 void global_quorum_request_close(struct node *n, struct global_quorum_request *q);
 /* Call this in the home region of `key`. True if this region has not yet caught up after a
  * failover, and so may lack GLOBAL_QUORUM writes that the previous home region made. */
@@ -204,21 +205,20 @@ struct region_admin_task_run;
  * call. Fails with ERR_NO_LEADER on a follower, unless the task creates a federation. A task that
  * moves a prefix's home must run in the current home region, or in the new one if the move is
  * forced. */
-struct region_admin_task_run *region_admin_task_start(struct node *n,
-                                                      const struct region_admin_task *task,
-                                                      region_task_callback *done, void *context);
+struct region_admin_task_run *region_task_start(struct node *n,
+                                                const struct region_admin_task *task,
+                                                region_task_callback *done, void *context);
 /* Cancels the task's callback, which will then not be called. */
-void region_admin_task_detach_done_callback(struct node *n, struct region_admin_task_run *r);
+void region_task_detach_done_callback(struct node *n, struct region_admin_task_run *r);
 /* Stops the task before its next step. The `done` callback still runs, after the task's last
  * proposal has been applied. The result that the callback gets does not show whether the task took
  * effect. */
-void region_admin_task_stop_before_next_step(struct node *n, struct region_admin_task_run *r);
+void region_task_stop_before_next_step(struct node *n, struct region_admin_task_run *r);
 /* Checks whether the task would be refused, without running it. Uses only checks that any member
  * can make. `is_local` is true if this region would run the task. *detail receives an explanation
  * for the operator, or NULL. */
-enum err region_admin_task_validate(struct node *n, const struct region_admin_task *task,
-                                    bool is_local, struct arena *arena,
-                                    const char **detail) MUST_CHECK;
+enum err region_task_validate(struct node *n, const struct region_admin_task *task, bool is_local,
+                              struct arena *arena, const char **detail) MUST_CHECK;
 
 /* ---- status: available on any member, but only the leader knows why replication is paused ---- */
 

@@ -369,10 +369,8 @@ enum err region_propose_command(struct replication *r, const struct region_comma
                                 struct waiter *waiter);
 /* Proposes a region command with this cluster's id and a fingerprint of its seal key added. On
  * standby it returns ERR_REGION_STANDBY. */
-enum err region_propose_command_with_seal_fingerprint(struct replication *r,
-                                                      struct region_command c,
-                                                      uint64_t federation_id,
-                                                      struct waiter *waiter);
+enum err region_propose_with_fingerprint(struct replication *r, struct region_command c,
+                                         uint64_t federation_id, struct waiter *waiter);
 
 /* ---- channel.c: the handshake and frame dispatch ---- */
 
@@ -386,8 +384,7 @@ struct region_channel *region_channel_find_by_id(const struct replication *r, ui
 void region_channel_send_frame(struct replication *r, struct region_channel *c,
                                const struct region_frame *f);
 /* Disconnects if the protocol version has to be negotiated again after an upgrade. */
-void region_channel_drop_if_protocol_outdated(const struct replication *r,
-                                              struct region_channel *c);
+void region_channel_drop_if_outdated(const struct replication *r, struct region_channel *c);
 /* True if the peer is a member of this cluster, or of a region in the region table. A peer of
  * another region is not trusted while this cluster is on standby. Nor is it trusted if it uses a
  * writer ID that its region has given up, for example after a restore. */
@@ -428,11 +425,10 @@ enum { RESERVED_KEYS_GROUP = 1 }; /* the replication group of "confman/" */
  * were written after `drained_at`. Those records only publish this region's service catalog. The
  * catalog may never stop changing, so a drain that waited for them to be confirmed might never
  * finish. */
-uint64_t remote_region_count_records_blocking_drain(const struct replication *r, struct span name,
-                                                    struct region_record_id drained_at);
+uint64_t remote_region_drain_backlog(const struct replication *r, struct span name,
+                                     struct region_record_id drained_at);
 /* Like remote_region_count_unacked_records, but counts only records written at least 10 s ago. */
-uint64_t remote_region_count_records_with_overdue_ack(const struct replication *r,
-                                                      struct span name);
+uint64_t remote_region_count_overdue(const struct replication *r, struct span name);
 
 /* ---- heartbeat.c: sending and receiving heartbeats, vectors and tables ---- */
 
@@ -449,18 +445,17 @@ region_get_local_member_staleness_ms(struct node *n); /* how old this member's s
 bool region_partition_drill_is_active(const struct replication *r);
 /* Returns the number of requests that this member has refused because it had no contact with other
  * regions. */
-uint64_t region_count_requests_refused_while_partitioned(const struct replication *r);
+uint64_t region_count_partition_refusals(const struct replication *r);
 
 /* ---- table_relay.c: changing the region table while a link is down ---- */
 
 /* Sends the region table gossip to unreachable regions by way of a third region. Call it with each
  * round of heartbeats. */
-void region_relay_gossip_to_unreachable_regions(struct replication *r);
+void region_relay_gossip(struct replication *r);
 void region_on_relayed_gossip_frame(struct replication *r, const struct region_channel *c,
                                     const struct region_frame_table_relay *f);
 /* True if the region is reachable, directly or through a third region. `remote` may be NULL. */
-bool region_is_reachable_directly_or_by_relay(const struct replication *r,
-                                              const struct remote_region *remote);
+bool region_has_route(const struct replication *r, const struct remote_region *remote);
 /* True if the region `remote` is reachable, directly or through a third region. If the region table
  * change `c` concerns a prefix, the third region must be able to relay that prefix's records. */
 bool region_is_reachable_for_table_change(const struct replication *r,
@@ -472,12 +467,11 @@ bool region_is_reachable_for_table_change(const struct replication *r,
 void home_lease_update_state_and_wake_writes(struct replication *r);
 /* Stores in the replicated state whether any region uses automatic failover. The leader calls this
  * every second. */
-void home_lease_persist_auto_failover_setting(struct replication *r);
+void home_lease_save_auto_failover(struct replication *r);
 /* True if this region needs a lease to accept writes as a home region, but lacks contact with the
  * majority of regions that the lease requires. */
 bool home_lease_lacks_majority_of_regions(const struct replication *r);
-bool home_region_needs_lease_to_accept_writes(
-    const struct replication *r); /* true if failover is automatic */
+bool home_region_needs_lease(const struct replication *r); /* true if failover is automatic */
 void home_lease_send_request_to_region(struct replication *r, struct region_channel *c);
 void home_lease_grant_if_request_is_valid(struct replication *r, struct region_channel *c,
                                           const struct region_frame_lease *f);
@@ -486,7 +480,7 @@ void home_lease_record_grant_from_region(struct replication *r, const struct reg
 
 /* ---- trust.c: the age of this region's users and roles ---- */
 
-void replicated_auth_recheck_permissions_if_stale(struct replication *r);
+void replicated_auth_recheck(struct replication *r);
 /* Stores the time up to which this region's users and roles are known to be current. The leader
  * calls it every second. */
 void replicated_users_persist_last_sync_time(struct replication *r);
@@ -495,8 +489,8 @@ bool replicated_users_are_too_stale(struct replication *r);
 
 /* ---- sender.c: sending replication streams and answering anti-entropy requests ---- */
 
-void replication_sender_dispatch_peer_request(struct replication *r, struct region_channel *c,
-                                              const struct region_frame *f);
+void replication_sender_dispatch(struct replication *r, struct region_channel *c,
+                                 const struct region_frame *f);
 void replication_sender_send_due_batches(struct replication *r, struct region_channel *c);
 void replication_sender_close(struct replication *r, struct region_channel *c);
 
@@ -515,7 +509,7 @@ void replication_receivers_raise_alarms(struct replication *r);
 size_t replication_receivers_queued_bytes(const struct replication *r);
 /* Received records are held back if their timestamp is too far ahead of our clock. Returns the
  * newest such timestamp, or 0 if no record is held back. */
-int64_t replication_get_newest_future_dated_record_ms(struct replication *r);
+int64_t replication_newest_future_ms(struct replication *r);
 
 /* ---- clock_skew.c: refusing writes while the leader's clock is wrong ---- */
 
@@ -537,23 +531,23 @@ enum region_fault standby_get_reason(const struct replication *r);
  * received on `c` lists a writer id for our region that is not ours. However, this member may
  * simply be lagging behind its leader, so the cluster goes on standby only after that is ruled out.
  * Call this before proposing the received table. */
-void standby_detect_if_this_cluster_was_replaced(struct replication *r,
-                                                 const struct region_channel *c);
+void standby_detect_replacement(struct replication *r, const struct region_channel *c);
 /* True if a peer's region table lists a writer ID for our region that is not ours. This suggests
  * that another cluster has replaced this one. */
-bool standby_peer_reports_this_cluster_replaced(const struct replication *r);
-/* Like standby_peer_reports_this_cluster_replaced, but also considers gossip that has been received
+bool standby_peer_reports_replaced(const struct replication *r);
+/* Like standby_peer_reports_replaced, but also considers gossip that has been received
  * and not processed yet. */
 bool standby_cluster_may_have_been_replaced(struct replication *r);
 /* True if this cluster still needs a new writer ID to take its region back from the cluster that
  * replaced it. Always false if this cluster has lost some of its own replication records. */
-bool standby_needs_new_writer_id_to_become_active(struct replication *r);
-void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct region_channel *c,
-                                                 const struct region_frame_heartbeat *h);
+bool standby_needs_new_writer_id(struct replication *r);
+/* Detects from a heartbeat that another cluster acts as this region. */
+void standby_detect_rival(struct replication *r, struct region_channel *c,
+                          const struct region_frame_heartbeat *h);
 void standby_persist_state_and_try_takeover(struct replication *r);
 /* Returns a region that has not consented to our standby takeover, or an empty name. A region
  * consents by reporting that no other cluster acts as our region. */
-struct span standby_find_region_that_blocks_takeover(struct replication *r);
+struct span standby_find_blocking_region(struct replication *r);
 /* True if our standby takeover is waiting for the consent of `region_name`. A region consents by
  * reporting that no other cluster acts as our region, and objects by reporting such a cluster.
  * - If no region objects, we wait for every region that has not consented yet.
@@ -567,20 +561,20 @@ void standby_raise_alarms(struct replication *r);
 /* Returns a connection to a member of `region` that can take a request, and keeps it open until
  * `deadline_ms`. `tried_mask` is a bit mask of the addresses to skip; the chosen one is added. If
  * the result is NULL, `connecting` says whether a connection is still being opened. */
-struct region_channel *region_fallback_pick_conn_to_untried_member(struct replication *r,
-                                                                   const struct region_info *region,
-                                                                   uint32_t *tried_mask,
-                                                                   int64_t deadline_ms,
-                                                                   bool *connecting);
+struct region_channel *region_fallback_pick_untried(struct replication *r,
+                                                    const struct region_info *region,
+                                                    uint32_t *tried_mask, int64_t deadline_ms,
+                                                    bool *connecting);
 void region_fallback_conn_receive_frame(struct replication *r, struct region_channel *c,
                                         const struct region_frame *f);
 void region_fallback_conn_mark_disconnected(struct replication *r, struct region_channel *c);
-void region_ping_or_close_idle_fallback_connections(struct replication *r);
+/* Pings or closes the fallback connections that are idle. */
+void region_fallback_check_idle(struct replication *r);
 void region_close_fallback_connections(struct replication *r);
 
 /* ---- request.c, task.c, exposure.c ---- */
 
-void forwarded_requests_send_pending_and_fail_expired(struct replication *r);
+void forwarded_requests_flush(struct replication *r);
 void forwarded_requests_on_disconnect(struct replication *r, const struct region_channel *c);
 void forwarded_requests_close(struct replication *r);
 void region_on_forwarded_request(struct replication *r, struct region_channel *c,
@@ -596,8 +590,8 @@ struct remote_region *region_find_nearest_relay_region(const struct replication 
 void region_on_forwarded_response(struct replication *r, uint64_t channel,
                                   const struct region_frame_answer *a);
 /* On the leader, proposes to mark the region table as upgraded
- * (regions_all_confirmed_min_cluster_version) once all regions have cluster version 12. */
-void region_propose_table_version_upgrade_if_ready(struct replication *r);
+ * (regions_all_confirmed_version) once all regions have cluster version 12. */
+void region_propose_table_upgrade(struct replication *r);
 void region_advance_running_admin_tasks(struct replication *r);
 void region_admin_tasks_close(struct replication *r);
 void unreplicated_writes_run_queries_step(struct replication *r);
@@ -634,8 +628,8 @@ enum err region_propose_home_region_change(struct replication *r, const struct r
 /* ---- task_check.c: each `detail` buffer holds DETAIL_BYTES ---- */
 
 /* Explains why a prefix cannot be shared, if there is more to say than the error's text. */
-void region_explain_why_prefix_cannot_be_shared(struct replication *r, struct span prefix,
-                                                enum err e, char *detail);
+void region_explain_unshareable(struct replication *r, struct span prefix, enum err e,
+                                char *detail);
 /* True if region `name` has the only complete copy of a shared prefix. An explanation is then
  * written to `detail`. */
 bool region_holds_only_copy_of_shared_prefix(struct replication *r, struct span name, char *detail);
@@ -651,8 +645,8 @@ void region_format_unreachable_error(struct replication *r, const char *message_
 /* True if the change `c` both adds regions to a prefix's list and removes others. That is unsafe,
  * because the removed regions would delete their copies before the added ones have the data. The
  * explanation is written to `detail`. */
-bool region_change_both_adds_and_removes_regions(struct replication *r,
-                                                 const struct region_change *c, char *detail);
+bool region_change_adds_and_removes(struct replication *r, const struct region_change *c,
+                                    char *detail);
 /* True if the prefix rule change `c` needs --force, and then writes the explanation to `detail`.
  * That is the case if a region was forcibly removed but is still listed for the prefix, and `c`
  * would drop it from that list. */
@@ -668,7 +662,7 @@ void data_loss_detect_and_queue_alarms(struct replication *r);
 /* Queues a data loss alarm if adopting the newer region table in `gossip` would bring back data
  * that this region has deleted. Returns true if the table must not be adopted yet, because the
  * alarm has to be stored first. */
-bool region_raise_alarm_if_gossip_resurrects_data(struct replication *r, struct span gossip);
+bool region_alarm_on_resurrection(struct replication *r, struct span gossip);
 /* Proposes to store the data loss alarms that data_loss_enqueue_alarm has queued. Returns false
  * while an alarm about this region is not stored yet. Recovery must then wait, because it would
  * erase the evidence of the loss. */
@@ -687,9 +681,8 @@ __attribute__((format(printf, 4, 5))) void region_alarms_raise(struct replicatio
                                                                const char *format, ...);
 /* Marks a raised alarm as one that lasts until the operator deletes `key_to_delete`, and adds that
  * instruction to its text. Call it after region_alarms_raise. */
-void region_alarms_mark_as_needing_manual_clear(struct replication *r, enum alarm_kind kind,
-                                                struct span region, struct span key_to_delete,
-                                                int64_t since_ms);
+void region_alarms_set_manual_clear(struct replication *r, enum alarm_kind kind, struct span region,
+                                    struct span key_to_delete, int64_t since_ms);
 const struct region_alarm *region_alarms_list(const struct replication *r, struct arena *arena,
                                               size_t *n);
 void region_alarms_close(struct replication *r);

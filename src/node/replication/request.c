@@ -113,7 +113,7 @@ struct remote_region *region_find_nearest_relay_region(const struct replication 
                                                        uint32_t required_group_mask)
 {
     const struct region_table *t = region_active_table(r);
-    int place = regions_all_confirmed_min_cluster_version(r->n->machine.regions)
+    int place = regions_all_confirmed_version(r->n->machine.regions)
                     ? region_find_index_by_name(t, target)
                     : -1;
     struct remote_region *best = NULL;
@@ -167,8 +167,8 @@ static bool try_another_member(struct replication *r, struct region_forwarded_re
     bool connecting;
     if (!target || target->n_urls < 2 || region_partition_drill_is_active(r))
         return false;
-    struct region_channel *c = region_fallback_pick_conn_to_untried_member(
-        r, target, &f->tried, f->deadline_ms, &connecting);
+    struct region_channel *c =
+        region_fallback_pick_untried(r, target, &f->tried, f->deadline_ms, &connecting);
     if (c)
         send_through(r, f, c, f->from[0] != 0);
     return c || connecting;
@@ -280,7 +280,7 @@ static void run_here(struct replication *r, struct region_forwarded_request *f)
     buf_close(&bytes);
 }
 
-void forwarded_requests_send_pending_and_fail_expired(struct replication *r)
+void forwarded_requests_flush(struct replication *r)
 {
     /* Visit only the requests that exist now, and track them by id, because callbacks may add and
      * cancel requests during the loop. */

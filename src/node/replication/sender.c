@@ -45,8 +45,8 @@ static void subscribe(struct replication *r, struct region_channel *c,
     VEC_PUSH(&c->supplies, &r->n->alloc, s);
 }
 
-void replication_sender_dispatch_peer_request(struct replication *r, struct region_channel *c,
-                                              const struct region_frame *f)
+void replication_sender_dispatch(struct replication *r, struct region_channel *c,
+                                 const struct region_frame *f)
 {
     if (f->type == REGION_FRAME_SUBSCRIBE) {
         subscribe(r, c, &f->subscribe);
@@ -127,8 +127,7 @@ static void step_comparison(struct replication *r, struct region_channel *c)
     buf_reset(&r->scratch);
     loop_spend(r->n->loop, SOURCE_US);
     do
-        c->source_due =
-            anti_entropy_server_continue_building_reply(c->source, region_now_ms(r), &r->scratch);
+        c->source_due = anti_entropy_continue_reply(c->source, region_now_ms(r), &r->scratch);
     while (c->source_due && !r->scratch.len && loop_left(r->n->loop));
     if (r->scratch.len)
         region_channel_send_frame(

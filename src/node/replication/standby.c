@@ -57,7 +57,7 @@ static struct replacement stored_replacement(const struct replication *r)
     return valid ? x : (struct replacement){ 0 };
 }
 
-bool standby_peer_reports_this_cluster_replaced(const struct replication *r)
+bool standby_peer_reports_replaced(const struct replication *r)
 {
     return region_active_table(r) &&
            r->standby.superseded == regions_local_writer_id(r->n->machine.regions);
@@ -65,7 +65,7 @@ bool standby_peer_reports_this_cluster_replaced(const struct replication *r)
 
 static bool is_replaced(const struct replication *r)
 {
-    return (standby_peer_reports_this_cluster_replaced(r) &&
+    return (standby_peer_reports_replaced(r) &&
             (r->standby.confirmed || replica_is_caught_up_leader(r->n))) ||
            stored_replacement(r).writer_id == regions_local_writer_id(r->n->machine.regions);
 }
@@ -80,7 +80,7 @@ bool region_is_on_standby(const struct node *n)
     return standby_mode_is_on(n->state.region);
 }
 
-const char *region_why_shared_crypto_keys_are_unusable(const struct node *n)
+const char *region_explain_unusable_keys(const struct node *n)
 {
     if (transfer_is_loading_snapshot(n) || !region_active_table(n->state.region) || node_is_copy(n))
         return NULL;
@@ -116,7 +116,7 @@ bool standby_cluster_may_have_been_replaced(struct replication *r)
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i]->word_due && supersedes_writer_id(r, r->channels.items[i]))
             return true;
-    return standby_peer_reports_this_cluster_replaced(r);
+    return standby_peer_reports_replaced(r);
 }
 
 /* Decodes the newest region table that was received or stored, and returns its gossip message.
@@ -151,8 +151,7 @@ static bool has_intact_history(struct replication *r, const struct region_table 
     for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
         if (e->origin == id && region_last_applied(r, e->group, id) < e->last)
             return false;
-    return region_find_retired_writer_id(t, 0, id) &&
-           !region_sync_find_possibly_diverged_groups(r->sync, gossip);
+    return region_find_retired_writer_id(t, 0, id) && !region_sync_find_diverged(r->sync, gossip);
 }
 
 /* Proposes a write of REPLACEMENT_KEY, to record that another cluster has taken over our region.
@@ -192,7 +191,7 @@ static void store_replacement(struct replication *r)
     (void)!replica_propose_txn(r->n, &t);
 }
 
-bool standby_needs_new_writer_id_to_become_active(struct replication *r)
+bool standby_needs_new_writer_id(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
     struct region_table t, next;
@@ -253,11 +252,9 @@ static void store_witness(struct replication *r)
     (void)!replica_propose_txn(r->n, &t);
 }
 
-void standby_detect_if_this_cluster_was_replaced(struct replication *r,
-                                                 const struct region_channel *c)
+void standby_detect_replacement(struct replication *r, const struct region_channel *c)
 {
-    if (standby_peer_reports_this_cluster_replaced(r) || standby_mode_is_on(r) ||
-        !supersedes_writer_id(r, c))
+    if (standby_peer_reports_replaced(r) || standby_mode_is_on(r) || !supersedes_writer_id(r, c))
         return;
     r->standby = (struct standby){ .superseded = regions_local_writer_id(r->n->machine.regions),
                                    .superseded_ms = loop_lasting_ms() };
@@ -297,8 +294,8 @@ static int64_t reported_silence_s(struct replication *r, const struct region_cha
     return place < 0 || seconds > INT64_MAX ? INT64_MAX : (int64_t)seconds;
 }
 
-void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct region_channel *c,
-                                                 const struct region_frame_heartbeat *h)
+void standby_detect_rival(struct replication *r, struct region_channel *c,
+                          const struct region_frame_heartbeat *h)
 {
     int64_t silence_s = standby_mode_is_on(r) && !c->member ? reported_silence_s(r, c, h) : -1;
     c->misses_us = silence_s >= REGION_AWAY_MS / 1000;
@@ -338,7 +335,7 @@ static struct span find_objecting_region(const struct replication *r)
     return SPAN_NONE;
 }
 
-struct span standby_find_region_that_blocks_takeover(struct replication *r)
+struct span standby_find_blocking_region(struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
     if (find_objecting_region(r).len)
@@ -374,7 +371,7 @@ enum err standby_propose_takeover_of_region(struct replication *r, struct waiter
     if (gossip.len) {
         command.kind = REGION_DO_GOSSIP;
         command.bytes = gossip;
-        command.number = region_sync_find_possibly_diverged_groups(r->sync, command.bytes);
+        command.number = region_sync_find_diverged(r->sync, command.bytes);
     }
     return region_propose_command(r, &command, waiter);
 }
@@ -382,7 +379,7 @@ enum err standby_propose_takeover_of_region(struct replication *r, struct waiter
 void standby_persist_state_and_try_takeover(struct replication *r)
 {
     struct standby *s = &r->standby;
-    if (!standby_mode_is_on(r) && !standby_peer_reports_this_cluster_replaced(r)) {
+    if (!standby_mode_is_on(r) && !standby_peer_reports_replaced(r)) {
         *s = (struct standby){ 0 };
         return;
     }
@@ -396,7 +393,7 @@ void standby_persist_state_and_try_takeover(struct replication *r)
      * later time.
      *
      * Do not wait for REPLACEMENT_KEY to be written, because a full store can block that write. */
-    if (standby_peer_reports_this_cluster_replaced(r) &&
+    if (standby_peer_reports_replaced(r) &&
         (int64_t)region_get_local_member_staleness_ms(r->n) + RIVAL_MS <
             loop_lasting_ms() - s->superseded_ms)
         s->confirmed = true;
@@ -409,7 +406,7 @@ void standby_persist_state_and_try_takeover(struct replication *r)
         store_witness(r);
         return;
     }
-    if (!replica_is_caught_up_leader(r->n) || standby_find_region_that_blocks_takeover(r).len)
+    if (!replica_is_caught_up_leader(r->n) || standby_find_blocking_region(r).len)
         return;
     s->retry_ms = region_now_ms(r) + NODE_TICK_MS;
     if (standby_propose_takeover_of_region(r, NULL) == ERR_OK)
@@ -463,7 +460,7 @@ void standby_raise_alarms(struct replication *r)
                             "Another cluster has replaced this one, and %llu of this cluster's "
                             "writes were not replicated",
                             (unsigned long long)unreplicated);
-    struct span awaited = standby_find_region_that_blocks_takeover(r), witness = find_witness(r);
+    struct span awaited = standby_find_blocking_region(r), witness = find_witness(r);
     if (witness.len)
         region_alarms_raise(r, TROUBLE_DUPLICATE, self,
                             "Two clusters run as %.*s, and %.*s has been in contact with the "

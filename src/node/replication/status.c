@@ -57,7 +57,7 @@ static struct region_overview overview(const struct replication *r, struct span 
     o.clock_offset_ms = clock_skew_to_peer_ms(r, &x->channel);
     o.epoch = x->epoch;
     o.unconfirmed = remote_region_count_unacked_records(r, name);
-    o.overdue = remote_region_count_records_with_overdue_ack(r, name);
+    o.overdue = remote_region_count_overdue(r, name);
     o.compared_ms = x->compared_ms;
     add_lag(r, x, &o);
     return o;

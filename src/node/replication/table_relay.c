@@ -21,7 +21,7 @@ static void send_to(struct replication *r, struct remote_region *x,
             r, &x->channel, &(struct region_frame){ REGION_FRAME_TABLE_RELAY, .table_relay = *f });
 }
 
-void region_relay_gossip_to_unreachable_regions(struct replication *r)
+void region_relay_gossip(struct replication *r)
 {
     if (!r->term || region_partition_drill_is_active(r) ||
         region_get_local_member_staleness_ms(r->n) > REGION_AWAY_MS)
@@ -62,7 +62,7 @@ static void receive(struct replication *r, const struct region_frame_table_relay
     struct region_command gossip = { .kind = REGION_DO_GOSSIP, .bytes = f->gossip };
     /* The result is ignored: if the proposal fails, the next frame brings the same gossip again. */
     if (is_new)
-        region_propose_command_with_seal_fingerprint(r, gossip, region_federation_id(r), NULL);
+        region_propose_with_fingerprint(r, gossip, region_federation_id(r), NULL);
 }
 
 void region_on_relayed_gossip_frame(struct replication *r, const struct region_channel *c,
@@ -80,8 +80,7 @@ void region_on_relayed_gossip_frame(struct replication *r, const struct region_c
         send_to(r, remote_region_find(r, f->to), f);
 }
 
-bool region_is_reachable_directly_or_by_relay(const struct replication *r,
-                                              const struct remote_region *remote)
+bool region_has_route(const struct replication *r, const struct remote_region *remote)
 {
     if (!remote || remote_region_is_alive(r, remote))
         return remote != NULL;
@@ -106,9 +105,8 @@ bool region_is_reachable_for_table_change(const struct replication *r,
                                           const struct region_change *c)
 {
     const struct region_table *t = region_active_table(r);
-    if (remote_region_is_alive(r, remote) || !region_is_reachable_directly_or_by_relay(r, remote) ||
-        !c->prefix.len)
-        return region_is_reachable_directly_or_by_relay(r, remote);
+    if (remote_region_is_alive(r, remote) || !region_has_route(r, remote) || !c->prefix.len)
+        return region_has_route(r, remote);
     const struct region_prefix_rule *rule = region_get_prefix_rule(t, c->prefix);
     uint32_t groups = 0;
     if (rule && region_is_in_replication_group(t, remote->name, rule->group))

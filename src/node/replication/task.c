@@ -2,14 +2,14 @@
  * clock skew, moving a home and repairing data. */
 #include "node/replication/task.h"
 
-void region_admin_task_finish(struct region_admin_task_run *t, enum err e)
+void region_task_finish(struct region_admin_task_run *t, enum err e)
 {
     t->result.err = e;
     t->step = NULL;
 }
 
-void region_admin_task_schedule_next_step(struct replication *r, struct region_admin_task_run *t,
-                                          task_step *step)
+void region_task_schedule_next_step(struct replication *r, struct region_admin_task_run *t,
+                                    task_step *step)
 {
     t->step = step;
     t->step_ms = region_now_ms(r);
@@ -30,12 +30,12 @@ static void replied(struct waiter *waiter, const struct reply *reply)
     region_schedule_replication_timer(t->proposer.replication, 0);
 }
 
-void region_admin_task_propose_command(struct replication *r, struct region_admin_task_run *t,
-                                       enum region_command_kind kind, bool flag, task_step *next)
+void region_task_propose_command(struct replication *r, struct region_admin_task_run *t,
+                                 enum region_command_kind kind, bool flag, task_step *next)
 {
     struct region_command c = { .kind = (uint8_t)kind, .flag = flag };
     t->proposed = region_propose_command(r, &c, &t->proposer.waiter);
-    region_admin_task_schedule_next_step(r, t, next);
+    region_task_schedule_next_step(r, t, next);
 }
 
 /* ---- draining, rejoining, clocks ---- */
@@ -45,7 +45,7 @@ static struct span find_prefix_being_sent(const struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
     for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
-        if (region_must_send_existing_keys_of_shared_prefix(r->n->machine.regions, rule))
+        if (region_must_send_existing_keys(r->n->machine.regions, rule))
             return rule->prefix;
     return SPAN_NONE;
 }
@@ -62,10 +62,10 @@ static bool fail_interrupted_drain(struct replication *r, struct region_admin_ta
     if (removal && removal != REGION_END_LEFT) {
         EXPLAIN(t, "this region was expelled, so the others may lack its last writes. To recover "
                    "them as conflicts, run here: confman region rejoin");
-        region_admin_task_finish(t, ERR_REGION_ABSENT);
+        region_task_finish(t, ERR_REGION_ABSENT);
     } else if (!removal && !regions_local_region_is_drained(regions)) {
         EXPLAIN(t, "the drain was undone by a rejoin, and this region accepts writes again");
-        region_admin_task_finish(t, ERR_REGION_NOTHING);
+        region_task_finish(t, ERR_REGION_NOTHING);
     }
     return !t->step;
 }
@@ -95,8 +95,7 @@ static void drain_wait(struct replication *r, struct region_admin_task_run *t)
         return;
     }
     for (size_t i = 0; i < r->remotes.n; i++) {
-        uint64_t missing =
-            remote_region_count_records_blocking_drain(r, r->remotes.items[i]->name, t->drained_at);
+        uint64_t missing = remote_region_drain_backlog(r, r->remotes.items[i]->name, t->drained_at);
         if (missing) {
             EXPLAIN(t, "%s has yet to confirm %llu records", r->remotes.items[i]->channel.name,
                     (unsigned long long)missing);
@@ -109,7 +108,7 @@ static void drain_wait(struct replication *r, struct region_admin_task_run *t)
              regions_proposed_table(regions))
         EXPLAIN(t, "this region does not publish its services, because a change of the regions is "
                    "pending. Run the command again when that has finished or is withdrawn");
-    region_admin_task_finish(t, ERR_OK);
+    region_task_finish(t, ERR_OK);
 }
 
 static void drain_begin(struct replication *r, struct region_admin_task_run *t)
@@ -119,10 +118,10 @@ static void drain_begin(struct replication *r, struct region_admin_task_run *t)
                                 .number = r->n->machine.level >= MACHINE_LEVEL_DRAINS };
     if (r->n->machine.level >= MACHINE_LEVEL_REPORTS)
         c.number = 2;
-    if (region_admin_task_fail_if_data_would_be_lost(r, t, region_own_name(r)))
+    if (region_task_fail_on_data_loss(r, t, region_own_name(r)))
         return;
     t->proposed = region_propose_command(r, &c, &t->proposer.waiter);
-    region_admin_task_schedule_next_step(r, t, drain_wait);
+    region_task_schedule_next_step(r, t, drain_wait);
 }
 
 static const struct region_channel *find_split_channel(const struct replication *r,
@@ -188,17 +187,16 @@ static void undo_drain(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
     if (!replica_is_caught_up_leader(r->n)) {
-        region_admin_task_finish(t, ERR_LEADER_CHANGED);
+        region_task_finish(t, ERR_LEADER_CHANGED);
     } else if (has_unapplied_task_command(r)) {
         EXPLAIN(t, "another region command is in progress; run this command again");
     } else if (next && region_find_index_by_name(next, region_own_name(r)) < 0) {
         EXPLAIN(t, "the removal of this region is pending. First run: confman region withdraw");
-        region_admin_task_finish(t, ERR_REGION_PENDING);
+        region_task_finish(t, ERR_REGION_PENDING);
     } else if (is_being_removed(r)) {
         EXPLAIN(t, "a removal of this region is pending. Withdraw it in the region that began it");
     } else {
-        region_admin_task_propose_command(r, t, REGION_DO_DRAIN, false,
-                                          region_admin_task_await_change_in_all_regions);
+        region_task_propose_command(r, t, REGION_DO_DRAIN, false, region_task_await_all);
     }
 }
 
@@ -206,7 +204,7 @@ static void rejoin_propose(struct replication *r, struct region_admin_task_run *
 {
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_REJOIN };
     if (regions_local_region_removal_reason(r->n->machine.regions))
-        region_admin_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
+        region_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
     else if (regions_local_region_is_drained(r->n->machine.regions))
         undo_drain(r, t);
     else if (is_being_removed(r))
@@ -216,7 +214,7 @@ static void rejoin_propose(struct replication *r, struct region_admin_task_run *
         EXPLAIN(t, "no other region is reachable, so this one cannot tell whether it was removed. "
                    "Check the network, then run the command again");
     else
-        region_admin_task_schedule_next_step(r, t, region_admin_task_await_change_in_all_regions);
+        region_task_schedule_next_step(r, t, region_task_await_all);
 }
 
 /* Finishes the task and returns true if `confman region rejoin` would change nothing. The caller
@@ -227,7 +225,7 @@ static bool end_needless_rejoin(struct replication *r, struct region_admin_task_
     const struct region_table *table = region_active_table(r);
     const struct remote_region *x = remote_region_find(r, t->task.region);
     if (!x) {
-        region_admin_task_finish(t, ERR_REGION_UNKNOWN);
+        region_task_finish(t, ERR_REGION_UNKNOWN);
     } else if (regions_local_region_removal_reason(r->n->machine.regions)) {
         return false;
     } else if (region_find_index_by_name(table, x->name) < 0) {
@@ -236,12 +234,12 @@ static bool end_needless_rejoin(struct replication *r, struct region_admin_task_
                 "region rejoin there. If it has removed this region too, restore the link, wait "
                 "for the alarm split, and run this command again",
                 x->channel.name);
-        region_admin_task_finish(t, ERR_REGION_UNKNOWN);
+        region_task_finish(t, ERR_REGION_UNKNOWN);
     } else if (r->state == REGION_REPORTED_UP && remote_region_is_alive(r, x) &&
                x->epoch == table->epoch) {
         EXPLAIN(t, "nothing was changed, because this region is up and has no split with %s",
                 x->channel.name);
-        region_admin_task_finish(t, ERR_OK);
+        region_task_finish(t, ERR_OK);
     }
     return !t->step;
 }
@@ -255,31 +253,30 @@ static void rejoin_begin(struct replication *r, struct region_admin_task_run *t)
         /* Wait until the pending replication command is applied. It may drop tombstones, which can
          * change the result of the check below. */
         return;
-    if (c && region_new_table_would_resurrect_deleted_data(r->sync, buf_all(&c->word))) {
+    if (c && region_table_would_resurrect(r->sync, buf_all(&c->word))) {
         EXPLAIN(t, "this region no longer remembers all that it deleted or revoked since the "
                    "split, so a rejoin would undo that. Keep this side instead, or export its "
                    "data and add it to the other side with empty disks");
-        region_admin_task_finish(t, ERR_REGION_SPLIT);
+        region_task_finish(t, ERR_REGION_SPLIT);
         return;
     }
     if (t->task.region.len)
-        region_sync_allow_catch_up_from_lagging_peer(r->sync, t->task.region);
+        region_sync_allow_lagging_peer(r->sync, t->task.region);
     if (c) {
         struct region_command word = { .kind = REGION_DO_GOSSIP,
                                        .flag = true,
                                        .bytes = buf_all(&c->word) };
-        t->proposed = region_propose_command_with_seal_fingerprint(r, word, c->federation,
-                                                                   &t->proposer.waiter);
+        t->proposed = region_propose_with_fingerprint(r, word, c->federation, &t->proposer.waiter);
     }
-    region_admin_task_schedule_next_step(r, t, rejoin_propose);
+    region_task_schedule_next_step(r, t, rejoin_propose);
 }
 
 static void takeover_wait(struct replication *r, struct region_admin_task_run *t)
 {
     if (r->term && !regions_get_reason_for_new_writer_id(r->n->machine.regions))
-        region_admin_task_schedule_next_step(r, t, rejoin_propose);
+        region_task_schedule_next_step(r, t, rejoin_propose);
     else
-        region_admin_task_explain_missing_region_acks(r, t);
+        region_task_explain_acks(r, t);
 }
 
 static task_step begin_task;
@@ -295,10 +292,10 @@ static void begin_on_standby(struct replication *r, struct region_admin_task_run
                    standby_awaits_takeover_consent_from(r, t->task.change.name) &&
                    !remote_region_is_alive(r, remote_region_find(r, t->task.change.name));
     if (!rejoins && standby_get_reason(r) == REGION_FAULT_DUPLICATE) {
-        region_admin_task_finish(t, ERR_REGION_STANDBY);
+        region_task_finish(t, ERR_REGION_STANDBY);
     } else if (rejoins || removes) {
         t->proposed = standby_propose_takeover_of_region(r, &t->proposer.waiter);
-        region_admin_task_schedule_next_step(r, t, rejoins ? takeover_wait : begin_task);
+        region_task_schedule_next_step(r, t, rejoins ? takeover_wait : begin_task);
     } else {
         EXPLAIN(t, "%s", err_native_text(ERR_REGION_STANDBY));
     }
@@ -306,19 +303,19 @@ static void begin_on_standby(struct replication *r, struct region_admin_task_run
 
 static void accept_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    int64_t held_ms = replication_get_newest_future_dated_record_ms(r);
+    int64_t held_ms = replication_newest_future_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
     if (!region_ms_to_wait_for_future_timestamp(r->n->machine.region, region_hlc(ms),
                                                 loop_wall_ms(r->n->loop))) {
         EXPLAIN(t, "no record here is ahead of the clock; if an alarm says so, run this in the "
                    "region that it names");
-        region_admin_task_finish(t, ERR_REGION_THERE);
+        region_task_finish(t, ERR_REGION_THERE);
         return;
     }
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_ACCEPT,
                                              .id = (uint64_t)ms + REGION_AHEAD_MS };
-    region_admin_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
+    region_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
 }
 
 static void restamp_wait(struct replication *r, struct region_admin_task_run *t)
@@ -326,19 +323,19 @@ static void restamp_wait(struct replication *r, struct region_admin_task_run *t)
     const struct regions *table = r->n->machine.regions;
     const struct region_state *s = r->n->machine.region;
     if (regions_get_reason_for_new_writer_id(table)) {
-        region_admin_task_explain_missing_region_acks(r, t);
+        region_task_explain_acks(r, t);
     } else if (regions_local_writer_id(table) == t->origin) {
         EXPLAIN(t, "the restamp was cancelled and changed nothing, because this region has not "
                    "received all writes of the other regions. Run it again when confman region "
                    "status shows that this region has caught up");
-        region_admin_task_finish(t, ERR_REGION_JOINING);
+        region_task_finish(t, ERR_REGION_JOINING);
     } else if (region_ms_to_wait_for_future_timestamp(s, region_last_hlc(s),
                                                       loop_wall_ms(r->n->loop) + REGION_AHEAD_MS)) {
         EXPLAIN(t, "the writes still have future timestamps, because some region did not report "
                    "what it has applied. Run this again when all regions are up");
-        region_admin_task_finish(t, ERR_REGION_PENDING);
+        region_task_finish(t, ERR_REGION_PENDING);
     } else {
-        region_admin_task_schedule_next_step(r, t, region_admin_task_await_change_in_all_regions);
+        region_task_schedule_next_step(r, t, region_task_await_all);
     }
 }
 
@@ -368,13 +365,13 @@ static void restamp_begin(struct replication *r, struct region_admin_task_run *t
         EXPLAIN(t, "the clock here is still ahead of the clock in %s: correct the wrong one first",
                 slower->channel.name);
     if (slower || clock_skew_blocks_writes(r))
-        region_admin_task_finish(t, ERR_REGION_CLOCK_SKEW);
+        region_task_finish(t, ERR_REGION_CLOCK_SKEW);
     else if (region_ms_to_wait_for_future_timestamp(r->n->machine.region,
                                                     region_sync_max_replicated_hlc(r->sync),
                                                     loop_wall_ms(r->n->loop)))
-        region_admin_task_finish(t, ERR_REGION_STAMPS_APPLIED);
+        region_task_finish(t, ERR_REGION_STAMPS_APPLIED);
     else
-        region_admin_task_propose_command(r, t, REGION_DO_RESTAMP, false, restamp_wait);
+        region_task_propose_command(r, t, REGION_DO_RESTAMP, false, restamp_wait);
 }
 
 /* ---- homes ---- */
@@ -384,12 +381,12 @@ static void home_wait(struct replication *r, struct region_admin_task_run *t)
     const struct region_prefix_rule *rule =
         region_get_prefix_rule(region_active_table(r), t->task.prefix);
     if (!rule) {
-        region_admin_task_finish(t, ERR_REGION_RULE);
+        region_task_finish(t, ERR_REGION_RULE);
         return;
     }
     struct region_home_status home = regions_get_home_region_status(r->n->machine.regions, rule);
     if (span_equal(home.region, t->task.region) && !home.handed.len)
-        region_admin_task_finish(t, ERR_OK);
+        region_task_finish(t, ERR_OK);
     else
         EXPLAIN(t, "%.*s has not become the home yet", SPAN_ARG(t->task.region));
 }
@@ -426,13 +423,13 @@ static void home_begin(struct replication *r, struct region_admin_task_run *t)
     const struct region_prefix_rule *rule =
         region_get_prefix_rule(region_active_table(r), t->task.prefix);
     if (!rule || region_find_index_by_name(region_active_table(r), t->task.region) < 0) {
-        region_admin_task_finish(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
+        region_task_finish(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
         return;
     }
     if (!region_is_in_replication_group(region_active_table(r), t->task.region, rule->group)) {
         EXPLAIN(t, "%.*s is not one of the regions that share %.*s", SPAN_ARG(t->task.region),
                 SPAN_ARG(rule->prefix));
-        region_admin_task_finish(t, ERR_REGION_ABSENT);
+        region_task_finish(t, ERR_REGION_ABSENT);
         return;
     }
     /* Refuse to move the home to an unreachable or drained region, since no region could write
@@ -441,17 +438,17 @@ static void home_begin(struct replication *r, struct region_admin_task_run *t)
         r, x, &(struct region_change){ .prefix = rule->prefix });
     if (!here && (!reached || x->state == REGION_REPORTED_DRAINED)) {
         explain_refused_move(r, t, reached);
-        region_admin_task_finish(t, reached ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
+        region_task_finish(t, reached ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
         return;
     }
     if (!here && x->fault == REGION_FAULT_NO_SPACE) {
         EXPLAIN(t, "%s is out of space, so the home was not moved. Free disk or memory there first",
                 x->channel.name);
-        region_admin_task_finish(t, ERR_NOSPACE);
+        region_task_finish(t, ERR_NOSPACE);
         return;
     }
     if (!here && region_peer_has_auth_disabled(r, x->name)) {
-        region_admin_task_finish(t, ERR_REGION_AUTH_OFF);
+        region_task_finish(t, ERR_REGION_AUTH_OFF);
         return;
     }
     if (here && t->task.force && home_lease_lacks_majority_of_regions(r)) {
@@ -460,13 +457,13 @@ static void home_begin(struct replication *r, struct region_admin_task_run *t)
                    "--force");
         /* Fail only after RETRY_MS, because the other regions may be reconnecting. */
         if (region_now_ms(r) - t->begun_ms >= RETRY_MS)
-            region_admin_task_finish(t, ERR_REGION_FENCED);
+            region_task_finish(t, ERR_REGION_FENCED);
         return;
     }
     if (here && t->task.force)
         m = (struct region_home_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
     t->proposed = region_propose_home_region_change(r, &m, &t->proposer.waiter);
-    region_admin_task_schedule_next_step(r, t, home_wait);
+    region_task_schedule_next_step(r, t, home_wait);
 }
 
 /* ---- repairs ---- */
@@ -494,13 +491,13 @@ static void repair_wait(struct replication *r, struct region_admin_task_run *t)
     else if (s.repairing)
         EXPLAIN(t, "the comparison is still running");
     if (!r->term)
-        region_admin_task_finish(t, ERR_LEADER_CHANGED);
+        region_task_finish(t, ERR_LEADER_CHANGED);
     else if (!s.repairing && x)
-        region_admin_task_finish(t, ERR_REGION_WAITING);
+        region_task_finish(t, ERR_REGION_WAITING);
     else if (!s.repairing) {
         enum err e = region_check_repair_completed(r, t->task.region, &t->result, t->detail);
         if (e != ERR_REGION_WAITING)
-            region_admin_task_finish(t, e);
+            region_task_finish(t, e);
     }
 }
 
@@ -508,14 +505,14 @@ static void repair_begin(struct replication *r, struct region_admin_task_run *t)
 {
     const struct remote_region *x = remote_region_find(r, t->task.region);
     if (t->task.region.len && !remote_region_is_alive(r, x)) {
-        region_admin_task_finish(t, x ? ERR_REGION_UNREACHABLE : ERR_REGION_UNKNOWN);
+        region_task_finish(t, x ? ERR_REGION_UNREACHABLE : ERR_REGION_UNKNOWN);
         return;
     }
     t->repairs = region_sync_status(r->sync).repairs;
     t->repaired = region_get_stats(r->n->machine.region).repaired;
     region_sync_schedule_repair(r->sync, t->task.region);
     r->sync_due = true;
-    region_admin_task_schedule_next_step(r, t, repair_wait);
+    region_task_schedule_next_step(r, t, repair_wait);
 }
 
 /* ---- running tasks ---- */
@@ -534,18 +531,18 @@ static void begin_task(struct replication *r, struct region_admin_task_run *t)
     };
     bool founds = t->task.kind == REGION_TASK_CHANGE && t->task.change.kind == REGION_CHANGE_FOUND;
     if (founds || (r->term && region_active_table(r)))
-        region_admin_task_schedule_next_step(r, t, first[t->task.kind]);
+        region_task_schedule_next_step(r, t, first[t->task.kind]);
     else if (!region_active_table(r))
-        region_admin_task_finish(t, ERR_REGION_NONE);
+        region_task_finish(t, ERR_REGION_NONE);
     else if (!replica_is_leader(r->n))
-        region_admin_task_finish(t, ERR_NO_LEADER);
+        region_task_finish(t, ERR_NO_LEADER);
     else if (standby_mode_is_on(r) && replica_is_caught_up_leader(r->n))
         begin_on_standby(r, t);
 }
 
-struct region_admin_task_run *region_admin_task_start(struct node *n,
-                                                      const struct region_admin_task *task,
-                                                      region_task_callback *done, void *context)
+struct region_admin_task_run *region_task_start(struct node *n,
+                                                const struct region_admin_task *task,
+                                                region_task_callback *done, void *context)
 {
     static const struct waiter_ops ops = { .replied = replied };
     struct replication *r = n->state.region;
@@ -559,19 +556,19 @@ struct region_admin_task_run *region_admin_task_start(struct node *n,
     t->task.prefix = arena_copy(&t->arena, task->prefix);
     t->task.region = arena_copy(&t->arena, task->region);
     t->task.change = (struct region_change){ 0 };
-    region_admin_task_schedule_next_step(r, t, begin_task);
+    region_task_schedule_next_step(r, t, begin_task);
     if (task->kind == REGION_TASK_CHANGE) {
         buf_reset(&r->scratch);
         region_change_encode(&task->change, &r->scratch);
         struct span copy = arena_copy(&t->arena, buf_all(&r->scratch));
         if (region_change_decode(copy, &t->arena, &t->task.change) != ERR_OK)
-            region_admin_task_finish(t, ERR_BAD_REQUEST);
+            region_task_finish(t, ERR_BAD_REQUEST);
     }
     VEC_PUSH(&r->tasks, &n->alloc, t);
     return t;
 }
 
-void region_admin_task_detach_done_callback(struct node *n, struct region_admin_task_run *t)
+void region_task_detach_done_callback(struct node *n, struct region_admin_task_run *t)
 {
     t->done = NULL;
     region_schedule_replication_timer(n->state.region, 0);
@@ -580,29 +577,28 @@ void region_admin_task_detach_done_callback(struct node *n, struct region_admin_
 static void stop_task(struct replication *r, struct region_admin_task_run *t)
 {
     (void)r;
-    region_admin_task_finish(t, ERR_OK);
+    region_task_finish(t, ERR_OK);
 }
 
-void region_admin_task_stop_before_next_step(struct node *n, struct region_admin_task_run *t)
+void region_task_stop_before_next_step(struct node *n, struct region_admin_task_run *t)
 {
     if (t->step)
-        region_admin_task_schedule_next_step(n->state.region, t, stop_task);
+        region_task_schedule_next_step(n->state.region, t, stop_task);
 }
 
 static void advance(struct replication *r, struct region_admin_task_run *t)
 {
     task_step *step = t->step;
     bool late = region_now_ms(r) - t->begun_ms >= t->task.timeout_ms || r->n->state.stopping;
-    if (t->proposed != ERR_OK && step != region_admin_task_on_table_change_result) {
-        region_admin_task_finish(t, t->proposed);
+    if (t->proposed != ERR_OK && step != region_task_on_table_result) {
+        region_task_finish(t, t->proposed);
     } else if (region_now_ms(r) >= t->not_before_ms) {
         t->detail[0] = 0;
         step(r, t);
     }
     /* Time out only if the task is still at the same step, and so made no progress. */
     if (late && t->step == step)
-        region_admin_task_finish(
-            t, step == region_admin_task_await_change_in_all_regions ? ERR_OK : ERR_REGION_WAITING);
+        region_task_finish(t, step == region_task_await_all ? ERR_OK : ERR_REGION_WAITING);
 }
 
 static void task_free(struct replication *r, struct region_admin_task_run *t)

@@ -38,28 +38,27 @@ struct region_admin_task_run {
 
 /* ---- task.c ---- */
 
-void region_admin_task_finish(struct region_admin_task_run *t, enum err e);
-void region_admin_task_schedule_next_step(struct replication *r, struct region_admin_task_run *t,
-                                          task_step *step);
+void region_task_finish(struct region_admin_task_run *t, enum err e);
+void region_task_schedule_next_step(struct replication *r, struct region_admin_task_run *t,
+                                    task_step *step);
 /* Returns the epoch of the region table, or 0 if there is no table. */
 uint64_t region_current_table_epoch(const struct replication *r);
 /* Proposes a command. `next` runs once it is applied. */
-void region_admin_task_propose_command(struct replication *r, struct region_admin_task_run *t,
-                                       enum region_command_kind kind, bool flag, task_step *next);
+void region_task_propose_command(struct replication *r, struct region_admin_task_run *t,
+                                 enum region_command_kind kind, bool flag, task_step *next);
 
 /* ---- task_table.c ---- */
 
 task_step region_admin_task_prepare_table_change, region_admin_task_begin_table_change,
-    region_admin_task_on_table_change_result, region_admin_task_await_change_in_all_regions;
-void region_admin_task_explain_missing_region_acks(struct replication *r,
-                                                   struct region_admin_task_run *t);
+    region_task_on_table_result, region_task_await_all;
+/* Explains which regions have not acknowledged the change. */
+void region_task_explain_acks(struct replication *r, struct region_admin_task_run *t);
 /* True if this region is the home of any prefix. */
 bool region_is_home_of_any_prefix(const struct replication *r);
 /* Fails the task and returns true if region `region_name` holds the only copy of some data, unless
  * the task has --force. */
-bool region_admin_task_fail_if_data_would_be_lost(struct replication *r,
-                                                  struct region_admin_task_run *t,
-                                                  struct span region_name);
+bool region_task_fail_on_data_loss(struct replication *r, struct region_admin_task_run *t,
+                                   struct span region_name);
 
 /* ---- task_drill.c ---- */
 

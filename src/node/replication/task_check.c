@@ -33,8 +33,7 @@ static const char *how_to_change(const struct region_table *table,
            "regions. To end the sharing: confman region unshare";
 }
 
-void region_explain_why_prefix_cannot_be_shared(struct replication *r, struct span prefix,
-                                                enum err e, char *detail)
+void region_explain_unshareable(struct replication *r, struct span prefix, enum err e, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     if (e == ERR_REGION_TYPE_KEYS)
@@ -71,9 +70,7 @@ bool region_holds_only_copy_of_shared_prefix(struct replication *r, struct span 
     uint32_t joining = 0;
     for (size_t i = 0; i < table->n_regions; i++) {
         const struct remote_region *x = remote_region_find(r, table->regions[i].name);
-        joining |= (uint32_t)(region_is_reachable_directly_or_by_relay(r, x) &&
-                              x->state == REGION_REPORTED_JOINING)
-                   << i;
+        joining |= (uint32_t)(region_has_route(r, x) && x->state == REGION_REPORTED_JOINING) << i;
     }
     const struct region_prefix_rule *rule =
         at < 0 || table->n_regions == 1
@@ -116,8 +113,8 @@ bool region_change_needs_force(struct replication *r, const struct region_change
     return false;
 }
 
-bool region_change_both_adds_and_removes_regions(struct replication *r,
-                                                 const struct region_change *c, char *detail)
+bool region_change_adds_and_removes(struct replication *r, const struct region_change *c,
+                                    char *detail)
 {
     const struct region_table *table = region_active_table(r);
     if (!table || !table->upgraded || c->kind != REGION_CHANGE_RULE)
@@ -222,7 +219,7 @@ static enum err check_rule(struct replication *r, const struct region_change *c,
 {
     if (region_change_needs_force(r, c, detail))
         return ERR_REGION_INSIDE;
-    if (region_change_both_adds_and_removes_regions(r, c, detail))
+    if (region_change_adds_and_removes(r, c, detail))
         return ERR_REGION_LAST_COPY;
     enum err e = here ? check_all_reachable(r, c, detail) : ERR_OK;
     if (e != ERR_OK)
@@ -232,7 +229,7 @@ static enum err check_rule(struct replication *r, const struct region_change *c,
         /* These errors only mean that the task cannot run in this region. Ignore them, because the
          * task is going to run in another region anyway. */
         return ERR_OK;
-    region_explain_why_prefix_cannot_be_shared(r, c->prefix, e, detail);
+    region_explain_unshareable(r, c->prefix, e, detail);
     return e;
 }
 
@@ -287,8 +284,8 @@ static enum err check_task(struct replication *r, const struct region_admin_task
                                                : ERR_REGION_UNKNOWN;
 }
 
-enum err region_admin_task_validate(struct node *n, const struct region_admin_task *task,
-                                    bool is_local, struct arena *arena, const char **detail)
+enum err region_task_validate(struct node *n, const struct region_admin_task *task, bool is_local,
+                              struct arena *arena, const char **detail)
 {
     struct replication *r = n->state.region;
     char *text = ARENA_ARRAY(arena, char, DETAIL_BYTES);

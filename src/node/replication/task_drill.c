@@ -58,12 +58,12 @@ static void drill_report(struct replication *r, struct region_admin_task_run *t)
             "requests that it refused: %llu; new conflicts: %llu%.*s",
             SPAN_ARG(region_own_name(r)), (long long)t->task.drill_ms / 1000, outcome,
             (unsigned long long)t->exposed,
-            (unsigned long long)(region_count_requests_refused_while_partitioned(r) +
-                                 r->refused_by_followers - t->refused),
+            (unsigned long long)(region_count_partition_refusals(r) + r->refused_by_followers -
+                                 t->refused),
             (unsigned long long)(region_get_stats(r->n->machine.region).conflicts - t->conflicts),
             SPAN_ARG(t->homes));
     slog(SLOG_INFO, "the drill is over", "report=%s", slog_quote(t->detail));
-    region_admin_task_finish(t, ERR_OK);
+    region_task_finish(t, ERR_OK);
 }
 
 static void drill_wait(struct replication *r, struct region_admin_task_run *t)
@@ -73,9 +73,9 @@ static void drill_wait(struct replication *r, struct region_admin_task_run *t)
     r->drill_until_ms = r->heartbeat_ms = 0;
     t->exposed = count_own_records(r) - t->exposed;
     if (r->term)
-        region_admin_task_schedule_next_step(r, t, drill_report);
+        region_task_schedule_next_step(r, t, drill_report);
     else
-        region_admin_task_finish(t, ERR_LEADER_CHANGED);
+        region_task_finish(t, ERR_LEADER_CHANGED);
 }
 
 void region_admin_task_begin_partition_drill(struct replication *r, struct region_admin_task_run *t)
@@ -84,7 +84,7 @@ void region_admin_task_begin_partition_drill(struct replication *r, struct regio
         EXPLAIN(
             t,
             "a drill can start only while all regions are reachable and no other drill is running");
-        region_admin_task_finish(t, ERR_REGION_UNREACHABLE);
+        region_task_finish(t, ERR_REGION_UNREACHABLE);
         return;
     }
     buf_reset(&r->scratch);
@@ -92,10 +92,10 @@ void region_admin_task_begin_partition_drill(struct replication *r, struct regio
     list_homes(r, "; the other regions could not write", true, &r->scratch);
     t->homes = arena_copy(&t->arena, buf_all(&r->scratch));
     t->exposed = count_own_records(r);
-    t->refused = region_count_requests_refused_while_partitioned(r) + r->refused_by_followers;
+    t->refused = region_count_partition_refusals(r) + r->refused_by_followers;
     t->conflicts = region_get_stats(r->n->machine.region).conflicts;
     r->drill_until_ms = region_now_ms(r) + t->task.drill_ms;
     r->heartbeat_ms = 0;
     slog(SLOG_WARN, "a drill cuts this region off", "ms=%lld", (long long)t->task.drill_ms);
-    region_admin_task_schedule_next_step(r, t, drill_wait);
+    region_task_schedule_next_step(r, t, drill_wait);
 }

@@ -18,22 +18,21 @@ static bool awaits_new_home(const struct replication *r)
 
 /* Waits until all regions have the table change, so that the operator's next command sees it in any
  * region. */
-void region_admin_task_await_change_in_all_regions(struct replication *r,
-                                                   struct region_admin_task_run *t)
+void region_task_await_all(struct replication *r, struct region_admin_task_run *t)
 {
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE;
     bool settled = r->state != REGION_REPORTED_JOINING && !(removes && awaits_new_home(r));
     for (size_t i = 0; region_active_table(r) && i < region_active_table(r)->n_regions; i++) {
         const struct remote_region *x =
             remote_region_find(r, region_active_table(r)->regions[i].name);
-        if (region_is_reachable_directly_or_by_relay(r, x) &&
+        if (region_has_route(r, x) &&
             (x->epoch < region_current_table_epoch(r) || x->state == REGION_REPORTED_JOINING)) {
             EXPLAIN(t, "%s is still catching up", x->channel.name);
             settled = false;
         }
     }
     if (settled || region_now_ms(r) - t->step_ms > ADOPTION_WAIT_MS)
-        region_admin_task_finish(t, ERR_OK);
+        region_task_finish(t, ERR_OK);
 }
 
 static enum err propose_change(struct replication *r, const struct region_change *c,
@@ -42,7 +41,7 @@ static enum err propose_change(struct replication *r, const struct region_change
     buf_reset(&r->scratch);
     region_change_encode(c, &r->scratch);
     struct region_command command = { .kind = REGION_DO_CHANGE, .bytes = buf_all(&r->scratch) };
-    return region_propose_command_with_seal_fingerprint(
+    return region_propose_with_fingerprint(
         r, command, region_active_table(r) ? region_federation_id(r) : c->id, t);
 }
 
@@ -60,13 +59,12 @@ static bool others_can_upgrade(const struct replication *r, const struct region_
     return true;
 }
 
-void region_propose_table_version_upgrade_if_ready(struct replication *r)
+void region_propose_table_upgrade(struct replication *r)
 {
     const struct regions *regions = r->n->machine.regions;
     const struct region_table *next = regions_proposed_table(regions);
-    if (regions_all_confirmed_min_cluster_version(regions) ||
-        r->n->machine.level < MACHINE_LEVEL_REGIONS ||
-        !regions_self_is_replication_group_coordinator(regions, 1))
+    if (regions_all_confirmed_version(regions) || r->n->machine.level < MACHINE_LEVEL_REGIONS ||
+        !regions_self_is_coordinator(regions, 1))
         return;
     bool ready = others_can_upgrade(r, region_active_table(r));
     if (ready && !next)
@@ -123,7 +121,7 @@ static bool in_force(const struct replication *r, const struct region_change *c)
 static void change_withdrawn(struct replication *r, struct region_admin_task_run *t)
 {
     (void)r;
-    region_admin_task_finish(t, ERR_REGION_FOREIGN);
+    region_task_finish(t, ERR_REGION_FOREIGN);
 }
 
 static void change_too_old(struct replication *r, struct region_admin_task_run *t)
@@ -133,17 +131,16 @@ static void change_too_old(struct replication *r, struct region_admin_task_run *
             "%.*s was not added: these regions need cluster version %d. Upgrade all its members, "
             "then add it again",
             SPAN_ARG(t->task.change.name), MACHINE_LEVEL_REGIONS);
-    region_admin_task_finish(t, ERR_LEVEL);
+    region_task_finish(t, ERR_LEVEL);
 }
 
 /* Reports which region has yet to confirm the table change. Withdraws the change if it adds a
  * region that can never confirm, because that region belongs to another federation, has a different
  * name, or runs too old a release. */
-void region_admin_task_explain_missing_region_acks(struct replication *r,
-                                                   struct region_admin_task_run *t)
+void region_task_explain_acks(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_get_bitmask_of_missing_table_acks(r->n->machine.regions);
+    uint32_t awaited = regions_missing_table_acks(r->n->machine.regions);
     for (size_t i = 0; next && i < next->n_regions; i++) {
         const struct remote_region *x =
             awaited >> i & 1 ? remote_region_find(r, next->regions[i].name) : NULL;
@@ -156,7 +153,7 @@ void region_admin_task_explain_missing_region_acks(struct replication *r,
              x->refusal == REGION_REFUSED_VERSION)) {
             struct region_change withdraw = { .kind = REGION_CHANGE_WITHDRAW };
             t->proposed = propose_change(r, &withdraw, &t->proposer.waiter);
-            region_admin_task_schedule_next_step(
+            region_task_schedule_next_step(
                 r, t, x->refusal == REGION_REFUSED_VERSION ? change_too_old : change_withdrawn);
         }
     }
@@ -172,7 +169,7 @@ static const struct remote_region *find_absent_confirmer(const struct replicatio
         const struct remote_region *x = remote_region_find(r, table->regions[i].name);
         bool in_contact = t->step == region_admin_task_begin_table_change
                               ? region_is_reachable_for_table_change(r, x, &t->task.change)
-                              : region_is_reachable_directly_or_by_relay(r, x);
+                              : region_has_route(r, x);
         if (x && awaited >> i & 1 && !in_contact && !span_equal(x->name, t->task.change.name))
             return x;
     }
@@ -183,8 +180,8 @@ static const struct remote_region *find_absent_confirmer(const struct replicatio
 static void report_stuck_proposal(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
-    const struct remote_region *x = find_absent_confirmer(
-        r, t, regions_get_bitmask_of_missing_table_acks(regions), regions_proposed_table(regions));
+    const struct remote_region *x = find_absent_confirmer(r, t, regions_missing_table_acks(regions),
+                                                          regions_proposed_table(regions));
     if (!x || region_now_ms(r) - t->step_ms < RETRY_MS)
         return;
     EXPLAIN(t, "the change waits for %s, which is away. It completes when %s is back%s",
@@ -192,7 +189,7 @@ static void report_stuck_proposal(struct replication *r, struct region_admin_tas
             t->task.change.kind == REGION_CHANGE_WITHDRAW
                 ? ""
                 : ". To take it back, run: confman region withdraw");
-    region_admin_task_finish(t, ERR_REGION_WAITING);
+    region_task_finish(t, ERR_REGION_WAITING);
 }
 
 static bool is_target(const struct replication *r, const struct region_change *c)
@@ -209,12 +206,12 @@ static void change_switch(struct replication *r, struct region_admin_task_run *t
         EXPLAIN(t, "the prefix cannot be written until all its regions have the same keys%s%s",
                 x ? ", and the change waits for " : "", x ? x->channel.name : "");
         if (x && region_now_ms(r) - t->step_ms > RETRY_MS)
-            region_admin_task_finish(t, ERR_REGION_WAITING);
+            region_task_finish(t, ERR_REGION_WAITING);
     } else if (in_force(r, &t->task.change)) {
-        region_admin_task_schedule_next_step(r, t, region_admin_task_await_change_in_all_regions);
+        region_task_schedule_next_step(r, t, region_task_await_all);
     } else {
         EXPLAIN(t, "the change was withdrawn");
-        region_admin_task_finish(t, ERR_REGION_NOTHING);
+        region_task_finish(t, ERR_REGION_NOTHING);
     }
 }
 
@@ -227,35 +224,35 @@ static void await_copy(struct replication *r, struct region_admin_task_run *t, s
             SPAN_ARG(region));
     t->not_before_ms = region_now_ms(r) + 2 * TICK_MS;
     if (region_now_ms(r) - t->begun_ms < RETRY_MS)
-        region_admin_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
+        region_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
     else
-        region_admin_task_finish(t, ERR_REGION_JOINING);
+        region_task_finish(t, ERR_REGION_JOINING);
 }
 
 static void change_confirm(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
     struct span by = SPAN_NONE;
-    enum err refused = regions_get_rejection_reason_for_proposed_table(table, &by);
+    enum err refused = regions_table_rejection(table, &by);
     if (is_target(r, &t->task.change)) {
-        region_admin_task_schedule_next_step(r, t, change_switch);
+        region_task_schedule_next_step(r, t, change_switch);
     } else if (region_current_table_epoch(r) > t->epoch && in_force(r, &t->task.change)) {
-        region_admin_task_schedule_next_step(r, t, region_admin_task_await_change_in_all_regions);
+        region_task_schedule_next_step(r, t, region_task_await_all);
     } else if (regions_proposed_table(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
-        region_admin_task_explain_missing_region_acks(r, t);
+        region_task_explain_acks(r, t);
         if (t->step == change_confirm)
             report_stuck_proposal(r, t);
     } else if (refused == ERR_REGION_JOINING) {
         await_copy(r, t, by);
     } else if (refused != ERR_OK) {
         EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_native_text(refused));
-        region_admin_task_finish(t, refused);
+        region_task_finish(t, refused);
     } else if (region_current_table_epoch(r) >
                t->epoch) { /* another region changed the table first */
-        region_admin_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
+        region_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
     } else {
         EXPLAIN(t, "the change was withdrawn");
-        region_admin_task_finish(t, ERR_REGION_NOTHING);
+        region_task_finish(t, ERR_REGION_NOTHING);
     }
 }
 
@@ -281,45 +278,43 @@ static void explain_repeated_removal(struct replication *r, struct region_admin_
                     SPAN_ARG(e->name));
 }
 
-void region_admin_task_on_table_change_result(struct replication *r,
-                                              struct region_admin_task_run *t)
+void region_task_on_table_result(struct replication *r, struct region_admin_task_run *t)
 {
     enum err e = t->proposed;
     bool early = region_now_ms(r) - t->begun_ms < RETRY_MS;
     t->proposed = ERR_OK;
     if (e == ERR_OK && (t->task.change.kind != REGION_CHANGE_WITHDRAW ||
-                        regions_get_bitmask_of_missing_table_acks(r->n->machine.regions))) {
-        region_admin_task_schedule_next_step(r, t, change_confirm);
+                        regions_missing_table_acks(r->n->machine.regions))) {
+        region_task_schedule_next_step(r, t, change_confirm);
     } else if (e == ERR_REGION_JOINING) {
         await_copy(r, t, region_own_name(r));
     } else if (e == ERR_REGION_SELF && region_is_home_of_any_prefix(r) && !t->task.change.force) {
-        region_admin_task_finish(t, ERR_REGION_HOME);
+        region_task_finish(t, ERR_REGION_HOME);
     } else if (e == ERR_REGION_SELF &&
                regions_local_drain_mode(r->n->machine.regions) != REGION_DRAIN_ALL) {
-        region_admin_task_propose_command(r, t, REGION_DO_DRAIN, true,
-                                          region_admin_task_begin_table_change);
+        region_task_propose_command(r, t, REGION_DO_DRAIN, true,
+                                    region_admin_task_begin_table_change);
     } else if (e == ERR_REGION_SELF || (early && (e == ERR_REGION_PENDING || e == ERR_LEVEL))) {
         EXPLAIN(t, "%s; run the command again", err_native_text(e));
         t->not_before_ms = region_now_ms(r) + 2 * TICK_MS;
-        region_admin_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
+        region_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
     } else {
         if (e == ERR_REGION_UNKNOWN && t->task.change.kind == REGION_CHANGE_REMOVE)
             explain_repeated_removal(r, t);
         if (e == ERR_REGION_PENDING && t->task.change.kind == REGION_CHANGE_WITHDRAW)
             EXPLAIN(t, "another region has proposed this change; run the command there");
-        region_explain_why_prefix_cannot_be_shared(r, t->task.change.prefix, e, t->detail);
-        region_admin_task_finish(t, e);
+        region_explain_unshareable(r, t->task.change.prefix, e, t->detail);
+        region_task_finish(t, e);
     }
 }
 
-bool region_admin_task_fail_if_data_would_be_lost(struct replication *r,
-                                                  struct region_admin_task_run *t,
-                                                  struct span region_name)
+bool region_task_fail_on_data_loss(struct replication *r, struct region_admin_task_run *t,
+                                   struct span region_name)
 {
     bool refused =
         !t->task.force && region_holds_only_copy_of_shared_prefix(r, region_name, t->detail);
     if (refused)
-        region_admin_task_finish(t, ERR_REGION_LAST_COPY);
+        region_task_finish(t, ERR_REGION_LAST_COPY);
     return refused;
 }
 
@@ -336,7 +331,7 @@ static void keep_pending_removals(struct replication *r, struct region_admin_tas
     struct span *names = ARENA_ARRAY(&t->arena, struct span, REGIONS_MAX);
     c->names = names;
     c->n_names = 0;
-    if (!regions_get_bitmask_of_missing_table_acks(r->n->machine.regions) ||
+    if (!regions_missing_table_acks(r->n->machine.regions) ||
         span_equal(c->name, region_own_name(r)))
         return;
     for (const struct region_info *x = table->regions; x < table->regions + table->n_regions; x++)
@@ -362,21 +357,21 @@ static bool refuse_change(struct replication *r, struct region_admin_task_run *t
     const struct region_table *table = region_active_table(r);
     bool removes = c->kind == REGION_CHANGE_REMOVE;
     if (table && affects_other_regions(r, c) && region_auth_is_disabled_only_locally(r->sync, 1)) {
-        region_admin_task_finish(t, ERR_REGION_AUTH_OFF);
+        region_task_finish(t, ERR_REGION_AUTH_OFF);
     } else if (removes && span_equal(c->name, region_own_name(r)) && !replica_is_leader(r->n)) {
         /* Only the leader may propose the removal of its own region. If a follower proposed it, the
          * leader would not know that a removal is in flight, and could wrongly end the drain and
          * resume writes. */
-        region_admin_task_finish(t, ERR_LEADER_CHANGED);
+        region_task_finish(t, ERR_LEADER_CHANGED);
     } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
-        region_explain_why_prefix_cannot_be_shared(r, t->task.change.prefix, ERR_LEVEL, t->detail);
-        region_admin_task_finish(t, ERR_LEVEL);
+        region_explain_unshareable(r, t->task.change.prefix, ERR_LEVEL, t->detail);
+        region_task_finish(t, ERR_LEVEL);
     } else if (region_change_needs_force(r, c, t->detail)) {
-        region_admin_task_finish(t, ERR_REGION_INSIDE);
-    } else if (region_change_both_adds_and_removes_regions(r, c, t->detail)) {
-        region_admin_task_finish(t, ERR_REGION_LAST_COPY);
+        region_task_finish(t, ERR_REGION_INSIDE);
+    } else if (region_change_adds_and_removes(r, c, t->detail)) {
+        region_task_finish(t, ERR_REGION_LAST_COPY);
     }
-    return !t->step || (removes && region_admin_task_fail_if_data_would_be_lost(r, t, c->name));
+    return !t->step || (removes && region_task_fail_on_data_loss(r, t, c->name));
 }
 
 /* True if the region table change cannot be proposed yet, because a region that must confirm it is
@@ -394,7 +389,7 @@ static bool awaits_absent_region(struct replication *r, struct region_admin_task
     region_format_unreachable_error(r, "nothing was changed: every region must confirm this, and ",
                                     x->name, t->detail);
     if (waited_ms >= RETRY_MS || waited_ms >= t->task.timeout_ms)
-        region_admin_task_finish(t, ERR_REGION_UNREACHABLE);
+        region_task_finish(t, ERR_REGION_UNREACHABLE);
     return true;
 }
 
@@ -430,7 +425,7 @@ static bool preview_add(struct replication *r, struct region_admin_task_run *t)
         EXPLAIN(t, "Nothing was changed, and the cluster was not contacted. It will refuse to join "
                    "if it has keys below shared prefixes, users other than root or another seal "
                    "key, or if only it has authentication off");
-    region_admin_task_finish(t, e);
+    region_task_finish(t, e);
     return true;
 }
 
@@ -443,7 +438,7 @@ void region_admin_task_begin_table_change(struct replication *r, struct region_a
     if (t->task.dry_run) {
         EXPLAIN(t, "Nothing was changed. This would only set the name or the addresses of %.*s",
                 SPAN_ARG(c->name));
-        region_admin_task_finish(t, region_name_is_valid(c->name) ? ERR_OK : ERR_REGION_NAME);
+        region_task_finish(t, region_name_is_valid(c->name) ? ERR_OK : ERR_REGION_NAME);
         return;
     }
     if (c->kind == REGION_CHANGE_REMOVE && c->force)
@@ -452,7 +447,7 @@ void region_admin_task_begin_table_change(struct replication *r, struct region_a
     t->task.change.upgraded =
         t->task.change.kind == REGION_CHANGE_FOUND && r->n->machine.level >= MACHINE_LEVEL_REGIONS;
     t->proposed = propose_change(r, &t->task.change, &t->proposer.waiter);
-    region_admin_task_schedule_next_step(r, t, region_admin_task_on_table_change_result);
+    region_task_schedule_next_step(r, t, region_task_on_table_result);
 }
 
 static void fill_own_urls(struct replication *r, struct region_admin_task_run *t)
@@ -475,7 +470,7 @@ void region_admin_task_prepare_table_change(struct replication *r, struct region
     struct region_change *c = &t->task.change;
     struct tcp_address a;
     if (c->kind == REGION_CHANGE_FOUND && !region_conn_has_local_peer_listener(r->n)) {
-        region_admin_task_finish(t, ERR_REGION_NO_ADDRESS);
+        region_task_finish(t, ERR_REGION_NO_ADDRESS);
         return;
     }
     if (c->kind == REGION_CHANGE_FOUND)
@@ -483,12 +478,12 @@ void region_admin_task_prepare_table_change(struct replication *r, struct region
     if (!c->n_urls && (c->kind == REGION_CHANGE_FOUND ||
                        (c->kind == REGION_CHANGE_URLS && span_equal(c->name, region_own_name(r)))))
         fill_own_urls(r, t);
-    region_admin_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
+    region_task_schedule_next_step(r, t, region_admin_task_begin_table_change);
     for (size_t i = 0; i < c->n_urls; i++)
         if (tcp_parse(arena_text(&t->arena, c->urls[i]), &a, NULL) != ERR_OK || !a.host[0] ||
             strcmp(a.host, "0.0.0.0") == 0 || strcmp(a.host, "::") == 0) {
             EXPLAIN(t, "other regions cannot connect to \"%.*s\": give host:port",
                     SPAN_ARG(c->urls[i]));
-            region_admin_task_finish(t, ERR_REGION_URLS);
+            region_task_finish(t, ERR_REGION_URLS);
         }
 }

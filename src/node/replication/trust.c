@@ -98,7 +98,7 @@ static void follow_replication(struct replication *r, struct region_key_placemen
     struct trust *t = &r->trust;
     int64_t majority_ms = majority_complete_ms(r, place.group);
     int64_t at_ms = complete_ms(r, place.home, place.group);
-    if (home_region_needs_lease_to_accept_writes(r) && majority_ms < at_ms)
+    if (home_region_needs_lease(r) && majority_ms < at_ms)
         at_ms = majority_ms;
     /* `at_ms` is when our copy of the users and roles was last up to date. Convert it to an age
      * only once, when it changes. It is measured with the clock region_now_ms, which stops while
@@ -124,8 +124,8 @@ static bool is_authoritative(const struct replication *r)
 {
     struct region_key_placement place =
         region_get_key_placement(r->n->machine.regions, REGION_OWN_RULE);
-    return span_equal(place.home, region_own_name(r)) &&
-           !home_region_needs_lease_to_accept_writes(r) && !may_lack_own_writes(r) &&
+    return span_equal(place.home, region_own_name(r)) && !home_region_needs_lease(r) &&
+           !may_lack_own_writes(r) &&
            !regions_local_region_is_joining_group(r->n->machine.regions, place.group);
 }
 
@@ -197,7 +197,7 @@ void replicated_users_persist_last_sync_time(struct replication *r)
     (void)!replica_propose_txn(n, &t);
 }
 
-void replicated_auth_recheck_permissions_if_stale(struct replication *r)
+void replicated_auth_recheck(struct replication *r)
 {
     trust_update(r);
     bool refused = r->trust.refuses;

@@ -243,8 +243,8 @@ static void scrub_conflict(struct node *n, const struct kv_version *v)
     if (!span_starts(bytes, SPAN("{\"key\":\"" SECRET_ROOT)) ||
         region_conflict_decode(bytes, &n->turn, &c) != ERR_OK)
         return;
-    struct span value = region_compute_value_to_restore_from_conflict(
-        n->machine.region, &c, kv_create_revision(v), &n->turn);
+    struct span value =
+        region_conflict_restore_value(n->machine.region, &c, kv_create_revision(v), &n->turn);
     bool marks = !c.after_removal && region_conflict_is_for_deleted_secret(n->machine.region, &c,
                                                                            kv_create_revision(v));
     if (value.len == c.value.len && !marks)
@@ -276,8 +276,7 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
     txn_require_unchanged(&t, n->machine.kv, c.key);
     /* Restore the revocation even if it seems to have expired, because our clock may be ahead.
      * Passing 0 as the current time disables the expiry check. */
-    if (denylist_is_conflict_loser_stricter_than_current(c.value, now ? kv_value(now) : SPAN_NONE,
-                                                         0))
+    if (denylist_is_stricter(c.value, now ? kv_value(now) : SPAN_NONE, 0))
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };
     txn_delete(&t, kv_key(v), SPAN_NONE);
@@ -324,12 +323,12 @@ static void leader_upkeep(struct replication *r, const struct region_table *t)
     uint64_t proof = secrets_seal_key_fingerprint(r->n, t->federation);
     struct region_command clock = { .kind = REGION_DO_CLOCK };
     if (proof != r->proof &&
-        region_propose_command_with_seal_fingerprint(r, clock, t->federation, NULL) == ERR_OK)
+        region_propose_with_fingerprint(r, clock, t->federation, NULL) == ERR_OK)
         r->proof = proof;
     if (r->state == REGION_REPORTED_UP || r->state == REGION_REPORTED_JOINING)
         take_over_lost_homes(r, t);
-    region_propose_table_version_upgrade_if_ready(r);
-    home_lease_persist_auto_failover_setting(r);
+    region_propose_table_upgrade(r);
+    home_lease_save_auto_failover(r);
     replicated_users_persist_last_sync_time(r);
     r->n->metrics.region_conflicts_dropped +=
         trim_to_conflict_limit(r->n, keys_prefix(KEYS_CONFLICT));

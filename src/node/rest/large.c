@@ -223,8 +223,7 @@ static bool queue_behind_batch(struct large *x)
 {
     const struct kv *kv = x->node->machine.kv;
     x->plan->revision = kv_revision(kv);
-    x->awaited = batch_find_concurrent_overlapping_batch_id(x->call->rest->change, kv, INT64_MAX,
-                                                            &x->node->turn);
+    x->awaited = batch_find_overlapping(x->call->rest->change, kv, INT64_MAX, &x->node->turn);
     if (!x->awaited)
         return false;
     x->phase = QUEUED;
@@ -426,8 +425,7 @@ static void describe_batch(struct large *x)
                                .kind = kind,
                                .environment = c->undoes ? SPAN_NONE : c->environment,
                                .prefix = c->import ? c->import->prefix : SPAN_NONE,
-                               .scope = batch_get_key_prefix_of_import_or_rollback(c, n->machine.kv,
-                                                                                   &x->arena),
+                               .scope = batch_key_prefix(c, n->machine.kv, &x->arena),
                                .log = c->log,
                                .changes = (int64_t)c->n,
                                .unchanged = (int64_t)c->unchanged,
@@ -482,7 +480,7 @@ static bool store(struct large *x)
     batch_build_txn_to_create_batch(&x->batch, n->machine.kv, &n->turn, &txn);
     if (n->machine.level >= MACHINE_LEVEL_GUARDS) {
         config_txn_require_fence_key_unchanged(n->machine.kv, &txn, &n->turn);
-        config_txn_force_concurrent_writes_to_retry(&txn, &n->turn);
+        config_txn_add_fence(&txn, &n->turn);
     }
     return propose(x, &txn);
 }
@@ -616,7 +614,7 @@ void batch_handle_oversized_rest_write(struct call *call)
 {
     struct node *n = call->node;
     struct change_set *c = call->rest->change;
-    throttle_exclude_request_from_client_load(n);
+    throttle_exclude_request(n);
     if (!c->dry_run && n->machine.level < MACHINE_LEVEL_BATCHES) {
         call_refuse_http(call, ERR_LEVEL,
                          "these changes need more than one transaction; upgrade all members "
@@ -878,7 +876,7 @@ void batches_handle_rest(struct call *call)
     static const struct call_resource any_user = { .verb = CALL_USER };
     bool resumes = call->rest->batch->verb == BATCHES_RESUME;
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
-    throttle_exclude_request_from_client_load(call->node);
+    throttle_exclude_request(call->node);
     *request = (struct call_request){ .ops = &ops,
                                       .resources = &any_user,
                                       .n_resources = 1,

@@ -85,7 +85,7 @@ static void validate_and_commit(struct call_request *request)
     if (fenced) {
         /* Replace the put that validation may have added, which does not mark an import. */
         r->txn.n_success -= machine_puts_fence(r);
-        config_txn_force_concurrent_writes_to_retry(&r->txn, &call->arena);
+        config_txn_add_fence(&r->txn, &call->arena);
     }
     call_commit(request, r);
 }
@@ -103,8 +103,8 @@ static void plan(struct call_request *request)
     if (rest->change->services)
         n->subsystems.hooks->plan_service_changes(call);
     /* An import or rollback of any size waits in large.c for a batch that writes the same keys. */
-    bool waits = rest->change->gathers && batch_find_concurrent_overlapping_batch_id(
-                                              rest->change, n->machine.kv, INT64_MAX, &n->turn);
+    bool waits = rest->change->gathers &&
+                 batch_find_overlapping(rest->change, n->machine.kv, INT64_MAX, &n->turn);
     if (!waits)
         rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (waits || rest->change->large) {

@@ -302,8 +302,8 @@ static void try_gates(void *context)
                     rollout_promql_uses_host_list_variables(r->plan.gates[i].text)
                 ? rollout_make_gate_result(ROLLOUT_HOLDS,
                                            "flags roll out by user, so $in and $out have no hosts")
-                : rollout_gate_start_metric_or_webhook_query(
-                      a->call->node, g, r, i, client_census_get_clients(a->census), true);
+                : rollout_gate_start_query(a->call->node, g, r, i,
+                                           client_census_get_clients(a->census), true);
         if (!g->job) {
             on_gate_trial(g, result);
             return;
@@ -327,8 +327,7 @@ static void fix_waves(void *context)
         return;
     }
     if (a->req->start.needs_small_first_wave &&
-        rollout_first_wave_exceeds_half_of_clients(&a->resolved_plan,
-                                                   client_census_get_clients(a->census))) {
+        rollout_first_wave_exceeds_half(&a->resolved_plan, client_census_get_clients(a->census))) {
         reject(a, ERR_GUARD_ROLLOUT,
                "a guard requires a rollout in stages, but the first wave's count is over 50% of "
                "the guarded environment's clients in this region: use a smaller count or a "

@@ -179,8 +179,7 @@ static void on_page(struct client_census *c, struct queried_member *m,
     loop_timer_set(c->node->loop, &c->timer, c->last_seen_ms);
 }
 
-bool client_census_handle_peer_request_or_reply(struct node *n, uint64_t from,
-                                                const struct peer_frame *f)
+bool client_census_handle_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_CENSUS && has_state(n))
         send_page(n, from, &f->census);

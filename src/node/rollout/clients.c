@@ -128,7 +128,7 @@ static bool may_report_health(void *context, struct span user)
     if (authorize_user_for_resource(x->node, user, admin) == ERR_OK)
         return true;
     if (x->plan.reporters)
-        return rollout_accepts_client_reports_from_user(&x->plan, user);
+        return rollout_accepts_reports_from(&x->plan, user);
     for (size_t i = 0; i < x->plan.n_changes; i++)
         if (may_read(x, user, x->plan.changes[i].key))
             return true;
@@ -271,12 +271,10 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
         .host = rollout_get_label(row->waves, SPAN("host")),
         .zone = rollout_get_label(row->waves, rollout_plan_zone_label_name(&x->plan)),
         .place = rollout_compute_client_bucket(&x->plan, row->waves, x->region),
-        .flags =
-            (row->connected || x->polls ? 0U : ROLLOUT_IS_GONE) |
-            (restarts ? ROLLOUT_RESTARTS : 0U) |
-            (rollout_accepts_client_reports_from_user(&x->plan, row->user) ? 0U
-                                                                           : ROLLOUT_UNCOUNTED) |
-            (x->plan.n_environments ? ROLLOUT_UNGUARDED : 0U),
+        .flags = (row->connected || x->polls ? 0U : ROLLOUT_IS_GONE) |
+                 (restarts ? ROLLOUT_RESTARTS : 0U) |
+                 (rollout_accepts_reports_from(&x->plan, row->user) ? 0U : ROLLOUT_UNCOUNTED) |
+                 (x->plan.n_environments ? ROLLOUT_UNGUARDED : 0U),
     };
     if (x->tracks)
         identify_process(x, row);
@@ -306,8 +304,7 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
         return row->error;
     struct span root = keys_prefix(s->kind == DELIVERY_FLAGS ? KEYS_FLAG : KEYS_CONFIG);
     struct span key = ARENA_JOIN(&x->arena, root, s->environment, SPAN("/"), s->text);
-    return client_error_prepend_read_permission_tag(row->error, key, s->kind != DELIVERY_KEY,
-                                                    &x->arena);
+    return client_error_prepend_tag(row->error, key, s->kind != DELIVERY_KEY, &x->arena);
 }
 
 /* True if the census includes the clients of `user`. Normally it includes only the users from whom
@@ -315,7 +312,7 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
  * labels can be validated (from cluster version MACHINE_LEVEL_WAVE_LIMITS on). */
 static bool is_listed(const struct client_scan *x, struct span user)
 {
-    return rollout_accepts_client_reports_from_user(&x->plan, user) ||
+    return rollout_accepts_reports_from(&x->plan, user) ||
            (!x->rollout && x->node->machine.level >= MACHINE_LEVEL_WAVE_LIMITS);
 }
 

@@ -138,7 +138,7 @@ bool rollout_was_ended_by_other_home_region(struct node *n, const struct rollout
     return true;
 }
 
-void rollout_mark_done_if_completed_by_former_home(struct node *n)
+void rollout_adopt_completion(struct node *n)
 {
     struct kv_range_result all = unchecked_conflicts(n);
     struct lost_end end;

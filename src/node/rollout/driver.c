@@ -70,7 +70,7 @@ const char *rollout_build_state_transition_request(struct node *n, const struct 
     if (next->phase != ROLLOUT_UNDONE)
         return e == ERR_OK ? why : err_native_text(e);
     if (e == ERR_NOSPACE || e == ERR_QUOTA_EXCEEDED)
-        rollout_build_txn_to_delete_staged_values(r, arena, &out->txn);
+        rollout_build_unstage_txn(r, arena, &out->txn);
     return NULL;
 }
 
@@ -169,7 +169,7 @@ static void query_gates(struct driver *d, const struct rollout *r, const struct 
             continue;
         *a = (struct rollout_gate_query){ .on_result = on_gate_result, .context = d };
         struct rollout_gate_result answer =
-            rollout_gate_start_metric_or_webhook_query(d->node, a, r, i, f->census, false);
+            rollout_gate_start_query(d->node, a, r, i, f->census, false);
         if (!a->job)
             on_gate_result(a, answer);
     }

@@ -176,7 +176,7 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     struct buf query, form;
     buf_open(&query, &j->alloc);
     buf_open(&form, &j->alloc);
-    bool hosts = rollout_promql_expand_host_list_variables(g->text, clients, &query);
+    bool hosts = rollout_promql_expand_hosts(g->text, clients, &query);
     buf_text(&form, "query=");
     percent_encode(buf_all(&query), "~", &form);
     j->fetch.url = arena_format(&j->arena, "%.*s/api/v1/query", SPAN_ARG(url));
@@ -215,9 +215,8 @@ static struct rollout_gate_result without_hosts(const struct rollout *r,
 }
 
 struct rollout_gate_result
-rollout_gate_start_metric_or_webhook_query(struct node *n, struct rollout_gate_query *query,
-                                           const struct rollout *r, size_t gate,
-                                           const struct rollout_census *clients, bool is_preflight)
+rollout_gate_start_query(struct node *n, struct rollout_gate_query *query, const struct rollout *r,
+                         size_t gate, const struct rollout_census *clients, bool is_preflight)
 {
     const struct rollout_gate *g = &r->plan.gates[gate];
     struct span url = address_of(n, g);

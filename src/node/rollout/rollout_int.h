@@ -54,8 +54,7 @@ void client_census_close(struct client_census **c);
 const struct rollout_census *client_census_get_clients(const struct client_census *c);
 /* Returns the leader's gate status as JSON; empty if none arrived. */
 struct span client_census_get_gate_status_json(const struct client_census *c);
-bool client_census_handle_peer_request_or_reply(struct node *n, uint64_t from,
-                                                const struct peer_frame *f);
+bool client_census_handle_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* ---- gate.c ---- */
 
@@ -72,9 +71,8 @@ bool rollout_gate_validate_configured_urls(struct node *n);
 /* Queries a gate. If it returns ROLLOUT_PENDING, the result is passed to query->on_result
  * later. `is_preflight` is true when the gate is tested before the rollout starts. */
 struct rollout_gate_result
-rollout_gate_start_metric_or_webhook_query(struct node *n, struct rollout_gate_query *query,
-                                           const struct rollout *r, size_t gate,
-                                           const struct rollout_census *clients, bool is_preflight);
+rollout_gate_start_query(struct node *n, struct rollout_gate_query *query, const struct rollout *r,
+                         size_t gate, const struct rollout_census *clients, bool is_preflight);
 void rollout_gate_cancel_query(struct rollout_gate_query *query);
 
 /* ---- driver.c ---- */
@@ -107,7 +105,7 @@ bool rollout_was_ended_by_other_home_region(struct node *n, const struct rollout
 /* Handles rollouts that another region completed while it was the home region. Marks them as done
  * here too, even if this region has rolled them back. Called periodically on the leader of the
  * current home region. */
-void rollout_mark_done_if_completed_by_former_home(struct node *n);
+void rollout_adopt_completion(struct node *n);
 
 /* ---- regions.c ---- */
 

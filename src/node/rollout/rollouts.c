@@ -31,7 +31,7 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
     for (size_t i = 0; i < d->n_changes && n->machine.regions; i++)
         if (rollout_is_conflict_about_rollout_state(d->changes[i].now))
             n->state.rollouts->conflicts_checked = false;
-    if (rollout_index_get_previous_active_rollouts(config_get_rollout_index(n)) !=
+    if (rollout_index_previous(config_get_rollout_index(n)) !=
         rollout_get_active_rollouts(config_get_rollout_index(n)))
         rollout_start_or_stop_control_loops(n);
 }
@@ -52,15 +52,14 @@ static void remove_old(struct node *n)
         kv_count(kv, keys_prefix(KEYS_ROLLOUT_STATE), keys_prefix_end(KEYS_ROLLOUT_STATE)) -
         (int64_t)rollout_get_active_rollouts(config_get_rollout_index(n))->n;
     if (ended > n->params.rollouts_keep &&
-        rollout_build_txn_to_prune_finished_rollouts(kv, (size_t)n->params.rollouts_keep, &n->turn,
-                                                     &r.txn) &&
+        rollout_build_prune_txn(kv, (size_t)n->params.rollouts_keep, &n->turn, &r.txn) &&
         replica_propose(n, &r, NULL, 0) == ERR_OK)
         audit_log_internal_write(n, &r, "retention");
 }
 
 static void on_tick(struct node *n)
 {
-    if (!rollout_get_mod_revision_of_active_rollouts(config_get_rollout_index(n)))
+    if (!rollout_active_mod_revision(config_get_rollout_index(n)))
         return; /* no rollout has ever existed */
     rollout_start_or_stop_control_loops(n);
     if (!replica_is_caught_up_leader(n) || transfer_is_loading_snapshot(n))
@@ -68,7 +67,7 @@ static void on_tick(struct node *n)
     rollout_delete_old_region_reports(n);
     if (!replica_is_in_config_home_region(n))
         return;
-    rollout_mark_done_if_completed_by_former_home(n);
+    rollout_adopt_completion(n);
     remove_old(n);
 }
 
@@ -92,5 +91,5 @@ const struct subsystem rollouts_subsystem = { .name = "rollouts",
                                               .ours_alone = true,
                                               .dropped = on_state_dropped,
                                               .tick = on_tick,
-                                              .frame = client_census_handle_peer_request_or_reply,
+                                              .frame = client_census_handle_frame,
                                               .measure = measure };

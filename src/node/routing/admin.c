@@ -29,7 +29,7 @@ static void audit(struct call *call, enum err e)
     audit_event(call, "region", names, values, sizeof(names) / sizeof(*names), e);
 }
 
-bool routing_reject_if_own_region_was_removed(struct call *call, enum err e)
+bool routing_reject_if_removed(struct call *call, enum err e)
 {
     const struct regions *regions = call->node->machine.regions;
     if (e != ERR_REGION_UNKNOWN || !regions_local_region_removal_reason(regions) ||
@@ -49,7 +49,7 @@ static void on_task_done(void *context, const struct region_result *result)
     struct json_response a;
     call_pop_work_item(call, &t->work);
     audit(call, result->err);
-    if (!result->detail[0] && routing_reject_if_own_region_was_removed(call, result->err))
+    if (!result->detail[0] && routing_reject_if_removed(call, result->err))
         return;
     if (result->err != ERR_OK) {
         call_refuse_http(call, result->err, result->detail[0] ? result->detail : NULL);
@@ -70,7 +70,7 @@ static void on_task_done(void *context, const struct region_result *result)
 static void on_call_gone(struct call *call)
 {
     audit(call, ERR_REGION_WAITING);
-    region_admin_task_detach_done_callback(call->node, ((struct task *)call->work)->running);
+    region_task_detach_done_callback(call->node, ((struct task *)call->work)->running);
 }
 
 static const struct work_ops running = { .gone = on_call_gone };
@@ -129,7 +129,7 @@ static void run_task(struct call *call)
     struct region_admin_task task = task_of(call);
     struct task *t = ARENA_NEW(&call->arena, struct task);
     t->call = call;
-    t->running = region_admin_task_start(call->node, &task, on_task_done, t);
+    t->running = region_task_start(call->node, &task, on_task_done, t);
     call_expect_wait(call);
     call_push_work_item(call, &t->work, &running);
 }
@@ -140,7 +140,7 @@ static void run_here(struct call *call)
     if (verb == REGIONS_STATUS)
         regions_respond_with_status_json(call);
     else if (verb == REGIONS_WHAT_IF_LOST)
-        regions_handle_data_loss_preview_request(call);
+        regions_handle_loss_preview(call);
     else
         run_task(call);
 }
@@ -216,11 +216,11 @@ static void answer_dry_run(struct call *call, bool here)
         if (a->verb == REGIONS_REJOIN)
             call_answer_dry_run(call, "whether that region exists; this one does not list it",
                                 NULL);
-        else if (!routing_reject_if_own_region_was_removed(call, ERR_REGION_UNKNOWN))
+        else if (!routing_reject_if_removed(call, ERR_REGION_UNKNOWN))
             routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(a->name));
         return;
     }
-    enum err e = region_admin_task_validate(call->node, &task, here, &call->arena, &detail);
+    enum err e = region_task_validate(call->node, &task, here, &call->arena, &detail);
     if (e != ERR_OK)
         call_refuse_http(call, e, detail);
     else if (a->verb == REGIONS_ACCEPT_CLOCK || a->verb == REGIONS_RESTAMP)
@@ -296,7 +296,7 @@ void regions_handle_rest(struct call *call)
     static const struct call_resource user = { .verb = CALL_USER }, admin = { .verb = CALL_ADMIN };
     enum region_verb verb = call->rest->regions->verb;
     if (verb == REGIONS_HEALTH) {
-        routing_handle_load_balancer_health_check(call);
+        routing_handle_balancer_check(call);
         return;
     }
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);

@@ -17,7 +17,7 @@ void routing_set_caught_up_flag_if_ready(struct node *n)
     f->caught_up = f->caught_up || (!transfer_is_loading_snapshot(n) && replica_is_caught_up(n));
 }
 
-void routing_reset_state_before_checkpoint_load(struct node *n)
+void routing_reset_before_load(struct node *n)
 {
     n->state.federation->caught_up = false;
     n->state.federation->push_token_revision = 0;

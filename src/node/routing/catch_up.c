@@ -29,14 +29,14 @@ int64_t routing_catch_up_timeout_ms(struct node *n)
 {
     /* A region that is out of space applies only urgent replication records. It is unlikely to
      * catch up, so a long wait would not help. */
-    return replica_refuses_writes_for_lack_of_space(n) ? SESSION_WAIT_MS : FORWARD_MS;
+    return replica_is_out_of_space(n) ? SESSION_WAIT_MS : FORWARD_MS;
 }
 
 static void on_replicated(struct routing_call_state *x)
 {
     if (session_can_skip_wait_for_replication(x))
         x->caught_up(x->call);
-    else if (replica_refuses_writes_for_lack_of_space(x->call->node))
+    else if (replica_is_out_of_space(x->call->node))
         routing_reject_call(x->call, ERR_NOSPACE,
                             "this region has no space to catch up with the home region %.*s",
                             TEXT(x->target));
@@ -107,8 +107,7 @@ static void on_home_response_for_login(struct routing_call_state *x)
                        resume_login);
 }
 
-bool routing_defer_login_until_caught_up_with_home(struct call *call,
-                                                   void (*resume)(struct call *call))
+bool routing_defer_login(struct call *call, void (*resume)(struct call *call))
 {
     const struct federation *f = call->node->state.federation;
     if (home_placement(call->node).may != REGION_ELSEWHERE || call->waiter.dry_run ||

@@ -58,7 +58,7 @@ static void respond(struct call *call, struct json_response *a)
         return;
     }
     jsonw_object_end(&a->w);
-    conflicts_fan_out_request_to_other_regions(call, arena_take(&call->arena, &a->body));
+    conflicts_fan_out(call, arena_take(&call->arena, &a->body));
 }
 
 /* When a prefix rule changes, the prefix's entries are replicated again as copies. Returns true if
@@ -176,7 +176,7 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
         write_summary(call, w, c->key, c->value);
     }
     jsonw_put_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
-    if (region_conflict_may_undo_revocation_if_restored(c))
+    if (region_restore_may_unrevoke(c))
         jsonw_put_bool(w, "may_undo_revocation", true);
     const struct kv_version *now = is_key ? kv_get(call->node->machine.kv, c->key, 0) : NULL;
     if (now) {
@@ -247,7 +247,7 @@ static void run_discard(struct call_request *request)
     const struct conflict *c = request->context;
     struct txn t = { .arena = &request->call->arena };
     if (!is_of_replaced_transit_key(request->call->node->machine.kv, c) &&
-        !conflict_add_encryption_key_backup_to_txn(request->call, &c->of, &t))
+        !conflict_add_key_backup(request->call, &c->of, &t))
         return;
     txn_delete(&t, c->name, SPAN_NONE);
     struct request r = txn_to_request(&t, true);
@@ -505,14 +505,14 @@ static struct span value_to_restore(const struct machine *m, const struct confli
                                     struct arena *arena)
 {
     const struct kv_version *stored = kv_get(m->kv, c->name, 0);
-    return region_compute_value_to_restore_from_conflict(
-        m->region, &c->of, stored ? kv_create_revision(stored) : INT64_MAX, arena);
+    return region_conflict_restore_value(m->region, &c->of,
+                                         stored ? kv_create_revision(stored) : INT64_MAX, arena);
 }
 
 static void write_loser(struct call *call, const struct region_conflict *c)
 {
     const struct kv *kv = call->node->machine.kv;
-    struct span value = conflict_cap_transit_key_min_version_on_restore(
+    struct span value = conflict_cap_min_version(
         call, c, value_to_restore(&call->node->machine, call->regional->restoring, &call->arena));
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
     t->arena = &call->arena;
@@ -641,12 +641,12 @@ static void restore(struct call *call, const struct region_conflict *c)
                          "conflict: discard the conflict that you do not want");
     } else if (is_restored_with_mount(m->kv, c)) {
         discard(call, (struct conflict *)call->work);
-    } else if (!call->rest->regions->force && region_conflict_may_undo_revocation_if_restored(c)) {
+    } else if (!call->rest->regions->force && region_restore_may_unrevoke(c)) {
         call_refuse_http(call, ERR_PRECONDITION,
                          "restoring this write may bring back a credential, permission or key that "
                          "was revoked or destroyed; review it, and use force to restore it");
     } else if (is_of_replaced_transit_key(m->kv, call->regional->restoring) &&
-               conflict_restore_would_overwrite_keyring(call, c)) {
+               conflict_overwrites_keyring(call, c)) {
         call_refuse_http(call, ERR_PRECONDITION,
                          "this transit key has been deleted and created again since the conflict; "
                          "discard the conflict");
@@ -654,8 +654,8 @@ static void restore(struct call *call, const struct region_conflict *c)
         session_record_access_to_key_range(routing_get_call_state(call), c->key, SPAN_NONE);
         forward_call_to_region(routing_get_call_state(call), writer, FORWARD_MS,
                                on_restored_at_home);
-    } else if (conflict_restore_would_overwrite_keyring(call, c)) {
-        if (conflict_refuse_unless_only_encryption_keys_lost(call, c))
+    } else if (conflict_overwrites_keyring(call, c)) {
+        if (conflict_require_only_keys_lost(call, c))
             discard(call, (struct conflict *)call->work);
     } else if (refusal) {
         call_refuse_http(call, ERR_PRECONDITION, refusal);
@@ -689,7 +689,7 @@ void region_conflicts_handle_rest(struct call *call)
             call_answer_dry_run(call, "whether another region has the conflict; this one has not",
                                 NULL);
         else
-            conflicts_fan_out_request_to_other_regions(call, SPAN_NONE);
+            conflicts_fan_out(call, SPAN_NONE);
         return;
     }
     if (!bytes.len || region_conflict_decode(bytes, &call->arena, &c->of) != ERR_OK) {

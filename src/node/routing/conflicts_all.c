@@ -250,7 +250,7 @@ static void on_response(struct routing_call_state *x)
     query_next(call, s);
 }
 
-void conflicts_fan_out_request_to_other_regions(struct call *call, struct span local_response)
+void conflicts_fan_out(struct call *call, struct span local_response)
 {
     static const struct work_ops surveying = { 0 };
     const struct regions *regions = call->node->machine.regions;

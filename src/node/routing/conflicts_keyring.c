@@ -9,7 +9,7 @@
 struct span conflict_get_keyring_store_key(const struct region_conflict *c, struct arena *arena)
 {
     return store_key_holds_archived_transit_key(c->key)
-               ? keyring_get_transit_store_key_from_archive_key(c->key, arena)
+               ? keyring_transit_key_of_archive(c->key, arena)
                : c->key;
 }
 
@@ -37,7 +37,7 @@ static struct keyring_loss loss_of(struct call *call, const struct region_confli
                                               !now && c->won.number, &call->arena);
 }
 
-bool conflict_restore_would_overwrite_keyring(struct call *call, const struct region_conflict *c)
+bool conflict_overwrites_keyring(struct call *call, const struct region_conflict *c)
 {
     const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
     if (c->space != REGION_KEY || !now)
@@ -45,13 +45,12 @@ bool conflict_restore_would_overwrite_keyring(struct call *call, const struct re
     if (!store_key_holds_keyring(c->key))
         return c->lost.deleted && store_key_holds_archived_transit_key(c->key);
     return !call->rest->regions->force || c->lost.deleted ||
-           !regions_all_confirmed_min_cluster_version(call->node->machine.regions) ||
+           !regions_all_confirmed_version(call->node->machine.regions) ||
            !(is_of_revoked_key(c) || was_trimmed(call, c, kv_value(now)));
 }
 
-struct span conflict_cap_transit_key_min_version_on_restore(struct call *call,
-                                                            const struct region_conflict *c,
-                                                            struct span restored_value)
+struct span conflict_cap_min_version(struct call *call, const struct region_conflict *c,
+                                     struct span restored_value)
 {
     const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
     struct secret_keys restored;
@@ -92,8 +91,7 @@ void conflict_back_up_keyring_before_restore(struct call *call, const struct reg
         key_archive_remove_deletion_markers(call->node, t, ring_key, c->value);
 }
 
-bool conflict_refuse_unless_only_encryption_keys_lost(struct call *call,
-                                                      const struct region_conflict *c)
+bool conflict_require_only_keys_lost(struct call *call, const struct region_conflict *c)
 {
     if (loss_of(call, c).only_keys)
         return true;
@@ -109,13 +107,12 @@ bool conflict_refuse_unless_only_encryption_keys_lost(struct call *call,
     return false;
 }
 
-bool conflict_add_encryption_key_backup_to_txn(struct call *call, const struct region_conflict *c,
-                                               struct txn *t)
+bool conflict_add_key_backup(struct call *call, const struct region_conflict *c, struct txn *t)
 {
     struct keyring_entry keep = loss_of(call, c).keep;
     if (!keep.name.len)
         return true;
-    if (!regions_all_confirmed_min_cluster_version(call->node->machine.regions)) {
+    if (!regions_all_confirmed_version(call->node->machine.regions)) {
         call_refuse_http(call, ERR_LEVEL,
                          "this conflict holds encryption keys, which can be merged once all "
                          "regions have cluster version 12");

@@ -126,7 +126,7 @@ static void on_replicated(struct routing_call_state *x)
      * would promise the client that nothing was written, but the home region may have applied the
      * write. */
     if (x->answer && reply.err == ERR_HOME_SILENT && call_vault(call) &&
-        replica_refuses_writes_for_lack_of_space(call->node)) {
+        replica_is_out_of_space(call->node)) {
         call_refuse_http(call, reply.err,
                          "this region has no space to receive the write from the home region, "
                          "which may have applied it: check there, and free space here");
@@ -215,17 +215,17 @@ static void add_rate_limit_headers(struct routing_call_state *x, struct http_req
     add_header(call, request, RATE_USER_HEADER, user);
 }
 
-bool routing_can_delegate_vault_write_to_home_region(const struct call *call)
+bool routing_can_delegate(const struct call *call)
 {
     return call_vault(call) &&
            (!call->rest->secret || rest_route_accesses_home_region_data(call->rest));
 }
 
-bool routing_try_delegate_write_to_home_region(struct call *call, const struct request *r)
+bool routing_try_delegate(struct call *call, const struct request *r)
 {
     struct region_key_placement place =
         region_get_key_placement(call->node->machine.regions, HOME_KEY);
-    bool splits = r->type == REQUEST_TXN && routing_can_delegate_vault_write_to_home_region(call);
+    bool splits = r->type == REQUEST_TXN && routing_can_delegate(call);
     bool makes_user =
         request_changes_users_or_roles(r->type) && r->auth_revision == REQUEST_BY_NODE;
     bool logs_out = is_logout_in_drained_region(call->node, r);
@@ -244,8 +244,7 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     add_audit_headers(call, &request);
     audit_save_request_keys(call, r);
     struct region_verdict verdict;
-    enum err e =
-        machine_check_request_is_allowed_in_local_region(&call->node->machine, &remote, &verdict);
+    enum err e = machine_check_region_allows(&call->node->machine, &remote, &verdict);
     x->delegated_deletions = e == ERR_REGION_ELSEWHERE ? verdict.deletions : REGION_OPS_MAX;
     x->rest_of_command =
         splits && local.txn.n_success ? routing_encode_write_as_command(call, &local) : SPAN_NONE;
@@ -337,7 +336,7 @@ static enum err apply_rate_limits(struct call *call, const struct request *r)
     return e;
 }
 
-void routing_run_write_delegated_by_other_region(struct call *call, enum err refusal)
+void routing_run_delegated(struct call *call, enum err refusal)
 {
     struct request r;
     enum err e = refusal ? refusal : machine_command_read(call->http.body, &call->arena, &r);

@@ -127,13 +127,13 @@ static bool open(struct node *n)
 static void tick(struct node *n)
 {
     routing_set_caught_up_flag_if_ready(n);
-    forward_reject_incoming_requests_if_partitioned(n);
-    flag_overrides_reconcile_with_home_region(n);
+    forward_reject_if_partitioned(n);
+    flag_overrides_reconcile(n);
 }
 
 static void end(struct node *n)
 {
-    forward_abort_requests_from_other_regions(n);
+    forward_abort_incoming(n);
     flag_overrides_close(n);
 }
 
@@ -150,10 +150,9 @@ static void close(struct node *n)
 
 const struct subsystem federation_subsystem = { .name = "federation",
                                                 .open = open,
-                                                .stop = forward_end_blocking_queries_at_shutdown,
+                                                .stop = forward_end_blocking_queries,
                                                 .end = end,
                                                 .close = close,
-                                                .dropped =
-                                                    routing_reset_state_before_checkpoint_load,
+                                                .dropped = routing_reset_before_load,
                                                 .reauthorize = forward_reauthorize_blocking_queries,
                                                 .tick = tick };

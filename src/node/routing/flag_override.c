@@ -76,7 +76,7 @@ static bool stays_off(struct span definition, const struct kv_version *override,
 
 /* ---- storing an override ---- */
 
-bool flag_override_try_run_kill_switch_locally(struct routing_call_state *routing)
+bool flag_override_try_kill_switch(struct routing_call_state *routing)
 {
     struct call *call = routing->call;
     struct node *n = call->node;
@@ -168,7 +168,7 @@ static enum err require_unchanged_overrides(struct call *call, struct kv_txn *tx
     return ERR_OK;
 }
 
-enum err flag_convert_kill_switch_to_flag_override(struct call *call, struct request *r)
+enum err flag_override_from_kill_switch(struct call *call, struct request *r)
 {
     struct keys_buffer buffer;
     enum err e = call_reauthorize_kv_request(call, r);
@@ -248,9 +248,8 @@ static bool is_obsolete(struct node *n, struct kill_switch_check *check,
      * on. */
     bool weaker = now && with_off_variant(n, now, override).len &&
                   !flagset_serves_off_variant(kv_value(now), &n->turn);
-    if (!now ||
-        (span_equal(kv_key(now), key) && !weaker && is_off_for_everybody(n, now, override) &&
-         !kill_switch_needs_write_even_if_flag_is_off(check, now)))
+    if (!now || (span_equal(kv_key(now), key) && !weaker &&
+                 is_off_for_everybody(n, now, override) && !kill_switch_must_write(check, now)))
         return true;
     size_t count = kv_versions(n->machine.kv, key, 0, history, HISTORY_MAX);
     for (size_t i = 0; i < count && history[i]->mod_revision > override->mod_revision; i++) {
@@ -287,7 +286,7 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     txn_put(&t, keys_prefix(KEYS_PENDING), &empty);
     const struct kv_version *now = stored_flag(n, key);
     if (!now || !is_off_for_everybody(n, now, override))
-        region_raise_alarm_for_ended_flag_override(n, &t, key, !now);
+        region_alarm_ended_override(n, &t, key, !now);
     struct request r = txn_to_request(&t, true);
     r.author = SPAN("regions");
     if (replica_propose(n, &r, NULL, 0) == ERR_OK)
@@ -365,8 +364,7 @@ static void deliver(struct node *n, const struct kv_version *override, struct sp
     struct region_frame_request q = { .user = kv_author(n->machine.kv, override),
                                       .method = SPAN("POST"),
                                       .path = SPAN("/v1/txn"),
-                                      .headers =
-                                          forward_build_headers_for_internal_request(n, &n->turn),
+                                      .headers = forward_build_internal_headers(n, &n->turn),
                                       .body = build_change(n, override, key) };
     d->node = n;
     rollout_override_key_to_flag_key(kv_key(override), &d->flag);
@@ -404,7 +402,7 @@ static bool copy_is_newer(struct node *n, struct region_key_placement place,
     return age_ms < 0 || region_staleness_ms(n, place.home, place.group) <= age_ms;
 }
 
-void flag_overrides_reconcile_with_home_region(struct node *n)
+void flag_overrides_reconcile(struct node *n)
 {
     struct federation *f = n->state.federation;
     struct keys_buffer buffer;

@@ -126,7 +126,7 @@ static void send_cancellation(const struct routing_call_state *x)
     const struct region_frame_request r = {
         .method = SPAN(METHOD_CANCEL),
         .path = SPAN("/v1/cancel"),
-        .headers = forward_build_headers_for_internal_request(n, &n->turn),
+        .headers = forward_build_internal_headers(n, &n->turn),
         .body = query_id_of(x),
     };
     region_forward_request(n, x->target, x->groups, &r, FORWARD_MS, ignore_answer, NULL);
@@ -143,7 +143,7 @@ static void cancel(struct call *call)
 static const struct work_ops forwarded = { .gone = cancel };
 static const struct work_ops forwarded_query = { .gone = cancel, .endless = true };
 
-struct span forward_build_headers_for_internal_request(struct node *n, struct arena *arena)
+struct span forward_build_internal_headers(struct node *n, struct arena *arena)
 {
     struct buf headers;
     buf_open(&headers, &n->alloc);
@@ -273,8 +273,7 @@ void forward_call_to_region(struct routing_call_state *routing, struct span regi
         return;
     }
     if (call->rest && region.len)
-        e = rest_translate_revisions_for_home_region(call->rest, n->machine.kv, &call->arena, &r,
-                                                     &detail);
+        e = rest_translate_revisions(call->rest, n->machine.kv, &call->arena, &r, &detail);
     if (e != ERR_OK) {
         call_refuse_http(call, e, detail);
         return;
@@ -310,7 +309,7 @@ void forward_reauthorize_blocking_queries(struct node *n)
     }
 }
 
-void forward_end_blocking_queries_at_shutdown(struct node *n)
+void forward_end_blocking_queries(struct node *n)
 {
     const struct federation *f = n->state.federation;
     for (size_t i = f->blocking.n; i-- > 0;) {
@@ -630,7 +629,7 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
         memcpy(x->id, r->key.data, sizeof(x->id));
     enum err e = admit(x);
     if (span_is(r->method, METHOD_COMMAND))
-        routing_run_write_delegated_by_other_region(call, e);
+        routing_run_delegated(call, e);
     else if (span_starts(r->method, SPAN(METHOD_CONSUL)))
         run_consul_call(call, e);
     else
@@ -638,7 +637,7 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
     node_schedule_immediate_loop_iteration(n);
 }
 
-void forward_reject_incoming_requests_if_partitioned(struct node *n)
+void forward_reject_if_partitioned(struct node *n)
 {
     struct federation *f = n->state.federation;
     for (struct incoming *in = f->incoming && is_cut_off(n) ? f->incoming : NULL; in;) {
@@ -652,7 +651,7 @@ void forward_reject_incoming_requests_if_partitioned(struct node *n)
     }
 }
 
-void forward_abort_requests_from_other_regions(struct node *n)
+void forward_abort_incoming(struct node *n)
 {
     while (n->state.federation->incoming)
         call_end(n->state.federation->incoming->call, ERR_STOPPED);

@@ -149,7 +149,7 @@ bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *
 /* Checks that this region's data is recent enough for an xDS stream. If not, rejects the call and
  * returns false. It does not wait for the region to catch up, because xDS clients reconnect by
  * themselves. */
-bool routing_check_consistency_for_xds_stream(struct call *call)
+bool routing_check_xds_consistency(struct call *call)
 {
     if (!demands_consistency(call) || !routing_caller_is_authenticated(call))
         return true;
@@ -257,7 +257,7 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct c
     return true;
 }
 
-bool routing_check_region_can_serve_subscription(struct call *call)
+bool routing_check_subscription(struct call *call)
 {
     struct routing_call_state *x = call->regional;
     if (!x || !x->local_read)

@@ -113,8 +113,7 @@ static void submit(struct merging *m, struct span url)
 
 static bool should_merge(const struct node *n, const struct region_prefix_rule *rule)
 {
-    return rule->webhook.len &&
-           regions_self_is_replication_group_coordinator(n->machine.regions, rule->group) &&
+    return rule->webhook.len && regions_self_is_coordinator(n->machine.regions, rule->group) &&
            region_get_key_placement(n->machine.regions, rule->prefix).may == REGION_WRITABLE &&
            !region_is_catching_up(n->machine.region, rule->group);
 }

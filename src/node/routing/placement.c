@@ -103,8 +103,7 @@ static struct footprint footprint_of(struct node *n, const struct request *r)
     return f;
 }
 
-void routing_reject_keys_with_different_homes(struct call *call, struct span key,
-                                              struct span other_key)
+void routing_reject_mixed_homes(struct call *call, struct span key, struct span other_key)
 {
     static const char *const texts[] = { [REGION_LOCAL] = "is local",
                                          [REGION_HOME] = "has its home in ",
@@ -124,11 +123,10 @@ static void reject_local_keys(struct call *call, const struct footprint *f)
                             "separate requests for the shared prefix and for the local keys",
                             TEXT(f->homed), TEXT(f->home));
     else
-        routing_reject_keys_with_different_homes(call, f->homed, f->local);
+        routing_reject_mixed_homes(call, f->homed, f->local);
 }
 
-bool routing_reject_if_keys_need_different_regions(const struct routing_call_state *routing,
-                                                   const struct request *r)
+bool routing_reject_mixed_regions(const struct routing_call_state *routing, const struct request *r)
 {
     struct call *call = routing->call;
     bool wants_home = routing_requested_consistency_level(call) == CONSISTENCY_HOME;
@@ -152,7 +150,7 @@ bool routing_reject_if_keys_need_different_regions(const struct routing_call_sta
     else if (routing->absent)
         call_end(call, ERR_REGION_ABSENT);
     else if (wants_home && f.other.len)
-        routing_reject_keys_with_different_homes(call, f.homed, f.other);
+        routing_reject_mixed_homes(call, f.homed, f.other);
     else
         return false;
     return true;

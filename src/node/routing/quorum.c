@@ -56,7 +56,7 @@ static struct global_quorum_requirement need_of(const struct routing_call_state 
         op = (struct kv_op){ .type = KV_OP_DELETE, .del = r->del };
     else if (r->type == REQUEST_TXN)
         op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
-    struct global_quorum_requirement need = region_global_quorum_requirement_for_op(m->region, &op);
+    struct global_quorum_requirement need = region_quorum_requirement_for_op(m->region, &op);
     need.key = arena_copy(&x->call->arena, need.key);
     return need;
 }
@@ -155,7 +155,7 @@ static bool may_yet_be_written(const struct routing_call_state *x)
 static void on_local_result(struct routing_call_state *x)
 {
     if (x->answer && !may_yet_be_written(x))
-        global_quorum_request_mark_executed_locally(x->call->node, x->quorum->rounds);
+        global_quorum_mark_executed(x->call->node, x->quorum->rounds);
     else
         conclude(x, REGION_QUORUM_UNKNOWN);
 }

@@ -62,7 +62,7 @@ static void reject_with_verdict(struct call *call, const struct region_verdict *
     else if (v->err == ERR_REGION_DRAINED)
         routing_reject_write_to_drained_region(call, v->key);
     else if (v->err == ERR_REGION_MIXED)
-        routing_reject_keys_with_different_homes(call, v->key, v->other_key);
+        routing_reject_mixed_homes(call, v->key, v->other_key);
     else if (v->err == ERR_REGION_ELSEWHERE || v->err == ERR_REGION_MOVING)
         routing_reject_call(call, v->err, "the home is %.*s", TEXT(v->home));
     else
@@ -148,8 +148,7 @@ static void send_home_response(struct routing_call_state *x)
     x->replication_pending =
         succeeded && !x->reads && !x->hops && !dry_run && !session_can_skip_wait_for_replication(x);
     if (x->answer && call->rest && !x->reads)
-        rest_translate_draft_revision_to_local_region(call->rest, call->node->machine.kv,
-                                                      &call->arena, x->answer);
+        rest_localize_draft_revision(call->rest, call->node->machine.kv, &call->arena, x->answer);
     forward_send_response_to_client(x);
 }
 
@@ -157,7 +156,7 @@ static void send_home_response(struct routing_call_state *x)
  * read it back. */
 static void on_home_response(struct routing_call_state *x)
 {
-    if ((!x->answer || x->answer->status == 503) && flag_override_try_run_kill_switch_locally(x))
+    if ((!x->answer || x->answer->status == 503) && flag_override_try_kill_switch(x))
         return;
     if (retry_after_catalog_is_published(x))
         return;
@@ -187,7 +186,7 @@ static bool home_settled(struct routing_call_state *x)
 
 static void on_fenced(struct routing_call_state *x)
 {
-    if (flag_override_try_run_kill_switch_locally(x) ||
+    if (flag_override_try_kill_switch(x) ||
         routing_reject_call_if_on_standby(x->call, ERR_REGION_FENCED))
         return;
     x->call->node->metrics.region_writes_fenced += !x->reads;
@@ -201,8 +200,7 @@ static void on_fenced(struct routing_call_state *x)
 static void on_no_home(struct routing_call_state *x, struct region_key_placement place)
 {
     enum err e = place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING;
-    if (!flag_override_try_run_kill_switch_locally(x) &&
-        !routing_reject_call_if_on_standby(x->call, e))
+    if (!flag_override_try_kill_switch(x) && !routing_reject_call_if_on_standby(x->call, e))
         call_end(x->call, e);
 }
 
@@ -346,7 +344,7 @@ static bool shed(struct call *call)
      * export data before they delete it. */
     if (alarm_any(&n->machine.alarms, ALARM_NOSPACE) && !replica_is_out_of_disk_or_memory(n))
         return false;
-    if (!rest_should_shed_request_in_degraded_region(call->rest))
+    if (!rest_sheds_when_degraded(call->rest))
         return false;
     n->metrics.region_shed++;
     call->retry_ms = SHED_RETRY_MS;
@@ -386,14 +384,14 @@ static void classify_rest(struct routing_call_state *x)
     if (rest_route_accesses_home_region_data(c))
         session_record_access_to_key_range(x, HOME_KEY, SPAN_NONE);
     else if (rest_is_raw_kv_request(c))
-        session_track_replication_groups_of_request(x, &c->request);
+        session_track_groups(x, &c->request);
 }
 
 static bool refuse_mixed_rest(const struct routing_call_state *x)
 {
     struct call *call = x->call;
     if (call->rest->route == ROUTE_KEYS)
-        return routing_reject_if_keys_need_different_regions(x, &call->rest->request);
+        return routing_reject_mixed_regions(x, &call->rest->request);
     return (call->from->relayed || call_requires_global_quorum(call)) &&
            routing_reject_if_txn_writes_registry(call);
 }
@@ -471,12 +469,12 @@ static void classify_message(struct routing_call_state *x, const struct request 
     struct call *call = x->call;
     struct region_verdict v;
     x->reads = !request_writes(r);
-    session_track_replication_groups_of_request(x, r);
+    session_track_groups(x, r);
     x->forwardable = wants_home(call) || (call_requires_global_quorum(call) && !x->reads);
     if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
         return;
     /* Find the home region from the written keys. All of them must have the same home region. */
-    enum err e = machine_check_request_is_allowed_in_local_region(&call->node->machine, r, &v);
+    enum err e = machine_check_region_allows(&call->node->machine, r, &v);
     x->forwardable = e != ERR_REGION_MIXED && v.home.len;
     if (x->forwardable && !request_of_auth(r->type))
         x->key = arena_copy(&call->arena, v.key);
@@ -534,7 +532,7 @@ __attribute__((noinline)) static bool classify_and_route(struct call *call, stru
     x->reads = probe.reads;
     x->forwardable = probe.forwardable;
     audit_save_request_keys(call, r);
-    if (routing_reject_if_keys_need_different_regions(x, r))
+    if (routing_reject_mixed_regions(x, r))
         return true;
     assign_request_id(x, &(struct http_request){ .path = span_text(call->method->path) });
     if (!global && runs_without_checks(x))
@@ -567,8 +565,7 @@ static bool on_home_moved(struct call *call, enum err e)
     if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
         return false;
     if (call_vault(call))
-        return routing_can_delegate_vault_write_to_home_region(call) &&
-               routing_retry_write_after_home_move(call);
+        return routing_can_delegate(call) && routing_retry_write_after_home_move(call);
     struct routing_call_state *x = routing_get_call_state(call);
     /* To forward the REST call, we need to know which keys it accesses. That step was skipped if an
      * outdated region table made the call look region-local. In that case, determine the keys
@@ -594,7 +591,7 @@ static size_t count_range(struct call *call, const struct kv_delete *d)
 
 static bool on_propose_override(struct call *call, struct request *r)
 {
-    enum err e = flag_convert_kill_switch_to_flag_override(call, r);
+    enum err e = flag_override_from_kill_switch(call, r);
     if (e == ERR_OK)
         return false;
     audit_log_request_outcome(call, r, e);
@@ -659,7 +656,7 @@ static bool on_propose_shared(struct call *call, struct request *r)
 {
     const struct machine *m = &call->node->machine;
     struct region_verdict v;
-    enum err e = machine_check_request_is_allowed_in_local_region(m, r, &v);
+    enum err e = machine_check_region_allows(m, r, &v);
     if (e == ERR_OK && !v.group)
         return false;
     struct routing_call_state *x = routing_get_call_state(call);
@@ -678,7 +675,7 @@ static bool on_propose_shared(struct call *call, struct request *r)
     if ((e == ERR_OK || steps) && !mass_delete_enforce_limit_for_call(x, r->author, &v))
         return true;
     if (e != ERR_OK) {
-        if (!routing_try_delegate_write_to_home_region(call, r) && !on_home_moved(call, e))
+        if (!routing_try_delegate(call, r) && !on_home_moved(call, e))
             reject_with_verdict(call, &v);
         return true;
     }
@@ -715,16 +712,16 @@ const struct regional_hooks federation_hooks = {
     .rest = on_rest_request,
     .message = on_message,
     .local_read = routing_defer_read_if_stale,
-    .may_subscribe = routing_check_region_can_serve_subscription,
-    .may_stream = routing_check_consistency_for_xds_stream,
-    .push_token = session_get_token_covering_configs_and_flags,
+    .may_subscribe = routing_check_subscription,
+    .may_stream = routing_check_xds_consistency,
+    .push_token = session_config_token,
     .propose = on_propose,
     .moved = on_home_moved,
     .deletes = reject_mass_deletion,
     .confirmed_deletions = mass_delete_get_confirmed_key_count,
-    .delegate = routing_try_delegate_write_to_home_region,
+    .delegate = routing_try_delegate,
     .catch_up = routing_defer_until_caught_up_with_home,
-    .catch_up_for_login = routing_defer_login_until_caught_up_with_home,
+    .catch_up_for_login = routing_defer_login,
     .overrides = flag_override_validate_write,
     .consul = forward_consul_call,
     .distrusts = region_auth_data_is_too_stale_to_trust,

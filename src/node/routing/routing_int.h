@@ -47,7 +47,7 @@ struct federation {
     VEC(struct routing_call_state *) blocking; /* Consul queries that wait in another region */
     struct incoming *incoming;
     size_t n_incoming, n_forwarded, n_at_barrier;
-    struct buf push_token; /* the cached result of session_get_token_covering_configs_and_flags */
+    struct buf push_token; /* the cached result of session_config_token */
     int64_t push_token_revision;
     bool caught_up; /* this member has caught up with the leader since it loaded its state */
     /* State for merging conflicts through webhooks; NULL until a prefix has a webhook. */
@@ -191,12 +191,11 @@ bool routing_reject_call_if_on_standby(struct call *call, enum err e);
 
 /* ---- placement.c: the functions that may reject a call return true if they did ---- */
 
-void routing_reject_keys_with_different_homes(struct call *call, struct span key,
-                                              struct span other_key);
+void routing_reject_mixed_homes(struct call *call, struct span key, struct span other_key);
 /* Rejects a request on raw keys that no single region can serve: some of its keys require
  * forwarding it to another region, and that region cannot serve the remaining keys. */
-bool routing_reject_if_keys_need_different_regions(const struct routing_call_state *routing,
-                                                   const struct request *r);
+bool routing_reject_mixed_regions(const struct routing_call_state *routing,
+                                  const struct request *r);
 /* Rejects a transaction that changes the service registry, which must never be forwarded. */
 bool routing_reject_if_txn_writes_registry(struct call *call);
 
@@ -205,11 +204,10 @@ bool routing_reject_if_txn_writes_registry(struct call *call);
 bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *call));
 bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct call *call));
 bool routing_defer_watch_if_stale(struct call *call, const struct request *r, struct span message);
-bool routing_check_region_can_serve_subscription(
-    struct call *call); /* false if it rejected the call */
+bool routing_check_subscription(struct call *call); /* false if it rejected the call */
 /* Checks that this region is as up to date as the call demands before it opens an xDS stream. If
  * not, rejects the call and returns false. */
-bool routing_check_consistency_for_xds_stream(struct call *call);
+bool routing_check_xds_consistency(struct call *call);
 
 /* ---- barrier.c ---- */
 
@@ -222,7 +220,8 @@ bool routing_await_read_index_if_needed(const struct routing_call_state *routing
                                         void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
 void routing_set_caught_up_flag_if_ready(struct node *n);
-void routing_reset_state_before_checkpoint_load(struct node *n);
+/* Resets the routing state before a checkpoint is loaded. */
+void routing_reset_before_load(struct node *n);
 
 /* ---- session.c ---- */
 
@@ -242,12 +241,12 @@ bool session_token_has_newer_region_table(const struct call *call);
 bool session_reject_token_if_no_region_table(struct call *call);
 /* Returns a session token that covers this member's current configs and flags. The span is valid
  * until the state changes. */
-struct span session_get_token_covering_configs_and_flags(struct node *n);
+struct span session_config_token(struct node *n);
 /* Records that the call accesses the replication groups of this key or range. */
 void session_record_access_to_key_range(struct routing_call_state *routing, struct span key,
                                         struct span range_end);
-void session_track_replication_groups_of_request(struct routing_call_state *routing,
-                                                 const struct request *r);
+/* Notes the replication groups that the request touches. */
+void session_track_groups(struct routing_call_state *routing, const struct request *r);
 /* True if the call need not wait for the writes in its session token. There are two cases:
  * - This region has applied those writes.
  * - This region has left their replication group, so it will never receive them.
@@ -274,18 +273,19 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
                          void (*done)(struct call *call, enum err e, const struct http_answer *a));
 /* Ends the forwarded blocking queries whose credential is no longer valid. */
 void forward_reauthorize_blocking_queries(struct node *n);
-void forward_end_blocking_queries_at_shutdown(struct node *n); /* at shutdown */
+void forward_end_blocking_queries(struct node *n); /* at shutdown */
 /* Returns the encoded headers for a request that this member sends on its own behalf, and not for a
  * client. */
-struct span forward_build_headers_for_internal_request(struct node *n, struct arena *arena);
+struct span forward_build_internal_headers(struct node *n, struct arena *arena);
 void forward_send_response_to_client(
     struct routing_call_state *routing); /* sends the response or the error to the client */
 void forward_handle_incoming_request(struct node *n, struct region_caller caller, struct span from,
                                      const struct region_frame_request *r);
-void forward_abort_requests_from_other_regions(struct node *n);
+/* Aborts the requests that other regions have forwarded. */
+void forward_abort_incoming(struct node *n);
 /* If this member is cut off from its cluster, declines the forwarded requests that have not written
  * anything yet, so that the sending region can try another member. */
-void forward_reject_incoming_requests_if_partitioned(struct node *n);
+void forward_reject_if_partitioned(struct node *n);
 
 /* ---- quorum.c ---- */
 
@@ -301,17 +301,19 @@ void routing_begin_global_quorum_request(struct routing_call_state *routing);
 /* Returns how long a call waits for the home region's writes to be replicated to this region. */
 int64_t routing_catch_up_timeout_ms(struct node *n);
 bool routing_defer_until_caught_up_with_home(struct call *call, void (*resume)(struct call *call));
-bool routing_defer_login_until_caught_up_with_home(struct call *call,
-                                                   void (*resume)(struct call *call));
+/* Defers a login until this region has caught up with the home region. */
+bool routing_defer_login(struct call *call, void (*resume)(struct call *call));
 /* Handles a Vault write that was refused because the home is moving or has moved. Catches up with
  * the new home region, and plans the write again. Returns false if the write cannot be retried. */
 bool routing_retry_write_after_home_move(struct call *call);
 
 /* ---- delegate.c ---- */
 
-bool routing_can_delegate_vault_write_to_home_region(const struct call *call);
-bool routing_try_delegate_write_to_home_region(struct call *call, const struct request *r);
-void routing_run_write_delegated_by_other_region(struct call *call, enum err refusal);
+bool routing_can_delegate(const struct call *call);
+/* Tries to delegate a write to the home region. */
+bool routing_try_delegate(struct call *call, const struct request *r);
+/* Runs a write that another region has delegated. */
+void routing_run_delegated(struct call *call, enum err refusal);
 /* Returns the write as a log command in the call's arena. */
 struct span routing_encode_write_as_command(struct call *call, const struct request *r);
 
@@ -319,12 +321,13 @@ struct span routing_encode_write_as_command(struct call *call, const struct requ
 
 /* Called when a call's home region is unavailable. If the call switches flags off, runs it in this
  * region and returns true. */
-bool flag_override_try_run_kill_switch_locally(struct routing_call_state *routing);
+bool flag_override_try_kill_switch(struct routing_call_state *routing);
 enum err flag_override_validate_write(struct call *call, const struct request *r) MUST_CHECK;
 /* Authorizes and validates a write that switches flags off while their home region is unavailable.
  * Then rewrites `r` to store flag overrides instead of the flags. */
-enum err flag_convert_kill_switch_to_flag_override(struct call *call, struct request *r) MUST_CHECK;
-void flag_overrides_reconcile_with_home_region(struct node *n);
+enum err flag_override_from_kill_switch(struct call *call, struct request *r) MUST_CHECK;
+/* Reconciles the flag overrides with the home region. */
+void flag_overrides_reconcile(struct node *n);
 void flag_overrides_close(struct node *n);
 
 /* ---- merging.c ---- */
@@ -343,11 +346,11 @@ void mass_delete_free_per_caller_counters(struct node *n);
 
 /* If `e` is ERR_REGION_UNKNOWN because the request names this region after its removal, rejects the
  * call with that explanation and returns true. */
-bool routing_reject_if_own_region_was_removed(struct call *call, enum err e);
+bool routing_reject_if_removed(struct call *call, enum err e);
 void regions_respond_with_status_json(struct call *call);
-void regions_handle_data_loss_preview_request(struct call *call);
+void regions_handle_loss_preview(struct call *call);
 void routing_handle_geodns_explain_request(struct call *call);
-void routing_handle_load_balancer_health_check(struct call *call);
+void routing_handle_balancer_check(struct call *call);
 void region_conflicts_handle_rest(struct call *call);
 
 /* ---- conflicts_keyring.c ---- */
@@ -359,24 +362,21 @@ struct span conflict_get_keyring_store_key(const struct region_conflict *c, stru
 /* Returns the value to write when conflict `c` is restored. This is normally `restored_value`
  * unchanged. For a transit key, min_available_version is capped at its current value, because
  * raising it would make the older key versions unusable for good. */
-struct span conflict_cap_transit_key_min_version_on_restore(struct call *call,
-                                                            const struct region_conflict *c,
-                                                            struct span restored_value);
+struct span conflict_cap_min_version(struct call *call, const struct region_conflict *c,
+                                     struct span restored_value);
 /* True if the conflict's store key currently holds a key ring (a set of encryption keys), which
  * restoring the conflict must not overwrite. */
-bool conflict_restore_would_overwrite_keyring(struct call *call, const struct region_conflict *c);
+bool conflict_overwrites_keyring(struct call *call, const struct region_conflict *c);
 /* Adds to t a write that saves the encryption keys which would be lost by restoring the conflict's
  * losing write. */
 void conflict_back_up_keyring_before_restore(struct call *call, const struct region_conflict *c,
                                              struct txn *t);
 /* True if the conflict's losing write can be fully restored by adding its encryption keys to the
  * key archive, because nothing else was lost. Otherwise refuses the call and returns false. */
-bool conflict_refuse_unless_only_encryption_keys_lost(struct call *call,
-                                                      const struct region_conflict *c);
+bool conflict_require_only_keys_lost(struct call *call, const struct region_conflict *c);
 /* Adds to `t` a write that saves the conflict's encryption keys, if any, in the key archive. On
  * failure, refuses the call and returns false. */
-bool conflict_add_encryption_key_backup_to_txn(struct call *call, const struct region_conflict *c,
-                                               struct txn *t);
+bool conflict_add_key_backup(struct call *call, const struct region_conflict *c, struct txn *t);
 
 /* ---- conflicts_all.c ---- */
 
@@ -385,4 +385,4 @@ enum { CONFLICTS_PAGE_BYTES_MAX = 4 << 20 };
 /* Sends a conflicts request to the other regions after it has run here, and then responds to the
  * client. `local_response` is this region's response, or empty if this region does not have the
  * conflict. */
-void conflicts_fan_out_request_to_other_regions(struct call *call, struct span local_response);
+void conflicts_fan_out(struct call *call, struct span local_response);

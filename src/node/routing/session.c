@@ -104,7 +104,7 @@ static bool track_one_key(struct routing_call_state *x, struct span key)
     const struct machine *m = &x->call->node->machine;
     struct region_key_placement place = region_get_key_placement(m->regions, key);
     if (place.kind == REGION_LOCAL) {
-        x->arriving |= region_is_key_in_prefix_proposed_by_peer(m->region, key);
+        x->arriving |= region_peer_proposed_key(m->region, key);
         return false;
     }
     *(place.may == REGION_ABSENT ? &x->absent : &x->groups) |= bit_of(x, place.group);
@@ -163,8 +163,7 @@ static void touch_txn(struct routing_call_state *x, const struct kv_txn *t)
         session_record_access_to_key_range(x, t->compares[i].key, t->compares[i].range_end);
 }
 
-void session_track_replication_groups_of_request(struct routing_call_state *routing,
-                                                 const struct request *r)
+void session_track_groups(struct routing_call_state *routing, const struct request *r)
 {
     if (r->type == REQUEST_RANGE)
         session_record_access_to_key_range(routing, r->range.key, r->range.range_end);
@@ -209,7 +208,7 @@ static enum err coverage(const struct routing_call_state *x)
         for (size_t k = 0; k < t->seen.n; k++)
             if (version_vector_get(region_applied_version_vector(s, t->group),
                                    t->seen.items[k].origin) <
-                region_get_sequence_number_of_causal_dependency(s, t->group, t->seen.items[k]))
+                region_dependency_sequence(s, t->group, t->seen.items[k]))
                 return ERR_SESSION_NOT_READY;
     }
     return ERR_OK;
@@ -230,9 +229,9 @@ static uint64_t drop_lost(struct routing_call_state *x)
     for (size_t i = 0; i < x->session.n; i++) {
         struct session_token *t = &x->session.items[i];
         bool counts = touches(x, t->group);
-        uint64_t lost = counts ? region_count_permanently_lost_log_records(
-                                     x->call->node->machine.region, t->group, &t->seen)
-                               : 0;
+        uint64_t lost =
+            counts ? region_count_lost_records(x->call->node->machine.region, t->group, &t->seen)
+                   : 0;
         if (lost)
             t->seen.n = 0;
         all += lost;
@@ -380,7 +379,7 @@ static struct span token_of(struct routing_call_state *x)
     return session_encode_consistency_tokens(&x->session, arena);
 }
 
-struct span session_get_token_covering_configs_and_flags(struct node *n)
+struct span session_config_token(struct node *n)
 {
     struct federation *f = n->state.federation;
     struct region_key_placement place = region_get_key_placement(n->machine.regions, HOME_KEY);

@@ -109,7 +109,7 @@ void regions_respond_with_status_json(struct call *call)
     jsonw_put_text(w, "self", regions_local_name(m->regions));
     jsonw_put_number(w, "epoch", (int64_t)t->epoch);
     jsonw_put_bool(w, "pending", regions_proposed_table(m->regions) != NULL);
-    jsonw_put_bool(w, "upgraded", regions_all_confirmed_min_cluster_version(m->regions));
+    jsonw_put_bool(w, "upgraded", regions_all_confirmed_version(m->regions));
     jsonw_put_number(w, "conflicts",
                      kv_count(m->kv, conflicts, kv_prefix_end(conflicts, &call->arena)));
     jsonw_put_number(w, "tombstones", (int64_t)s.tombstones);
@@ -173,7 +173,7 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
     struct json_response a;
     call_pop_work_item(q->call, &q->work);
     if (x->err != ERR_OK) {
-        if (!routing_reject_if_own_region_was_removed(q->call, x->err))
+        if (!routing_reject_if_removed(q->call, x->err))
             call_end(q->call, x->err);
         return;
     }
@@ -211,7 +211,7 @@ static void on_call_gone(struct call *call)
 
 static const struct work_ops inquiring = { .gone = on_call_gone };
 
-void regions_handle_data_loss_preview_request(struct call *call)
+void regions_handle_loss_preview(struct call *call)
 {
     const struct region_rest_request *a = call->rest->regions;
     struct inquiry *q = ARENA_NEW(&call->arena, struct inquiry);

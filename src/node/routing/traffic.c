@@ -46,8 +46,7 @@ void routing_handle_geodns_explain_request(struct call *call)
         return;
     }
     struct geo_answer found = geo_find_regions(map, address);
-    struct catalog_region_choice best =
-        catalog_choose_region_for_service_lookup(&wish, found.regions, found.n);
+    struct catalog_region_choice best = catalog_choose_region(&wish, found.regions, found.n);
     struct jsonw *w = json_response_begin(call, &a);
     jsonw_put_text(w, "region", best.fit < CATALOG_FIT_EMPTY ? best.region : SPAN_NONE);
     jsonw_put_number(w, "line", geo_find_map_line_number_for_address(map, address));
@@ -56,17 +55,15 @@ void routing_handle_geodns_explain_request(struct call *call)
     for (size_t i = 0; i < found.n; i++) {
         jsonw_object(w);
         jsonw_put_text(w, "region", found.regions[i]);
-        jsonw_put_text(
-            w, "why",
-            span_text(reasons[catalog_choose_region_for_service_lookup(&wish, &found.regions[i], 1)
-                                  .fit]));
+        jsonw_put_text(w, "why",
+                       span_text(reasons[catalog_choose_region(&wish, &found.regions[i], 1).fit]));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
     json_response_send(call, &a);
 }
 
-void routing_handle_load_balancer_health_check(struct call *call)
+void routing_handle_balancer_check(struct call *call)
 {
     const struct catalog_regions *regions = registry_remote_catalogs(call->node);
     struct json_response a;

@@ -105,7 +105,7 @@ static bool propose_draft(struct node *n, const struct kv_version *due)
     static const struct waiter_ops ops = { .replied = on_replied };
     struct draft_scheduler *s = n->state.scheduler;
     struct change_author asker = { .node = n };
-    struct config_callbacks world = config_make_callbacks_to_validate_as_author(&asker);
+    struct config_callbacks world = config_callbacks_as_author(&asker);
     struct config_write_options consent = { 0 };
     struct change_set c = { .world = &world, .consent = &consent, .now_ms = loop_wall_ms(n->loop) };
     struct request r;

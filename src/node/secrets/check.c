@@ -5,7 +5,7 @@
 #include "base/text.h"
 #include "node/secrets/secret_int.h"
 
-struct span seal_encode_key_id_and_settings_for_join(struct node *n)
+struct span seal_encode_for_join(struct node *n)
 {
     const struct kv_version *config = seal_find_config(n);
     struct secret_keys roots;

@@ -6,9 +6,9 @@
 struct node;
 
 /* Returns the seal key's ID and the seal's stored settings in base64, for a joining machine. */
-struct span seal_encode_key_id_and_settings_for_join(struct node *n);
+struct span seal_encode_for_join(struct node *n);
 /* Tries to unseal with this node's settings, given the output of
- * seal_encode_key_id_and_settings_for_join. Returns the reason for a failure, or NULL. May block on
+ * seal_encode_for_join. Returns the reason for a failure, or NULL. May block on
  * a transit server or KMS. */
 const char *seal_test_unseal_before_joining_cluster(struct node *n, struct span seal_info);
 /* True if the node is sealed, and is trying to get the key from a transit server or a KMS. */

@@ -23,8 +23,7 @@ bool secrets_cluster_is_federated(const struct node *n)
 
 bool key_archive_is_enabled(const struct node *n)
 {
-    return secrets_cluster_is_federated(n) &&
-           regions_all_confirmed_min_cluster_version(n->machine.regions);
+    return secrets_cluster_is_federated(n) && regions_all_confirmed_version(n->machine.regions);
 }
 
 /* True if the cluster is not a region, but has archived encryption keys from a time when it was
@@ -72,15 +71,14 @@ uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key)
  * have had the same name, so this compares `key` with the fingerprints that the marker stores. */
 static bool marker_is_of(const struct kv_version *marker, const struct secret_keys *key)
 {
-    return key->n && (keyring_deletion_marker_contains_fingerprint(
-                          kv_value(marker), key_archive_compute_transit_key_id(key)) ||
-                      keyring_deletion_marker_lists_any_version(kv_value(marker), key));
+    return key->n && (keyring_marker_has_fingerprint(kv_value(marker),
+                                                     key_archive_compute_transit_key_id(key)) ||
+                      keyring_marker_has_any_version(kv_value(marker), key));
 }
 
 static struct kv_range_result deletion_markers(struct node *n, struct span ring_key)
 {
-    return entries_below(
-        n, keyring_build_store_prefix_of_key_archive(KEYRING_DELETED, ring_key, &n->turn), 0);
+    return entries_below(n, keyring_archive_prefix(KEYRING_DELETED, ring_key, &n->turn), 0);
 }
 
 /* Returns the deletion markers for the store key `ring_key`, except those for the transit key that
@@ -104,7 +102,7 @@ static bool was_deleted(const struct kv_range_result *markers, const struct secr
 {
     uint64_t fingerprint = markers->n ? keyring_key_fingerprint(k) : 0;
     for (size_t i = 0; i < markers->n; i++)
-        if (keyring_deletion_marker_contains_fingerprint(kv_value(markers->items[i]), fingerprint))
+        if (keyring_marker_has_fingerprint(kv_value(markers->items[i]), fingerprint))
             return true;
     return false;
 }
@@ -133,10 +131,8 @@ struct archived_keyrings key_archive_read_keyrings(struct node *n, struct span r
     if (!n->machine.regions && !has_inherited_keys(n))
         return out;
     const struct kv_range_result found[] = {
-        entries_below(
-            n, keyring_build_store_prefix_of_key_archive(KEYRING_KEPT, ring_key, &n->turn), 0),
-        entries_below(n, keyring_build_store_prefix_of_key_archive(KEYRING_NEW, ring_key, &n->turn),
-                      0)
+        entries_below(n, keyring_archive_prefix(KEYRING_KEPT, ring_key, &n->turn), 0),
+        entries_below(n, keyring_archive_prefix(KEYRING_NEW, ring_key, &n->turn), 0)
     };
     out.items = ARENA_ARRAY(&n->turn, struct secret_keys, found[0].n + found[1].n + 1);
     for (size_t k = 0; k < 2; k++)
@@ -315,7 +311,7 @@ void key_archive_add_old_seal_key(struct node *n, struct txn *t, const uint8_t *
         keep_seal_key(n, t, old, by);
 }
 
-enum err key_archive_add_seal_key_that_lost_conflict(struct node *n, const uint8_t key[CIPHER_KEY])
+enum err key_archive_add_losing_seal(struct node *n, const uint8_t key[CIPHER_KEY])
 {
     struct txn t = { .arena = &n->turn };
     struct secret_keys roots;
@@ -368,9 +364,7 @@ void key_archive_add_deletion_marker(struct node *n, struct txn *t, struct span 
     uint64_t hash = siphash((struct siphash_key){ 0, 0 }, buf_all(&b), SPAN_NONE);
     struct span id = arena_format_span(t->arena, "%016" PRIx64, hash);
     txn_put(t,
-            ARENA_JOIN(
-                t->arena,
-                keyring_build_store_prefix_of_key_archive(KEYRING_DELETED, ring_key, t->arena), id),
+            ARENA_JOIN(t->arena, keyring_archive_prefix(KEYRING_DELETED, ring_key, t->arena), id),
             &b);
 }
 

@@ -401,7 +401,7 @@ static void rotate_ca_ring(struct node *n, const struct key_ring *r, struct secr
     uint8_t key[CIPHER_KEY];
     bool full = keys->n >= SECRET_KEYS_MAX;
     if (full || n->machine.level < MACHINE_LEVEL_CA_RING ||
-        !machine_all_regions_have_min_cluster_version(&n->machine)) {
+        !machine_regions_have_version(&n->machine)) {
         slog(SLOG_WARN, "the key that encrypts CA keys was not rotated", "reason=%s",
              slog_quote(full ? "too many versions" : "the upgrade is not complete"));
         return;

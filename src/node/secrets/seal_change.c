@@ -108,7 +108,7 @@ static enum err put_seal(struct call *call, const struct seal_job *j)
     if (e != ERR_OK)
         return e;
     if (call->rest->secret->verb == SECRET_MIGRATE) {
-        if (!seal_all_regions_are_ready_for_operation(n, SECRET_MIGRATE))
+        if (!seal_regions_are_ready(n, SECRET_MIGRATE))
             return ERR_SEAL_MOVED;
         e = seal_put_root_keys(n, &t, j->key);
         if (e != ERR_OK)

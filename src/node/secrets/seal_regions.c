@@ -137,10 +137,9 @@ static bool all_regions_have(const struct node *n, struct span key)
  * - Changing the seal requires that all regions have the root keys.
  * - Adding a root key requires that all regions have the last change of the seal.
  * Otherwise a region that takes over as the home might be unable to decrypt a root key. */
-bool seal_all_regions_are_ready_for_operation(struct node *n, enum secret_verb verb)
+bool seal_regions_are_ready(struct node *n, enum secret_verb verb)
 {
-    struct span prefix =
-        keyring_build_store_prefix_of_key_archive(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);
+    struct span prefix = keyring_archive_prefix(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);
     struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
     struct kv_range_result changes;
     if (!secrets_cluster_is_federated(n))
@@ -155,7 +154,7 @@ bool seal_all_regions_are_ready_for_operation(struct node *n, enum secret_verb v
     return true;
 }
 
-bool seal_check_change_is_safe_for_all_regions(struct call *call, unsigned *polls)
+bool seal_check_regions(struct call *call, unsigned *polls)
 {
     struct node *n = call->node;
     const struct secret_ask *a = call->rest->secret;
@@ -174,7 +173,7 @@ bool seal_check_change_is_safe_for_all_regions(struct call *call, unsigned *poll
         secrets_refuse(call, ERR_LEVEL,
                        "a region below cluster version 12 would be locked out by a new seal: "
                        "upgrade all regions first");
-    else if (seal_all_regions_are_ready_for_operation(n, a->verb))
+    else if (seal_regions_are_ready(n, a->verb))
         return true;
     else if ((*polls)++ < SPREAD_POLLS_MAX)
         call_suspend((struct call_request *)call->work, SPREAD_POLL_MS);

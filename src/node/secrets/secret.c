@@ -21,7 +21,7 @@ struct secret_work {
     int64_t mod_revision; /* revision of the record that was read; 0 if it did not exist */
     struct secret_version added;
     uint8_t made[CIPHER_KEY]; /* INIT, MIGRATE: the new seal key */
-    unsigned polls;           /* waits of seal_check_change_is_safe_for_all_regions */
+    unsigned polls;           /* waits of seal_check_regions */
 };
 
 /* ---- responses ---- */
@@ -486,7 +486,7 @@ static void change_seal(struct call *call, struct secret_work *w)
     const struct secret_ask *a = call->rest->secret;
     const char *detail = NULL;
     w->step = STEP_WRITE;
-    if (!seal_check_change_is_safe_for_all_regions(call, &w->polls))
+    if (!seal_check_regions(call, &w->polls))
         return;
     enum err e = a->verb == SECRET_INIT      ? seal_init(call, a, w->made)
                  : a->verb == SECRET_MIGRATE ? seal_migrate(call, a, w->made, &detail)
@@ -521,7 +521,7 @@ static void rotate(struct call *call, struct secret_work *w)
     enum err e;
     /* With regions, this request is also what switches the seal to a new key file. */
     if (key_archive_is_enabled(call->node) && seal_has_new_key_file(call->node) &&
-        !seal_check_change_is_safe_for_all_regions(call, &w->polls))
+        !seal_check_regions(call, &w->polls))
         return;
     w->step = STEP_KEYS;
     if (seal_ensure_root_key(call, &e))

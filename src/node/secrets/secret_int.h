@@ -110,8 +110,7 @@ void key_archive_add_old_seal_key(struct node *n, struct txn *t, const uint8_t *
 bool key_archive_is_missing_seal_key(struct node *n, const uint8_t *id);
 /* Proposes to keep the key of such a seal, encrypted with the current one. Returns ERR_NOT_FOUND if
  * the key is not needed. */
-enum err key_archive_add_seal_key_that_lost_conflict(struct node *n,
-                                                     const uint8_t key[CIPHER_KEY]) MUST_CHECK;
+enum err key_archive_add_losing_seal(struct node *n, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
 int64_t key_archive_count_entries(struct node *n);
 void key_archive_replicate_new_keys(struct node *n);
 
@@ -132,10 +131,10 @@ void seal_copy_shared_seal_config_to_local(struct node *n);
 /* True if the seal is a key file, and the root keys are still encrypted with the previous one. */
 bool seal_has_new_key_file(struct node *n);
 /* True if all regions have the earlier changes that this change of the seal relies on. */
-bool seal_all_regions_are_ready_for_operation(struct node *n, enum secret_verb verb);
+bool seal_regions_are_ready(struct node *n, enum secret_verb verb);
 /* Returns true if the regions allow the call's change of the seal now. Otherwise the call has been
  * refused, or waits and runs again. *polls counts those waits, and starts at 0. */
-bool seal_check_change_is_safe_for_all_regions(struct call *call, unsigned *polls);
+bool seal_check_regions(struct call *call, unsigned *polls);
 enum err seal_import_settings(struct call *call, struct span text, const char **detail) MUST_CHECK;
 
 /* ---- unseal.c: how this node obtains the seal key ---- */

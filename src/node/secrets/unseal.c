@@ -200,8 +200,7 @@ static void on_tick(struct node *n)
     seal_replicate_existing_config(n);
     seal_copy_shared_seal_config_to_local(n);
     for (size_t i = 0; seal_of(n)->n_keys > 1 && i < seal_of(n)->n_keys; i++)
-        (void)!key_archive_add_seal_key_that_lost_conflict(
-            n, seal_of(n)->keys[i]); /* the next tick tries again */
+        (void)!key_archive_add_losing_seal(n, seal_of(n)->keys[i]); /* the next tick tries again */
 }
 
 /* ---- status ---- */
@@ -396,7 +395,7 @@ static enum err add_lost_share(struct node *n, struct span text)
     for (size_t i = s->n_lost_shares; e == ERR_NOT_FOUND && i-- > 0;) {
         secret_join((const uint8_t(*)[SECRET_SHARE_BYTES])s->lost_shares + i, s->n_lost_shares - i,
                     key);
-        e = key_archive_add_seal_key_that_lost_conflict(n, key);
+        e = key_archive_add_losing_seal(n, key);
     }
     cipher_wipe(share, sizeof(share));
     cipher_wipe(key, sizeof(key));

@@ -198,7 +198,7 @@ static void isolate_if_joined_copy(struct params *p)
 {
     char why[SLOG_WHY_MAX];
     p->n_warnings = 0; /* these have been logged */
-    if (!test_copy_disable_production_settings_after_join(p))
+    if (!test_copy_on_join(p))
         return;
     CHECK(slog_open(p->log_format, p->log_outputs, why)); /* opens no file */
     log_setting_warnings(p);
@@ -262,7 +262,7 @@ struct node *node_open(const struct params *p, uint32_t segment_bytes)
     struct node *n = server_open_subsystems(p);
     if (!n)
         return NULL;
-    replica_set_segment_size_and_removal_hook(n, segment_bytes, on_removed);
+    replica_configure_segments(n, segment_bytes, on_removed);
     return start_node(n) ? n : NULL;
 }
 
@@ -316,7 +316,7 @@ static int run(struct params *p)
 {
     process_keep_memory();
     int signals = process_open_signalfd(); /* stays open until the process exits */
-    if (!data_dir_force_new_cluster_or_convert_etcd(p))
+    if (!data_dir_force_or_convert(p))
         return 1;
     /* a crash may have left the directory without an identity till now */
     test_copy_disable_production_settings(p);

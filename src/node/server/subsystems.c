@@ -136,7 +136,7 @@ static const struct hooks hooks = {
     .rest = server_rest_handlers,
     .apis = server_http_apis,
     .vault_token_has_deny = vault_token_has_deny_rule,
-    .vault_record_user_roles = vault_token_record_current_roles_of_its_user,
+    .vault_record_user_roles = vault_token_record_roles,
     .secret_lend = secrets_read_for_reference,
     .secret_for_stream = secrets_read_for_stream,
     .provided_for_stream = secret_provider_read_nonblocking,
@@ -154,7 +154,7 @@ static const struct hooks hooks = {
     .certificate_end_ms = conn_get_client_cert_expiry_ms,
     .mesh_append_service_settings = mesh_append_service_settings_json,
     .registered = mesh_is_service_registered,
-    .plan_service_changes = services_add_registrations_to_change_set,
+    .plan_service_changes = services_add_to_change_set,
     .stream_admit = subscription_check_stream_rate,
 };
 

@@ -151,7 +151,7 @@ static int run(struct node *n, int argc, char **argv)
 int node_verify_snapshot(int argc, char **argv)
 {
     struct alloc heap;
-    terminal_start_escaping_control_characters(); /* key names are untrusted text */
+    terminal_start_escaping(); /* key names are untrusted text */
     slog_set_level(SLOG_ERROR);
     alloc_heap(&heap);
     struct node *n = mem_zero(&heap, sizeof(*n));

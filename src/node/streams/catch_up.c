@@ -30,8 +30,7 @@ static bool watches_shared_keys(const struct regions *regions, const struct watc
     return region_get_key_placement(regions, key).kind != REGION_LOCAL;
 }
 
-int64_t watcher_get_compact_revision_after_region_rejoin(const struct node *n,
-                                                         const struct watcher *w)
+int64_t watcher_rejoin_compact_revision(const struct node *n, const struct watcher *w)
 {
     const struct machine *m = &n->machine;
     const struct kv_version *v = m->regions ? kv_get(m->kv, MACHINE_REJOIN_KEY, 0) : NULL;
@@ -73,7 +72,7 @@ static bool resume_waiting(struct node *n, struct watcher_catch_up *c)
         c->idle++;
         if (!c->has_room(w))
             continue;
-        if (watcher_get_compact_revision_after_region_rejoin(n, w)) {
+        if (watcher_rejoin_compact_revision(n, w)) {
             c->idle = 0;
             c->lost(n, w);
             c->told(n);

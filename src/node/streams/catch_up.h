@@ -29,8 +29,7 @@ struct watcher_catch_up {
  * again. No client made those changes, so the history of shared keys before the rejoin is treated
  * as compacted. Returns the revision of the rejoin if the watcher needs that history, and otherwise
  * 0. */
-int64_t watcher_get_compact_revision_after_region_rejoin(const struct node *n,
-                                                         const struct watcher *w);
+int64_t watcher_rejoin_compact_revision(const struct node *n, const struct watcher *w);
 
 /* Sends history to lagging watchers until the time budget is used up. Returns true if more work is
  * ready. */

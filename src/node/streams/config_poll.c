@@ -98,7 +98,7 @@ static enum err describe(struct call_request *request)
                           : prefix_resource(p, p->levels[i]);
     if (replica_is_stalled(n) && !p->accepts_stale)
         return ERR_UNHEALTHY;
-    return region_check_has_complete_copy_of_configs(n->machine.region);
+    return region_check_configs_complete(n->machine.region);
 }
 
 /* ---- results ---- */
@@ -176,7 +176,7 @@ int64_t config_poll_last_change_revision(const struct config_poll *p,
     const struct kv *kv = n->machine.kv;
     struct delivery_scope scope = scope_of(p);
     struct push_range ranges[PUSH_RANGES_MAX];
-    int64_t rollouts = rollout_get_mod_revision_of_active_rollouts(config_get_rollout_index(n));
+    int64_t rollouts = rollout_active_mod_revision(config_get_rollout_index(n));
     int64_t revision =
         rollouts > kv_oldest_retained_revision(kv) ? rollouts : kv_oldest_retained_revision(kv);
     CHECK(p->without_secrets);

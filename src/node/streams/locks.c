@@ -410,7 +410,7 @@ static void on_acquired(struct contender *l)
 /* Returns why the caller may no longer get the lock or observe the leader, or ERR_OK. */
 static enum err denial_of(const struct contender *l)
 {
-    return l->denied == ERR_OK && login_stream_credential_is_no_longer_valid(l->call, l->user)
+    return l->denied == ERR_OK && login_stream_credential_ended(l->call, l->user)
                ? login_get_error_for_invalid_credential(l->call)
                : l->denied;
 }

@@ -371,7 +371,7 @@ static void record_running_revision(struct resolved_subscriber *v)
     if (u->known && runs)
         delivery_acknowledge(subscription_get_delivery_table(n), u->known, runs, SPAN_NONE,
                              loop_wall_ms(n->loop));
-    secret_rotation_send_missed_notifications(u, runs, runs);
+    secret_rotation_send_missed(u, runs, runs);
 }
 
 static uint64_t hash_waves(const struct rollout_view *rollouts)
@@ -467,8 +467,7 @@ static void retry_or_fail(struct resolved_views *x, struct resolved_subscriber *
  * user name. */
 static enum err authorize(struct subscription *u, struct span *user)
 {
-    struct request r =
-        call_build_kv_request_for_permission_check((struct call_resource){ .verb = CALL_ANYONE });
+    struct request r = call_resource_to_request((struct call_resource){ .verb = CALL_ANYONE });
     enum err e = call_authorize_kv_request(u->stream->call, &r);
     *user = r.author;
     return e == ERR_OK ? subscription_check_permission(u->stream, u->view->scope) : e;
@@ -608,8 +607,7 @@ void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_cha
         changed[i] = batches[i].watcher->owner;
     for (size_t i = 0; i < total; i++)
         snapshot_outdate(x, changed[i]);
-    const struct rollout_set *before =
-        rollout_index_get_previous_active_rollouts(config_get_rollout_index(n));
+    const struct rollout_set *before = rollout_index_previous(config_get_rollout_index(n));
     const struct rollout_set *after = rollout_get_active_rollouts(config_get_rollout_index(n));
     if (before == after)
         return;
@@ -668,7 +666,7 @@ void resolved_views_tick(struct node *n)
     }
 }
 
-void subscription_schedule_message_even_if_unchanged(struct subscription *subscription)
+void subscription_force_message(struct subscription *subscription)
 {
     subscription->resolved->forced = true;
     mark_due(views_of(subscription->stream->call->node), subscription->resolved);
@@ -684,12 +682,12 @@ void resolved_views_schedule_stream_update(struct push_stream *s)
     }
 }
 
-bool subscription_awaits_resolved_config_update(const struct subscription *subscription)
+bool subscription_awaits_resolved(const struct subscription *subscription)
 {
     return subscription->resolved && !ring_is_alone(&subscription->resolved->queue);
 }
 
-bool resolved_views_has_subscribers_awaiting_update(const struct node *n)
+bool resolved_views_have_waiters(const struct node *n)
 {
     return !ring_is_alone(&views_of(n)->waiting);
 }
@@ -760,7 +758,7 @@ void resolved_views_subscribe(struct subscription *subscription, const struct pu
         delivery_expect_acks(subscription->known);
     push_send_notice(subscription->stream, PUSH_SUBSCRIBED, &subscription->id,
                      kv_revision(n->machine.kv));
-    subscription_schedule_message_even_if_unchanged(subscription);
+    subscription_force_message(subscription);
 }
 
 void resolved_views_unsubscribe(struct subscription *subscription)

@@ -28,7 +28,7 @@ void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_cha
 void resolved_views_on_permissions_changed(struct node *n);
 /* Schedules a message for the subscriber even if no config has changed, so that the client gets a
  * revision to acknowledge. */
-void subscription_schedule_message_even_if_unchanged(struct subscription *subscription);
+void subscription_force_message(struct subscription *subscription);
 /* Does the periodic work for resolved views. Called every second. */
 void resolved_views_tick(struct node *n);
 /* Sends changed configs, with references resolved, to the subscribers that are queued for an
@@ -42,6 +42,7 @@ void resolved_views_schedule_stream_update(struct push_stream *s);
 
 /* True if the subscription uses the `resolve` option and its client may not have the current
  * configs. */
-bool subscription_awaits_resolved_config_update(const struct subscription *subscription);
-bool resolved_views_has_subscribers_awaiting_update(const struct node *n);
+bool subscription_awaits_resolved(const struct subscription *subscription);
+/* True if a subscriber waits for an update of its resolved view. */
+bool resolved_views_have_waiters(const struct node *n);
 void resolved_views_collect_gauges(const struct node *n, struct gauges *g);

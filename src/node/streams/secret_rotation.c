@@ -161,8 +161,7 @@ static void queue_for_subscription(struct secret_rotation *r, const struct subsc
     VEC_PUSH(&r->notifications, &r->node->alloc, x);
 }
 
-void secret_rotation_queue_watch_notification(struct secret_rotation *r,
-                                              const struct secret_watch *w)
+void secret_rotation_queue_event(struct secret_rotation *r, const struct secret_watch *w)
 {
     const struct watch_request *range = &w->call->rest->request.watch;
     struct subscriber_secret_usage u = { .levels = &w->call->rest->environment,
@@ -263,7 +262,7 @@ static void visit_subscriptions(struct secret_rotation *r)
             if (c->revision && u->known)
                 delivery_secret_due(u->known, c->revision);
             if (c->revision && u->resolved)
-                subscription_schedule_message_even_if_unchanged(u);
+                subscription_force_message(u);
             if (c->revision && u->wants_secrets)
                 queue_for_subscription(r, u, c);
         }
@@ -320,8 +319,8 @@ static void close_after_resume(struct secret_rotation *r)
     rotation_close(r);
 }
 
-void secret_rotation_send_missed_notifications(struct subscription *subscription,
-                                               int64_t read_revision, int64_t running_revision)
+void secret_rotation_send_missed(struct subscription *subscription, int64_t read_revision,
+                                 int64_t running_revision)
 {
     struct secret_rotation r;
     if (!may_use_secrets(subscription) ||
@@ -352,6 +351,6 @@ void secret_rotation_notify_resumed_watch(const struct secret_watch *w)
     struct secret_rotation r;
     if (!open_for_resume(&r, w->call->node, w->revision))
         return;
-    secret_rotation_queue_watch_notification(&r, w);
+    secret_rotation_queue_event(&r, w);
     close_after_resume(&r);
 }

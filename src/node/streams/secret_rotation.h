@@ -19,8 +19,8 @@ void secret_rotation_notify_subscribers(struct node *n, const struct kv_change *
  * notified of the changes after `read_revision`, the revision that it has read. It may be marked as
  * out of date for those after `running_revision`, the revision that it is using. For both, 0 means
  * none. */
-void secret_rotation_send_missed_notifications(struct subscription *subscription,
-                                               int64_t read_revision, int64_t running_revision);
+void secret_rotation_send_missed(struct subscription *subscription, int64_t read_revision,
+                                 int64_t running_revision);
 
 /* A client's /v1/watch stream that was opened with secrets=true. */
 struct secret_watch {
@@ -28,11 +28,10 @@ struct secret_watch {
     struct span user;
     int64_t revision; /* the watch has received all changes up to this revision */
 };
-void secret_rotation_queue_watch_notification(struct secret_rotation *r,
-                                              const struct secret_watch *w);
+void secret_rotation_queue_event(struct secret_rotation *r, const struct secret_watch *w);
 /* Notifies a resuming watch of the secrets that changed after w->revision. */
 void secret_rotation_notify_resumed_watch(const struct secret_watch *w);
 
-/* Calls secret_rotation_queue_watch_notification for each watch with secrets=true. Defined in
+/* Calls secret_rotation_queue_event for each watch with secrets=true. Defined in
  * watch_stream.c. */
 void watch_stream_list_secret_watches(struct node *n, struct secret_rotation *r);

@@ -18,7 +18,7 @@ void stream_cancel_progress_notification(struct delayed_progress *d)
     d->place = 0;
 }
 
-void stream_send_or_queue_progress_notification(struct delayed_progress *d)
+void stream_send_progress(struct delayed_progress *d)
 {
     struct node *n = d->call->node;
     if (admit_stream_has_space(d->call)) {
@@ -35,7 +35,7 @@ void stream_send_or_queue_progress_notification(struct delayed_progress *d)
 static void send_delayed_progress(struct node *n)
 {
     for (size_t i = n->state.streams->delayed.n; i-- > 0;)
-        stream_send_or_queue_progress_notification(n->state.streams->delayed.items[i]);
+        stream_send_progress(n->state.streams->delayed.items[i]);
 }
 
 static void on_progress(void *context)
@@ -82,7 +82,7 @@ static void close(struct node *n)
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
-bool key_is_replicated_but_not_to_this_region(const struct node *n, struct span key)
+bool key_is_stored_elsewhere(const struct node *n, struct span key)
 {
     return n->machine.regions &&
            region_get_key_placement(n->machine.regions, key).may == REGION_ABSENT;
@@ -221,6 +221,5 @@ bool streams_have_lagging_watchers(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->hub, &stats);
-    return stats.waiting || n->state.streams->delayed.n ||
-           subscriptions_any_waiting_for_queue_space(n);
+    return stats.waiting || n->state.streams->delayed.n || subscriptions_await_space(n);
 }

@@ -58,7 +58,7 @@ struct streams {
 
 /* Sends a progress notification by calling d->send, either now or as soon as the call's queue has
  * space. If `d` is already waiting, it is not queued again. */
-void stream_send_or_queue_progress_notification(struct delayed_progress *d);
+void stream_send_progress(struct delayed_progress *d);
 void stream_cancel_progress_notification(struct delayed_progress *d);
 
 /* ---- watch_stream.c ---- */
@@ -97,7 +97,7 @@ void watch_stream_end_if_ahead_of_store(struct node *n);
 bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
 void watch_stream_stop_all(struct node *n, enum err e); /* ends every stream */
 /* True if the key is replicated between regions, but not to this region. */
-bool key_is_replicated_but_not_to_this_region(const struct node *n, struct span key);
+bool key_is_stored_elsewhere(const struct node *n, struct span key);
 /* Ends the watches on keys that are replicated among other regions but not to this one. */
 void watch_stream_end_absent(struct node *n);
 
@@ -125,7 +125,7 @@ void subscription_deliver_changes(struct node *n, const struct kv_change *change
 /* Sends history to lagging subscriptions. Returns true if more work is ready. */
 bool subscriptions_catch_up_step(struct node *n);
 /* True if any lagging subscription waits for space in its send queue. */
-bool subscriptions_any_waiting_for_queue_space(const struct node *n);
+bool subscriptions_await_space(const struct node *n);
 /* Called after a checkpoint has replaced the state. */
 void subscription_on_state_replaced(struct node *n);
 /* Ends the subscriptions that are no longer permitted after an auth change. */

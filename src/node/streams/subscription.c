@@ -78,7 +78,7 @@ void subscription_collect_gauges(const struct node *n, struct gauges *g)
 
 void subscription_tick(struct node *n)
 {
-    subscriptions_resync_clients_ahead_of_store(n);
+    subscriptions_resync_ahead(n);
     delivery_sweep(n->state.streams->subscriptions->table, loop_wall_ms(n->loop));
     delivery_sweep(n->state.streams->subscriptions->pollers, loop_wall_ms(n->loop));
     push_refresh_delivery_stats(n);
@@ -142,8 +142,7 @@ static struct push_reconnect reconnect_hint(struct node *n, struct arena *arena)
 /* A stream that has lost its credential has no space, so it gets no updates before it is ended. */
 bool push_has_queue_space(const struct push_stream *s)
 {
-    return admit_stream_has_space(s->call) &&
-           !login_stream_credential_is_no_longer_valid(s->call, s->user);
+    return admit_stream_has_space(s->call) && !login_stream_credential_ended(s->call, s->user);
 }
 
 void push_send_message(struct push_stream *s, enum push_server_type what, int64_t moves_on,
@@ -384,7 +383,7 @@ static void start_changes(struct subscription *u, const struct push_message *m)
     struct subscriptions *p = n->state.streams->subscriptions;
     if (u->known && m->has_reads)
         delivery_reads(p->table, u->known, m->reads);
-    if (call_watch_resume_token_is_from_other_region(
+    if (call_resume_token_is_foreign(
             s->call, m->region)) { /* another region's revisions are meaningless here */
         int64_t now = kv_revision(n->machine.kv);
         struct buf *b = push_get_message_buffer(s);
@@ -392,7 +391,7 @@ static void start_changes(struct subscription *u, const struct push_message *m)
         push_encode_message(PUSH_SUBSCRIBED, &u->id, &now, b);
         push_send_message(s, PUSH_SUBSCRIBED, 0, buf_all(b), SPAN_NONE);
         push_send_notice(s, PUSH_COMPACTED, &u->id, now);
-        secret_rotation_send_missed_notifications(u, 0, 0);
+        secret_rotation_send_missed(u, 0, 0);
         return;
     }
     int64_t runs = m->has_runs ? m->runs : m->has_revision ? m->revision : 0;
@@ -402,9 +401,9 @@ static void start_changes(struct subscription *u, const struct push_message *m)
         delivery_acknowledge(p->table, u->known, runs, SPAN_NONE, loop_wall_ms(n->loop));
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id,
                      m->has_revision ? m->revision : kv_revision(n->machine.kv));
-    secret_rotation_send_missed_notifications(u, m->revision, runs);
+    secret_rotation_send_missed(u, m->revision, runs);
     if (m->has_revision)
-        subscription_resume_from_client_revision(u, m);
+        subscription_resume_at(u, m);
 }
 
 static void subscribe_to_keys(struct push_stream *s, const struct push_message *m)
@@ -495,7 +494,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
     s->subscribed = true;
-    enum err unavailable = region_check_has_complete_copy_of_configs(n->machine.region);
+    enum err unavailable = region_check_configs_complete(n->machine.region);
     if (unavailable == ERR_OK && m->resolve)
         unavailable = call_check_corrupt_alarm(s->call);
     if (m->topic == PUSH_OF_DELIVERIES)
@@ -638,7 +637,7 @@ static void send_due_progress(void *context)
     struct push_stream *s = context;
     int64_t revision = kv_revision(s->call->node->machine.kv);
     for (const struct subscription *u = s->first; u; u = u->sibling)
-        if (u->behind || u->seen > revision || subscription_awaits_resolved_config_update(u))
+        if (u->behind || u->seen > revision || subscription_awaits_resolved(u))
             return;
     s->progress_due = false;
     push_send_notice(s, PUSH_PROGRESS, NULL, revision);
@@ -689,8 +688,8 @@ static struct span labels_from_registry(struct push_stream *s)
     struct node *n = s->call->node;
     struct rollout_registrants trusted = { stream_get_user(s->call, &s->user), is_administrator,
                                            n };
-    return rollout_get_extra_client_labels_from_registry(config_get_rollout_index(n), n->machine.kv,
-                                                         s->labels, &trusted, &n->turn);
+    return rollout_registry_labels(config_get_rollout_index(n), n->machine.kv, s->labels, &trusted,
+                                   &n->turn);
 }
 
 /* Sends the welcome message, and starts the subscription that the query string requests. */
@@ -800,7 +799,7 @@ static void on_call_ended(struct call *call)
 
 void subscription_end_absent(struct node *n)
 {
-    if (region_check_has_complete_copy_of_configs(n->machine.region) != ERR_REGION_ABSENT)
+    if (region_check_configs_complete(n->machine.region) != ERR_REGION_ABSENT)
         return;
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
         next = s->next;
@@ -836,7 +835,7 @@ void subscription_notify_progress(struct node *n)
         s->spoke = false;
         s->progress_due |= quiet;
         if (s->progress_due)
-            stream_send_or_queue_progress_notification(&s->progress);
+            stream_send_progress(&s->progress);
     }
     p->progress = revision;
 }

@@ -22,7 +22,7 @@ static void send_changes(struct subscription *u, int64_t revision, struct span t
 {
     struct buf *b = subscription_begin_message(u, PUSH_CHANGES);
     push_send_message(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), tail);
-    admit_count_stream_bytes_toward_iteration_limit(u->stream->call, tail.len);
+    admit_charge_stream_bytes(u->stream->call, tail.len);
     u->seen = revision;
     u->stream->call->node->metrics.push_changes++;
     if (u->view->scope->kind == DELIVERY_FLAGS)
@@ -181,8 +181,7 @@ static bool has_same_ancestry_since(const struct kv *kv, const struct delivery_s
 }
 
 /* Resumes a subscription by first sending the changes after the client's revision. */
-void subscription_resume_from_client_revision(struct subscription *subscription,
-                                              const struct push_message *m)
+void subscription_resume_at(struct subscription *subscription, const struct push_message *m)
 {
     struct node *n = subscription->stream->call->node;
     const struct kv *kv = n->machine.kv;
@@ -221,7 +220,7 @@ void subscription_resume_from_client_revision(struct subscription *subscription,
 
 /* If this member is up to date but lacks a revision that a client has seen, the cluster was
  * restored from a backup. This function tells such clients to read everything again. */
-void subscriptions_resync_clients_ahead_of_store(struct node *n)
+void subscriptions_resync_ahead(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     int64_t revision = kv_revision(n->machine.kv);
@@ -317,12 +316,11 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
 static struct rollout_delta newest_step(const struct node *n)
 {
     int64_t revision = kv_revision(n->machine.kv);
-    return (struct rollout_delta){
-        .before = rollout_index_get_previous_active_rollouts(config_get_rollout_index(n)),
-        .after = rollout_get_active_rollouts(config_get_rollout_index(n)),
-        .from = revision - 1,
-        .revision = revision
-    };
+    return (struct rollout_delta){ .before = rollout_index_previous(config_get_rollout_index(n)),
+                                   .after =
+                                       rollout_get_active_rollouts(config_get_rollout_index(n)),
+                                   .from = revision - 1,
+                                   .revision = revision };
 }
 
 /* Restarts the history replay of a lagging subscription at its current position, this time
@@ -346,7 +344,7 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
 {
     struct rollout_delta w = newest_step(n);
     v->delivered_revision = w.revision;
-    if (!rollout_delta_affects_subscription_scope(&w, v->scope))
+    if (!rollout_delta_affects(&w, v->scope))
         return false;
     w.changes = h.changes;
     w.n = h.n;
@@ -488,7 +486,7 @@ static void send_rollout_history(struct node *n, struct subscription *u,
         }
         if (text.len)
             send_own_changes(u, w.revision, text);
-        admit_count_stream_bytes_toward_iteration_limit(u->stream->call, ENCODING_COST * text.len);
+        admit_charge_stream_bytes(u->stream->call, ENCODING_COST * text.len);
     }
     arena_close(&scratch);
 }
@@ -549,15 +547,14 @@ static bool has_drained(const struct watcher *w)
 {
     const struct subscription *u = w->owner;
     struct call *call = u->stream->call;
-    return admit_stream_has_drained(call) &&
-           !login_stream_credential_is_no_longer_valid(call, u->stream->user);
+    return admit_stream_has_drained(call) && !login_stream_credential_ended(call, u->stream->user);
 }
 
-bool subscriptions_any_waiting_for_queue_space(const struct node *n)
+bool subscriptions_await_space(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->subscriptions->hub, &stats);
-    return stats.waiting || resolved_views_has_subscribers_awaiting_update(n);
+    return stats.waiting || resolved_views_have_waiters(n);
 }
 
 bool subscriptions_catch_up_step(struct node *n)

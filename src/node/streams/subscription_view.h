@@ -78,8 +78,8 @@ void subscriptions_init_catch_up_callbacks(struct subscriptions *subscriptions);
  * subscription id and, if the cluster is a region, the session token. */
 struct buf *subscription_begin_message(struct subscription *subscription,
                                        enum push_server_type type);
-void subscription_resume_from_client_revision(struct subscription *subscription,
-                                              const struct push_message *m);
+/* Resumes the subscription from the revision that the client has. */
+void subscription_resume_at(struct subscription *subscription, const struct push_message *m);
 /* Called every second. If a client's revision is newer than the store's, as after a restore, tells
  * the client to read everything again. */
-void subscriptions_resync_clients_ahead_of_store(struct node *n);
+void subscriptions_resync_ahead(struct node *n);

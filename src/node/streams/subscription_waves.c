@@ -13,8 +13,7 @@ struct waves_encoded_changes {
     struct span text;
 };
 
-bool rollout_delta_affects_subscription_scope(const struct rollout_delta *delta,
-                                              const struct delivery_scope *scope)
+bool rollout_delta_affects(const struct rollout_delta *delta, const struct delivery_scope *scope)
 {
     return rest_subscription_in_rollout(scope, delta->after) ||
            (delta->before != delta->after && rest_subscription_in_rollout(scope, delta->before));
@@ -50,7 +49,7 @@ bool rollouts_may_affect_subscription_since(const struct node *n,
 {
     const struct rollout_index *x = config_get_rollout_index(n);
     return scope->kind != DELIVERY_DRAFTS &&
-           (rollout_get_mod_revision_of_active_rollouts(x) > revision ||
+           (rollout_active_mod_revision(x) > revision ||
             rest_subscription_in_rollout(scope, rollout_get_active_rollouts(x)));
 }
 

@@ -26,8 +26,7 @@ void rollout_delta_advance_to_next_revision(const struct node *n, struct rollout
  * True if a rollout affects the subscription's keys in this delta. Otherwise all subscribers of
  * those keys get the same changes.
  */
-bool rollout_delta_affects_subscription_scope(const struct rollout_delta *delta,
-                                              const struct delivery_scope *scope);
+bool rollout_delta_affects(const struct rollout_delta *delta, const struct delivery_scope *scope);
 /* True if rollouts may have affected the subscription's keys at any time after `revision`. */
 bool rollouts_may_affect_subscription_since(const struct node *n,
                                             const struct delivery_scope *scope, int64_t revision);

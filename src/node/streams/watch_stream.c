@@ -106,8 +106,7 @@ static void on_call_ended(struct call *call)
 /* A stream that has lost its credential has no space, so it gets no events before it is ended. */
 static bool has_queue_space(const struct watch_stream *s)
 {
-    return admit_stream_has_space(s->call) &&
-           !login_stream_credential_is_no_longer_valid(s->call, s->user);
+    return admit_stream_has_space(s->call) && !login_stream_credential_ended(s->call, s->user);
 }
 
 /* ---- sending ---- */
@@ -225,8 +224,7 @@ static void send_events(struct watch_stream *s, const struct watch_batch *batch,
         size_t before = call_queued_bytes(s->call);
         send_message(s, &(struct watch_batch){ batch->watcher, batch->changes + at, count }, alike);
         size_t after = call_queued_bytes(s->call);
-        admit_count_stream_bytes_toward_iteration_limit(s->call,
-                                                        after > before ? after - before : 0);
+        admit_charge_stream_bytes(s->call, after > before ? after - before : 0);
     }
 }
 
@@ -341,10 +339,10 @@ static void send_to_flag_streams(struct node *n, const struct kv_change *changes
                 if (affects_flags_below(&changes[i], prefix))
                     b.changes[b.n++] = &changes[i];
             /* A stream that misses these changes must end, even if its account is enabled again. */
-            if (b.n && login_stream_credential_is_no_longer_valid(s->call, s->user))
+            if (b.n && login_stream_credential_ended(s->call, s->user))
                 s->call->caller.lost = true;
             else if (b.n && f && (f->ask == FLAGD_SYNC || !f->ready))
-                stream_send_or_queue_progress_notification(&s->progress);
+                stream_send_progress(&s->progress);
             else if (b.n)
                 send_message(s, &b, NULL);
         }
@@ -385,7 +383,7 @@ static void send_schedule_changes(struct watch_stream *s, int64_t now_ms)
         return;
     struct flagset *set = flagsets_get(config_get_flag_cache(n), n->machine.kv,
                                        f ? f->environment : s->call->rest->chain[0]);
-    struct flagset_period stable = flagset_get_cacheable_period_of_all_flags(set, now_ms);
+    struct flagset_period stable = flagset_cacheable_period(set, now_ms);
     s->schedules = (struct flagset_period){ now_ms, stable.until_ms };
     if (stable.from_ms <= elapsed.from_ms)
         return;
@@ -440,7 +438,7 @@ void watch_stream_list_secret_watches(struct node *n, struct secret_rotation *r)
             continue;
         struct secret_watch w = { s->call, stream_get_user(s->call, &s->user),
                                   delivered_revision(n, s->first) };
-        secret_rotation_queue_watch_notification(r, &w);
+        secret_rotation_queue_event(r, &w);
     }
 }
 
@@ -450,7 +448,7 @@ static void end_compacted(struct node *n, struct watcher *w)
 {
     struct watch_stream *s = w->owner;
     int64_t compacted = kv_compact_revision(n->machine.kv), id = w->id;
-    int64_t rejoined = watcher_get_compact_revision_after_region_rejoin(n, w);
+    int64_t rejoined = watcher_rejoin_compact_revision(n, w);
     compacted = rejoined > compacted ? rejoined : compacted;
     n->metrics.watch_compacted++;
     if (s->etcd) {
@@ -474,8 +472,7 @@ static void end_compacted(struct node *n, struct watcher *w)
 static bool has_drained(const struct watcher *w)
 {
     const struct watch_stream *s = w->owner;
-    return admit_stream_has_drained(s->call) &&
-           !login_stream_credential_is_no_longer_valid(s->call, s->user);
+    return admit_stream_has_drained(s->call) && !login_stream_credential_ended(s->call, s->user);
 }
 
 /* Once the stream's queue is full, pauses all its watchers so that none reads history in vain. */
@@ -497,7 +494,7 @@ static void on_caught_up(struct node *n, struct watcher *w)
     if (s->etcd && w->progress_due && has_queue_space(s))
         send_watcher_progress(s, w);
     else if (w->progress_due || s->progress_due)
-        stream_send_or_queue_progress_notification(&s->progress);
+        stream_send_progress(&s->progress);
 }
 
 static void on_step_done(struct node *n)
@@ -535,7 +532,7 @@ static void send_created(struct watch_stream *s, int64_t id, int64_t start_revis
         etcd_watch_created(&n->header, revision, id, call_message_begin(s->call));
         call_message_end(s->call);
     } else if (call_flagd(s->call)) {
-        stream_send_or_queue_progress_notification(&s->progress);
+        stream_send_progress(&s->progress);
     } else if (!s->first) { /* only for the stream's first watcher */
         /* A client resumes from this event, so it must not be ahead of the backlog. */
         int64_t seen = start_revision ? start_revision - 1 : revision;
@@ -580,7 +577,7 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
         s->unreadable |= 1U << s->next_id;
         e = ERR_OK;
     }
-    if (e == ERR_OK && s->etcd && key_is_replicated_but_not_to_this_region(s->node, r->key))
+    if (e == ERR_OK && s->etcd && key_is_stored_elsewhere(s->node, r->key))
         return err_native_text(ERR_REGION_ABSENT);
     /* An etcd stream carries many watches, so only the new watch is refused. */
     if (e == ERR_OK && s->etcd && call_admit_stream(s->call, request) != ERR_OK)
@@ -598,8 +595,7 @@ static bool must_refetch_at_start(struct node *n, int64_t start_revision)
 {
     struct push_range all = push_get_environments_range();
     return !start_revision ||
-           start_revision <=
-               rollout_get_mod_revision_of_active_rollouts(config_get_rollout_index(n)) ||
+           start_revision <= rollout_active_mod_revision(config_get_rollout_index(n)) ||
            start_revision <= kv_revision_at(n->machine.kv, all.key, all.end, INT64_MAX);
 }
 
@@ -769,7 +765,7 @@ void watch_stream_reauthorize(struct node *n)
  * document that is waiting for queue space. */
 static void send_flagd_state(struct watch_stream *s)
 {
-    if (login_stream_credential_is_no_longer_valid(s->call, s->user))
+    if (login_stream_credential_ended(s->call, s->user))
         s->call->caller.lost = true; /* as in send_to_flag_streams */
     else
         call_flagd_send_ready(s->call, s->user);
@@ -810,7 +806,7 @@ static void send_periodic_progress(struct watch_stream *s)
     s->progress_due = !s->etcd && !call_flagd(s->call) && !spoke;
     answer_progress(s);
     if (due || s->progress_due)
-        stream_send_or_queue_progress_notification(&s->progress);
+        stream_send_progress(&s->progress);
 }
 
 void watch_stream_notify_progress(struct node *n)
@@ -896,7 +892,7 @@ static void end_absent_watchers(struct watch_stream *s)
         int64_t id = w->id;
         next = w->link[1];
         watch_range(w, &key, &range_end);
-        if (!key_is_replicated_but_not_to_this_region(n, key))
+        if (!key_is_stored_elsewhere(n, key))
             continue;
         if (!s->etcd) {
             call_end(s->call, ERR_REGION_ABSENT);
@@ -933,7 +929,7 @@ void watch_handle_rest(struct call *call)
     if (!call_authorize_rest(call) || !call_begin_events(call, NULL))
         return;
     /* The resume token is from another region, so the client has to read the full state again. */
-    if (call_watch_resume_token_is_from_other_region(call, call->rest->token_region)) {
+    if (call_resume_token_is_foreign(call, call->rest->token_region)) {
         enum rest_watch_form form =
             call_is_websocket(call) ? REST_WEBSOCKET : (enum rest_watch_form)call->rest->form;
         call_send_text(

@@ -39,7 +39,7 @@ json_t *vault_get_token_policies(struct vault_work *w, const struct bearer_token
     return names;
 }
 
-json_t *vault_list_roles_removed_from_token_user(struct vault_work *w, const struct bearer_token *t)
+json_t *vault_list_removed_roles(struct vault_work *w, const struct bearer_token *t)
 {
     json_t *names = vault_autorelease(w, json_array());
     struct span rest = !t->chosen ? t->user_roles : t->within_user ? t->policies : SPAN_NONE;
@@ -336,7 +336,7 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
         add_policy(&live, vault_get_policy(w, vault_get_string_from_array(names, i)));
     struct vault_match *first = deciding_rule(w, &live), *last = first;
     size_t n_held = json_array_size(names);
-    json_array_extend(names, vault_list_roles_removed_from_token_user(w, t));
+    json_array_extend(names, vault_list_removed_roles(w, t));
     for (size_t i = 0; i < json_array_size(names); i++) {
         const char *name = vault_get_string_from_array(names, i);
         json_t *lost = i < n_held ? NULL : vault_get_policy(w, name);
@@ -428,7 +428,7 @@ static bool some_role_covers(struct vault_work *w, const struct bearer_token *t,
         struct auth_permissions held;
         const char *name = vault_get_string_from_array(names, i);
         if (auth_role_permissions(auth_of(w), span_text(name), w->arena, &held) != ERR_OK ||
-            (t->chosen && !vault_policy_name_refers_to_confman_role(w, t, name)))
+            (t->chosen && !vault_policy_is_role(w, t, name)))
             continue;
         for (const struct auth_permission *p = held.items; held.n--; p++)
             if ((partly || p->right == AUTH_READ_WRITE || p->right == (int32_t)right) &&
@@ -488,8 +488,7 @@ static const unsigned capability_of[VAULT_OTHER] = {
 
 static bool parameters_fit(struct vault_work *w, const struct policy_match *rule, json_t *given)
 {
-    return (policy_parameter_check_cost_is_within_limit(rule, given) &&
-            policy_parameter_check_cost_is_within_limit(rule, w->in)) ||
+    return (policy_parameter_cost_fits(rule, given) && policy_parameter_cost_fits(rule, w->in)) ||
            VAULT_BAD(
                w, "the parameters are too many or too long to check against this token's policies");
 }
@@ -508,7 +507,7 @@ bool vault_policy_rule_allows_request(struct vault_work *w, const struct policy_
            policy_allows_response_wrapping_ttl(rule, w->request.wrap_ttl_s) &&
            (method == VAULT_LIST || method == VAULT_DEL ||
             (parameters_fit(w, rule, given) && policy_allows_parameters(rule, given) &&
-             !policy_explicitly_denies_parameter_value(rule, w->in)));
+             !policy_denies_parameter(rule, w->in)));
 }
 
 bool vault_caller_is_allowed_to_make_request(struct vault_work *w, json_t *given)
@@ -517,7 +516,7 @@ bool vault_caller_is_allowed_to_make_request(struct vault_work *w, json_t *given
     enum vault_method method = w->request.method;
     const struct vault_match *m = vault_match_request_to_policies(w);
     unsigned granted = common_capabilities(m);
-    if (creator_is_denied(w, vault_list_ancestors_whose_deny_rules_apply(w, t), w->request.path,
+    if (creator_is_denied(w, vault_list_denying_ancestors(w, t), w->request.path,
                           method == VAULT_LIST))
         granted = POLICY_DENY;
     w->by_policy = granted != POLICY_DENY;
@@ -595,7 +594,7 @@ static size_t match_cost_bytes(struct vault_work *w, const struct bearer_token *
     enum { POLICY_COST_BYTES = 4096 };
     json_t *names = vault_get_token_policies(w, t);
     size_t bytes = 1;
-    json_array_extend(names, vault_list_roles_removed_from_token_user(w, t));
+    json_array_extend(names, vault_list_removed_roles(w, t));
     for (size_t i = 0; i < json_array_size(names); i++)
         bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_get_string_from_array(names, i)) +
                  vault_get_text_of_deleted_policy(w, vault_get_string_from_array(names, i)).len;
@@ -630,7 +629,7 @@ bool vault_handle_capabilities_request(struct vault_work *w)
         return VAULT_BAD(w, VAULT_ONE_ERROR("invalid token"));
     if (!json_array_size(paths))
         return VAULT_BAD(w, "paths must be supplied");
-    const struct vault_creator *creators = vault_list_ancestors_whose_deny_rules_apply(w, &h.token);
+    const struct vault_creator *creators = vault_list_denying_ancestors(w, &h.token);
     if (!capabilities_fit(w, &h.token, creators, json_array_size(paths)))
         return false;
     w->out.repeated = vault_respond_data(w, json_object());

@@ -325,7 +325,7 @@ static struct region_verdict count_other_writes(struct vault_work *w, struct spa
     struct request write = txn_to_request(&others, true);
     /* Only the counts in `verdict` are needed. Any error is reported later, when the write is
      * proposed. */
-    (void)!machine_check_request_is_allowed_in_local_region(&w->node->machine, &write, &verdict);
+    (void)!machine_check_region_allows(&w->node->machine, &write, &verdict);
     return verdict;
 }
 
@@ -344,7 +344,7 @@ static bool check_deletions_confirmed(struct vault_work *w, size_t count)
     return vault_check_err(w, ERR_REGION_DELETIONS);
 }
 
-bool vault_delete_secret_ids_in_batches_if_too_many(struct vault_work *w, const char *prefix)
+bool vault_delete_many_secret_ids(struct vault_work *w, const char *prefix)
 {
     enum { STEP = REGION_OPS_MAX / 10 * 9 };
     if (!w->node->machine.regions)
@@ -455,7 +455,7 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
     }
     json_object_update(r.record, fields);
     if (vault_cluster_version_supports_api(w))
-        vault_record_use_of_deprecated_field_names(w->route->fields, w->given, r.record);
+        vault_note_deprecated_fields(w->route->fields, w->given, r.record);
     /* "as_user" makes an AppRole log in as the confman user of the same name. Clear it if the
      * AppRole has its own policies, or if it is being imported. An import is recognized as a
      * request on the native API that sets "role_id". */
@@ -483,7 +483,7 @@ bool vault_handle_approle_request(struct vault_work *w)
         vault_txn_delete(
             w, vault_build_record_key(w, "role-id", jsonr_get_string(r.record, "role_id")));
         vault_txn_delete_prefix(w, id_key(w, &r, ""));
-        return vault_delete_secret_ids_in_batches_if_too_many(w, id_key(w, &r, ""));
+        return vault_delete_many_secret_ids(w, id_key(w, &r, ""));
     }
     if (w->request.method == VAULT_POST)
         return (whole || load_named(w, &r)) && update_role(w, r, w->in);

@@ -57,8 +57,7 @@ bool vault_handle_key_export_request(struct vault_work *w)
     if (!check_exportable(w, &k))
         return false;
     bool is_public = !strcmp(w->names.word, "public-key");
-    vault_key_add_archived_versions_for_reading(
-        w, &k, is_public ? VAULT_DISCLOSE_PUBLIC : VAULT_DISCLOSE_EXPORT);
+    vault_key_add_archived(w, &k, is_public ? VAULT_DISCLOSE_PUBLIC : VAULT_DISCLOSE_EXPORT);
     json_t *keys = vault_copy_json(w, NULL);
     for (const struct secret_key *v = k.versions.items; v < k.versions.items + k.versions.n; v++) {
         const char *number = VAULT_TEXT(w, "%lld", (long long)v->number);
@@ -88,7 +87,7 @@ static bool write_numbers(const struct crypto_key_type *type, struct span key, s
                            ? ",\"ec_x\":#,\"ec_y\":#,\"ec_d\":#"
                            : ",\"rsa_key\":{\"N\":#,\"E\":#,\"D\":#,\"Primes\":[#,#],"
                              "\"Precomputed\":{\"Dp\":#,\"Dq\":#,\"Qinv\":#}}";
-    return crypto_expand_template_with_key_components(type, key, form, b);
+    return crypto_expand_key_template(type, key, form, b);
 }
 
 static const char *encode_version(struct vault_work *w, const struct vault_key *k,
@@ -214,7 +213,7 @@ bool vault_handle_key_backup_request(struct vault_work *w)
                         json_pack("{sssI}", "time", vault_format_time(w, vault_now_ms(w)),
                                   "version", (json_int_t)k.latest));
     struct vault_key all = k;
-    vault_key_add_archived_versions_for_reading(w, &all, VAULT_DISCLOSE_BACKUP);
+    vault_key_add_archived(w, &all, VAULT_DISCLOSE_BACKUP);
     all.latest = all.versions.items[all.versions.n - 1].number;
     if (has_gaps(&all))
         vault_warn(

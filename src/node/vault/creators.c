@@ -104,8 +104,8 @@ struct span vault_encode_login_ancestor_of_token(struct vault_work *w, const str
     return arena_take(w->arena, &all);
 }
 
-const struct vault_creator *
-vault_list_ancestors_whose_deny_rules_apply(struct vault_work *w, const struct bearer_token *t)
+const struct vault_creator *vault_list_denying_ancestors(struct vault_work *w,
+                                                         const struct bearer_token *t)
 {
     struct vault_creator *list = NULL;
     struct bearer_token above = *t;
@@ -128,7 +128,7 @@ vault_list_ancestors_whose_deny_rules_apply(struct vault_work *w, const struct b
 static bool has_deny_rule(struct vault_work *w, const struct bearer_token *t)
 {
     json_t *names = vault_get_token_policies(w, t);
-    json_array_extend(names, vault_list_roles_removed_from_token_user(w, t));
+    json_array_extend(names, vault_list_removed_roles(w, t));
     for (size_t i = 0; i < json_array_size(names); i++)
         if (policy_has_deny(vault_get_policy(w, vault_get_string_from_array(names, i))) ||
             policy_has_deny(vault_get_deleted_policy(w, vault_get_string_from_array(names, i))))
@@ -147,8 +147,7 @@ bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t)
     return found;
 }
 
-bool vault_token_record_current_roles_of_its_user(struct node *n, struct bearer_token *t,
-                                                  struct arena *arena)
+bool vault_token_record_roles(struct node *n, struct bearer_token *t, struct arena *arena)
 {
     const struct bearer_token user = { .user = t->user };
     if (n->machine.level < MACHINE_LEVEL_TOKEN_ROLES || !t->user.len || t->wrapping)
@@ -179,7 +178,7 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     bool can_store = w->node->machine.level >= MACHINE_LEVEL_TOKEN_BOUNDS;
     size_t count = 0;
     struct buf all, one;
-    const struct vault_creator *creators = vault_list_ancestors_whose_deny_rules_apply(w, t);
+    const struct vault_creator *creators = vault_list_denying_ancestors(w, t);
     for (const struct vault_creator *c = creators; c; c = c->next) {
         if (c->token.chosen && !can_store && has_deny_rule(w, &c->token))
             return VAULT_FAIL(w, 503,

@@ -102,7 +102,7 @@ static void bind_to_creator(struct vault_work *w, const struct bearer_token *cre
         w->node->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN)
         return;
     t->user = creator->user;
-    t->origin = client_token_get_original_login_credential(w->node, creator);
+    t->origin = client_token_origin(w->node, creator);
     if (vault_token_has_root_access(w, creator) || t->origin.kind == BEARER_ORIGIN_UNKNOWN)
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
 }

@@ -18,7 +18,7 @@ static bool token_of_policies(struct vault_work *w, struct span list)
     json_t *spellings = vault_find_role_names_ignoring_case(
         w, vault_split_commas(w, span_text(vault_lowercase(arena_text(w->arena, list)))));
     do {
-        const char *name = vault_find_exact_role_name_ignoring_case(
+        const char *name = vault_find_role_ignoring_case(
             spellings, vault_lowercase(arena_text(w->arena, span_cut(&list, ','))));
         if (!vault_get_policy(w, name) && !vault_get_text_of_deleted_policy(w, name).len &&
             !vault_role_exists(w, name))
@@ -137,8 +137,7 @@ static const struct vault_match *find_refusal(struct vault_work *w)
 static bool find_denied_creator(struct vault_work *w, const struct vault_match **match)
 {
     struct bearer_token token = w->caller.token;
-    for (const struct vault_creator *c = vault_list_ancestors_whose_deny_rules_apply(w, &token); c;
-         c = c->next) {
+    for (const struct vault_creator *c = vault_list_denying_ancestors(w, &token); c; c = c->next) {
         w->caller.token = c->token;
         const struct vault_match *m = find_refusal(w);
         if (m->rule.capabilities == POLICY_DENY) {

@@ -90,7 +90,7 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
         t->ttl_ms = t->expires_ms - t->created_ms;
     }
     t->renewable = t->renewable && t->expires_ms && !t->batch;
-    vault_token_record_current_roles_of_its_user(w->node, t, w->arena);
+    vault_token_record_roles(w->node, t, w->arena);
     if (!vault_token_store(w, h))
         return false;
     vault_respond_auth(w, h);
@@ -130,7 +130,7 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
     json_t *named = json_object_get(l->role, "token_policies");
     json_t *spellings = vault_find_role_names_ignoring_case(w, named);
     for (size_t i = 0; i < json_array_size(named); i++)
-        vault_list_insert_sorted(policies, span_text(vault_find_exact_role_name_ignoring_case(
+        vault_list_insert_sorted(policies, span_text(vault_find_role_ignoring_case(
                                                spellings, vault_get_string_from_array(named, i))));
     if (!jsonr_get_bool(l->role, "token_no_default_policy"))
         vault_list_insert_sorted(policies, SPAN("default"));
@@ -218,7 +218,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
 
 /* ---- auth/token/create ---- */
 
-bool vault_count_role_comparisons_toward_limit(struct vault_work *w, size_t steps)
+bool vault_charge_role_comparisons(struct vault_work *w, size_t steps)
 {
     enum { MATCH_STEPS_MAX = 10000000 };
     w->match_steps += steps;
@@ -232,8 +232,7 @@ bool vault_any_glob_matches(struct vault_work *w, json_t *patterns, const char *
 {
     for (size_t i = 0; i < json_array_size(patterns); i++) {
         const char *pattern = vault_get_string_from_array(patterns, i);
-        if (!vault_count_role_comparisons_toward_limit(w,
-                                                       1 + strlen(pattern) / 4 + strlen(text) / 16))
+        if (!vault_charge_role_comparisons(w, 1 + strlen(pattern) / 4 + strlen(text) / 16))
             return false;
         if (policy_glob_matches(pattern, text))
             return true;
@@ -281,8 +280,7 @@ static const char *check_grantable(struct vault_work *w, json_t *role, json_t *h
 static void warn_if_unknown(struct vault_work *w, const char *name)
 {
     if (!vault_get_policy(w, name) &&
-        (!vault_policy_name_refers_to_confman_role(w, &w->caller.token, name) ||
-         !vault_role_exists(w, name)))
+        (!vault_policy_is_role(w, &w->caller.token, name) || !vault_role_exists(w, name)))
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
@@ -298,7 +296,7 @@ static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, 
         strcmp(name, "default") == 0)
         return name;
     if (w->sudo || role_has_allowlist(role))
-        return vault_find_exact_role_name_ignoring_case(spellings, name);
+        return vault_find_role_ignoring_case(spellings, name);
     for (size_t i = 0; i < json_array_size(held); i++)
         if (http_is_word(span_text(vault_get_string_from_array(held, i)), name))
             return vault_get_string_from_array(held, i);
@@ -383,7 +381,7 @@ static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *
     const struct bearer_token *creator = &w->caller.token;
     bool independent =
         wants_orphan(w, role) && w->sudo && (t->chosen || span_equal(t->user, AUTH_ROOT));
-    t->origin = client_token_get_original_login_credential(w->node, creator);
+    t->origin = client_token_origin(w->node, creator);
     if (independent || !auth_enabled(w->node->machine.auth))
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
 }

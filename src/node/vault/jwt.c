@@ -328,7 +328,7 @@ bool vault_claim_matches(struct vault_work *w, json_t *wanted, json_t *claim, bo
         if (globs && json_is_string(one) && claim_text(w, one) &&
             vault_any_glob_matches(w, wanted, json_string_value(one)))
             return true;
-        if (!vault_count_role_comparisons_toward_limit(w, json_array_size(wanted)))
+        if (!vault_charge_role_comparisons(w, json_array_size(wanted)))
             return false;
         for (size_t k = 0; k < json_array_size(wanted); k++)
             if (json_equal(json_array_get(wanted, k), one))

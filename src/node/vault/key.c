@@ -109,8 +109,8 @@ static const char *missing_setting(struct vault_work *w, const struct vault_key 
     return NULL;
 }
 
-void vault_key_add_archived_versions_for_reading(struct vault_work *w, struct vault_key *k,
-                                                 enum vault_disclosure disclosure)
+void vault_key_add_archived(struct vault_work *w, struct vault_key *k,
+                            enum vault_disclosure disclosure)
 {
     const char *withheld = NULL;
     struct vault_archived_versions kept = vault_key_load_archived_versions(w, k);
@@ -428,7 +428,7 @@ bool vault_handle_key_usage_request(struct vault_work *w)
     struct vault_key k;
     if (!load_existing(w, &k))
         return false;
-    vault_key_add_archived_versions_for_reading(w, &k, VAULT_DISCLOSE_PUBLIC);
+    vault_key_add_archived(w, &k, VAULT_DISCLOSE_PUBLIC);
     json_t *counts = json_object();
     for (size_t i = 0; i < k.versions.n; i++) {
         const char *key = count_key(w, &k, k.versions.items[i].number);
@@ -467,7 +467,7 @@ static json_t *describe_versions(struct vault_work *w, const struct vault_key *k
 {
     json_t *out = json_object();
     struct vault_key all = *k;
-    vault_key_add_archived_versions_for_reading(w, &all, VAULT_DISCLOSE_PUBLIC);
+    vault_key_add_archived(w, &all, VAULT_DISCLOSE_PUBLIC);
     const struct secret_key *end = all.versions.items + all.versions.n;
     for (const struct secret_key *v = all.versions.items; v < end; v++)
         if (v->number >= k->oldest)
@@ -594,7 +594,7 @@ bool vault_handle_key_trim_request(struct vault_work *w)
     if (!load_existing(w, &k))
         return false;
     struct vault_key all = k;
-    vault_key_add_archived_versions_for_reading(w, &all, VAULT_DISCLOSE_PUBLIC);
+    vault_key_add_archived(w, &all, VAULT_DISCLOSE_PUBLIC);
     if (!version_of(&all, from) || from > k.oldest ||
         from > jsonr_get_integer(k.settings, "min_encryption_version"))
         return VAULT_BAD(w, "min_available_version must be a version that exists, and at most "

@@ -56,8 +56,8 @@ struct vault_archived_versions vault_key_load_archived_versions(struct vault_wor
  *
  * `disclosure` says whether the caller is exporting or backing up the key. If a version's settings
  * forbid that operation, the version is skipped with a warning. */
-void vault_key_add_archived_versions_for_reading(struct vault_work *w, struct vault_key *k,
-                                                 enum vault_disclosure disclosure);
+void vault_key_add_archived(struct vault_work *w, struct vault_key *k,
+                            enum vault_disclosure disclosure);
 /* Returns the lowest key version that is allowed to encrypt and sign.
  *
  * The result can be higher than k->latest. That happens if two regions both acted as the home, and

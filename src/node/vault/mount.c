@@ -607,7 +607,7 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
 {
     const struct mount *x = NULL;
     while ((x = mount_next_by_storage_name(all_mounts(w), m->store, x)))
-        if (mount_auth_methods_would_share_storage_keys(x, m->type, m->store) &&
+        if (mount_auth_storage_overlaps(x, m->type, m->store) &&
             (!placed || x->recorded || x->state == MOUNT_LIVE))
             break;
     return x;
@@ -676,8 +676,7 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
         remove_store(w, m);
     remove_records(w, m, "");
     return shared || !mount_is_auth_path(m->path) ||
-           vault_delete_secret_ids_in_batches_if_too_many(
-               w, VAULT_TEXT(w, KEYS_SECRET_IDS "%s/", m->store));
+           vault_delete_many_secret_ids(w, VAULT_TEXT(w, KEYS_SECRET_IDS "%s/", m->store));
 }
 
 bool vault_handle_mount_request(struct vault_work *w)

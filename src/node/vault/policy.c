@@ -81,8 +81,7 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
  * - a Vault policy has that name;
  * - a deleted policy had that name, because deleting a policy must never add permissions;
  * - the role was created after the token. */
-bool vault_policy_name_refers_to_confman_role(struct vault_work *w, const struct bearer_token *t,
-                                              const char *name)
+bool vault_policy_is_role(struct vault_work *w, const struct bearer_token *t, const char *name)
 {
     for (struct span rest = t->unknown_names; rest.len;)
         if (span_is(span_cut(&rest, ','), name))
@@ -129,7 +128,7 @@ json_t *vault_find_role_names_ignoring_case(struct vault_work *w, json_t *names)
     json_t *found = NULL;
     for (size_t i = 0; i < json_array_size(names); i++) {
         const char *name = vault_get_string_from_array(names, i);
-        if (!vault_policy_name_refers_to_confman_role(w, &(struct bearer_token){ 0 }, name) ||
+        if (!vault_policy_is_role(w, &(struct bearer_token){ 0 }, name) ||
             vault_role_exists(w, name))
             continue;
         found = found ? found : vault_copy_json(w, NULL);
@@ -140,7 +139,7 @@ json_t *vault_find_role_names_ignoring_case(struct vault_work *w, json_t *names)
     return found;
 }
 
-const char *vault_find_exact_role_name_ignoring_case(json_t *spellings, const char *name)
+const char *vault_find_role_ignoring_case(json_t *spellings, const char *name)
 {
     json_t *roles = json_object_get(spellings, name);
     return json_array_size(roles) == 1 ? vault_get_string_from_array(roles, 0) : name;

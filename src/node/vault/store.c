@@ -226,7 +226,7 @@ json_t *vault_handle_record_crud(struct vault_work *w, const char *shown_fields)
         return NULL;
     record = vault_copy_json(w, record);
     json_object_update(record, w->in);
-    vault_record_use_of_deprecated_field_names(w->route->fields, w->given, record);
+    vault_note_deprecated_fields(w->route->fields, w->given, record);
     return record;
 }
 

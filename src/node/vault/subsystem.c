@@ -94,8 +94,8 @@ static bool step(struct node *n)
 
 static void tick(struct node *n)
 {
-    token_counts_start_per_owner_counting_if_needed(&n->state.vault->tokens, n->machine.kv,
-                                                    BEARER_TOKENS_MAX, &n->turn);
+    token_counts_ensure_per_owner(&n->state.vault->tokens, n->machine.kv, BEARER_TOKENS_MAX,
+                                  &n->turn);
     vault_expire_secret_ids(n);
 }
 

@@ -62,8 +62,7 @@ bool vault_handle_health_request(struct vault_work *w)
         return set_health_status(w, "uninitcode", 501);
     if (s.sealed)
         return set_health_status(w, "sealedcode", 503);
-    if (status_is_ready_or_electing(w->node) &&
-        !region_why_shared_crypto_keys_are_unusable(w->node))
+    if (status_is_ready_or_electing(w->node) && !region_explain_unusable_keys(w->node))
         return set_health_status(w, "activecode", 200);
     json_object_set_new(out, "standby", json_true());
     json_object_set_new(out, "ha_connection_healthy", json_false());
@@ -169,7 +168,7 @@ bool vault_handle_ha_status_request(struct vault_work *w)
 
 /* Handles Vault features that confman does not have. Lists are empty, and a write returns an error
  * that names the alternative. */
-bool vault_handle_unsupported_feature_request(struct vault_work *w)
+bool vault_handle_unsupported_request(struct vault_work *w)
 {
     enum vault_op op = w->route->op;
     if (op == VAULT_REPLICATION) {

@@ -47,8 +47,8 @@ static void add(struct token_counts *c, const struct kv_version *v, int64_t amou
         map_remove(&c->by_owner, owner);
 }
 
-void token_counts_start_per_owner_counting_if_needed(struct token_counts *c, const struct kv *kv,
-                                                     int64_t capacity, struct arena *scratch)
+void token_counts_ensure_per_owner(struct token_counts *c, const struct kv *kv, int64_t capacity,
+                                   struct arena *scratch)
 {
     struct span prefix = SPAN(BEARER_TOKENS);
     if (c->state != TOKEN_COUNTS_IDLE ||

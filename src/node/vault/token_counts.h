@@ -25,8 +25,8 @@ void token_counts_reset(struct token_counts *c); /* called before the store is r
 
 /* Starts counting the Vault tokens of each owner once the total number of tokens reaches a quarter
  * of `capacity`. */
-void token_counts_start_per_owner_counting_if_needed(struct token_counts *c, const struct kv *kv,
-                                                     int64_t capacity, struct arena *scratch);
+void token_counts_ensure_per_owner(struct token_counts *c, const struct kv *kv, int64_t capacity,
+                                   struct arena *scratch);
 /* Counts the next page of tokens, if any. Returns whether there are more. */
 bool token_counts_rebuild_step(struct token_counts *c, const struct kv *kv, size_t page_size,
                                struct arena *scratch);

@@ -62,7 +62,7 @@ static int fill(struct table *t, struct bearer_token token)
     token.extended = true;
     while (token_owner_is_under_quota(&t->counts, &token, CAPACITY - t->stored)) {
         change(t, t->stored++ * 37 % CAPACITY, &token);
-        token_counts_start_per_owner_counting_if_needed(&t->counts, t->kv, CAPACITY, &t->arena);
+        token_counts_ensure_per_owner(&t->counts, t->kv, CAPACITY, &t->arena);
         token_counts_rebuild_step(&t->counts, t->kv, PAGE, &t->arena);
     }
     return t->stored - before;
@@ -93,7 +93,7 @@ TEST(token_counts_follow_renewals_revocations_and_a_new_store)
     change(&t, 0, NULL);
     EXPECT(token_owner_is_under_quota(&t.counts, &ann, held));
     token_counts_reset(&t.counts);
-    token_counts_start_per_owner_counting_if_needed(&t.counts, t.kv, CAPACITY, &t.arena);
+    token_counts_ensure_per_owner(&t.counts, t.kv, CAPACITY, &t.arena);
     while (token_counts_rebuild_step(&t.counts, t.kv, PAGE, &t.arena))
         continue;
     EXPECT(!token_owner_is_under_quota(&t.counts, &ann, held - 1));

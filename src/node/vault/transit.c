@@ -536,7 +536,7 @@ static bool names_a_version(json_t *items)
 static bool require_active_region(struct vault_work *w)
 {
     enum vault_op op = w->route->op;
-    const char *why = region_why_shared_crypto_keys_are_unusable(w->node);
+    const char *why = region_explain_unusable_keys(w->node);
     return !why || op == VAULT_TRANSIT_DECRYPT || op == VAULT_TRANSIT_VERIFY ||
            VAULT_FAIL(w, 503,
                       "%s, so it only decrypts and verifies: use another cluster, or see confman "
@@ -560,7 +560,7 @@ bool vault_handle_transit_request(struct vault_work *w)
     b->kept = vault_key_load_archived_versions(w, &k);
     b->n = json_array_size(items);
     if (b->kept.n && names_a_version(items))
-        vault_key_add_archived_versions_for_reading(w, &k, VAULT_DISCLOSE_PUBLIC);
+        vault_key_add_archived(w, &k, VAULT_DISCLOSE_PUBLIC);
     b->items = ARENA_ARRAY(w->arena, struct item, b->n);
     for (size_t i = 0; i < b->n; i++)
         b->items[i].error = prepare(w, &k, b, json_array_get(items, i), &b->items[i]);

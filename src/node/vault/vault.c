@@ -597,7 +597,7 @@ static void on_authenticated(struct call *call)
     /* The caller's credential is recorded now, because the password may change while the request
      * waits for its read index. */
     if (w->request.wrap_ttl_s || span_starts(span_text(w->request.path), SPAN(BEARER_MADE)))
-        w->origin = credential_describe_for_authenticated_call(call, w->caller.text);
+        w->origin = credential_describe_call(call, w->caller.text);
     c->err = ERR_OK; /* unauthenticated routes ignore a bad token */
     if (!c->who)
         c->said = SPAN_NONE;

@@ -25,8 +25,7 @@ void vault_handle_native_request(struct call *call, const struct http_request *r
  * permissions from its user's roles. */
 bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t);
 /* Adds the user's present roles to t->user_roles. Returns true if the token has changed. */
-bool vault_token_record_current_roles_of_its_user(struct node *n, struct bearer_token *t,
-                                                  struct arena *arena);
+bool vault_token_record_roles(struct node *n, struct bearer_token *t, struct arena *arena);
 
 /* Answers a `confman auth can-i` query about a Vault path. If is_user is set, the query is about a
  * confman user. Otherwise its user field must have the form "accessor:ID", "approle:NAME" or

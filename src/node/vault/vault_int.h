@@ -313,8 +313,7 @@ bool vault_rate_limit_login(struct vault_work *w, const struct bearer_token *t);
 bool vault_token_has_root_access(struct vault_work *w, const struct bearer_token *t);
 json_t *vault_get_token_policies(struct vault_work *w, const struct bearer_token *t);
 /* The roles that the token has lost because its user has. Their policies still restrict it. */
-json_t *vault_list_roles_removed_from_token_user(struct vault_work *w,
-                                                 const struct bearer_token *t);
+json_t *vault_list_removed_roles(struct vault_work *w, const struct bearer_token *t);
 /* True if the token's roles allow reading key, and also writing it if writes is set. A key with a
  * trailing slash stands for all keys under it. */
 bool vault_token_roles_allow_access_to_key(struct vault_work *w, const struct bearer_token *t,
@@ -343,8 +342,8 @@ struct bearer_token vault_find_ancestor_login_token(struct vault_work *w,
 struct span vault_encode_login_ancestor_of_token(struct vault_work *w,
                                                  const struct bearer_token *t);
 /* Lists the creators whose "deny" rules also bind t. The list is valid during this pass. */
-const struct vault_creator *
-vault_list_ancestors_whose_deny_rules_apply(struct vault_work *w, const struct bearer_token *t);
+const struct vault_creator *vault_list_denying_ancestors(struct vault_work *w,
+                                                         const struct bearer_token *t);
 /* Detaches t from its parent. The "deny" rules of its creators keep binding it. */
 bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t);
 
@@ -356,12 +355,11 @@ size_t vault_policy_size(struct vault_work *w, const char *name); /* bytes of po
 struct span vault_get_text_of_deleted_policy(struct vault_work *w, const char *name);
 json_t *vault_get_deleted_policy(struct vault_work *w, const char *name);
 /* True if this name, among the token's policies, refers to the role of the same name. */
-bool vault_policy_name_refers_to_confman_role(struct vault_work *w, const struct bearer_token *t,
-                                              const char *name);
+bool vault_policy_is_role(struct vault_work *w, const struct bearer_token *t, const char *name);
 bool vault_role_exists(struct vault_work *w, const char *name);
 /* Requests give policy names in lower case, but a token stores a role's name exactly. If no policy
  * or role has this name, and just one role has it in another case, returns that role's name. */
-const char *vault_find_exact_role_name_ignoring_case(json_t *spellings, const char *name);
+const char *vault_find_role_ignoring_case(json_t *spellings, const char *name);
 /* Returns the `spellings` for a list of policy names, with at most one scan of all roles. */
 json_t *vault_find_role_names_ignoring_case(struct vault_work *w, json_t *names);
 
@@ -398,7 +396,7 @@ void vault_preview_login_token(struct vault_work *w, const struct vault_login *l
                                struct bearer_token *t);
 bool vault_preview_approle_token(struct vault_work *w, const char *name, struct bearer_token *t);
 /* Counts comparisons with a role's lists, and fails the request if there are too many. */
-bool vault_count_role_comparisons_toward_limit(struct vault_work *w, size_t steps);
+bool vault_charge_role_comparisons(struct vault_work *w, size_t steps);
 /* True if any pattern matches. Fails the request if it runs out of match steps. */
 bool vault_any_glob_matches(struct vault_work *w, json_t *patterns, const char *text);
 bool vault_validate_role_token_settings(struct vault_work *w,
@@ -410,7 +408,7 @@ bool vault_wrap_response(struct vault_work *w); /* replaces w->answer with a wra
 void vault_expire_secret_ids(struct node *n);
 /* Call this on a complete transaction that deletes all secret IDs below `prefix`. If it is too
  * large to replicate, it is replaced by a deletion of secret IDs, and the handler runs again. */
-bool vault_delete_secret_ids_in_batches_if_too_many(struct vault_work *w, const char *prefix);
+bool vault_delete_many_secret_ids(struct vault_work *w, const char *prefix);
 /* Passes the request to node/secrets, which executes it. */
 bool vault_dispatch_to_secret_store(struct vault_work *w, struct secret_ask *ask);
 bool vault_respond_to_seal_operation(struct vault_work *w, const struct secret_answer *a);

@@ -119,7 +119,7 @@ enum err jsonr_read_lossless(struct span text, json_t **out, char *why)
     return read_marked(text, &json_read_limits, out, why);
 }
 
-enum err jsonr_read_lossless_allowing_duplicate_names(struct span text, json_t **out, char *why)
+enum err jsonr_read_with_duplicates(struct span text, json_t **out, char *why)
 {
     const struct json_read_limits limits = { JSONR_FILE_BYTES_MAX, JSONR_FILE_VALUES_MAX, true };
     return read_marked(text, &limits, out, why);

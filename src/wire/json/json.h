@@ -43,8 +43,7 @@ void jsonr_write_lossless(const json_t *value, struct buf *out);
 /* Like jsonr_read_lossless, but the last of repeated names counts. A server's response can contain
  * them, because it has a flag's definition as it was written. It has the higher limits of a
  * file. */
-enum err jsonr_read_lossless_allowing_duplicate_names(struct span text, json_t **out,
-                                                      char *why) MUST_CHECK;
+enum err jsonr_read_with_duplicates(struct span text, json_t **out, char *why) MUST_CHECK;
 /* A string to put into what was read so; NULL: it is not UTF-8. */
 json_t *jsonr_new_string(struct span s);
 /* Appends a string as it is, everything else as JSON. */
@@ -78,7 +77,7 @@ bool jsonr_get_bool(const json_t *object, const char *name);
 
 struct jsonw {
     struct buf *out;
-    bool comma; /* something stands before in this array or object */
+    bool comma;        /* something stands before in this array or object */
     bool long_escapes; /* write a newline as \u000a instead of \n, and so on; do not escape DEL */
     bool keeps_invalid_utf8;
 };

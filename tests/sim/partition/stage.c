@@ -129,7 +129,7 @@ static bool is_settled(struct node *n)
     for (int m = 0; m < MEMBERS; m++)
         level = level && (!member(m)->up ||
                           member(m)->node->machine.applied_index == n->machine.applied_index);
-    return level && is_led(n) && registry_provisional_write_queue_is_empty(n);
+    return level && is_led(n) && registry_has_no_provisional(n);
 }
 
 void heal(void)
@@ -296,8 +296,7 @@ int port_in(int m, int instance, const char *service)
 
 size_t pending_at(int m)
 {
-    return provisional_writes_get_stats(member(m)->node->state.registry->partition->entries)
-        ->entries;
+    return provisional_get_stats(member(m)->node->state.registry->partition->entries)->entries;
 }
 
 uint64_t index_at(int m)

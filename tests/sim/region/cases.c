@@ -225,8 +225,8 @@ static void old_origin_after_expulsion(void)
         .region = { .kind = REGION_DO_RECORD, .group = 1, .origin = old, .bytes = r->bytes }
     };
     HOLDS(site_request(A, send).outcome == REGION_ENDED);
-    HOLDS(region_count_permanently_lost_log_records(
-              site_state(A), 1, region_applied_version_vector(site_state(C), 1)) == 1);
+    HOLDS(region_count_lost_records(site_state(A), 1,
+                                    region_applied_version_vector(site_state(C), 1)) == 1);
     settle();
     HOLDS(regions_local_region_removal_reason(site_table(C)) == REGION_END_REMOVED &&
           try_put(C, "r/k") == ERR_REGION_ABSENT);
@@ -495,8 +495,7 @@ static struct region_verdict verdict_of(int i, const struct kv_op *ops, size_t n
 {
     struct request r = { .type = REQUEST_TXN, .txn = { .success = ops, .n_success = n } };
     struct region_verdict v;
-    enum err before =
-        machine_check_request_is_allowed_in_local_region(&world.sites[i].machine, &r, &v);
+    enum err before = machine_check_region_allows(&world.sites[i].machine, &r, &v);
     HOLDS(!request_writes(&r) || site_request(i, r).err == before);
     return v;
 }
@@ -568,8 +567,7 @@ static void records_too_large(void)
     struct request r = { .type = REQUEST_TXN, .txn = { .success = keep, .n_success = KEYS } };
     HOLDS(site_request(A, r).err == ERR_REGION_RECORD_SIZE);
     world.sites[A].machine.level = MACHINE_LEVEL_RECORD_BYTES - 1;
-    HOLDS(!machine_check_request_is_allowed_in_local_region(&world.sites[A].machine, &r,
-                                                            &(struct region_verdict){ 0 }));
+    HOLDS(!machine_check_region_allows(&world.sites[A].machine, &r, &(struct region_verdict){ 0 }));
     world.sites[A].machine.level = MACHINE_LEVEL;
     for (int i = 0; i < KEYS / 2 + 1; i++) {
         bytes[2] = (uint8_t)i;
@@ -615,7 +613,7 @@ static void joins_with_auth_and_seal(void)
         site_command(B, (struct region_command){ .kind = REGION_DO_CLOCK, .proof = i });
         HOLDS(!add_region(A, B));
         settle();
-        HOLDS(regions_get_rejection_reason_for_proposed_table(site_table(A), &by) == answers[i]);
+        HOLDS(regions_table_rejection(site_table(A), &by) == answers[i]);
         if (i == 0)
             enable_auth(B);
     }

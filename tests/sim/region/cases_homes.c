@@ -680,7 +680,7 @@ static void revokes_during_split(void)
     run(3000);
     site_restart(A);
     HOLDS(!region_count_tombstones(site_state(A)));
-    HOLDS(!region_new_table_would_resurrect_deleted_data(world.sites[A].sync, gossip_to_a()));
+    HOLDS(!region_table_would_resurrect(world.sites[A].sync, gossip_to_a()));
     HOLDS(!site_command(A, (struct region_command){
                                .kind = REGION_DO_GOSSIP, .flag = true, .bytes = gossip_to_a() }));
     HOLDS(!change(A, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
@@ -702,7 +702,7 @@ static void split_outlasts_tombstones(void)
     store(A, CONFIG, SPAN("later"));
     run(3000);
     site_restart(A);
-    HOLDS(region_new_table_would_resurrect_deleted_data(world.sites[A].sync, gossip_to_a()));
+    HOLDS(region_table_would_resurrect(world.sites[A].sync, gossip_to_a()));
     site_kill(A);
 }
 

@@ -329,9 +329,9 @@ static void quorum_of_another_branch(void)
     buf_open(&heads, &world.heap);
     struct region_vote_request p = { .epoch = regions_current_table(site_table(A))->epoch,
                                      .group = 1 };
-    HOLDS(region_global_quorum_answer_vote_request(world.sites[A].sync, site_name(B), &p, &heads));
+    HOLDS(region_quorum_answer_vote(world.sites[A].sync, site_name(B), &p, &heads));
     p.heads = arena_copy(&world.arena, buf_all(&heads));
-    HOLDS(!region_global_quorum_answer_vote_request(world.sites[B].sync, site_name(A), &p, &heads));
+    HOLDS(!region_quorum_answer_vote(world.sites[B].sync, site_name(A), &p, &heads));
     buf_close(&heads);
 }
 

@@ -346,14 +346,13 @@ static void trace_site(int i)
     trace("%c: origin %04x, out %d, renewing %d, proposal %d awaits %x, %zu tombstones", 'a' + i,
           (unsigned)regions_local_writer_id(t) & 0xffff, regions_local_region_removal_reason(t),
           regions_get_reason_for_new_writer_id(t), regions_proposed_table(t) != NULL,
-          regions_get_bitmask_of_missing_table_acks(t), region_count_tombstones(site_state(i)));
+          regions_missing_table_acks(t), region_count_tombstones(site_state(i)));
     for (uint32_t group = 1; group <= GROUPS; group++) {
         const struct version_vector *v = region_applied_version_vector(site_state(i), group);
         for (size_t j = 0; j < v->n; j++)
             trace("     %u/%04x:%d chain %04x, comparing %d, joining %d", group,
                   (unsigned)v->items[j].origin & 0xffff, (int)v->items[j].number,
-                  (unsigned)region_get_chain_hash_of_applied_records(site_state(i), group,
-                                                                     v->items[j].origin) &
+                  (unsigned)region_applied_chain_hash(site_state(i), group, v->items[j].origin) &
                       0xffff,
                   region_is_catching_up(site_state(i), group),
                   regions_local_region_is_joining_group(t, group));

@@ -31,8 +31,8 @@ static bool vote(int i, int requester, struct message m)
     struct buf heads;
     buf_open(&heads, &world.heap);
     m.poll.heads = m.bytes;
-    bool votes = region_global_quorum_answer_vote_request(world.sites[i].sync, site_name(requester),
-                                                          &m.poll, &heads);
+    bool votes =
+        region_quorum_answer_vote(world.sites[i].sync, site_name(requester), &m.poll, &heads);
     if (votes)
         send_message(i, requester,
                      (struct message){ .kind = VOTE, .bytes = buf_all(&heads), .poll = m.poll });
@@ -52,7 +52,7 @@ void global_quorum_on_vote_frame(int i, int remote, struct message m)
 {
     for (struct client *c = world.clients; c < world.clients + world.n_clients; c++)
         if (c->quorum && c->site == i)
-            region_global_quorum_on_vote(c->quorum, site_name(remote), m.poll.id, m.bytes);
+            region_quorum_on_vote(c->quorum, site_name(remote), m.poll.id, m.bytes);
 }
 
 /* ---- the oracle ---- */
@@ -111,7 +111,7 @@ static void end(struct client *c, enum global_quorum_step outcome)
 {
     trace("%c: quorum request %d on %s: outcome %d, wrote w%d, saw w%d, floor w%d", 'a' + c->site,
           (int)(c - world.clients), c->text, outcome, c->write, c->saw, c->floor);
-    region_global_quorum_request_close(c->quorum);
+    region_quorum_request_close(c->quorum);
     c->quorum = NULL;
     c->outcome = outcome;
     MUST(outcome != REGION_QUORUM_UNREACHABLE || c->write < 0, "P10");
@@ -131,12 +131,12 @@ static void run_request(struct client *c)
         world.request = NULL;
         c->refused = c->write < 0 && (c->text[0] != '-' || c->saw >= 0);
     }
-    region_global_quorum_on_request_executed(c->quorum, true, world.now_ms);
+    region_quorum_on_executed(c->quorum, true, world.now_ms);
 }
 
 static void step(struct client *c)
 {
-    enum global_quorum_step next = region_global_quorum_advance_request(c->quorum, world.now_ms);
+    enum global_quorum_step next = region_quorum_advance_request(c->quorum, world.now_ms);
     if (next == REGION_QUORUM_RUN)
         c->run_at_ms = world.now_ms + c->pause_ms;
     if (c->run_at_ms == world.now_ms) {
@@ -163,9 +163,8 @@ struct client *quorum_request(int i, const char *text, struct client how)
     struct kv_op op = c->reads         ? (struct kv_op){ .type = KV_OP_RANGE, .range.key = key }
                       : text[0] == '-' ? (struct kv_op){ .type = KV_OP_DELETE, .del.key = key }
                                        : (struct kv_op){ .type = KV_OP_PUT, .put.key = key };
-    struct global_quorum_requirement need =
-        region_global_quorum_requirement_for_op(site_state(i), &op);
-    c->quorum = region_global_quorum_request_open(
+    struct global_quorum_requirement need = region_quorum_requirement_for_op(site_state(i), &op);
+    c->quorum = region_quorum_request_open(
         world.sites[i].sync, &voters, 1, c->whole ? (struct global_quorum_requirement){ 0 } : need,
         c->reads ? NULL : c->id, world.now_ms);
     trace("%c: quorum request %d begins", 'a' + i, world.n_clients - 1);

@@ -72,9 +72,9 @@ struct subscription {
 
 /* A request with GLOBAL_QUORUM. */
 struct client {
-    bool reads, whole;            /* whole: it rests on all of the group, as a list does */
-    int64_t pause_ms;             /* between the decision to run it and the run */
-    int64_t step_ms;              /* of its region's clock, just then */
+    bool reads, whole;                  /* whole: it rests on all of the group, as a list does */
+    int64_t pause_ms;                   /* between the decision to run it and the run */
+    int64_t step_ms;                    /* of its region's clock, just then */
     struct global_quorum_state *quorum; /* NULL: it has ended */
     enum global_quorum_step outcome;
     int site;
@@ -128,7 +128,7 @@ struct world {
     const uint8_t *request; /* the id of the next transaction */
     const char *hubs;       /* NULL: every region sends every other one all that it has */
     int64_t now_ms;
-    bool old_table; /* federate leaves regions_all_confirmed_min_cluster_version false */
+    bool old_table; /* federate leaves regions_all_confirmed_version false */
     bool typed;     /* federate shares a prefix of each type */
     bool jitter;    /* logs and streams move at a random pace */
     bool branched;  /* records were lost or given up: the step-by-step oracle no longer applies */
@@ -179,7 +179,7 @@ const struct stored *site_stored(int i, uint32_t group, uint64_t origin, uint64_
 /* ---- world.c ---- */
 
 void world_open(uint64_t seed, struct region_settings settings);
-void world_grow(const char *hubs); /* to eight sites, before federate */
+void world_grow(const char *hubs);               /* to eight sites, before federate */
 void world_set_cluster_version(uint8_t version); /* before federate */
 void world_close(void);
 /* So many regions, which share r/ (replicated) and h/ (home A). A and B share p/, too. */

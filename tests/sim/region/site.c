@@ -76,8 +76,7 @@ static void fill_outbox(int i)
 {
     struct site *site = &world.sites[i];
     size_t n;
-    const struct region_applied_record *w =
-        region_get_records_applied_by_last_command(site_state(i), &n);
+    const struct region_applied_record *w = region_last_applied_records(site_state(i), &n);
     for (size_t j = 0; site->jumps != region_count_replication_position_jumps(site_state(i)) &&
                        j < site->disk.n_streams;
          j++) {
@@ -300,7 +299,7 @@ void site_tick(int i)
     buf_open(&answer, &world.heap);
     for (int j = 0; j < world.n_sites; j++) {
         buf_reset(&answer);
-        while (anti_entropy_server_continue_building_reply(s->sources[j], world.now_ms, &answer))
+        while (anti_entropy_continue_reply(s->sources[j], world.now_ms, &answer))
             ;
         if (answer.len)
             send_message(i, j, (struct message){ .kind = ANSWER, .bytes = buf_all(&answer) });

@@ -177,11 +177,10 @@ static void deliver(int from, int to, struct message m)
         if (err)
             trace("%c: word of %c: %s", 'a' + to, 'a' + from, err_code(err));
         if (news)
-            site_queue(to,
-                       (struct region_command){
-                           .kind = REGION_DO_GOSSIP,
-                           .number = region_sync_find_possibly_diverged_groups(s->sync, m.bytes),
-                           .bytes = m.bytes });
+            site_queue(
+                to, (struct region_command){ .kind = REGION_DO_GOSSIP,
+                                             .number = region_sync_find_diverged(s->sync, m.bytes),
+                                             .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_heartbeat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
         region_sync_set_time_of_peer_heartbeat(s->sync, site_name(from), m.sent_ms);
@@ -205,7 +204,7 @@ static uint64_t last_applied(const void *state, uint32_t group, uint64_t origin)
     return version_vector_get(region_applied_version_vector(state, group), origin);
 }
 
-/* Asks region_decide_if_received_record_must_wait as a leader does, both with and without other
+/* Asks region_record_must_wait as a leader does, both with and without other
  * records in flight. */
 static enum region_admission admit(int to, const struct region_applied_record *w,
                                    const struct region_record *r)
@@ -214,13 +213,12 @@ static enum region_admission admit(int to, const struct region_applied_record *w
     struct region_received_record a = {
         w->group, w->origin, w->chain, r, site_wall_ms(to), NULL, s
     };
-    enum region_admission idle = region_decide_if_received_record_must_wait(s, &a);
-    bool due = region_predict_outcome_of_applying_record(s, w->group, w->origin, w->chain, r) ==
-                   REGION_APPLIED &&
+    enum region_admission idle = region_record_must_wait(s, &a);
+    bool due = region_predict_apply(s, w->group, w->origin, w->chain, r) == REGION_APPLIED &&
                !region_ms_to_wait_for_future_timestamp(s, r->hlc, a.wall_ms);
     a.proposed = last_applied;
     MUST(due == (idle == REGION_PROPOSE) &&
-             (!due || region_decide_if_received_record_must_wait(s, &a) == REGION_PROPOSE),
+             (!due || region_record_must_wait(s, &a) == REGION_PROPOSE),
          "P16");
     return idle;
 }
@@ -237,7 +235,7 @@ static void stream(int from, int to, uint32_t group, struct region_record_id has
     for (uint64_t number = next; number <= has.number && number < end; number++) {
         const struct stored *s = site_stored(from, group, has.origin, number, true);
         struct region_record r;
-        if (number == next && (!s || s->record.chain != region_get_chain_hash_of_applied_records(
+        if (number == next && (!s || s->record.chain != region_applied_chain_hash(
                                                             site_state(to), group, has.origin))) {
             region_sync_mark_peer_log_unavailable(world.sites[to].sync, site_name(from), group);
             if (via) {

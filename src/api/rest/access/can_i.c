@@ -137,9 +137,8 @@ static struct span escape(const char *before, struct span text, struct arena *ar
     return arena_take(arena, &b);
 }
 
-enum err can_i_build_and_parse_sample_rest_request(const struct can_i_query *q, const char *verb,
-                                                   struct arena *arena, struct rest_call *out,
-                                                   const char **detail)
+enum err can_i_build_sample_request(const struct can_i_query *q, const char *verb,
+                                    struct arena *arena, struct rest_call *out, const char **detail)
 {
     bool flag = q->kind == CAN_I_FLAG;
     struct http_request *http = ARENA_NEW(arena, struct http_request);

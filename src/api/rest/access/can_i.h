@@ -35,9 +35,9 @@ struct can_i_result {
 /* Builds and parses a sample REST request for `verb`, so that its permissions can be checked. The
  * request reads, puts or deletes a config or flag; for "admin" it changes a schema. A put gets a
  * placeholder value. Returns the errors of rest_parse_request. */
-enum err can_i_build_and_parse_sample_rest_request(const struct can_i_query *q, const char *verb,
-                                                   struct arena *arena, struct rest_call *out,
-                                                   const char **detail) MUST_CHECK;
+enum err can_i_build_sample_request(const struct can_i_query *q, const char *verb,
+                                    struct arena *arena, struct rest_call *out,
+                                    const char **detail) MUST_CHECK;
 /* Returns the names in double quotes and separated by commas, for use in a message. */
 const char *can_i_format_quoted_name_list(const struct span *names, size_t n, struct arena *arena);
 void can_i_encode_response(const struct can_i_query *q, const struct can_i_result *r,

@@ -145,7 +145,7 @@ bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *a
 /* True for exports and imports, which a degraded region rejects to shed load. Config lists are not
  * rejected, because applications depend on them; this function reduces their page size in `c`
  * instead. */
-bool rest_should_shed_request_in_degraded_region(struct rest_call *c);
+bool rest_sheds_when_degraded(struct rest_call *c);
 /* True if the request changes state. POSTs that only evaluate or validate do not. */
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http);
 /* Translates a draft's "revision" and "published_revision" in `a`, a response from the home region,
@@ -154,11 +154,11 @@ bool rest_request_modifies_state(const struct rest_call *c, const struct http_re
  *
  * If this region lacks that version of the draft, "revision" becomes 0, which ?revision=
  * rejects. */
-void rest_translate_draft_revision_to_local_region(const struct rest_call *c, const struct kv *kv,
-                                                   struct arena *arena, struct http_answer *a);
+void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv,
+                                  struct arena *arena, struct http_answer *a);
 /* Prepares a request for forwarding to the home region. Revision numbers differ between regions, so
  * each revision in `http` is replaced by an equivalent version number or timestamp. If there is no
  * equivalent, returns ERR_PRECONDITION or ERR_REGION_ELSEWHERE and sets *detail. */
-enum err rest_translate_revisions_for_home_region(const struct rest_call *c, const struct kv *kv,
-                                                  struct arena *arena, struct http_request *http,
-                                                  const char **detail) MUST_CHECK;
+enum err rest_translate_revisions(const struct rest_call *c, const struct kv *kv,
+                                  struct arena *arena, struct http_request *http,
+                                  const char **detail) MUST_CHECK;

@@ -60,7 +60,7 @@ static void counts_write(struct jsonw *w, const struct change_set *c, int64_t re
 void change_write_warning(struct jsonw *w, const struct change_set *c, struct arena *arena)
 {
     const char *text = change_set_warning(c, arena);
-    long long id = change_set_find_rollout_on_unchanged_key(c, arena);
+    long long id = change_set_find_noop_rollout(c, arena);
     if (id)
         text = arena_format(arena,
                             "%s%srollout %lld is still changing some of these keys to other "

@@ -40,7 +40,7 @@ void change_problem(const struct change_set *c, struct arena *arena, struct http
 /* ---- service_change.c ---- */
 
 /* Changes of services among those of a transaction, as c->services. */
-void service_parse_registry_writes_in_change_set(struct change_set *c, struct arena *arena);
+void service_parse_change_set(struct change_set *c, struct arena *arena);
 /* "services": [...] of an object that is open, when there are some. */
 void service_write_changes_json(struct jsonw *w, const struct change_set *c, struct arena *arena);
 /* service.c: one of them; its member "kind" is passed over. */

@@ -194,7 +194,7 @@ static enum err read_txn(const struct http_request *http, struct arena *arena,
     if (e != ERR_OK)
         return e;
     c->plan = change_set_plan_from_request_items;
-    service_parse_registry_writes_in_change_set(c, arena);
+    service_parse_change_set(c, arena);
     change_set_parse_items(c, arena);
     change_read_first(call, arena);
     return ERR_OK;

@@ -97,7 +97,7 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     conflicts_write(w, &c, kv, d, arena);
     for (size_t i = 0; i < c.n; i++) /* if_version was asked for then, not now */
         c.items[i].has_version = c.items[i].must_exist = false;
-    change_set_check_versions_and_drop_noops(&c, kv, arena);
+    change_set_check_versions(&c, kv, arena);
     if (!c.n_faults && d->state != DRAFT_PUBLISHED) {
         change_set_write_impact_json(w, &c, kv, arena);
         change_write(w, &c, arena);

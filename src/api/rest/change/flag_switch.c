@@ -112,7 +112,7 @@ static void warn_of_switch_off(struct rest_call *call, const struct kv *kv, cons
                                struct arena *arena)
 {
     enum { ENDING_MAX = 64 }; /* for the words after the names */
-    struct kv_range all = environment_get_key_range_of_all_records(arena);
+    struct kv_range all = environment_key_range(arena);
     struct kv_range_result records;
     struct span ancestor, name;
     struct arena scratch;

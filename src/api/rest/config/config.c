@@ -103,7 +103,7 @@ enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena
     v = rollout_select_key_version_for_client(view, own, v);
     size_t levels = e != ERR_OK || v ? 1 : rest_load_environment_chain(c, kv, arena);
     if (c->revision && !c->own && e == ERR_OK && !v &&
-        !environment_ancestry_is_retained_at_revision(kv, c->revision, arena, c->chain, levels))
+        !environment_ancestry_is_retained(kv, c->revision, arena, c->chain, levels))
         return ERR_COMPACTED;
     for (size_t i = 1; i < levels && e == ERR_OK && !v; i++) {
         key = config_build_store_key(arena, c->chain[i], c->key);

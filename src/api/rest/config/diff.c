@@ -126,7 +126,7 @@ enum err rest_plan_diff(struct rest_call *c, const struct kv *kv, struct arena *
                         ? environment_load_ancestry(kv, s->environment, s->revision, arena, chain)
                         : 1;
         if (d->inherited &&
-            !environment_ancestry_is_retained_at_revision(kv, s->revision, arena, chain, s->walk.n))
+            !environment_ancestry_is_retained(kv, s->revision, arena, chain, s->walk.n))
             return ERR_COMPACTED;
         for (size_t i = 0; i < s->walk.n; i++) {
             s->walk.prefixes[i] =

@@ -60,7 +60,7 @@ enum err rest_plan_environments(struct rest_call *c, const struct kv *kv, struct
 {
     (void)kv, (void)detail;
     c->request.type = REQUEST_RANGE;
-    c->request.range = environment_get_key_range_of_all_records(arena);
+    c->request.range = environment_key_range(arena);
     return ERR_OK;
 }
 

@@ -97,8 +97,7 @@ static bool needs_wrapper(const struct kv_version *v, struct arena *arena)
     /* Most values need no parsing, because they have no dollar sign in either spelling. */
     return v->type == KV_JSON &&
            (memchr(text.data, '$', text.len) || memmem(text.data, text.len, "\\u0024", 6)) &&
-           jdoc_read(text, arena, &tree, &fault) == ERR_OK &&
-           export_json_could_be_mistaken_for_binary(tree);
+           jdoc_read(text, arena, &tree, &fault) == ERR_OK && export_json_looks_binary(tree);
 }
 
 static void json_value(struct jsonw *w, const struct kv_version *v, struct arena *arena)
@@ -275,7 +274,7 @@ static void yaml_json(struct span json, struct arena *arena, struct buf *out)
         buf_span(out, json);
         return;
     }
-    bool wrapped = export_json_could_be_mistaken_for_binary(tree);
+    bool wrapped = export_json_looks_binary(tree);
     if (wrapped)
         buf_text(out, "\n  \"$json\":");
     export_respell_exponents(tree, arena);
@@ -580,8 +579,7 @@ enum err rest_export_write_page(struct rest_export *x, const struct kv *kv, stru
     *over = false;
     if (e != ERR_OK)
         return e;
-    const struct kv_range_result *r =
-        config_list_get_merged_configs_from_reply(x->call, &reply, arena);
+    const struct kv_range_result *r = config_list_from_reply(x->call, &reply, arena);
     size_t done;
     CHECK(!x->encoder);
     buf_span(out, buf_all(&x->encoded));
@@ -621,8 +619,7 @@ struct span rest_export_content_type(const struct rest_call *call)
 bool rest_export_needs_streaming(const struct rest_call *call, const struct reply *reply,
                                  struct arena *arena)
 {
-    const struct kv_range_result *page =
-        config_list_get_merged_configs_from_reply(call, reply, arena);
+    const struct kv_range_result *page = config_list_from_reply(call, reply, arena);
     size_t bytes = 0;
     for (size_t i = 0; i < page->n; i++)
         bytes += page->items[i]->value_size;

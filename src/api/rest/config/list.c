@@ -57,7 +57,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
     (void)detail;
     c->levels = rest_load_environment_chain(c, kv, arena);
     if (c->revision && !c->own &&
-        !environment_ancestry_is_retained_at_revision(kv, c->revision, arena, c->chain, c->levels))
+        !environment_ancestry_is_retained(kv, c->revision, arena, c->chain, c->levels))
         return ERR_COMPACTED;
     const struct rollout_view *view = rest_get_active_rollouts_for_caller(c, kv, arena);
     bool merges = c->levels > 1 || view;
@@ -141,8 +141,8 @@ struct kv_txn_result configs_apply_rollout_view(const struct rest_call *call,
     out.ops = ARENA_ARRAY(arena, struct kv_op_result, found->n_ops);
     for (size_t i = 0; i < found->n_ops; i++) {
         out.ops[i] = found->ops[i];
-        rollout_select_versions_in_range_for_client(view, &call->request.txn.success[i].range,
-                                                    arena, &out.ops[i].range);
+        rollout_select_client_versions(view, &call->request.txn.success[i].range, arena,
+                                       &out.ops[i].range);
         if (call->filter)
             drop_unreadable(call, view, &out.ops[i].range);
     }
@@ -150,9 +150,8 @@ struct kv_txn_result configs_apply_rollout_view(const struct rest_call *call,
 }
 
 /* Returns the configs in the reply to a list request, merged across environments. */
-const struct kv_range_result *
-config_list_get_merged_configs_from_reply(const struct rest_call *call, const struct reply *reply,
-                                          struct arena *arena)
+const struct kv_range_result *config_list_from_reply(const struct rest_call *call,
+                                                     const struct reply *reply, struct arena *arena)
 {
     if (reply->type != REQUEST_TXN)
         return &reply->range;
@@ -219,7 +218,7 @@ static void drop_overridden(const struct rest_call *call, const struct kv *kv,
     for (size_t i = 0; i < page->n; i++) {
         struct span environment, name;
         config_split_key(page->items[i].mark.key, &environment, &name);
-        if (rest_list_caller_may_read_effective_value(call, kv, view, KEYS_CONFIG, name, alloc))
+        if (rest_list_may_read_effective(call, kv, view, KEYS_CONFIG, name, alloc))
             page->items[n++] = page->items[i];
     }
     page->n = n;
@@ -264,8 +263,7 @@ void rest_build_configs_response(const struct rest_call *call, const struct kv *
     struct reply served = *reply;
     if (reply->type == REQUEST_TXN)
         served.txn = configs_apply_rollout_view(call, view, &reply->txn, arena);
-    const struct kv_range_result *r =
-        config_list_get_merged_configs_from_reply(call, &served, arena);
+    const struct kv_range_result *r = config_list_from_reply(call, &served, arena);
     struct config_items *x = config_items_alloc(call, r->n, arena);
     struct list_failure failure = { ERR_OK, NULL };
     bool revealed = items_gather(call, kv, view, r, arena, x, &failure);

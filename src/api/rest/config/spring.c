@@ -291,7 +291,7 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
         c->environment = a->profiles[p];
         size_t levels = rest_load_environment_chain(c, kv, arena);
         if (c->revision &&
-            !environment_ancestry_is_retained_at_revision(kv, c->revision, arena, c->chain, levels))
+            !environment_ancestry_is_retained(kv, c->revision, arena, c->chain, levels))
             return ERR_COMPACTED;
         for (size_t i = 0; i < levels; i++)
             place_last(a, c->chain[i], a->profiles[p]);
@@ -680,8 +680,7 @@ static bool read_numbers(struct source_reader *x, size_t source, struct span jso
         }
         if (!base)
             json_object_setn_new_nocheck(x->contested, name,
-                                         spring_property_name_length_without_index(span_text(name)),
-                                         json_true());
+                                         spring_unindexed_length(span_text(name)), json_true());
     }
     return json_is_object(x->numbers[source]);
 }

@@ -70,7 +70,7 @@ struct spring_response {
 
 /* Returns the length of a property name before its first '['. Only that part decides whether one
  * property overrides another, because a list replaces another list as a whole. */
-size_t spring_property_name_length_without_index(struct span name);
+size_t spring_unindexed_length(struct span name);
 /* Converts a config key to a property name, stores it in `name` and returns it. */
 struct span spring_config_key_to_property_name(struct buf *name, struct span key);
 /* True if the filter selects the property `name`. Adds the cost of the lookup, in bytes, to

@@ -10,7 +10,7 @@
  * of the property name. */
 enum { LOOKUP_COST = 32 };
 
-size_t spring_property_name_length_without_index(struct span name)
+size_t spring_unindexed_length(struct span name)
 {
     const uint8_t *at = name.len ? memchr(name.data, '[', name.len) : NULL;
     return at ? (size_t)(at - name.data) : name.len;
@@ -36,7 +36,7 @@ bool spring_filter_matches_property(struct spring_filter f, struct span name, si
     if (!f.contested)
         return number <= 0;
     return number == f.document &&
-           json_object_getn(f.contested, text, spring_property_name_length_without_index(name));
+           json_object_getn(f.contested, text, spring_unindexed_length(name));
 }
 
 struct property_writer {

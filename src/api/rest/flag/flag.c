@@ -380,8 +380,7 @@ enum err rest_plan_flag(struct rest_call *c, const struct kv *kv, struct arena *
                                        : environment_load_ancestry(kv, f->environment, f->revision,
                                                                    arena, f->levels);
     if (f->ask == FLAG_LIST && !f->own &&
-        !environment_ancestry_is_retained_at_revision(kv, f->revision, arena, f->levels,
-                                                      f->n_levels))
+        !environment_ancestry_is_retained(kv, f->revision, arena, f->levels, f->n_levels))
         return ERR_COMPACTED;
     memcpy(c->chain, f->levels, f->n_levels * sizeof(*c->chain));
     c->levels = f->n_levels;
@@ -646,8 +645,8 @@ void rest_respond_bulk_flags(const struct rest_call *call, struct span body, str
 
 static bool is_listed(const struct answering *a, struct span name)
 {
-    return !a->call->filter || rest_list_caller_may_read_effective_value(
-                                   a->call, a->kv, NULL, KEYS_FLAG, name, a->arena->alloc);
+    return !a->call->filter ||
+           rest_list_may_read_effective(a->call, a->kv, NULL, KEYS_FLAG, name, a->arena->alloc);
 }
 
 /* Behind the slash after its environment. */

@@ -136,14 +136,13 @@ static void examine_environment(struct search *x, size_t level)
         range.range_end = kv_prefix_end(range.key, x->arena);
     if (kv_range(u->kv, &range, x->arena, &found) != ERR_OK)
         return;
-    rollout_select_versions_in_range_for_client(u->view, &range, x->arena, &found);
+    rollout_select_client_versions(u->view, &range, x->arena, &found);
     /* If the filter shows that no config in these environments depends on a change, stop early. The
      * filter lets everything pass until it is built, which may happen partway through this loop. So
      * repeat the check until it has run once with the built filter. */
     bool checked = false;
     for (size_t i = 0; i < found.n && !is_complete(x); i++) {
-        if (!checked && !reference_filter_any_config_may_be_affected(u->filter, u->levels,
-                                                                     u->n_levels, found.n))
+        if (!checked && !reference_filter_may_match(u->filter, u->levels, u->n_levels, found.n))
             return;
         checked = u->filter->built;
         if (resolve_has_references(kv_value(found.items[i])))

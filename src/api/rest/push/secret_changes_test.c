@@ -137,8 +137,8 @@ TEST(reference_filter_costs_no_more_than_a_small_search)
     filter_open(&f, &filter, false);
     EXPECT(search(&f, &filter, 1, SPAN("0/"), false) == 1 && !filter.built);
     reference_filter_build(&filter);
-    EXPECT(reference_filter_any_config_may_be_affected(&filter, &reader, 1, 10));
-    EXPECT(!reference_filter_any_config_may_be_affected(&filter, &reader, 1, 2200));
+    EXPECT(reference_filter_may_match(&filter, &reader, 1, 10));
+    EXPECT(!reference_filter_may_match(&filter, &reader, 1, 2200));
     reference_filter_close(&filter);
     fixture_close(&f);
 }

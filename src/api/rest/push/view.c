@@ -21,8 +21,7 @@ static struct kv_range_result list_configs(const struct push_view_reader *reader
         enum err e =
             reader->read_range(reader->callbacks->context, &range, arena, &levels.ops[i].range);
         CHECK(e == ERR_OK);
-        rollout_select_versions_in_range_for_client(reader->rollouts, &range, arena,
-                                                    &levels.ops[i].range);
+        rollout_select_client_versions(reader->rollouts, &range, arena, &levels.ops[i].range);
         total += levels.ops[i].range.n;
     }
     configs_merge_inherited(&levels, total < PUSH_VIEW_CONFIGS_MAX ? total : PUSH_VIEW_CONFIGS_MAX,

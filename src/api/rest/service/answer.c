@@ -97,17 +97,16 @@ static void check_size(struct response_writer *t)
 
 /* ---- instances ---- */
 
-const char *service_format_instance_id_prefix_for_region(struct span region, struct arena *arena)
+const char *service_region_id_prefix(struct span region, struct arena *arena)
 {
     return region.len ? arena_format(arena, "%.*s:", SPAN_ARG(region)) : "";
 }
 
 static struct span id_of(const struct catalog_instance *i, struct span region, struct arena *arena)
 {
-    return catalog_build_instance_store_key(
-        service_format_instance_id_prefix_for_region(region, arena),
-        catalog_agent_namespace(i->agent), i->service->key, i->agent->text,
-        span_of(i->id, i->id_len), arena);
+    return catalog_build_instance_store_key(service_region_id_prefix(region, arena),
+                                            catalog_agent_namespace(i->agent), i->service->key,
+                                            i->agent->text, span_of(i->id, i->id_len), arena);
 }
 
 /* Returns the registered address or, if there is none, the host that registered the instance. */

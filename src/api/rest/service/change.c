@@ -49,7 +49,7 @@ static enum err plan(struct change_set *c, const struct kv *kv, struct arena *ar
     return e;
 }
 
-void service_parse_registry_writes_in_change_set(struct change_set *c, struct arena *arena)
+void service_parse_change_set(struct change_set *c, struct arena *arena)
 {
     size_t n = 0;
     for (size_t i = 0; i < c->list->n; i++)

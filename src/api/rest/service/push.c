@@ -183,8 +183,7 @@ bool push_encode_service_update_json(const struct catalog *c, const struct servi
     jsonw_put_bool(&w, "full", !before);
     write_changes(&w, "up", INSTANCE_ADDED, lines, now->n, region, scratch);
     jsonw_put_array(&w, "down");
-    write_gone(&w, service_format_instance_id_prefix_for_region(region, scratch), ns, key, before,
-               now, scratch);
+    write_gone(&w, service_region_id_prefix(region, scratch), ns, key, before, now, scratch);
     jsonw_array_end(&w);
     write_changes(&w, "changed", INSTANCE_CHANGED, lines, now->n, region, scratch);
     write_unhealthy(&w, out_zones, n_out);

@@ -156,8 +156,8 @@ static int run_publish(const struct options *o, struct arena *arena)
     int status = request_ask(o, arena, &a);
     if (a) {
         cli_print_change_result_warnings(o, a);
-        cli_warn_if_changed_flags_are_overridden(o, json_object_get(a, "changes"),
-                                                 jsonr_get_string(a, "environment"), false);
+        cli_warn_of_flag_overrides(o, json_object_get(a, "changes"),
+                                   jsonr_get_string(a, "environment"), false);
     }
     json_decref(a);
     return status;

@@ -47,8 +47,7 @@ static int put_file(struct jsonw *w, const char *name, const char *path)
     return status;
 }
 
-int cli_build_json_body_with_ca_cert_and_key(const struct options *o, struct arena *arena,
-                                             struct span *body)
+int cli_build_ca_body(const struct options *o, struct arena *arena, struct span *body)
 {
     struct buf b;
     struct jsonw w;
@@ -146,7 +145,7 @@ static int ca_export(const struct options *o, struct arena *arena)
 static int write_new_ca(const struct options *o, struct cli_request *r)
 {
     struct span body = SPAN_NONE;
-    int status = cli_build_json_body_with_ca_cert_and_key(o, r->arena, &body);
+    int status = cli_build_ca_body(o, r->arena, &body);
     buf_span(&r->body, body);
     return status;
 }

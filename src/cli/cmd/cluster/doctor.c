@@ -136,7 +136,7 @@ static int run_doctor(const struct options *o, struct arena *arena)
         status = client_http(c, "GET", "/v1/doctor", SPAN_NONE, &body);
         if (status == EXIT_DONE && jsonr_read(body, &report, why) != ERR_OK)
             status = cli_error(EXIT_UNREACHABLE, "the response is not JSON; is this confman?");
-    } while (health_reconnect_to_other_member_if_no_quorum(c, &report));
+    } while (health_reconnect_if_no_quorum(c, &report));
     bool unsupported = client_http_status(c) == 404;
     client_close(c);
     const char *reason = report ? NULL : health_fetch_write_failure_reason(o, arena);

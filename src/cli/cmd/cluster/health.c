@@ -22,7 +22,7 @@ json_t *health_fetch_report(struct client *c)
     return NULL;
 }
 
-bool health_reconnect_to_other_member_if_no_quorum(struct client *c, json_t **report)
+bool health_reconnect_if_no_quorum(struct client *c, json_t **report)
 {
     const json_t *finding;
     size_t i;

@@ -10,7 +10,7 @@ json_t *health_fetch_report(struct client *c);
  * leader. In that case it frees and clears *report and returns true, and the caller must fetch the
  * report again. This handles a member that was just partitioned, and was chosen because it still
  * reported a leader. */
-bool health_reconnect_to_other_member_if_no_quorum(struct client *c, json_t **report);
+bool health_reconnect_if_no_quorum(struct client *c, json_t **report);
 /* Requests /health and returns the reason why writes fail, or NULL if the response gives none. The
  * request has no credentials, because the cluster may have lost its quorum, and then cannot verify
  * a password. */

@@ -572,7 +572,7 @@ static int run_init(const struct options *o, struct arena *arena)
     x.cluster_token = random_hex(arena);
     int status = setup_read_or_generate_root_password(o, arena, &x.password);
     if (status == EXIT_DONE)
-        status = cli_build_json_body_with_ca_cert_and_key(o, arena, &x.ca_request);
+        status = cli_build_ca_body(o, arena, &x.ca_request);
     if (status == EXIT_DONE)
         status = cli_build_join_token_request_body(o, arena, &x.token_request);
     if (status == EXIT_DONE)

@@ -202,7 +202,7 @@ static int list(const struct options *o, struct arena *arena)
         own.consistency = NULL; /* The health report takes no parameters. */
         if (status == EXIT_DONE)
             report = health_fetch_report(client);
-    } while (health_reconnect_to_other_member_if_no_quorum(client, &report));
+    } while (health_reconnect_if_no_quorum(client, &report));
     if (status == EXIT_DONE)
         status = print_members(c, r.members, r.n_members, report);
     json_decref(report);

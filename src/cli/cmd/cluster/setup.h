@@ -80,7 +80,6 @@ int setup_init_data_dir_for_new_region(const struct setup *s, struct span seal_c
 
 /* ---- ca.c: request bodies that init also sends ---- */
 
-int cli_build_json_body_with_ca_cert_and_key(const struct options *o, struct arena *arena,
-                                             struct span *body);
+int cli_build_ca_body(const struct options *o, struct arena *arena, struct span *body);
 int cli_build_join_token_request_body(const struct options *o, struct arena *arena,
                                       struct span *body);

@@ -143,7 +143,7 @@ static int run_status(const struct options *o, struct arena *arena)
                 cli_error(EXIT_UNREACHABLE, "the response is invalid; is this confman or etcd?");
         if (status == EXIT_DONE)
             report = health_fetch_report(c);
-    } while (health_reconnect_to_other_member_if_no_quorum(c, &report));
+    } while (health_reconnect_if_no_quorum(c, &report));
     if (status == EXIT_DONE)
         fetch_live_bytes(c, &r.db_size_in_use);
     client_close(c);

@@ -91,7 +91,7 @@ static int import_file(const struct options *o, struct arena *arena)
     const char *given = option_text(o, "format");
     enum docfile_format format;
     struct buf file;
-    import_warn_that_partial_option_is_ignored(o);
+    import_warn_partial_ignored(o);
     bool known = given ? docfile_format_parse(span_text(given), &format)
                        : format_of_path(o->args[0], &format);
     if (!given && !known)

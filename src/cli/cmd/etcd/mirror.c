@@ -873,7 +873,7 @@ static int run_mirror(const struct options *o, struct arena *arena)
     arena_open(&m->arena, &cli_heap);
     arena_open(&m->page, &cli_heap);
     name_all(m);
-    int status = connection_resolve_source_cluster_options(&m->source_options, arena);
+    int status = connection_resolve_source(&m->source_options, arena);
     if (status == EXIT_DONE && option_flag(o, "overwrite") && !m->spares_own)
         status = cli_reject_write_if_range_has_secrets(o, m->target_prefix, m->target_end, arena);
     if (status == EXIT_DONE)

@@ -198,7 +198,7 @@ static int run_what_if_lost(const struct options *o, struct arena *arena)
     json_t *a;
     int status = request_ask(o, arena, &a);
     if (a)
-        status = cli_print_conflicts_stored_only_in_region(o, a);
+        status = cli_print_local_conflicts(o, a);
     json_decref(a);
     return status;
 }

@@ -107,8 +107,7 @@ static int fetch_conflicts(const struct options *o, const char *scope,
     return status;
 }
 
-int cli_print_conflicts_stored_only_in_region(const struct options *o,
-                                              const json_t *data_loss_report)
+int cli_print_local_conflicts(const struct options *o, const json_t *data_loss_report)
 {
     const char *name = o->args[1];
     if (!json_object_get(data_loss_report, "conflicts")) {

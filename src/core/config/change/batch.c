@@ -128,8 +128,7 @@ int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv 
     return id;
 }
 
-struct span batch_get_key_prefix_of_import_or_rollback(const struct change_set *c,
-                                                       const struct kv *kv, struct arena *arena)
+struct span batch_key_prefix(const struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     struct batch undone;
     if (c->import)
@@ -139,10 +138,10 @@ struct span batch_get_key_prefix_of_import_or_rollback(const struct change_set *
     return c->n_scopes == 1 ? c->scopes[0] : SPAN_NONE;
 }
 
-int64_t batch_find_concurrent_overlapping_batch_id(const struct change_set *c, const struct kv *kv,
-                                                   int64_t since_revision, struct arena *arena)
+int64_t batch_find_overlapping(const struct change_set *c, const struct kv *kv,
+                               int64_t since_revision, struct arena *arena)
 {
-    struct span scope = batch_get_key_prefix_of_import_or_rollback(c, kv, arena);
+    struct span scope = batch_key_prefix(c, kv, arena);
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);
     size_t n = c->dry_run ? 0 : batch_list(kv, 0, 2 * BATCHES_KEPT, arena, all);
     for (const struct batch *b = all; b < all + n; b++) {
@@ -182,9 +181,9 @@ bool batch_overlaps_concurrent_bulk_write(const struct change_set *c, const stru
 {
     const struct kv_version *fence = kv_get(kv, keys_prefix(KEYS_FENCE), 0);
     struct kv_cursor cursor = { .revision = since_revision + 1 };
-    struct span scope = batch_get_key_prefix_of_import_or_rollback(c, kv, arena);
+    struct span scope = batch_key_prefix(c, kv, arena);
     struct kv_change put;
-    if (batch_find_concurrent_overlapping_batch_id(c, kv, since_revision, arena))
+    if (batch_find_overlapping(c, kv, since_revision, arena))
         return true;
     if (c->dry_run || !fence || fence->mod_revision <= since_revision)
         return false;
@@ -257,7 +256,7 @@ void batch_build_txn_to_create_batch(const struct batch *b, const struct kv *kv,
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, 2);
     batch_build_txn_to_store_metadata(b, arena, out);
     compares[0] = out->compares[0];
-    compares[1] = config_build_precondition_against_puts_in_range(kv, heads.key, heads.range_end);
+    compares[1] = config_compare_no_puts(kv, heads.key, heads.range_end);
     out->compares = compares;
     out->n_compares = 2;
 }
@@ -564,7 +563,7 @@ int64_t batch_get_revision_that_wrote_key(struct pending_writes *index, struct s
     return step ? step->revision : 0;
 }
 
-bool batch_key_changed_since_batch_was_planned(struct pending_writes *index, struct span key)
+bool batch_key_changed_since_plan(struct pending_writes *index, struct span key)
 {
     struct change x;
     if (find_step(index, &index->pending, key, &x))
@@ -618,7 +617,7 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
      * quota. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
     if (m->level >= MACHINE_LEVEL_GUARDS)
-        config_txn_force_concurrent_writes_to_retry(&txn, arena);
+        config_txn_add_fence(&txn, arena);
     for (size_t i = 0; i < txn.n_success; i++)
         plan_op(q, m->kv, &txn.success[i]);
 }

@@ -77,13 +77,12 @@ size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct aren
 int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv *kv,
                       struct arena *arena);
 /* Returns the key prefix that an import, an undo or the rollback of a prefix works on. */
-struct span batch_get_key_prefix_of_import_or_rollback(const struct change_set *c,
-                                                       const struct kv *kv, struct arena *arena);
+struct span batch_key_prefix(const struct change_set *c, const struct kv *kv, struct arena *arena);
 /* Returns the ID of a concurrent batch that works on some of the same keys as `c`. A batch is
  * concurrent if it is still running, or if it ended after `since_revision`. Returns 0 if there is
  * none, or if `c` is a dry run. */
-int64_t batch_find_concurrent_overlapping_batch_id(const struct change_set *c, const struct kv *kv,
-                                                   int64_t since_revision, struct arena *arena);
+int64_t batch_find_overlapping(const struct change_set *c, const struct kv *kv,
+                               int64_t since_revision, struct arena *arena);
 /* True if another import, rollback or undo may have written some of the same keys as `c` after
  * `since_revision`, or is writing them now. Always false for a dry run. */
 bool batch_overlaps_concurrent_bulk_write(const struct change_set *c, const struct kv *kv,

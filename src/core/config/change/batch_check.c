@@ -69,13 +69,13 @@ static void check_input(void *context, struct span key)
     struct input_check *c = context;
     struct span environment, name;
     config_split_key(key, &environment, &name);
-    c->changed = c->changed || batch_key_changed_since_batch_was_planned(c->batch, key) ||
-                 batch_key_changed_since_batch_was_planned(
-                     c->batch, environment_record_key(c->arena, environment));
+    c->changed =
+        c->changed || batch_key_changed_since_plan(c->batch, key) ||
+        batch_key_changed_since_plan(c->batch, environment_record_key(c->arena, environment));
 }
 
-bool batch_config_may_have_changed_concurrently(const struct impact *m,
-                                                const struct impact_value *v, struct arena *arena)
+bool batch_config_may_have_changed(const struct impact *m, const struct impact_value *v,
+                                   struct arena *arena)
 {
     const struct impact_environment *e = v->environment;
     struct input_check c = { .batch = m->txn->pending, .arena = arena };

@@ -47,8 +47,7 @@ static void note_input(void *context, struct span key)
     struct span keys[] = { key, environment_record_key(v->arena, environment) };
     for (size_t i = 0; i < 2; i++) {
         r->by_batch = r->by_batch || batch_get_revision_that_wrote_key(v->writes, keys[i]);
-        r->by_others =
-            r->by_others || batch_key_changed_since_batch_was_planned(v->writes, keys[i]);
+        r->by_others = r->by_others || batch_key_changed_since_plan(v->writes, keys[i]);
     }
     const struct kv_version *stored;
     if (kv_get_from_retained_history(v->kv, key, r->revision, &stored) == ERR_OK && stored)
@@ -191,7 +190,7 @@ static void find_other_write(struct verifier *v, struct batch_verification *at)
     if (!span_starts(key, keys_prefix(KEYS_CONFIG)) && !span_starts(key, keys_prefix(KEYS_ENV)))
         return;
     v->impact.work += ITEM_COST;
-    if (batch_key_changed_since_batch_was_planned(v->writes, key) && may_affect_references(v, key))
+    if (batch_key_changed_since_plan(v->writes, key) && may_affect_references(v, key))
         at->phase = VERIFY_CONFIGS;
     else if (batch_get_revision_that_wrote_key(v->writes, key) == change->mod_revision)
         /* The batch itself wrote this revision, so skip the revision's other changes. */
@@ -217,7 +216,7 @@ static size_t load_affected_chain(struct verifier *v, struct span environment, s
 
 static void next_environment(struct verifier *v, struct batch_verification *at)
 {
-    struct kv_range range = environment_get_key_range_of_all_records(v->arena);
+    struct kv_range range = environment_key_range(v->arena);
     struct kv_range_result found;
     range.key = ARENA_JOIN(v->arena, keys_prefix(KEYS_ENV), buf_all(&at->heir), SPAN("\0"));
     range.limit = 1;

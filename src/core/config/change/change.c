@@ -205,7 +205,7 @@ static bool covers_key(const struct change_set *c, struct span key, struct arena
            !import_key_is_protected_from_deletion(c->import, span_from(key, prefix.len));
 }
 
-int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, struct arena *arena)
+int64_t change_set_find_noop_rollout(const struct change_set *c, struct arena *arena)
 {
     /* With now=true, a write ends the rollouts of the keys that it changes. A dry run leaves those
      * rollouts active, so it would report a rollout that the real write would have ended. Report
@@ -234,7 +234,7 @@ int64_t change_set_find_rollout_on_unchanged_key(const struct change_set *c, str
 enum rewrite {
     REWRITE_NEVER,
     REWRITE_FOR_ROLLOUTS, /* write an unchanged value if doing so ends the key's rollout */
-    /* Also write a flag that is already off, if kill_switch_needs_write_even_if_flag_is_off
+    /* Also write a flag that is already off, if kill_switch_must_write
      * requires it. A scheduled draft may be about to switch the flag on, and the write makes that
      * draft fail with a conflict. Imports do not use this mode, because a periodic import would
      * make such drafts fail by accident. */
@@ -256,7 +256,7 @@ static bool must_rewrite(struct rewriter *r, const struct change_set *c, const s
     return change_would_end_active_rollout(c, x->key, x->value, arena) ||
            (r->when == REWRITE_FOR_KILL_SWITCHES && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
             flagset_is_flag_switched_off(x->value, arena) &&
-            kill_switch_needs_write_even_if_flag_is_off(&r->kill_switch, x->before));
+            kill_switch_must_write(&r->kill_switch, x->before));
 }
 
 /* Removes the changes that have no effect from the change set. They stay in the array, from index
@@ -292,14 +292,12 @@ static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewri
     c->n = c->n_faults ? c->n : kept;
 }
 
-void change_set_check_versions_and_drop_noops(struct change_set *c, const struct kv *kv,
-                                              struct arena *arena)
+void change_set_check_versions(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     drop_unchanged(c, kv, REWRITE_NEVER, arena);
 }
 
-void change_set_drop_noops_unless_they_end_rollout(struct change_set *c, const struct kv *kv,
-                                                   struct arena *arena)
+void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     drop_unchanged(c, kv, REWRITE_FOR_ROLLOUTS, arena);
 }

@@ -377,7 +377,7 @@ static void require_reviewer(struct change_set *c, const struct kv *kv, struct a
 static void require_publisher(struct change_set *c, struct arena *arena)
 {
     enum err e = draft_authorize_publish(c);
-    const char *why = e == ERR_OK ? NULL : draft_explain_missing_publish_permission(c, arena);
+    const char *why = e == ERR_OK ? NULL : draft_explain_publish_denial(c, arena);
     if (why)
         add_error(c, e, why);
     else
@@ -392,7 +392,7 @@ static struct change_set *copy_changed_items(const struct change_set *c, const s
     *copy = *c;
     copy->items = ARENA_ARRAY(arena, struct change, c->n + 1);
     memcpy(copy->items, c->items, c->n * sizeof(*c->items));
-    change_set_check_versions_and_drop_noops(copy, kv, arena);
+    change_set_check_versions(copy, kv, arena);
     return copy;
 }
 
@@ -416,8 +416,8 @@ static bool validate_proposal(const struct change_set *c, const struct kv *kv, s
 
 static void check_share(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
-    if (!c->n_faults && user_has_reached_fair_share_of_key_quota(
-                            c->world, kv, keys_prefix(KEYS_DRAFT), DRAFT_KEYS_MAX, arena))
+    if (!c->n_faults &&
+        fair_share_is_reached(c->world, kv, keys_prefix(KEYS_DRAFT), DRAFT_KEYS_MAX, arena))
         add_error(c, ERR_DRAFTS,
                   "the remaining room for drafts and comments is kept for other users: delete some "
                   "of your drafts, or have an approver delete them");
@@ -427,8 +427,8 @@ static void check_share_of_events(struct change_set *c, const struct draft *d, c
                                   struct arena *arena)
 {
     check_share(c, kv, arena);
-    if (!c->n_faults && user_has_reached_fair_share_of_key_quota(
-                            c->world, kv, draft_key(arena, d->id, "/"), DRAFT_EVENTS_MAX, arena))
+    if (!c->n_faults &&
+        fair_share_is_reached(c->world, kv, draft_key(arena, d->id, "/"), DRAFT_EVENTS_MAX, arena))
         add_error(c, ERR_DRAFT_STATE,
                   "its remaining comments and reviews are kept for other users");
 }
@@ -611,7 +611,7 @@ static void check_publishable(struct change_set *c, struct draft *d, const struc
 static void publish(struct change_set *c, struct draft *d, const struct kv *kv, struct arena *arena)
 {
     check_publishable(c, d, kv, arena);
-    change_set_drop_noops_unless_they_end_rollout(c, kv, arena);
+    change_set_drop_noops(c, kv, arena);
     require_draft_unchanged(c, d, arena);
     put_state(c, d, DRAFT_PUBLISHED, 0, SPAN_NONE, arena);
 }
@@ -632,7 +632,7 @@ void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, const s
 {
     struct draft d;
     if (!r->plan.draft || !draft_find(kv, r->plan.draft, arena, &d) ||
-        !draft_needs_state_update_after_rollout_end(kv, &d, r, done, arena))
+        !draft_awaits_rollout_result(kv, &d, r, done, arena))
         return;
     add_compare(c, draft_key(arena, d.id, "/state"), d.state_key);
     put_state(c, &d, done ? DRAFT_PUBLISHED : DRAFT_FAILED, 0, why, arena);

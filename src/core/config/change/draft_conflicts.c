@@ -30,8 +30,8 @@ static bool replaces_flag(struct impact *m, const struct impact_value *v)
 {
     return v->kind == LINK_FLAG && v->source[IMPACT_BEFORE].len && v->source[IMPACT_AFTER].len &&
            !span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
-           !value_memo_get_or_compute_predicate_result(&m->memo, flagset_is_flag_switched_off,
-                                                       v->stored[IMPACT_AFTER].value, m->arena);
+           !value_memo_test(&m->memo, flagset_is_flag_switched_off, v->stored[IMPACT_AFTER].value,
+                            m->arena);
 }
 
 static void add_replaced(struct draft_conflicts *all, struct span key, struct arena *arena)
@@ -58,8 +58,7 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
         add_replaced(&all, v->source[IMPACT_BEFORE], arena);
         const struct kv_version *old = kv_get(kv, v->source[IMPACT_BEFORE], 0);
         if (!old || !draft_key_is_newer(old, d->record) ||
-            !value_memo_get_or_compute_predicate_result(&m->memo, flagset_is_flag_switched_off,
-                                                        kv_value(old), m->arena))
+            !value_memo_test(&m->memo, flagset_is_flag_switched_off, kv_value(old), m->arena))
             continue;
         for (size_t i = 0; i < c->n; i++)
             if (!all.why[i] && span_equal(c->items[i].key, v->cause))
@@ -83,9 +82,8 @@ void draft_refresh_state_from_its_rollout(const struct kv *kv, struct draft *d, 
     }
 }
 
-bool draft_needs_state_update_after_rollout_end(const struct kv *kv, const struct draft *d,
-                                                const struct rollout *r, bool done,
-                                                struct arena *arena)
+bool draft_awaits_rollout_result(const struct kv *kv, const struct draft *d,
+                                 const struct rollout *r, bool done, struct arena *arena)
 {
     if (d->rollout == r->id)
         return true;

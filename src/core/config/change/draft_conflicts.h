@@ -28,6 +28,5 @@ void draft_refresh_state_from_its_rollout(const struct kv *kv, struct draft *d,
  *
  * If a direct write to its keys ends a rollout, the draft is not updated at once. Users may change
  * the draft before the update, and the result may then no longer apply to it. */
-bool draft_needs_state_update_after_rollout_end(const struct kv *kv, const struct draft *d,
-                                                const struct rollout *r, bool done,
-                                                struct arena *arena);
+bool draft_awaits_rollout_result(const struct kv *kv, const struct draft *d,
+                                 const struct rollout *r, bool done, struct arena *arena);

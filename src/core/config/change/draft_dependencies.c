@@ -554,7 +554,7 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
     return any;
 }
 
-void impact_collect_dependencies_of_guarded_values(struct impact *m)
+void impact_collect_guard_inputs(struct impact *m)
 {
     struct closure after = { .impact = m, .side = IMPACT_AFTER };
     CHECK(m->seen);
@@ -627,8 +627,8 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
     return s->named;
 }
 
-bool rollout_build_txn_to_commit_staged_values(const struct rollout *r, const struct kv *kv,
-                                               struct arena *arena, struct kv_txn *out)
+bool rollout_build_commit_txn(const struct rollout *r, const struct kv *kv, struct arena *arena,
+                              struct kv_txn *out)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, r->plan.n_changes + 1);
     *out = (struct kv_txn){ .success = ops, .n_success = r->plan.n_changes };
@@ -686,7 +686,7 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
                         .txn = &staged,
                         .arena = arena,
                         .ignore_values = true };
-    if (!rollout_build_txn_to_commit_staged_values(r, m.kv, arena, &staged) ||
+    if (!rollout_build_commit_txn(r, m.kv, arena, &staged) ||
         !may_depend_on_write(s, &staged, arena))
         return;
     m.work = s->write->work;
@@ -708,8 +708,8 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
     s->write->over = m.over;
 }
 
-void impact_visit_changes_specific_to_rollout_clients(struct impact *write_impact,
-                                                      staged_reader_callback *visit, void *context)
+void impact_visit_staged_changes(struct impact *write_impact, staged_reader_callback *visit,
+                                 void *context)
 {
     struct staged_search s = { .write = write_impact, .visit = visit, .context = context };
     struct arena arena;
@@ -741,8 +741,7 @@ bool impact_may_include_active_rollouts(struct impact *write)
     index_write(&s);
     for (size_t i = 0; i < write->rollouts->n && s.names.n && !named; i++) {
         struct kv_txn staged;
-        named = rollout_build_txn_to_commit_staged_values(write->rollouts->items[i], write->kv,
-                                                          &arena, &staged) &&
+        named = rollout_build_commit_txn(write->rollouts->items[i], write->kv, &arena, &staged) &&
                 may_depend_on_write(&s, &staged, &arena);
         arena_reset(&arena);
     }

@@ -100,8 +100,7 @@ const char *draft_explain_missing_admin_permission(const struct change_set *c,
     return NULL;
 }
 
-const char *draft_explain_missing_publish_permission(const struct change_set *c,
-                                                     struct arena *arena)
+const char *draft_explain_publish_denial(const struct change_set *c, struct arena *arena)
 {
     const char *why = draft_explain_missing_admin_permission(c, c, "publishing", arena);
     if (why || draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) != ERR_OK)

@@ -57,8 +57,7 @@ static void add_scheduled_flags(const struct kv *kv, const struct draft *d, stru
     }
 }
 
-struct change_set *draft_find_flags_due_to_be_enabled_or_deleted(const struct kv *kv,
-                                                                 struct arena *arena)
+struct change_set *draft_find_due_flags(const struct kv *kv, struct arena *arena)
 {
     struct change_set *out = ARENA_NEW(arena, struct change_set);
     struct kv_range all = { .key = keys_prefix(KEYS_DRAFT_DUE),

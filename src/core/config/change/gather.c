@@ -177,7 +177,7 @@ static bool rollback_step(struct batch_planner *g)
     struct span from = g->from.len ? g->from : scope, until = end;
     struct kv_page then, now;
     if (c->has_time && !c->revision)
-        change_set_resolve_rollback_time_to_revision(c, g->kv, &g->scratch);
+        change_set_resolve_rollback_time(c, g->kv, &g->scratch);
     g->err = kv_page_kept(g->kv, from, end, c->revision, PAGE_KEYS, &g->scratch, &then);
     if (g->err == ERR_OK)
         g->err = kv_page(g->kv, from, end, kv_revision(g->kv), PAGE_KEYS, &g->scratch, &now);

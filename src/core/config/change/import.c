@@ -27,7 +27,7 @@ static const struct jdoc *bytes_in(const struct import *m, const struct jdoc *v)
 /* True if the object only wraps a value in a single "$bytes" or "$json" field. */
 static bool is_wrapped(const struct import *m, const struct jdoc *v)
 {
-    return !m->no_bytes && export_json_could_be_mistaken_for_binary(v);
+    return !m->no_bytes && export_json_looks_binary(v);
 }
 
 static const struct jdoc *tree_of(struct span text, struct arena *arena)
@@ -286,8 +286,8 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
     struct change_walk all = { .prefixes = { import_get_target_key_prefix(c, arena) }, .n = 1 };
     /* The import deletes every key that is not in the file. Make it fail and be planned again if a
      * key is written under the prefix meanwhile, or that key would survive. */
-    c->guards[0] = config_build_precondition_against_puts_in_range(
-        kv, all.prefixes[0], kv_prefix_end(all.prefixes[0], arena));
+    c->guards[0] =
+        config_compare_no_puts(kv, all.prefixes[0], kv_prefix_end(all.prefixes[0], arena));
     c->n_guards = 1;
     struct removal_scan r = { .c = c, .arena = arena, .n = c->n };
     return config_join_key_ranges_by_name(kv, &all, &all, arena, remove_missing, &r);

@@ -3,14 +3,13 @@
 #include "core/config/change/kill_switch.h"
 #include "core/config/config_int.h"
 
-bool kill_switch_needs_write_even_if_flag_is_off(struct kill_switch_check *k,
-                                                 const struct kv_version *flag)
+bool kill_switch_must_write(struct kill_switch_check *k, const struct kv_version *flag)
 {
     struct span key = kv_key(flag);
     if (kv_get_cumulative_version_number(flag) / KV_ERA_VERSIONS < k->era)
         return true;
     if (!k->scheduled)
-        k->scheduled = draft_find_flags_due_to_be_enabled_or_deleted(k->kv, k->arena);
+        k->scheduled = draft_find_due_flags(k->kv, k->arena);
     for (size_t i = 0; i < k->scheduled->n; i++) {
         const struct change *s = &k->scheduled->items[i];
         /* If the draft's key ends with a slash, it is a prefix that covers all flags of an

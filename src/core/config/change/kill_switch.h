@@ -3,7 +3,7 @@
 #pragma once
 #include "core/kv/kv.h"
 
-/* State for calls to kill_switch_needs_write_even_if_flag_is_off. It is valid until the store
+/* State for calls to kill_switch_must_write. It is valid until the store
  * changes. */
 struct kill_switch_check {
     const struct kv *kv;
@@ -18,5 +18,4 @@ struct kill_switch_check {
  * - A scheduled draft then fails with a conflict.
  * - A write from the previous home region that has not arrived here yet then loses to the new
  *   version. */
-bool kill_switch_needs_write_even_if_flag_is_off(struct kill_switch_check *k,
-                                                 const struct kv_version *flag);
+bool kill_switch_must_write(struct kill_switch_check *k, const struct kv_version *flag);

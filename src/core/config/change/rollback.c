@@ -186,8 +186,8 @@ static void report_missing_version(struct change_set *c, const struct kv *kv, st
     change_set_add_error(c, ERR_COMPACTED, SPAN_NONE, detail);
 }
 
-void change_set_resolve_rollback_time_to_revision(struct change_set *c, const struct kv *kv,
-                                                  struct arena *arena)
+void change_set_resolve_rollback_time(struct change_set *c, const struct kv *kv,
+                                      struct arena *arena)
 {
     c->revision = 1;
     for (size_t i = 0; i < c->n_keys + c->n_scopes; i++) {
@@ -207,7 +207,7 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, str
     if (c->n_keys == 1 && report_flag_as_config(c, kv, c->keys[0], arena))
         return ERR_OK;
     if (c->has_time) {
-        change_set_resolve_rollback_time_to_revision(c, kv, arena);
+        change_set_resolve_rollback_time(c, kv, arena);
     } else if (c->has_version) {
         c->revision = kv_revision_of(kv, c->keys[0], c->version);
         if (!c->revision)

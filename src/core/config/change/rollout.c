@@ -124,9 +124,9 @@ static struct guard_requirements find_rollout_demands(const struct rollout *r, s
                                         : (struct guard_requirements){ .keys = *c };
 }
 
-bool rollout_caller_may_bypass_with_direct_write(const struct rollout *r, struct span key,
-                                                 const struct config_callbacks *callbacks,
-                                                 const struct kv *kv, struct arena *arena)
+bool rollout_may_write_directly(const struct rollout *r, struct span key,
+                                const struct config_callbacks *callbacks, const struct kv *kv,
+                                struct arena *arena)
 {
     struct change_set *c = items_of(r, callbacks, arena);
     c->items += rollout_plan_find_change(&r->plan, key) - r->plan.changes;
@@ -254,7 +254,7 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
         return refuse(out, e, NULL);
     if (awaits_previous_rollout(s))
         return refuse(out, ERR_DRAFT_STATE, "its previous rollout is still ending: try again");
-    change_set_check_versions_and_drop_noops(c, kv, arena);
+    change_set_check_versions(c, kv, arena);
     if (!c->n && !c->n_faults)
         return refuse(out, ERR_ROLLOUT_INVALID, "it would change nothing");
     change_set_build_txn(c, arena, out);
@@ -404,7 +404,7 @@ static void set_start_compares(struct change_set *c, const struct kv *kv, struct
 {
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, c->n_guards + 2);
     memcpy(compares, c->guards, c->n_guards * sizeof(*compares));
-    compares[c->n_guards + 1] = config_build_prefix_unchanged_precondition(kv, KEYS_ENV);
+    compares[c->n_guards + 1] = config_prefix_unchanged(kv, KEYS_ENV);
     compares[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
                                                  .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
                                                  .target = KV_IF_CREATE,
@@ -558,7 +558,7 @@ static const char *check_mixes_in(const struct rollout_plan *p, const struct spa
 static const char *check_shared_rules(const struct rollout_plan *p, const struct span *mixes,
                                       const struct kv *kv, struct arena *arena)
 {
-    struct kv_range range = environment_get_key_range_of_all_records(arena);
+    struct kv_range range = environment_key_range(arena);
     struct kv_range_result declared;
     const char *why = NULL;
     CHECK(kv_range(kv, &range, arena, &declared) == ERR_OK);
@@ -682,7 +682,7 @@ static const char *build_final_txn(const struct rollout *r, struct change_set *c
     struct change_outcome out;
     struct kv_txn guards;
     c->log = r->plan.change_log;
-    change_set_check_versions_and_drop_noops(c, kv, arena);
+    change_set_check_versions(c, kv, arena);
     change_set_build_txn(c, arena, &out);
     if (out.kind != OUTCOME_WRITES)
         return "it cannot be written as one transaction";
@@ -855,8 +855,8 @@ const char *rollout_build_state_transition_txn(const struct rollout *r,
          * write (`done`) needs no compares here, because its validation adds the same kind of
          * compares. */
         if (!done) {
-            c->guards[c->n_guards++] = config_build_prefix_unchanged_precondition(kv, KEYS_GUARD);
-            c->guards[c->n_guards++] = config_build_prefix_unchanged_precondition(kv, KEYS_SCHEMA);
+            c->guards[c->n_guards++] = config_prefix_unchanged(kv, KEYS_GUARD);
+            c->guards[c->n_guards++] = config_prefix_unchanged(kv, KEYS_SCHEMA);
         }
     }
     add_state_ops(c, r, next, kv, arena);
@@ -868,8 +868,7 @@ const char *rollout_build_state_transition_txn(const struct rollout *r,
                : NULL;
 }
 
-void rollout_build_txn_to_delete_staged_values(const struct rollout *r, struct arena *arena,
-                                               struct kv_txn *txn)
+void rollout_build_unstage_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     *op = delete_op(r->id, "/", "0", arena);
@@ -877,8 +876,8 @@ void rollout_build_txn_to_delete_staged_values(const struct rollout *r, struct a
     txn->n_success = 1;
 }
 
-bool rollout_build_txn_to_prune_finished_rollouts(const struct kv *kv, size_t keep,
-                                                  struct arena *arena, struct kv_txn *out)
+bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *arena,
+                             struct kv_txn *out)
 {
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * PRUNE_MAX);
@@ -956,8 +955,7 @@ static bool environment_refers_to_plan(const struct rollout_plan *p,
     bool does = found.more && !reader->exact && !reader->flags;
     arena_open(&scratch, arena->alloc);
     bool filtered = reader->filter->built;
-    if (!reference_filter_any_config_may_be_affected(reader->filter, reader->levels,
-                                                     reader->n_levels, found.n))
+    if (!reference_filter_may_match(reader->filter, reader->levels, reader->n_levels, found.n))
         found.n = 0;
     for (size_t i = 0; i < found.n && !does && filtered == reader->filter->built; i++) {
         struct rollout_change own = { .key = kv_key(found.items[i]) };

@@ -51,19 +51,18 @@ void rollout_build_txn_to_mark_rollout_done(const struct rollout *r,
 /* Replaces the operations of `txn` with a deletion of the rollout's staged values. That aborts the
  * rollout, because it has nothing left to serve. It is used when the store is full and accepts only
  * deletions. */
-void rollout_build_txn_to_delete_staged_values(const struct rollout *r, struct arena *arena,
-                                               struct kv_txn *txn);
+void rollout_build_unstage_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn);
 /* Builds a transaction that deletes some of the ended rollouts beyond the newest `keep`. Returns
  * false if there are none. */
-bool rollout_build_txn_to_prune_finished_rollouts(const struct kv *kv, size_t keep,
-                                                  struct arena *arena, struct kv_txn *out);
+bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *arena,
+                             struct kv_txn *out);
 
 /* True if the caller may bypass the running rollout `r` by writing `key` with now=true. If a guard
  * requires a rollout for that key's change, the caller needs the "approve" permission. That holds
  * even if the write leaves the stored value unchanged. */
-bool rollout_caller_may_bypass_with_direct_write(const struct rollout *r, struct span key,
-                                                 const struct config_callbacks *callbacks,
-                                                 const struct kv *kv, struct arena *arena);
+bool rollout_may_write_directly(const struct rollout *r, struct span key,
+                                const struct config_callbacks *callbacks, const struct kv *kv,
+                                struct arena *arena);
 
 /* These two functions check that the caller may view a rollout, or run a command on it. They return
  * the errors of machine_permits. *detail names the missing permission, or is NULL. */

@@ -17,9 +17,8 @@ bool user_has_reached_fair_share(size_t user_count, size_t total_count, size_t c
     return user_count + total_count >= cluster_limit;
 }
 
-bool user_has_reached_fair_share_of_key_quota(const struct config_callbacks *callbacks,
-                                              const struct kv *kv, struct span prefix,
-                                              size_t cluster_limit, struct arena *arena)
+bool fair_share_is_reached(const struct config_callbacks *callbacks, const struct kv *kv,
+                           struct span prefix, size_t cluster_limit, struct arena *arena)
 {
     struct span user = user_name_for_fair_share_limit(callbacks);
     struct kv_range all = { .key = prefix,

@@ -12,6 +12,5 @@ bool user_has_reached_fair_share(size_t user_count, size_t total_count, size_t c
 /* True if the caller has reached its fair share (user_has_reached_fair_share) of the keys below a
  * prefix. A key counts for the user who wrote it last. `cluster_limit` is the number of keys
  * allowed for all users together. */
-bool user_has_reached_fair_share_of_key_quota(const struct config_callbacks *callbacks,
-                                              const struct kv *kv, struct span prefix,
-                                              size_t cluster_limit, struct arena *arena);
+bool fair_share_is_reached(const struct config_callbacks *callbacks, const struct kv *kv,
+                           struct span prefix, size_t cluster_limit, struct arena *arena);

@@ -564,7 +564,7 @@ static struct span find_foreign_environment(const struct config_callbacks *world
             return g->environments->items[i].text;
     if (g->environments)
         return SPAN_NONE;
-    struct kv_range range = environment_get_key_range_of_all_records(arena);
+    struct kv_range range = environment_key_range(arena);
     struct kv_range_result declared;
     CHECK(kv_range(kv, &range, arena, &declared) == ERR_OK);
     for (size_t i = 0; i < declared.n; i++) {

@@ -327,15 +327,15 @@ static void visit_dependent(const struct follower *f, enum reference_kind kind,
     raise_change(f->m, v, f->target->change, f->target->cause);
 }
 
-bool impact_flag_references_shared_targeting_rule(const struct fval *v, struct span name)
+bool impact_flag_uses_shared_rule(const struct fval *v, struct span name)
 {
     for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
-        if (impact_flag_references_shared_targeting_rule(&v->items[i], name))
+        if (impact_flag_uses_shared_rule(&v->items[i], name))
             return true;
     for (uint32_t i = 0; v->type == FVAL_OBJECT && i < v->n; i++) {
         const struct fval_member *x = &v->members[i];
         if ((span_is(x->name, "$ref") && span_equal(fval_span(&x->value), name)) ||
-            impact_flag_references_shared_targeting_rule(&x->value, name))
+            impact_flag_uses_shared_rule(&x->value, name))
             return true;
     }
     return false;
@@ -353,8 +353,7 @@ static bool on_referrer(void *context, struct span key)
         const struct fval *rules = impact_get_env_shared_targeting_rules(m, owner, IMPACT_BEFORE);
         for (uint32_t i = 0; rules && i < rules->n; i++) {
             impact_analysis_consume_cpu_budget(m, rules->members[i].raw.len);
-            if (impact_flag_references_shared_targeting_rule(&rules->members[i].value,
-                                                             f->target->name))
+            if (impact_flag_uses_shared_rule(&rules->members[i].value, f->target->name))
                 visit_dependent(f, kind, f->target->environment, rules->members[i].name, key);
         }
     } else if (!f->exactly) {
@@ -569,7 +568,7 @@ static void load_environments(struct impact *m)
     int64_t count = kv_count(m->kv, records, keys_prefix_end(KEYS_ENV));
     struct kv_range range =
         only.len ? (struct kv_range){ .key = environment_record_key(&m->scratch, only) }
-                 : environment_get_key_range_of_all_records(&m->scratch);
+                 : environment_key_range(&m->scratch);
     struct kv_range_result found;
     range.limit = IMPACT_ENVIRONMENTS_MAX;
     enum err e = kv_range(m->kv, &range, &m->scratch, &found);
@@ -594,7 +593,7 @@ void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_
         if (span_starts(key, records))
             environment_of(m, span_from(key, records.len));
     }
-    impact_add_spring_views_of_guarded_environments(m);
+    impact_add_spring_views(m);
     for (size_t i = first_op; i < end_op && !m->over; i++) {
         struct span key = written_key(&m->txn->success[i]);
         if (impact_analysis_applies_to_key(key))
@@ -606,7 +605,7 @@ void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_
         v->queued = false;
         follow(m, v);
     }
-    impact_add_values_affected_for_spring_clients(m);
+    impact_add_spring_values(m);
     arena_close(&m->scratch);
     map_close(&m->by_name);
     map_close(&m->compared_flags);

@@ -197,7 +197,7 @@ bool impact_caller_may_read_key(const struct impact *m, struct span key);
 bool impact_caller_may_read_value(const struct impact *m, const struct impact_value *v,
                                   struct arena *arena);
 /* True if `v`, a flag or a targeting rule, refers directly to the shared rule `name`. */
-bool impact_flag_references_shared_targeting_rule(const struct fval *v, struct span name);
+bool impact_flag_uses_shared_rule(const struct fval *v, struct span name);
 /* Returns the named environment with its ancestors loaded. Call it only during
  * impact_find_values_affected_by_txn. */
 struct impact_environment *impact_find_environment(struct impact *m, struct span name);
@@ -210,8 +210,8 @@ struct impact_value *impact_find_or_add_affected_value(struct impact *m, enum re
 /* ---- impact_spring.c: effects on Spring clients, computed before and after the main analysis
  * ---- */
 
-void impact_add_spring_views_of_guarded_environments(struct impact *m);
-void impact_add_values_affected_for_spring_clients(struct impact *m);
+void impact_add_spring_views(struct impact *m);
+void impact_add_spring_values(struct impact *m);
 /* True if the config name ends with a slash, as in "shop/". Such a config holds an object of Spring
  * properties for a whole application. A Spring client gets it from every ancestor environment, not
  * only the nearest, with the references resolved in the client's environment. */
@@ -251,9 +251,8 @@ typedef void staged_config_callback(void *context, const struct staged_config *x
  * - `write_impact` is the normal one. The work done and the keys read are added to it.
  * - `worst_case_impact` treats every written key as changed. Compute it with `ignore_values` and
  *   `rollouts` set. */
-void impact_visit_overlap_of_write_and_rollouts(struct impact *write_impact,
-                                                struct impact *worst_case_impact,
-                                                staged_config_callback *visit, void *context);
+void impact_visit_rollout_overlap(struct impact *write_impact, struct impact *worst_case_impact,
+                                  staged_config_callback *visit, void *context);
 /* Returns a running rollout that the write would break, because one of the rollout's flags would
  * lose a shared rule or no longer compile. Returns NULL if there is none. */
 const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_case,
@@ -380,7 +379,7 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
 /* Finds the store keys that guarded values will depend on after the transaction, and adds them to
  * m->seen (the set of keys that validation has read). This covers each config or flag that the
  * transaction affects and whose guard requires approvals. */
-void impact_collect_dependencies_of_guarded_values(struct impact *m);
+void impact_collect_guard_inputs(struct impact *m);
 /* A callback that receives one value `v` which the rollout `r` affects. `staged` is the impact
  * analysis of that rollout. `v` and `staged` are valid only during the call. */
 typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
@@ -392,15 +391,15 @@ typedef void staged_reader_callback(void *context, const struct rollout *r, stru
  *
  * Compute `write_impact` with `ignore_values` and `rollouts` set. If write_impact->over is set
  * afterwards, a limit was exceeded and values may have been missed. */
-void impact_visit_changes_specific_to_rollout_clients(struct impact *write_impact,
-                                                      staged_reader_callback *visit, void *context);
+void impact_visit_staged_changes(struct impact *write_impact, staged_reader_callback *visit,
+                                 void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
  * affects. */
 bool impact_may_include_active_rollouts(struct impact *write);
 /* Builds the transaction that writes the rollout's new values. Returns false if one of its staged
  * values is missing. */
-bool rollout_build_txn_to_commit_staged_values(const struct rollout *r, const struct kv *kv,
-                                               struct arena *arena, struct kv_txn *out);
+bool rollout_build_commit_txn(const struct rollout *r, const struct kv *kv, struct arena *arena,
+                              struct kv_txn *out);
 
 /* ---- guard/raw.c ---- */
 
@@ -417,14 +416,13 @@ struct span guard_find_dependency_on_leased_key(const struct config_callbacks *c
 
 /* True if the transaction makes `v` depend on a key with a lease. `m` must have been computed with
  * `ignore_values` set, because a value can gain such a dependency without its content changing. */
-bool impact_txn_makes_value_depend_on_leased_key(struct impact *m, const struct impact_value *v,
-                                                 struct arena *arena);
+bool impact_adds_leased_dependency(struct impact *m, const struct impact_value *v,
+                                   struct arena *arena);
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
  * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
  * computed with `ignore_values` set. */
-const struct rollout *impact_find_rollout_of_newly_added_dependency(struct impact *m,
-                                                                    const struct impact_value *v,
-                                                                    struct arena *arena);
+const struct rollout *impact_find_dependency_rollout(struct impact *m, const struct impact_value *v,
+                                                     struct arena *arena);
 /* Returns a running rollout that conflicts with the write's effect on the value `v`, or NULL. A
  * rollout and a write conflict if one would hide the other's change. For example, a rollout changes
  * a config in a parent environment, and the write sets that config to its old value in a child
@@ -459,13 +457,12 @@ const char *guard_merge_required_rollout_plans(struct impact *m, struct rollout_
 /* True if the caller is allowed to see the name of the iterator's current guard. */
 bool guard_is_visible_to_caller(const struct impact *m, const struct guard_iterator *iterator);
 /* Returns the JSON array of the environments and guards that the transaction affects. */
-struct span impact_list_environments_and_guards_as_json(struct impact *m, struct arena *arena);
+struct span impact_environments_json(struct impact *m, struct arena *arena);
 
 /* ---- guard/write_order.c ---- */
 
 /* Returns a compare that fails if a key in the range is put after the current revision. */
-struct kv_compare config_build_precondition_against_puts_in_range(const struct kv *kv,
-                                                                  struct span key, struct span end);
+struct kv_compare config_compare_no_puts(const struct kv *kv, struct span key, struct span end);
 
 /* Returns a compare that fails if the key "confman/fence" has been written since this call. */
 struct kv_compare config_build_fence_precondition(const struct kv *kv);
@@ -476,12 +473,10 @@ enum { FENCE_COMPARES_MIN = 2 };
  * `m`, and returns their number. `capacity` is at least FENCE_COMPARES_MIN. If m->structural is
  * set, also adds a put of the key "confman/fence", which makes the compares of concurrent writes
  * fail (guard/write_order.c). */
-size_t impact_build_compares_against_concurrent_writes(const struct impact *m, struct kv_txn *txn,
-                                                       struct kv_compare *out, size_t capacity,
-                                                       struct arena *arena);
+size_t impact_build_compares(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
+                             size_t capacity, struct arena *arena);
 /* Builds the compares that make a raw write fail if a concurrent write invalidates the impact
  * analysis `m`. The caller passes one range, [deleted, deleted_end), that encloses everything the
  * raw write deletes. The compares also fail if a concurrent write puts a key in that range. */
-void impact_build_preconditions_for_raw_write(const struct impact *m, struct span deleted,
-                                              struct span deleted_end, struct request_fence *out,
-                                              struct arena *arena);
+void impact_build_raw_compares(const struct impact *m, struct span deleted, struct span deleted_end,
+                               struct request_fence *out, struct arena *arena);

@@ -120,8 +120,8 @@ static bool has_lease(const struct kv *kv, struct read_set keys)
     return false;
 }
 
-bool impact_txn_makes_value_depend_on_leased_key(struct impact *m, const struct impact_value *v,
-                                                 struct arena *arena)
+bool impact_adds_leased_dependency(struct impact *m, const struct impact_value *v,
+                                   struct arena *arena)
 {
     return has_lease(m->kv, keys_of(m, v, IMPACT_AFTER, arena)) &&
            !has_lease(m->kv, keys_of(m, v, IMPACT_BEFORE, arena));
@@ -135,9 +135,8 @@ static bool has_key(struct read_set keys, struct span key)
     return false;
 }
 
-const struct rollout *impact_find_rollout_of_newly_added_dependency(struct impact *m,
-                                                                    const struct impact_value *v,
-                                                                    struct arena *arena)
+const struct rollout *impact_find_dependency_rollout(struct impact *m, const struct impact_value *v,
+                                                     struct arena *arena)
 {
     struct read_set after = keys_of(m, v, IMPACT_AFTER, arena), before = { .arena = NULL };
     for (size_t i = 0; i < after.n; i++) {
@@ -256,10 +255,10 @@ const struct rollout *impact_find_conflicting_rollout(struct impact *write,
     bool written;
     if (!r || changes_stored_value(write, v))
         return find_pinning_rollout(write, worst_case, v, arena);
-    bool kills = span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
-                 config_lookup_after_txn(worst_case->kv, worst_case->txn, NULL, v->cause, 0,
-                                         &written, &flag) &&
-                 value_memo_get_or_compute_predicate_result(
-                     &write->memo, flagset_is_flag_switched_off, flag.value, write->arena);
+    bool kills =
+        span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
+        config_lookup_after_txn(worst_case->kv, worst_case->txn, NULL, v->cause, 0, &written,
+                                &flag) &&
+        value_memo_test(&write->memo, flagset_is_flag_switched_off, flag.value, write->arena);
     return kills ? NULL : r;
 }

@@ -64,7 +64,7 @@ static bool on_guarded_environment(void *context, struct span name)
     return !m->over;
 }
 
-void impact_add_spring_views_of_guarded_environments(struct impact *m)
+void impact_add_spring_views(struct impact *m)
 {
     struct links *own = m->world->links ? NULL : links_open_for_guards(m->kv, m->arena->alloc);
     links_for_each_guarded_environment(own ? own : m->world->links, on_guarded_environment, m);
@@ -479,7 +479,7 @@ static void remove_views(struct impact *m)
             e = &(*e)->next;
 }
 
-void impact_add_values_affected_for_spring_clients(struct impact *m)
+void impact_add_spring_values(struct impact *m)
 {
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
         struct impact_environment *real = v->environment->spring_view_of;

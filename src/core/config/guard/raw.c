@@ -109,7 +109,7 @@ static void add_request(struct raw_write *w, const struct request *r)
         add_txn(w, &r->txn);
 }
 
-bool raw_kv_write_touches_configs_flags_or_envs(const struct kv *kv, const struct request *r)
+bool raw_write_touches_configs(const struct kv *kv, const struct request *r)
 {
     struct raw_write w = { .kv = kv };
     add_request(&w, r);
@@ -119,8 +119,7 @@ bool raw_kv_write_touches_configs_flags_or_envs(const struct kv *kv, const struc
 bool guards_must_check_raw_kv_write(const struct links *references, const struct kv *kv,
                                     const struct request *r)
 {
-    return raw_kv_write_touches_configs_flags_or_envs(kv, r) &&
-           links_guard_may_refuse_raw(references);
+    return raw_write_touches_configs(kv, r) && links_guard_may_refuse_raw(references);
 }
 
 /* Combines the writes from all branches of an etcd transaction into one sorted list, with one
@@ -211,7 +210,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
         verdict = one > verdict ? one : verdict;
     }
     if (verdict != GUARD_RAW_REFUSED)
-        impact_visit_changes_specific_to_rollout_clients(&m, on_staged_reader, &verdict);
+        impact_visit_staged_changes(&m, on_staged_reader, &verdict);
     /* If the write is too complex to analyze, allow it only if the caller may override all guards.
      * This decision does not depend on stored values, so it needs no compares. */
     if (w.over || m.over)
@@ -224,7 +223,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
      * lease or has several branches. */
     m.structural |= w.deletes || w.branches;
     if (fence)
-        impact_build_preconditions_for_raw_write(&m, w.deleted, w.deleted_end, fence, arena);
+        impact_build_raw_compares(&m, w.deleted, w.deleted_end, fence, arena);
     return verdict;
 }
 

@@ -176,7 +176,7 @@ static void write_environment(struct jsonw *w, struct span name,
     jsonw_object_end(w);
 }
 
-struct span impact_list_environments_and_guards_as_json(struct impact *m, struct arena *arena)
+struct span impact_environments_json(struct impact *m, struct arena *arena)
 {
     struct arena kept, scratch;
     struct map reached;
@@ -211,7 +211,7 @@ struct span impact_list_environments_and_guards_as_json(struct impact *m, struct
 
 static void write_reach(struct jsonw *w, struct impact *m)
 {
-    jsonw_put_raw(w, "reaches", impact_list_environments_and_guards_as_json(m, m->arena));
+    jsonw_put_raw(w, "reaches", impact_environments_json(m, m->arena));
     jsonw_put_bool_if_set(w, "reaches_truncated", m->over);
 }
 

@@ -115,9 +115,8 @@ static void visit_values(struct search *s, const struct impact *m)
             visit_subsets(s, v, 0, 0);
 }
 
-void impact_visit_overlap_of_write_and_rollouts(struct impact *write_impact,
-                                                struct impact *worst_case_impact,
-                                                staged_config_callback *visit, void *context)
+void impact_visit_rollout_overlap(struct impact *write_impact, struct impact *worst_case_impact,
+                                  staged_config_callback *visit, void *context)
 {
     struct search s = { .write = write_impact,
                         .rollouts = worst_case_impact->rollouts,
@@ -138,7 +137,7 @@ void impact_visit_overlap_of_write_and_rollouts(struct impact *write_impact,
                             .txn = &txn,
                             .arena = &arena,
                             .ignore_values = true };
-        if (rollout_build_txn_to_commit_staged_values(s.rollouts->items[i], m.kv, &arena, &txn))
+        if (rollout_build_commit_txn(s.rollouts->items[i], m.kv, &arena, &txn))
             impact_find_values_affected_by_txn(&m, 0, txn.n_success);
         impact_analysis_consume_cpu_budget(write_impact, m.work);
         visit_values(&s, &m);
@@ -154,7 +153,7 @@ static bool rollout_uses_rule(struct impact *m, const struct rollout *r,
     struct kv_txn txn;
     struct span flags = flagset_key(scratch, rule->environment->name, SPAN_NONE);
     impact_analysis_consume_cpu_budget(m, r->plan.n_changes * IMPACT_LOOKUP_COST);
-    if (!rollout_build_txn_to_commit_staged_values(r, m->kv, scratch, &txn))
+    if (!rollout_build_commit_txn(r, m->kv, scratch, &txn))
         return false;
     for (const struct kv_op *op = txn.success; op < txn.success + txn.n_success; op++) {
         struct fval flag;
@@ -163,7 +162,7 @@ static bool rollout_uses_rule(struct impact *m, const struct rollout *r,
             continue;
         impact_analysis_consume_cpu_budget(m, IMPACT_COMPILE_COST * op->put.value.len);
         if (fval_read(op->put.value, scratch, &flag, why) == ERR_OK &&
-            impact_flag_references_shared_targeting_rule(&flag, rule->name))
+            impact_flag_uses_shared_rule(&flag, rule->name))
             return true;
     }
     return false;

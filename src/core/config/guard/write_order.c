@@ -35,8 +35,7 @@ static struct kv_compare key_unchanged(struct span key, int64_t mod_revision)
  * revision. The compare cannot detect a deletion. So any deletion that could invalidate a
  * concurrent write also puts the key "confman/fence", and the concurrent write has a separate
  * compare on that key. */
-struct kv_compare config_build_precondition_against_puts_in_range(const struct kv *kv,
-                                                                  struct span key, struct span end)
+struct kv_compare config_compare_no_puts(const struct kv *kv, struct span key, struct span end)
 {
     return (struct kv_compare){ .key = key,
                                 .range_end = end,
@@ -54,8 +53,7 @@ static struct kv_compare span_of_reads_unchanged(const struct impact *m, struct 
         first = span_compare(k->key, first) < 0 ? k->key : first;
         last = span_compare(k->key, last) > 0 ? k->key : last;
     }
-    return config_build_precondition_against_puts_in_range(m->kv, first,
-                                                           ARENA_JOIN(arena, last, SPAN("\0")));
+    return config_compare_no_puts(m->kv, first, ARENA_JOIN(arena, last, SPAN("\0")));
 }
 
 /* Builds at most `capacity` compares that fail if a concurrent write changes a key that validation
@@ -72,18 +70,17 @@ static size_t compare_reads(const struct impact *m, struct kv_compare *out, size
     for (const struct impact_environment *e = m->environments; e && m->scanned; e = e->next)
         needed += e->read ? 2 : 0;
     if (seen->over || needed + seen->n > capacity) {
-        *out = seen->over || m->scanned
-                   ? config_build_precondition_against_puts_in_range(
-                         m->kv, keys_prefix(KEYS_CONFIG), keys_prefix_end(KEYS_FLAG))
-                   : span_of_reads_unchanged(m, arena);
+        *out = seen->over || m->scanned ? config_compare_no_puts(m->kv, keys_prefix(KEYS_CONFIG),
+                                                                 keys_prefix_end(KEYS_FLAG))
+                                        : span_of_reads_unchanged(m, arena);
         return 1;
     }
     for (const struct impact_environment *e = m->environments; e && m->scanned; e = e->next) {
         struct span prefixes[] = { config_build_store_key(arena, e->name, SPAN_NONE),
                                    flagset_key(arena, e->name, SPAN_NONE) };
         for (size_t i = 0; i < 2 && e->read; i++)
-            out[n++] = config_build_precondition_against_puts_in_range(
-                m->kv, prefixes[i], kv_prefix_end(prefixes[i], arena));
+            out[n++] =
+                config_compare_no_puts(m->kv, prefixes[i], kv_prefix_end(prefixes[i], arena));
     }
     for (size_t i = 0; i < seen->n; i++)
         out[n++] = key_unchanged(seen->items[i].key, seen->items[i].mod_revision);
@@ -116,7 +113,7 @@ static void append_put(struct kv_txn *txn, enum kv_type type, struct arena *aren
     txn->success = ops;
 }
 
-void config_txn_force_concurrent_writes_to_retry(struct kv_txn *txn, struct arena *arena)
+void config_txn_add_fence(struct kv_txn *txn, struct arena *arena)
 {
     append_put(txn, FENCE_IMPORT_TYPE, arena);
 }
@@ -129,24 +126,22 @@ static size_t add_compares(const struct impact *m, struct kv_compare *out, size_
     return m->structural ? 1 + compare_reads(m, out + 1, capacity - 1, arena) : 1;
 }
 
-size_t impact_build_compares_against_concurrent_writes(const struct impact *m, struct kv_txn *txn,
-                                                       struct kv_compare *out, size_t capacity,
-                                                       struct arena *arena)
+size_t impact_build_compares(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
+                             size_t capacity, struct arena *arena)
 {
     if (m->structural)
         append_put(txn, KV_BYTES, arena);
     return add_compares(m, out, capacity, arena);
 }
 
-void impact_build_preconditions_for_raw_write(const struct impact *m, struct span deleted,
-                                              struct span deleted_end, struct request_fence *out,
-                                              struct arena *arena)
+void impact_build_raw_compares(const struct impact *m, struct span deleted, struct span deleted_end,
+                               struct request_fence *out, struct arena *arena)
 {
     struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, KV_OPS_MAX);
     size_t n = 0;
-    all[n++] = config_build_prefix_unchanged_precondition(m->kv, KEYS_GUARD);
+    all[n++] = config_prefix_unchanged(m->kv, KEYS_GUARD);
     if (deleted.len)
-        all[n++] = config_build_precondition_against_puts_in_range(m->kv, deleted, deleted_end);
+        all[n++] = config_compare_no_puts(m->kv, deleted, deleted_end);
     n += add_compares(m, all + n, KV_OPS_MAX - n, arena);
     *out = (struct request_fence){ .condition = { .compares = all, .n_compares = n },
                                    .puts = m->structural };

@@ -17,8 +17,7 @@ bool region_is_denylist_key(struct span key)
            span_starts(key, keys_prefix(KEYS_MESH_REVOKED));
 }
 
-bool denylist_is_conflict_loser_stricter_than_current(struct span losing_value, struct span current,
-                                                      int64_t now_ms)
+bool denylist_is_stricter(struct span losing_value, struct span current, int64_t now_ms)
 {
     int64_t until_ms;
     if (!number_read(span_cut(&losing_value, ' '), &until_ms) || until_ms <= now_ms)
@@ -36,7 +35,7 @@ bool denylist_local_revocation_is_stricter(const struct region_state *s,
      * its clock. */
     return s->features.denylists && local->fate == FATE_REVIEW && local->space == REGION_KEY &&
            region_is_denylist_key(local->key) &&
-           denylist_is_conflict_loser_stricter_than_current(local->value, remote->value, 0);
+           denylist_is_stricter(local->value, remote->value, 0);
 }
 
 struct discarded {
@@ -61,7 +60,7 @@ static void rereplicate_list(struct region_state *s, enum keys_prefix_id list)
     kv_scan(s->kv, keys_prefix(list), 0, collect_discarded, &d);
     for (size_t i = 0; i < d.entries.n; i++) {
         struct region_entry *e = &d.entries.items[i];
-        region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), e);
+        region_entry_set_stamp(s, AUTH_GROUP, region_next_hlc(s), e);
         struct region_op op = region_build_replication_op_for_entry(e);
         region_store_replicated_entry(s, AUTH_GROUP, e);
         region_write_replication_record(
@@ -71,7 +70,7 @@ static void rereplicate_list(struct region_state *s, enum keys_prefix_id list)
     VEC_CLOSE(&d.entries, s->alloc);
 }
 
-void denylist_rereplicate_revoked_credentials(struct region_state *s)
+void denylist_resend(struct region_state *s)
 {
     if (!s->features.denylists)
         return;

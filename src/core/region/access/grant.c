@@ -259,9 +259,8 @@ static bool has_version(struct secret *s, const struct secret_version *v, int64_
             (secret_deleted(same, time_ms) && secret_deleted(v, time_ms)));
 }
 
-bool secret_contains_all_versions_of_losing_write(const struct region_entry *kept,
-                                                  const struct region_entry *loser,
-                                                  struct arena *arena)
+bool secret_covers_losing_write(const struct region_entry *kept, const struct region_entry *loser,
+                                struct arena *arena)
 {
     struct secret *a = ARENA_NEW(arena, struct secret), *b = ARENA_NEW(arena, struct secret);
     if (secret_read(kept->value, a) != ERR_OK || secret_read(loser->value, b) != ERR_OK)
@@ -487,9 +486,9 @@ static void erase_versions(struct region_entry *e, struct span other, bool all, 
     grants_close(&found, arena);
 }
 
-struct span region_compute_value_to_restore_from_conflict(const struct region_state *s,
-                                                          const struct region_conflict *c,
-                                                          int64_t revision, struct arena *arena)
+struct span region_conflict_restore_value(const struct region_state *s,
+                                          const struct region_conflict *c, int64_t revision,
+                                          struct arena *arena)
 {
     struct region_entry e = { .key = c->key, .there = THERE_VALUE, .value = c->value };
     const struct kv_version *now = s ? kv_get(s->kv, c->key, 0) : NULL, *removal[2];
@@ -515,7 +514,7 @@ struct span region_compute_value_to_restore_from_conflict(const struct region_st
  * For a credential or a policy, we assume that it could, because a later revocation may have left
  * no trace. The tombstone of a deletion may be gone by now, and a policy's text does not show
  * whether an edit reduced access. */
-bool region_conflict_may_undo_revocation_if_restored(const struct region_conflict *c)
+bool region_restore_may_unrevoke(const struct region_conflict *c)
 {
     int row = row_of(c->space, c->key);
     if (!c->lost.deleted && store_key_holds_archived_transit_key(c->key))

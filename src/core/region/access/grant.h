@@ -67,6 +67,5 @@ void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena
 
 /* Compares two concurrent writes of a secret. True if `kept` has the same settings as `loser`, and
  * contains each of loser's secret versions in the same state. */
-bool secret_contains_all_versions_of_losing_write(const struct region_entry *kept,
-                                                  const struct region_entry *loser,
-                                                  struct arena *arena);
+bool secret_covers_losing_write(const struct region_entry *kept, const struct region_entry *loser,
+                                struct arena *arena);

@@ -54,10 +54,10 @@ static bool has_deleted_version(struct region_state *s, struct span ring_key, st
     bool found = false;
     if (!s->features.rejoin_after_failover || secret_keys_read(value, &s->out, &keys) != ERR_OK)
         return false;
-    struct entry_list markers = entries_below(
-        s, keyring_build_store_prefix_of_key_archive(KEYRING_DELETED, ring_key, &s->out));
+    struct entry_list markers =
+        entries_below(s, keyring_archive_prefix(KEYRING_DELETED, ring_key, &s->out));
     for (size_t i = 0; !found && i < markers.entries.n; i++)
-        found = keyring_deletion_marker_lists_any_version(markers.entries.items[i].value, &keys);
+        found = keyring_marker_has_any_version(markers.entries.items[i].value, &keys);
     VEC_CLOSE(&markers.entries, s->alloc);
     return found;
 }
@@ -68,7 +68,7 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
     struct secret_keys keys;
     if (store_key_holds_archived_transit_key(archived->key) &&
         secret_keys_read(archived->value, &s->out, &keys) == ERR_OK &&
-        keyring_deletion_marker_lists_any_version(marker->value, &keys))
+        keyring_marker_has_any_version(marker->value, &keys))
         region_save_losing_write_as_conflict(s, AUTH_GROUP, archived, marker, "revoked");
 }
 
@@ -78,7 +78,7 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
  * `key` is the store key of an archived copy or of a marker. For a copy, the function looks up the
  * matching markers, and for a marker the matching copies. A marker's store key consists of
  * KEYRING_DELETED, the transit key's name, two slashes and a hash. */
-void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct span key)
+void keyring_save_deleted_key(struct region_state *s, struct span key)
 {
     enum { HASH_DIGITS = 16 };
     const size_t skip = strlen(KEYRING_DELETED);
@@ -90,9 +90,8 @@ void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct
     struct span prefix =
         is_marker ? ARENA_JOIN(&s->out, SPAN(KEYRING_KEPT),
                                span_of(key.data + skip, key.len - skip - HASH_DIGITS))
-                  : keyring_build_store_prefix_of_key_archive(
-                        KEYRING_DELETED,
-                        keyring_get_transit_store_key_from_archive_key(key, &s->out), &s->out);
+                  : keyring_archive_prefix(KEYRING_DELETED,
+                                           keyring_transit_key_of_archive(key, &s->out), &s->out);
     struct entry_list others = entries_below(s, prefix);
     for (size_t i = 0; i < others.entries.n; i++) {
         const struct region_entry *other = &others.entries.items[i];
@@ -101,12 +100,12 @@ void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct
     VEC_CLOSE(&others.entries, s->alloc);
 }
 
-void keyring_save_remotely_deleted_keys_as_conflicts(struct region_state *s)
+void keyring_save_remote_deletions(struct region_state *s)
 {
     struct entry_list all = entries_below(s, SPAN(KEYRING_KEPT));
     for (size_t i = 0; i < all.entries.n; i++)
         if (!entry_is_in_vector(&all.entries.items[i], &s->groups[AUTH_GROUP].applied))
-            keyring_save_deleted_transit_key_as_conflict(s, all.entries.items[i].key);
+            keyring_save_deleted_key(s, all.entries.items[i].key);
     VEC_CLOSE(&all.entries, s->alloc);
 }
 
@@ -115,7 +114,7 @@ bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
                                             const struct region_entry *winner)
 {
     if (loser->space != REGION_KEY || loser->there != THERE_VALUE ||
-        !regions_all_confirmed_min_cluster_version(s->table))
+        !regions_all_confirmed_version(s->table))
         return false;
     if (span_starts(loser->key, SPAN(KEYRING_KEPT))) {
         /* The losing write was one that stored an encryption key in the key archive. If there is a
@@ -126,8 +125,7 @@ bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
         if (winner->there != THERE_NOTHING)
             return true;
         if (store_key_holds_archived_transit_key(loser->key) &&
-            has_deleted_version(s,
-                                keyring_get_transit_store_key_from_archive_key(loser->key, &s->out),
+            has_deleted_version(s, keyring_transit_key_of_archive(loser->key, &s->out),
                                 loser->value))
             region_save_losing_write_as_conflict(s, region_entry_replication_group_id(s, loser),
                                                  loser, winner, "revoked");
@@ -152,8 +150,7 @@ bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
  *
  * Always false below cluster version 24. Members of older releases save no such conflict, and all
  * members must compute the same state. */
-bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
-                                               const struct region_entry *e)
+bool keyring_entry_is_archive(const struct region_state *s, const struct region_entry *e)
 {
     return s->features.saves_deleted_transit_keys && e->space == REGION_KEY &&
            e->there == THERE_VALUE && store_key_holds_archived_transit_key(e->key);
@@ -190,21 +187,18 @@ static bool destroys_versions(struct region_state *s, struct span before, struct
  *
  * An archived copy of the key is saved in the same way when it is deleted. Each archived copy gets
  * its own conflict record, because each has its own settings. */
-void keyring_back_up_keys_destroyed_in_split_brain(struct region_state *s,
-                                                   const struct region_entry *local,
-                                                   const struct region_entry *incoming)
+void keyring_back_up_destroyed(struct region_state *s, const struct region_entry *local,
+                               const struct region_entry *incoming)
 {
-    if (keyring_entry_holds_archived_transit_keys(s, local) && !local->fate &&
-        incoming->there != THERE_VALUE) {
-        struct region_entry ring = { .key = keyring_get_transit_store_key_from_archive_key(
-                                         local->key, &s->out) };
-        if (region_key_may_have_had_two_home_regions(s, &ring))
+    if (keyring_entry_is_archive(s, local) && !local->fate && incoming->there != THERE_VALUE) {
+        struct region_entry ring = { .key = keyring_transit_key_of_archive(local->key, &s->out) };
+        if (region_key_may_have_two_homes(s, &ring))
             region_save_losing_write_as_conflict(s, region_entry_replication_group_id(s, local),
                                                  local, incoming, "revoked");
     }
     if (s->features.failover && local->space == REGION_KEY && local->there == THERE_VALUE &&
         !local->fate && store_key_holds_vault_transit_key(local->key) &&
-        region_key_may_have_had_two_home_regions(s, local) &&
+        region_key_may_have_two_homes(s, local) &&
         destroys_versions(s, local->value, incoming->value))
         region_save_losing_write_as_conflict(s, AUTH_GROUP, local, incoming, "revoked");
 }

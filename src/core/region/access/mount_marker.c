@@ -28,8 +28,7 @@ struct span mount_build_acl_restriction_key(const struct region_state *s,
     return uuid.len ? ARENA_JOIN(arena, SPAN(MOUNT_MARKERS), uuid) : SPAN_NONE;
 }
 
-bool mount_entry_was_created_by_vault_remount(const struct region_entry *before,
-                                              const struct region_entry *after)
+bool mount_is_from_remount(const struct region_entry *before, const struct region_entry *after)
 {
     return before->there != THERE_VALUE && span_contains(after->value, SPAN("\"moved_from\":"));
 }
@@ -50,17 +49,15 @@ static bool visit_record(void *context, struct span key, const struct kv_version
     return true;
 }
 
-void mount_find_store_keys_for_revocation_marker(const struct region_state *s,
-                                                 struct span marker_key, struct arena *arena,
-                                                 struct revocation_children *out)
+void mount_find_marker_keys(const struct region_state *s, struct span marker_key,
+                            struct arena *arena, struct revocation_children *out)
 {
     struct search x = { span_from(marker_key, strlen(MOUNT_MARKERS)), arena, out };
     kv_scan(s->kv, SPAN(MOUNT_RECORDS), 0, visit_record, &x);
 }
 
-struct region_entry mount_build_default_record_for_builtin_auth(const struct region_state *s,
-                                                                struct span marker_key,
-                                                                struct arena *arena)
+struct region_entry mount_build_builtin_record(const struct region_state *s, struct span marker_key,
+                                               struct arena *arena)
 {
     for (size_t i = 0; i < sizeof(built_in) / sizeof(*built_in); i++) {
         if (!span_is(span_from(marker_key, strlen(MOUNT_MARKERS)), built_in[i].uuid))

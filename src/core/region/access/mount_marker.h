@@ -15,17 +15,14 @@ struct span mount_build_acl_restriction_key(const struct region_state *s,
                                             const struct region_entry *e, struct arena *arena);
 /* True if the write created this Vault mount record by moving an existing mount from another path
  * (a remount). */
-bool mount_entry_was_created_by_vault_remount(const struct region_entry *before,
-                                              const struct region_entry *after);
+bool mount_is_from_remount(const struct region_entry *before, const struct region_entry *after);
 /* Revocations that affect a Vault mount are recorded under a key made from the mount's UUID
  * (mount_build_acl_restriction_key). Given such a key, appends to `out` the store keys
  * of the mounts that may have that UUID. */
-void mount_find_store_keys_for_revocation_marker(const struct region_state *s,
-                                                 struct span marker_key, struct arena *arena,
-                                                 struct revocation_children *out);
+void mount_find_marker_keys(const struct region_state *s, struct span marker_key,
+                            struct arena *arena, struct revocation_children *out);
 /* `marker_key` is a key under which revocations for a Vault mount are recorded. If that mount is a
  * built-in auth method that is active but has no stored record, returns its default mount record.
  * Otherwise returns an empty entry. */
-struct region_entry mount_build_default_record_for_builtin_auth(const struct region_state *s,
-                                                                struct span marker_key,
-                                                                struct arena *arena);
+struct region_entry mount_build_builtin_record(const struct region_state *s, struct span marker_key,
+                                               struct arena *arena);

@@ -124,9 +124,8 @@ static bool visit_key(void *context, struct span key, const struct kv_version *v
     return true;
 }
 
-void revocation_find_keys_under_mount_or_approle(const struct region_state *s,
-                                                 struct revocation_parent p, struct arena *arena,
-                                                 struct revocation_children *out)
+void revocation_find_child_keys(const struct region_state *s, struct revocation_parent p,
+                                struct arena *arena, struct revocation_children *out)
 {
     struct search x = { .store = store_of(p.key, SPAN_NONE, arena), .arena = arena, .found = out };
     if (!x.store.len)
@@ -152,17 +151,15 @@ void revocation_find_keys_under_mount_or_approle(const struct region_state *s,
  * Disabling a mount writes the key KEYS_DISABLED_STORE. But a tool that copies or restores all keys
  * writes that key too, and mistaking its write for a disabling would delete the mount's keys. So
  * the result is true only if none of the mount's keys remain. */
-bool revocation_find_vault_mount_disabled_by_write(const struct region_state *s,
-                                                   const struct region_entry *e,
-                                                   struct arena *arena,
-                                                   struct revocation_parent *out)
+bool revocation_find_disabled_mount(const struct region_state *s, const struct region_entry *e,
+                                    struct arena *arena, struct revocation_parent *out)
 {
     struct revocation_children left = { 0 };
     if (e->space != REGION_KEY || !span_is(e->key, KEYS_DISABLED_STORE) || !e->value.len ||
         memchr(e->value.data, '/', e->value.len))
         return false;
     *out = mount_of(e->value, arena);
-    revocation_find_keys_under_mount_or_approle(s, *out, arena, &left);
+    revocation_find_child_keys(s, *out, arena, &left);
     bool empty = !left.keys.n;
     VEC_CLOSE(&left.keys, arena->alloc);
     return empty;

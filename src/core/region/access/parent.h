@@ -29,15 +29,12 @@ struct revocation_children {
 };
 /* Appends the existing keys that belong to the Vault mount or AppRole p. Appends nothing if p is
  * neither. */
-void revocation_find_keys_under_mount_or_approle(const struct region_state *s,
-                                                 struct revocation_parent p, struct arena *arena,
-                                                 struct revocation_children *out);
+void revocation_find_child_keys(const struct region_state *s, struct revocation_parent p,
+                                struct arena *arena, struct revocation_children *out);
 
 /* True if the applied write `e` records that a Vault mount was disabled, and no key of that mount
  * exists any more. In that case, *out identifies the mount. */
-bool revocation_find_vault_mount_disabled_by_write(const struct region_state *s,
-                                                   const struct region_entry *e,
-                                                   struct arena *arena,
-                                                   struct revocation_parent *out);
+bool revocation_find_disabled_mount(const struct region_state *s, const struct region_entry *e,
+                                    struct arena *arena, struct revocation_parent *out);
 /* True for the key that marks a mount's storage name as in use. */
 bool store_key_reserves_vault_storage_name(struct span key);

@@ -619,8 +619,8 @@ struct span acl_encode_restriction_made_by_write(const struct region_state *s,
     return restriction;
 }
 
-bool revocation_marker_tightens_vault_settings(const struct region_state *s,
-                                               const struct region_entry *e, struct span key_suffix)
+bool revocation_marker_tightens(const struct region_state *s, const struct region_entry *e,
+                                struct span key_suffix)
 {
     return kind_of(s, e) != OTHER && span_starts(key_suffix, SPAN("{"));
 }

@@ -30,9 +30,8 @@ struct span acl_encode_restriction_made_by_write(const struct region_state *s,
 /* A revocation is replicated as a marker key, whose suffix can hold a new password hash or a JSON
  * description of tightened Vault settings. Returns true if `key_suffix`, from a marker for the
  * entry `e`, holds tightened settings. */
-bool revocation_marker_tightens_vault_settings(const struct region_state *s,
-                                               const struct region_entry *e,
-                                               struct span key_suffix);
+bool revocation_marker_tightens(const struct region_state *s, const struct region_entry *e,
+                                struct span key_suffix);
 /* Applies `restriction`, a JSON description of tightened Vault settings, to the value of the entry
  * `e`. Returns true if the value changed. */
 bool acl_restriction_apply_to_entry(const struct region_state *s, struct region_entry *e,

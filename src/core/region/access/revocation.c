@@ -84,8 +84,7 @@ static bool marker_read(const struct non_kv_item *x, struct marker *out)
 static bool is_restriction(const struct region_state *s, const struct marker *m)
 {
     struct region_entry e = { .space = m->space, .key = m->key };
-    return s->features.vault_conflicts &&
-           revocation_marker_tightens_vault_settings(s, &e, m->replacement);
+    return s->features.vault_conflicts && revocation_marker_tightens(s, &e, m->replacement);
 }
 
 static void write_marker_prefix(uint8_t space, struct span key, struct buf *out)
@@ -129,8 +128,7 @@ static void find_markers_for(const struct region_state *s, const struct region_e
     arena_close(&arena);
 }
 
-bool region_deletion_overrides_concurrent_writes(const struct region_state *s,
-                                                 const struct region_entry *e)
+bool region_deletion_wins(const struct region_state *s, const struct region_entry *e)
 {
     struct items found = { 0 };
     if (is_tracked(s, e->space, e->key))
@@ -243,7 +241,7 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
     if (m.replacement.len)
         add_marker(s, &m);
     m.key = mount_build_acl_restriction_key(s, after, arena);
-    if (m.replacement.len && m.key.len && !mount_entry_was_created_by_vault_remount(before, after))
+    if (m.replacement.len && m.key.len && !mount_is_from_remount(before, after))
         add_marker(s, &m);
 }
 
@@ -259,14 +257,12 @@ static void add_parent_marker(struct region_state *s, struct revocation_parent p
     s->markers.items[0] = name;
 }
 
-void revocation_queue_markers_for_local_write(struct region_state *s,
-                                              const struct region_entry *before,
-                                              const struct region_entry *after)
+void revocation_queue_markers(struct region_state *s, const struct region_entry *before,
+                              const struct region_entry *after)
 {
     struct arena arena;
     struct revocation_parent mount;
-    if (!regions_all_confirmed_min_cluster_version(s->table) ||
-        !is_tracked(s, after->space, after->key))
+    if (!regions_all_confirmed_version(s->table) || !is_tracked(s, after->space, after->key))
         return;
     arena_open_small(&arena, s->alloc);
     grants_for_each_added_or_revoked(before, after, s->features.cascading_deletes, &arena,
@@ -278,8 +274,7 @@ void revocation_queue_markers_for_local_write(struct region_state *s,
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
                                         secret_compute_grant_id_for_settings(before, &arena),
                                         SPAN_NONE });
-    if (s->features.cascading_deletes &&
-        revocation_find_vault_mount_disabled_by_write(s, after, &arena, &mount))
+    if (s->features.cascading_deletes && revocation_find_disabled_mount(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
 }
@@ -298,14 +293,13 @@ void region_replicate_user_and_role_changes(struct region_state *s, uint64_t hlc
         struct region_entry e = { .there = THERE_DELETED,
                                   .time_ms = info.time_ms,
                                   .author = info.author };
-        region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, hlc, &e);
+        region_entry_set_stamp(s, AUTH_GROUP, hlc, &e);
         for (size_t bytes = 0; next < s->markers.n && all.n + n < REGION_OPS_MAX; next++) {
             e.key = s->markers.items[next];
             bytes += e.key.len;
             if (bytes > MARKER_BYTES_MAX && all.n + n > 0)
                 break;
-            non_kv_item_add(s, AUTH_GROUP, &e,
-                            region_entry_pack_timestamp_and_record_id(s, AUTH_GROUP, &e));
+            non_kv_item_add(s, AUTH_GROUP, &e, region_entry_pack_stamp(s, AUTH_GROUP, &e));
             VEC_PUSH(&all, s->alloc, region_build_replication_op_for_entry(&e));
         }
         for (; n > 0; n--)
@@ -411,9 +405,9 @@ static bool is_orphan(const struct region_state *s, const struct region_entry *e
     return orphan;
 }
 
-bool revocation_is_covered_by_mount_or_role_deletion(const struct region_state *s,
-                                                     const struct region_entry *losing_deletion,
-                                                     const struct region_entry *winner)
+bool revocation_is_covered_by_parent(const struct region_state *s,
+                                     const struct region_entry *losing_deletion,
+                                     const struct region_entry *winner)
 {
     struct items markers = { 0 };
     bool deletes = false;
@@ -453,7 +447,7 @@ static void reserve_policy_name(struct region_state *s, const struct region_entr
     counts = kv_counts_next(counts, regions_get_key_version_range_index(s->table, e.key));
     e.count = counts.number;
     e.version = counts.version;
-    region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), &e);
+    region_entry_set_stamp(s, AUTH_GROUP, region_next_hlc(s), &e);
     region_store_replicated_entry(s, AUTH_GROUP, &e);
     struct region_op op = region_build_replication_op_for_entry(&e);
     region_write_replication_record(s, AUTH_GROUP, e.hlc, &op, 1,
@@ -477,8 +471,8 @@ static void overwrite(struct region_state *s, const struct region_entry *lost,
     if (next->there == THERE_DELETED && lost->space == REGION_KEY &&
         keys_find_reserved_prefix(lost->key) == KEYS_POLICY)
         reserve_policy_name(s, next, lost->value);
-    region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), next);
-    revocation_queue_markers_for_local_write(s, lost, next);
+    region_entry_set_stamp(s, AUTH_GROUP, region_next_hlc(s), next);
+    revocation_queue_markers(s, lost, next);
     region_store_replicated_entry(s, AUTH_GROUP, next);
     struct region_op op = region_build_replication_op_for_entry(next);
     region_replicate_user_and_role_changes(s, next->hlc, &op, 1, &about);
@@ -545,8 +539,7 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
     return changed || restricted;
 }
 
-bool secret_has_revocation_marker_from_same_writer(const struct region_state *s,
-                                                   const struct region_entry *e)
+bool secret_has_writers_marker(const struct region_state *s, const struct region_entry *e)
 {
     struct items markers = { 0 };
     bool marked = false;
@@ -558,8 +551,8 @@ bool secret_has_revocation_marker_from_same_writer(const struct region_state *s,
     return marked;
 }
 
-void revocation_erase_destroyed_secret_versions(const struct region_state *s,
-                                                struct region_entry *loser, struct arena *arena)
+void revocation_erase_versions(const struct region_state *s, struct region_entry *loser,
+                               struct arena *arena)
 {
     struct items markers = { 0 };
     struct span no_replacement = SPAN_NONE;
@@ -580,9 +573,8 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool secret_conflict_loser_contains_only_revocations(const struct region_state *s,
-                                                     const struct region_entry *loser,
-                                                     const struct region_entry *winner)
+bool secret_loser_only_revokes(const struct region_state *s, const struct region_entry *loser,
+                               const struct region_entry *winner)
 {
     struct region_entry result = *winner, cause = { 0 };
     struct arena arena;
@@ -590,9 +582,8 @@ bool secret_conflict_loser_contains_only_revocations(const struct region_state *
         return false;
     arena_open_small(&arena, s->alloc);
     bool kept = remove_revoked(s, &result, NULL, true, &arena, &cause) &&
-                (loser->there == THERE_VALUE
-                     ? secret_contains_all_versions_of_losing_write(&result, loser, &arena)
-                     : result.there == THERE_DELETED);
+                (loser->there == THERE_VALUE ? secret_covers_losing_write(&result, loser, &arena)
+                                             : result.there == THERE_DELETED);
     arena_close(&arena);
     return kept;
 }
@@ -646,7 +637,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
         overwrite(s, &e, &next, &cause);
         if (e.origin &&
             (!is_secret(&e) || (orphan && region_entry_grants_any_access(&lost, &arena))))
-            conflict_save_write_undone_by_revocation(s, &lost, &next, cause.origin);
+            conflict_save_revoked_write(s, &lost, &next, cause.origin);
     }
     if (space == REGION_KEY && next.there == THERE_DELETED)
         enforce_on_children(s, deleted, NULL);
@@ -661,7 +652,7 @@ static void enforce_on_children(struct region_state *s, struct revocation_parent
     if (!s->features.cascading_deletes)
         return;
     arena_open_small(&arena, s->alloc);
-    revocation_find_keys_under_mount_or_approle(s, p, &arena, &children);
+    revocation_find_child_keys(s, p, &arena, &children);
     for (size_t i = 0; i < children.keys.n; i++)
         enforce_on_entry(s, REGION_KEY, children.keys.items[i], before);
     VEC_CLOSE(&children.keys, s->alloc);
@@ -684,8 +675,7 @@ static void create_key(struct region_state *s, struct span key, const char *valu
  * then lost, and only the restriction remains. */
 static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
 {
-    struct region_entry e = mount_build_default_record_for_builtin_auth(s, key, arena), next = e,
-                        cause = { 0 };
+    struct region_entry e = mount_build_builtin_record(s, key, arena), next = e, cause = { 0 };
     if (!e.there || !remove_revoked(s, &next, NULL, false, arena, &cause))
         return;
     const struct mount *m = mount_decode(e.key, e.value, arena);
@@ -700,7 +690,7 @@ static void enforce_on_mount(struct region_state *s, struct span key,
     struct revocation_children records = { 0 };
     struct arena arena;
     arena_open_small(&arena, s->alloc);
-    mount_find_store_keys_for_revocation_marker(s, key, &arena, &records);
+    mount_find_marker_keys(s, key, &arena, &records);
     for (size_t i = 0; i < records.keys.n; i++)
         enforce_on_entry(s, REGION_KEY, records.keys.items[i], before);
     if (!records.keys.n)
@@ -744,7 +734,7 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
 bool revocation_is_enforced_by_local_region(const struct region_state *s)
 {
     uint8_t may = region_get_key_placement(s->table, REGION_OWN_RULE).may;
-    return regions_all_confirmed_min_cluster_version(s->table) &&
+    return regions_all_confirmed_version(s->table) &&
            (may == REGION_WRITABLE || may == REGION_DRAINED);
 }
 
@@ -794,8 +784,7 @@ static void note_received_grants(struct region_state *s, const struct region_ent
         struct marker again = { e->space | REGRANTED, e->key, m.grant, SPAN_NONE };
         marker = (struct region_entry){ .key = marker_name(s, &again, e->origin),
                                         .time_ms = e->time_ms };
-        non_kv_item_add(s, AUTH_GROUP, &marker,
-                        region_entry_pack_timestamp_and_record_id(s, AUTH_GROUP, e));
+        non_kv_item_add(s, AUTH_GROUP, &marker, region_entry_pack_stamp(s, AUTH_GROUP, e));
     }
     acl_restriction_checker_clear_cache(&check);
     VEC_CLOSE(&markers.list, s->alloc);
@@ -822,8 +811,8 @@ static void enforce_new_markers(struct region_state *s, uint64_t origin,
     version_vector_close(&before, s->alloc);
 }
 
-void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64_t writer_id,
-                                                  const struct region_record *r)
+void revocation_remove_grants(struct region_state *s, uint64_t writer_id,
+                              const struct region_record *r)
 {
     bool home = revocation_is_enforced_by_local_region(s);
     for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++) {
@@ -852,7 +841,7 @@ void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64
  * regions lack it. After a rollback of our disk they may already have it, and a user may since have
  * undone its change. Resending the marker would then delete the mount's new data, or tighten the
  * setting again. */
-bool revocation_is_waiting_to_be_replicated_again(const struct region_state *s, struct span marker)
+bool revocation_awaits_resend(const struct region_state *s, struct span marker)
 {
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, marker);
     struct marker m;
@@ -875,12 +864,12 @@ static void reissue_markers(struct region_state *s, const struct items *markers)
 {
     for (size_t i = 0; i < markers->list.n; i++) {
         struct region_entry e = region_entry_from_non_kv_item(s, markers->list.items[i]);
-        if (!revocation_is_waiting_to_be_replicated_again(s, e.key))
+        if (!revocation_awaits_resend(s, e.key))
             continue;
         VEC_PUSH(&s->markers, s->alloc, e.key);
         struct non_kv_item *const *x = &markers->list.items[i];
         if (s->features.failover && i + 1 < markers->list.n && x[1]->stamp.dot == x[0]->stamp.dot &&
-            revocation_is_waiting_to_be_replicated_again(s, span_of(x[1]->bytes, x[1]->key_len)))
+            revocation_awaits_resend(s, span_of(x[1]->bytes, x[1]->key_len)))
             continue;
         region_replicate_user_and_role_changes(
             s, region_next_hlc(s), NULL, 0,
@@ -888,8 +877,7 @@ static void reissue_markers(struct region_state *s, const struct items *markers)
     }
 }
 
-void revocation_enforce_all_and_resend_discarded(struct region_state *s,
-                                                 const struct version_vector *before)
+void revocation_enforce_and_resend(struct region_state *s, const struct version_vector *before)
 {
     struct items markers = { 0 };
     if (!region_self_is_in_replication_group(s, AUTH_GROUP) ||
@@ -897,7 +885,7 @@ void revocation_enforce_all_and_resend_discarded(struct region_state *s,
         return;
     non_kv_items_visit(s, REGION_KEY, keys_prefix(KEYS_REVOCATION), collect_item, &markers);
     reissue_markers(s, &markers);
-    denylist_rereplicate_revoked_credentials(s);
+    denylist_resend(s);
     for (size_t i = 0; revocation_is_enforced_by_local_region(s) && i < markers.list.n; i++)
         enforce_marker(s, markers.list.items[i], before);
     VEC_CLOSE(&markers.list, s->alloc);

@@ -86,20 +86,19 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
 static bool takes_effect(const struct region_state *s, const struct region_entry *lost,
                          const struct region_entry *won, bool may_be_undone)
 {
-    if (region_conflict_loser_is_resent_duplicate(s, lost, won))
+    if (region_loser_is_duplicate(s, lost, won))
         return true;
-    if (!regions_all_confirmed_min_cluster_version(s->table) || lost->space == REGION_PART)
+    if (!regions_all_confirmed_version(s->table) || lost->space == REGION_PART)
         return false;
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
     if (s->features.denylists && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
-        return !denylist_is_conflict_loser_stricter_than_current(lost->value, won->value, 0);
-    if (secret_conflict_loser_contains_only_revocations(s, lost, won))
+        return !denylist_is_stricter(lost->value, won->value, 0);
+    if (secret_loser_only_revokes(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !may_be_undone) || entry_is_marker(lost) ||
-               region_deletion_overrides_concurrent_writes(s, lost) ||
-               revocation_is_covered_by_mount_or_role_deletion(s, lost, won);
+               region_deletion_wins(s, lost) || revocation_is_covered_by_parent(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
 }
@@ -180,7 +179,7 @@ static void erase_from_conflict(struct region_state *s, const struct kv_version 
                               .hlc = c.lost.hlc,
                               .origin = c.lost.origin,
                               .number = c.lost.number };
-    revocation_erase_destroyed_secret_versions(s, &e, arena);
+    revocation_erase_versions(s, &e, arena);
     if (span_equal(e.value, c.value) || kv_get(s->kv, kv_key(v), 0) != v)
         return;
     struct span header = span_of(bytes.data, bytes.len - c.value.len);
@@ -199,7 +198,7 @@ static void erase_from_earlier_conflicts(struct region_state *s, const struct re
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };
     struct arena arena;
-    if (!s->table->restore_rules || !secret_has_revocation_marker_from_same_writer(s, lost))
+    if (!s->table->restore_rules || !secret_has_writers_marker(s, lost))
         return;
     arena_open_small(&arena, s->alloc);
     struct span end = conflict_key(lost, lost, &arena),
@@ -219,7 +218,7 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
 {
     struct region_entry write = *lost;
     struct arena arena;
-    bool archived = keyring_entry_holds_archived_transit_keys(s, lost);
+    bool archived = keyring_entry_is_archive(s, lost);
     if (archived && won->there == THERE_DELETED)
         why = "revoked";
     bool revoked = why && !strcmp(why, "revoked");
@@ -234,14 +233,13 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
     if (nothing_lost(lost, won) ||
         (!revoked_key && keyring_archive_keys_of_conflict_loser(s, lost, won)) ||
         takes_effect(s, lost, won, deletion_may_be_undone(s, group, lost)) ||
-        (lost->space == REGION_PART &&
-         !crdt_convert_losing_write_to_client_operation(s, &write, won, may_exist)))
+        (lost->space == REGION_PART && !crdt_loser_to_operation(s, &write, won, may_exist)))
         return;
     /* The losing value may have been written as a local key, before its prefix was shared. Every
      * region can have its own such value for the key, and each must become a separate conflict. To
      * give ours a unique conflict id, identify the write by our writer id and the write's wall
      * clock time. */
-    if ((!why || !lost->hlc) && region_key_existed_before_prefix_was_shared(s, lost)) {
+    if ((!why || !lost->hlc) && region_key_predates_sharing(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);
         write.origin = s->table->origin;
@@ -254,16 +252,15 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
      * Skip this if a revocation caused the conflict. In that case the markers also list versions
      * that the conflict must keep. */
     if (!revoked)
-        revocation_erase_destroyed_secret_versions(s, &write, &arena);
+        revocation_erase_versions(s, &write, &arena);
     struct region_entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);
     region_store_conflict_entry(s, &conflict);
     arena_close(&arena);
 }
 
-bool conflict_encode_command_to_save_losing_write(const struct region_state *s, uint32_t group,
-                                                  const struct region_entry *loser,
-                                                  const struct region_entry *winner,
-                                                  struct buf *out)
+bool conflict_encode_save_command(const struct region_state *s, uint32_t group,
+                                  const struct region_entry *loser,
+                                  const struct region_entry *winner, struct buf *out)
 {
     struct arena arena;
     bool discarded = loser->fate == FATE_REVIEW && loser->there == THERE_DELETED;
@@ -297,9 +294,8 @@ void region_delete_stored_conflict(struct region_state *s, const struct region_e
     CHECK(err == ERR_OK);
 }
 
-void conflict_save_write_undone_by_revocation(struct region_state *s,
-                                              const struct region_entry *loser,
-                                              const struct region_entry *winner, uint64_t revoker)
+void conflict_save_revoked_write(struct region_state *s, const struct region_entry *loser,
+                                 const struct region_entry *winner, uint64_t revoker)
 {
     add(s, AUTH_GROUP, loser, winner, s->features.revocations ? revoker : winner->origin,
         "revoked");

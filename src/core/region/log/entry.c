@@ -58,16 +58,15 @@ static void read_stamp(const struct region_state *s, struct kv_stamp stamp, stru
     e->fate = e->number > row->cut ? row->fate : FATE_VALID;
     if (e->fate == FATE_REISSUE && entry_is_in_vector(e, &row->seen))
         e->fate = FATE_REVIEW;
-    if (!e->fate && region_entry_was_written_under_old_prefix_rule(s, row->group, e))
+    if (!e->fate && region_entry_has_old_rule(s, row->group, e))
         e->fate = FATE_UNSTAMPED;
 }
 
-struct kv_stamp region_entry_pack_timestamp_and_record_id(struct region_state *s, uint32_t group,
-                                                          const struct region_entry *e)
+struct kv_stamp region_entry_pack_stamp(struct region_state *s, uint32_t group,
+                                        const struct region_entry *e)
 {
-    return (struct kv_stamp){ e->hlc, e->number << ROW_BITS |
-                                          region_find_or_add_writer_replication_state(s, group,
-                                                                                      e->origin) };
+    return (struct kv_stamp){ e->hlc,
+                              e->number << ROW_BITS | region_ensure_writer(s, group, e->origin) };
 }
 
 struct region_entry region_entry_from_kv_version(const struct region_state *s,
@@ -143,8 +142,8 @@ uint64_t region_count_home_moves_as_of_entry(const struct region_state *s,
 {
     if (e->space == REGION_PART)
         return 0;
-    return regions_count_key_home_moves_as_of_record(
-        s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE, e->origin, e->number);
+    return regions_count_home_moves(s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE,
+                                    e->origin, e->number);
 }
 
 int region_entry_compare_write_order(const struct region_state *s, const struct region_entry *a,
@@ -191,7 +190,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct regio
     struct kv_delete_result gone;
     region_begin_store_txn_if_needed(s, e->time_ms, e->author);
     if (e->there == THERE_VALUE) {
-        struct kv_stamp stamp = region_entry_pack_timestamp_and_record_id(s, group, e);
+        struct kv_stamp stamp = region_entry_pack_stamp(s, group, e);
         struct kv_put put = { .key = e->key, .value = e->value, .type = e->type };
         kv_put_copy(s->kv, &put, e->count, e->version, &stamp);
         return;
@@ -203,7 +202,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct regio
 static void store_part(struct region_state *s, const struct region_entry *e)
 {
     region_begin_store_txn_if_needed(s, e->time_ms, e->author);
-    crdt_flush_merged_value_when_key_changes(s, crdt_get_key_from_part_name(e->key));
+    crdt_flush_on_key_change(s, crdt_get_key_from_part_name(e->key));
 }
 
 /* True if storing `e` would erase a revocation marker that is waiting to be replicated again. A
@@ -213,7 +212,7 @@ static void store_part(struct region_state *s, const struct region_entry *e)
  * - `e` is an older version of the marker, because we revoked the same access twice. */
 static bool would_lose_revocation(const struct region_state *s, const struct region_entry *e)
 {
-    if (!entry_is_marker(e) || !revocation_is_waiting_to_be_replicated_again(s, e->key))
+    if (!entry_is_marker(e) || !revocation_awaits_resend(s, e->key))
         return false;
     return !e->there || (s->features.rejoin_after_failover &&
                          e->hlc < region_find_replicated_entry_by_key(s, REGION_KEY, e->key).hlc);
@@ -233,7 +232,7 @@ void region_store_replicated_entry(struct region_state *s, uint32_t group,
     if (e->there == THERE_NOTHING || (e->there == THERE_VALUE && e->space == REGION_KEY))
         non_kv_item_remove(s, non_kv_item_find(s, e->space, e->key));
     else
-        non_kv_item_add(s, group, e, region_entry_pack_timestamp_and_record_id(s, group, e));
+        non_kv_item_add(s, group, e, region_entry_pack_stamp(s, group, e));
     if (e->there == THERE_DELETED && entry_is_in_vector(e, &s->groups[group].stable))
         s->groups[group].unswept = true;
 }

@@ -196,8 +196,7 @@ static void count_as_held(struct region_state *s, struct non_kv_item *x)
     x->held = true;
 }
 
-void region_count_tombstone_kept_for_removed_region(struct region_state *s,
-                                                    struct non_kv_item *item)
+void region_count_kept_tombstone(struct region_state *s, struct non_kv_item *item)
 {
     struct region_entry e = region_entry_from_non_kv_item(s, item);
     const struct group *g = &s->groups[item->list == AUTH_LIST ? AUTH_GROUP : item->list];
@@ -252,8 +251,7 @@ static void collect_tombstones(struct region_state *s, const struct group *list,
     }
 }
 
-void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t group,
-                                              int64_t now_ms)
+void region_purge_tombstones(struct region_state *s, uint32_t group, int64_t now_ms)
 {
     struct collection c = { group,
                             s->features.disk_rollback &&

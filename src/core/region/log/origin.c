@@ -18,7 +18,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
                       struct history_position to, enum fate fate)
 {
     struct group *g = &s->groups[group];
-    uint32_t old = region_find_or_add_writer_replication_state(s, group, origin);
+    uint32_t old = region_ensure_writer(s, group, origin);
     size_t kept = 0;
     for (struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->group == group && row->origin == origin && (!row->fate || row->cut > to.number)) {
@@ -29,7 +29,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
         if (g->rows.items[i] != old)
             g->rows.items[kept++] = g->rows.items[i];
     g->rows.n = kept;
-    uint32_t index = region_find_or_add_writer_replication_state(s, group, origin);
+    uint32_t index = region_ensure_writer(s, group, origin);
     uint64_t forgotten = s->rows.items[old].forgotten;
     s->rows.items[index].chain = to.chain;
     s->rows.items[index].forgotten = forgotten < to.number ? forgotten : to.number;
@@ -40,7 +40,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
         version_vector_set(&g->stable, s->alloc, origin, to.number);
     region_undo_home_moves_after_record(s->table, group, origin, to.number);
     region_table_mark_group_for_catch_up(s->table, group);
-    anti_entropy_abort_merging_remote_entries(s, group);
+    anti_entropy_abort_merge(s, group);
     g->voids = g->voids || fate != FATE_REISSUE;
     s->jumps++;
     s->rewinds++;
@@ -144,11 +144,10 @@ static void reconcile_row_with_table(struct region_state *s, struct writer_state
         rewind_own_if_rolled_back(s, e, at.number, before);
 }
 
-void region_reconfigure_replication_for_new_table(struct region_state *s,
-                                                  struct state_before_table_change before)
+void region_adopt_new_table(struct region_state *s, struct state_before_table_change before)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
-        anti_entropy_abort_merging_remote_entries(s, group);
+        anti_entropy_abort_merge(s, group);
         /* Schedule tombstone collection, because the new table may have added a removed region
          * back. Tombstones that were kept only because of that region's removal can then be
          * dropped. */
@@ -186,8 +185,7 @@ void region_handle_diverged_replication_log(struct region_state *s, const struct
      * keep. But our copy of its records differs from the agreed one, and this went unnoticed when
      * the id was retired. So discard all records that we have under that id. */
     if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
-        c->chain == region_get_chain_hash_of_applied_records(s, c->group, c->origin) &&
-        s->rows.n < ROWS_MAX / 2)
+        c->chain == region_applied_chain_hash(s, c->group, c->origin) && s->rows.n < ROWS_MAX / 2)
         rewind_to(s, c->group, c->origin, (struct history_position){ 0 }, FATE_REVIEW);
 }
 
@@ -288,7 +286,7 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
 {
     struct writer_final_position endings[REGION_GROUPS_MAX + 1];
     struct first_record first[REGION_GROUPS_MAX + 1] = { 0 };
-    if (c->number != s->table->version || !region_new_writer_id_is_acked_by_all_regions(s->table))
+    if (c->number != s->table->version || !region_writer_id_is_acked(s->table))
         return ERR_REGION_PENDING;
     if (!endings_read(c->bytes, endings))
         return ERR_CORRUPT;
@@ -297,7 +295,7 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
             first[group] = first_record(s, group, &endings[group], arena);
     uint64_t retired = s->table->origin;
     region_activate_new_writer_id(s->table, endings, arena);
-    region_reconfigure_replication_for_new_table(s, (struct state_before_table_change){ 0 });
+    region_adopt_new_table(s, (struct state_before_table_change){ 0 });
     review_uncertain_records(s, retired, endings);
     s->clock_ms = now_ms;
     if (s->table->renewing == REGION_END_RESTAMPED) {
@@ -370,8 +368,7 @@ bool region_has_replicated_data(const struct region_state *s)
 
 /* Deletes shared keys locally, without writing replication records. Users and roles are kept so
  * that operators can still log in. Conflicts are kept because this may be their only copy. */
-void region_delete_local_copy_of_replicated_keys(struct region_state *s, int64_t now_ms,
-                                                 struct arena *arena)
+void region_delete_local_copy(struct region_state *s, int64_t now_ms, struct arena *arena)
 {
     const struct region_table *t = state_table(s);
     struct purge p = { .keys = ARENA_ARRAY(arena, struct span, PURGE_MAX),

@@ -22,10 +22,9 @@ static bool must_follow_restamp(const struct region_state *s, const struct regio
     return false;
 }
 
-enum region_outcome region_predict_outcome_of_applying_record(const struct region_state *s,
-                                                              uint32_t group, uint64_t writer_id,
-                                                              uint64_t chain_hash,
-                                                              const struct region_record *r)
+enum region_outcome region_predict_apply(const struct region_state *s, uint32_t group,
+                                         uint64_t writer_id, uint64_t chain_hash,
+                                         const struct region_record *r)
 {
     uint64_t applied = version_vector_get(region_applied_version_vector(s, group), writer_id);
     if (r->number <= applied)
@@ -37,11 +36,11 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
     if (!region_self_is_in_replication_group(s, group) ||
         !regions_may_accept_replication_record(s->table, group, writer_id, r->number))
         return REGION_ENDED;
-    if (!region_may_apply_writes_from_other_regions(s, group) || must_follow_restamp(s, r))
+    if (!region_may_apply_remote(s, group) || must_follow_restamp(s, r))
         return REGION_BUSY;
     if (r->number > applied + 1)
         return REGION_GAP;
-    if (chain_hash != region_get_chain_hash_of_applied_records(s, group, writer_id))
+    if (chain_hash != region_applied_chain_hash(s, group, writer_id))
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;
@@ -60,18 +59,17 @@ static bool deps_proposed(const struct region_state *s, const struct region_rece
 {
     const struct version_vector *deps = &a->record->deps;
     for (size_t i = 0; i < deps->n; i++)
-        if (region_get_sequence_number_of_causal_dependency(s, a->group, deps->items[i]) >
+        if (region_dependency_sequence(s, a->group, deps->items[i]) >
             a->proposed(a->context, a->group, deps->items[i].origin))
             return false;
     return true;
 }
 
-enum region_admission
-region_decide_if_received_record_must_wait(const struct region_state *s,
-                                           const struct region_received_record *received)
+enum region_admission region_record_must_wait(const struct region_state *s,
+                                              const struct region_received_record *received)
 {
-    enum region_outcome outcome = region_predict_outcome_of_applying_record(
-        s, received->group, received->origin, received->chain, received->record);
+    enum region_outcome outcome = region_predict_apply(s, received->group, received->origin,
+                                                       received->chain, received->record);
     if (received->record->unknown)
         return REGION_WAIT_RELEASE;
     if (outcome == REGION_EPOCH)
@@ -114,8 +112,8 @@ static bool had_seen(const struct region_state *s, uint32_t group, const struct 
 static void receive_entry(struct region_state *s, uint32_t group, const struct region_entry *op,
                           const struct region_record *r)
 {
-    if (region_entry_was_written_under_old_prefix_rule(s, group, op)) {
-        region_store_conflict_for_write_under_old_rule(s, op);
+    if (region_entry_has_old_rule(s, group, op)) {
+        region_save_old_rule_conflict(s, op);
         return;
     }
     if (region_entry_replication_group_id(s, op) != group)
@@ -125,14 +123,14 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
     if (order > 0) {
         region_store_replicated_entry(s, group, op);
         if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here)
-                                  : region_key_existed_before_prefix_was_shared(s, &here) ||
+                                  : region_key_predates_sharing(s, &here) ||
                                         region_resent_entry_is_older_than_local(s, op, &here))
             region_save_losing_write_as_conflict(s, group, &here, op, NULL);
         else
-            keyring_back_up_keys_destroyed_in_split_brain(s, &here, op);
+            keyring_back_up_destroyed(s, &here, op);
         return;
     }
-    anti_entropy_back_up_losing_replicated_write(s, group, &here, op);
+    anti_entropy_back_up_write(s, group, &here, op);
     /* The incoming write `op` loses to our entry `here`, which is normally recorded as a conflict.
      * But the two writes may not be concurrent at all. Another region may have applied `op` and
      * then `here`, and anti-entropy may have copied `here` to us before `op` arrived. Record no
@@ -188,7 +186,7 @@ static void receive_op(struct region_state *s, const struct region_command *c,
         e.there = e.value.len ? THERE_VALUE : THERE_DELETED;
     } else {
         if (op->kind == REGION_OP_ORIGIN ||
-            !region_home_move_predates_current_prefix_rule(s->table, op->body, c->group, r->hlc))
+            !region_home_move_is_outdated(s->table, op->body, c->group, r->hlc))
             region_apply_home_region_move(
                 s, op, (struct region_record_stamp){ e.hlc, e.origin, e.number });
         return;
@@ -202,8 +200,7 @@ enum err region_apply_remote_record(struct region_state *s, const struct region_
     struct region_record r;
     if (region_record_decode(c->bytes, arena, &r) != ERR_OK)
         return ERR_CORRUPT;
-    *outcome =
-        (uint8_t)region_predict_outcome_of_applying_record(s, c->group, c->origin, c->chain, &r);
+    *outcome = (uint8_t)region_predict_apply(s, c->group, c->origin, c->chain, &r);
     if (*outcome != REGION_APPLIED)
         return ERR_OK;
     region_remember_request_id(s, r.request, kv_revision(s->kv) + 1, r.time_ms);
@@ -213,9 +210,9 @@ enum err region_apply_remote_record(struct region_state *s, const struct region_
         receive_op(s, c, &r, &r.ops[i]);
     if (c->group != AUTH_GROUP)
         return ERR_OK;
-    revocation_remove_revoked_grants_after_write(s, c->origin, &r);
+    revocation_remove_grants(s, c->origin, &r);
     for (size_t i = 0; i < r.n_ops; i++)
         if (r.ops[i].kind == REGION_OP_PUT)
-            keyring_save_deleted_transit_key_as_conflict(s, r.ops[i].put.key);
+            keyring_save_deleted_key(s, r.ops[i].put.key);
     return ERR_OK;
 }

@@ -76,10 +76,9 @@ enum region_admission {
 
 /* Decides whether the leader may now append another region's record to the Raft log.
  *
- * If the state machine could apply the record now (region_predict_outcome_of_applying_record), this
+ * If the state machine could apply the record now (region_predict_apply), this
  * function must admit it. The record has no other way into the log, so holding it back would stall
  * replication forever. The one exception is a record whose timestamp is in the future
  * (REGION_WAIT_CLOCK). */
-enum region_admission
-region_decide_if_received_record_must_wait(const struct region_state *s,
-                                           const struct region_received_record *received);
+enum region_admission region_record_must_wait(const struct region_state *s,
+                                              const struct region_received_record *received);

@@ -14,8 +14,8 @@ uint64_t region_next_hlc(const struct region_state *s)
     return clock > last ? clock : last + 1;
 }
 
-void region_set_entry_timestamp_and_record_id(const struct region_state *s, uint32_t group,
-                                              uint64_t hlc, struct region_entry *e)
+void region_entry_set_stamp(const struct region_state *s, uint32_t group, uint64_t hlc,
+                            struct region_entry *e)
 {
     e->hlc = hlc;
     e->origin = s->table->origin;
@@ -25,7 +25,7 @@ void region_set_entry_timestamp_and_record_id(const struct region_state *s, uint
 void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t writer_id,
                                      const struct region_record *r, struct span bytes)
 {
-    uint32_t index = region_find_or_add_writer_replication_state(s, group, writer_id);
+    uint32_t index = region_ensure_writer(s, group, writer_id);
     struct writer_state *row = &s->rows.items[index];
     struct region_applied_record written = { group, writer_id, r->number, row->chain,
                                              arena_copy(&s->out, bytes) };
@@ -65,7 +65,7 @@ struct region_record_stamp region_write_replication_record(struct region_state *
                                                            const struct region_write_info *about)
 {
     struct region_entry dot;
-    region_set_entry_timestamp_and_record_id(s, group, hlc, &dot);
+    region_entry_set_stamp(s, group, hlc, &dot);
     struct region_record r = { .number = dot.number,
                                .epoch = state_table(s)->epoch,
                                .hlc = hlc,
@@ -75,7 +75,7 @@ struct region_record_stamp region_write_replication_record(struct region_state *
                                .ops = ops,
                                .n_ops = n };
     find_deps(s, group, &r.deps);
-    r.ahead = region_has_data_from_unfinished_anti_entropy(s, group);
+    r.ahead = region_has_partial_repair(s, group);
     r.applied = s->groups[group].applied;
     buf_reset(&s->scratch);
     region_record_encode(&r, &s->scratch);
@@ -111,9 +111,9 @@ static const struct kv_stamp *stamp_key(void *context, struct span key, int64_t 
 void region_begin_write_to_replicated_keys(struct region_state *s, uint32_t group)
 {
     struct region_entry dot;
-    region_set_entry_timestamp_and_record_id(s, group, region_next_hlc(s), &dot);
+    region_entry_set_stamp(s, group, region_next_hlc(s), &dot);
     s->writing = group;
-    s->stamp = region_entry_pack_timestamp_and_record_id(s, group, &dot);
+    s->stamp = region_entry_pack_stamp(s, group, &dot);
     kv_stamp_with(s->kv, stamp_key, s);
 }
 
@@ -137,10 +137,8 @@ static void store_changed_parts(struct region_state *s, const struct crdt *t,
     }
 }
 
-void region_replicate_changes_after_local_write(struct region_state *s,
-                                                const struct kv_change *changes, size_t n,
-                                                const struct region_write_info *about,
-                                                struct arena *arena)
+void region_replicate_local_write(struct region_state *s, const struct kv_change *changes, size_t n,
+                                  const struct region_write_info *about, struct arena *arena)
 {
     struct ops ops = { 0 };
     for (size_t i = 0; i < n; i++) {
@@ -156,7 +154,7 @@ void region_replicate_changes_after_local_write(struct region_state *s,
             struct region_entry before = changes[i].prev
                                              ? region_entry_from_kv_version(s, changes[i].prev)
                                              : (struct region_entry){ 0 };
-            revocation_queue_markers_for_local_write(s, &before, &e);
+            revocation_queue_markers(s, &before, &e);
         }
         if (v->tombstone)
             non_kv_item_add(s, s->writing, &e, s->stamp);
@@ -184,11 +182,10 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
         e.there = e.value.len ? THERE_VALUE : THERE_DELETED;
         e.time_ms = about->time_ms;
         e.author = about->author;
-        region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), &e);
+        region_entry_set_stamp(s, AUTH_GROUP, region_next_hlc(s), &e);
         struct region_op op = region_build_replication_op_for_entry(&e);
-        non_kv_item_add(s, AUTH_GROUP, &e,
-                        region_entry_pack_timestamp_and_record_id(s, AUTH_GROUP, &e));
-        revocation_queue_markers_for_local_write(s, &before, &e);
+        non_kv_item_add(s, AUTH_GROUP, &e, region_entry_pack_stamp(s, AUTH_GROUP, &e));
+        revocation_queue_markers(s, &before, &e);
         region_replicate_user_and_role_changes(s, e.hlc, &op, 1, about);
     }
     buf_close(&all);
@@ -213,7 +210,7 @@ static void drop_former_members(struct region_state *s, struct span role,
 void region_replicate_auth_change(struct region_state *s, enum region_space space, struct span name,
                                   const struct region_write_info *about)
 {
-    if (space == REGION_ROLE && regions_all_confirmed_min_cluster_version(s->table) &&
+    if (space == REGION_ROLE && regions_all_confirmed_version(s->table) &&
         region_find_replicated_entry_by_key(s, REGION_ROLE, name).there != THERE_VALUE)
         drop_former_members(s, name, about);
     replicate_auth(s, space, name, about);
@@ -244,7 +241,7 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
             : region_find_prefix_rule_for_key(r, space == REGION_KEY ? key : REGION_OWN_RULE);
     if (!rule || !region_self_is_in_replication_group(s, group))
         return;
-    bool founds = region_must_send_existing_keys_of_shared_prefix(r, rule) && !r->renewing &&
+    bool founds = region_must_send_existing_keys(r, rule) && !r->renewing &&
                   !regions_local_region_is_joining_group(r, group);
     if (founds && entry_is_user_or_role(&e) && !e.there) {
         region_replicate_auth_change(s, space, key,
@@ -260,8 +257,8 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
               !clock_correction_retimestamp_write(s, group, &e, hlc, now_ms)))
         return;
     else if (r->renewing == REGION_END_FORKED && s->features.disk_rollback)
-        region_assign_unused_key_version_after_fork(s, &e, now_ms);
-    region_set_entry_timestamp_and_record_id(s, group, e.hlc, &e);
+        region_assign_version_after_fork(s, &e, now_ms);
+    region_entry_set_stamp(s, group, e.hlc, &e);
     struct region_op op = region_build_replication_op_for_entry(&e);
     region_store_replicated_entry(s, group, &e);
     region_write_replication_record(s, group, e.hlc, &op, 1,

@@ -5,7 +5,7 @@
 
 enum { BEAT_FORMAT = 1 };
 
-bool sync_local_region_can_serve_anti_entropy(const struct region_state *s, uint32_t group)
+bool sync_can_serve_anti_entropy(const struct region_state *s, uint32_t group)
 {
     const struct region_table *t = state_table(s);
     const struct group *g = &s->groups[group];
@@ -17,8 +17,7 @@ bool sync_local_region_can_serve_anti_entropy(const struct region_state *s, uint
      * existed under it. Until then, other regions must not copy our data. Those keys have no
      * replicated version yet, so anti-entropy would not send their history. */
     for (size_t i = 0; i < t->n_rules; i++)
-        if (t->rules[i].group == group &&
-            region_must_send_existing_keys_of_shared_prefix(s->table, &t->rules[i]))
+        if (t->rules[i].group == group && region_must_send_existing_keys(s->table, &t->rules[i]))
             return false;
     return true;
 }
@@ -38,10 +37,10 @@ void region_encode_heartbeat(const struct region_state *s, struct span to, struc
             !region_is_in_replication_group(state_table(s), to, group))
             continue;
         buf_u8(out, (uint8_t)group);
-        buf_u8(out, sync_local_region_can_serve_anti_entropy(s, group));
+        buf_u8(out, sync_can_serve_anti_entropy(s, group));
         buf_u8(out, region_is_catching_up(s, group));
         buf_reset(&heads);
-        region_encode_group_replication_positions(s, group, false, &heads);
+        region_encode_positions(s, group, false, &heads);
         buf_sized(out, buf_all(&heads));
     }
     buf_close(&heads);
@@ -340,8 +339,7 @@ bool region_sync_may_accept_records_from(const struct region_sync *sync, struct 
                                          uint32_t group)
 {
     const struct region_state *s = *sync->state;
-    if (!region_sync_may_send_records_to(sync, region, group) ||
-        !region_may_apply_writes_from_other_regions(s, group))
+    if (!region_sync_may_send_records_to(sync, region, group) || !region_may_apply_remote(s, group))
         return false;
     const struct replication_positions *h = &sync_peer_find(sync, region)->groups[group].heads;
     uint64_t own = s->table->origin;
@@ -494,13 +492,13 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
     return all;
 }
 
-void region_sync_propose_stable_version_vector(struct region_sync *sync, uint32_t group)
+void region_sync_propose_stable(struct region_sync *sync, uint32_t group)
 {
     const struct region_state *s = *sync->state;
     const struct group *g = &s->groups[group];
     struct version_vector v = { 0 };
     if (!region_self_is_in_replication_group(s, group) || region_is_catching_up(s, group) ||
-        anti_entropy_get_id_of_group_being_repaired(sync) == group)
+        anti_entropy_repair_group(sync) == group)
         return;
     version_vector_copy(&v, sync->alloc, &g->applied);
     if (lower_to_peer_minimum(sync, group, &v) &&

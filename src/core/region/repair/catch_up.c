@@ -38,7 +38,7 @@ static void schedule_requested_repairs(struct region_sync *y, struct region_stat
     s->repairs_requested = 0;
 }
 
-void region_sync_allow_catch_up_from_lagging_peer(struct region_sync *sync, struct span region)
+void region_sync_allow_lagging_peer(struct region_sync *sync, struct span region)
 {
     for (size_t i = 0; i < sync->peers.n; i++)
         sync->peers.items[i]->trusted = span_equal(region, name_of(&sync->peers.items[i]->name));
@@ -79,7 +79,7 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
             continue;
         for (size_t j = 0; j < stable->n; j++) {
             struct region_record_id dot = stable->items[j];
-            uint64_t needed = region_get_sequence_number_of_causal_dependency(s, group, dot);
+            uint64_t needed = region_dependency_sequence(s, group, dot);
             if (needed > version_vector_get(&source->heads.applied, dot.origin) &&
                 needed > version_vector_get(&s->groups[group].applied, dot.origin))
                 return true;
@@ -88,8 +88,8 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
     return false;
 }
 
-bool sync_vector_covers_writes_before_table_change(const struct region_sync *sync, uint32_t group,
-                                                   const struct version_vector *v)
+bool sync_vector_covers_old_table(const struct region_sync *sync, uint32_t group,
+                                  const struct version_vector *v)
 {
     const struct region_table *t = state_table(*sync->state);
     for (size_t i = 0; i < sync->peers.n; i++) {
@@ -116,7 +116,7 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
          * later recreate a key that we had deleted. So each of our discarded deletions would have
          * to be saved as a conflict (see keep_discarded_deletion). */
         if (!waited && s->groups[group].voids &&
-            !sync_vector_covers_writes_before_table_change(y, group, &g->heads.applied))
+            !sync_vector_covers_old_table(y, group, &g->heads.applied))
             return 0;
         /* Prefer to copy from a region that has every replicated write that we have. This matters
          * if we have discarded some writes (`voids`), because the source must then supply the
@@ -213,7 +213,7 @@ void anti_entropy_start_if_needed(struct region_sync *sync)
     schedule_requested_repairs(sync, *sync->state);
     sync->status.no_source = false;
     for (size_t i = 0; i < t->n_groups && !sync->pending &&
-                       (!sync->comparison || anti_entropy_get_id_of_group_being_repaired(sync));
+                       (!sync->comparison || anti_entropy_repair_group(sync));
          i++) {
         uint32_t group = t->groups[i].id;
         /* Abandon an anti-entropy run that failed or that a previous leader began. */

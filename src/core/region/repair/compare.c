@@ -128,8 +128,7 @@ void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t 
     map_open(&c->received, sync->alloc);
     map_open(&c->lacked, sync->alloc);
     sync_abandon_request_and_set_peer(sync, p);
-    region_encode_group_replication_positions(*sync->state, group, !p,
-                                              sync_get_scratch_buffer(sync));
+    region_encode_positions(*sync->state, group, !p, sync_get_scratch_buffer(sync));
     if (!p) {
         /* There is no other region in the replication group to copy data from. So this anti-entropy
          * run only removes the stored values whose replication records were discarded. */
@@ -150,7 +149,7 @@ void anti_entropy_close(struct region_sync *sync)
     struct comparison *c = sync->comparison;
     if (!c)
         return;
-    anti_entropy_switch_back_to_source_region(sync, &c->verification);
+    anti_entropy_return_to_source(sync, &c->verification);
     if (sync->exchange.peer) {
         struct buf *q = sync_begin_request_to_peer(sync, MESSAGE_CLOSE);
         if (c->requests_repair)
@@ -171,7 +170,7 @@ void anti_entropy_close(struct region_sync *sync)
     sync->comparison = NULL;
 }
 
-uint32_t anti_entropy_get_id_of_group_being_repaired(const struct region_sync *sync)
+uint32_t anti_entropy_repair_group(const struct region_sync *sync)
 {
     return sync->comparison && sync->comparison->repair ? sync->comparison->group : 0;
 }
@@ -237,8 +236,8 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
         return true;
     if (s->features.failover) {
         propose_for(y, &here, REGION_DO_LEFTOVER, REGION_KEY, key);
-    } else if (conflict_encode_command_to_save_losing_write(s, rule->group, &here, &none,
-                                                            sync_get_scratch_buffer(y))) {
+    } else if (conflict_encode_save_command(s, rule->group, &here, &none,
+                                            sync_get_scratch_buffer(y))) {
         c->entries++;
         propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
     }
@@ -360,7 +359,7 @@ static void restore_hidden_winner(struct region_sync *y, const struct region_ent
     const struct region_state *s = *y->state;
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key),
                         buried;
-    if (!anti_entropy_find_value_before_discarded_write(s, &here, &buried) ||
+    if (!anti_entropy_find_prior_value(s, &here, &buried) ||
         region_entry_compare_write_order(s, &buried, theirs) <= 0)
         return;
     region_entry_encode(&buried, sync_get_scratch_buffer(y));
@@ -378,10 +377,9 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
     if (!c->verification.unverified.n)
         return;
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
-    if (!anti_entropy_entry_may_be_from_forked_log(y, &c->verification, &here) ||
+    if (!anti_entropy_may_be_forked(y, &c->verification, &here) ||
         region_entry_compare_write_order(s, theirs, &here) <= 0 ||
-        !conflict_encode_command_to_save_losing_write(s, c->group, &here, theirs,
-                                                      sync_get_scratch_buffer(y)))
+        !conflict_encode_save_command(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
         return;
     c->entries++;
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
@@ -403,9 +401,8 @@ static void keep_discarded_deletion(struct region_sync *y, const struct region_e
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
     if (here.there != THERE_DELETED || here.fate != FATE_REVIEW ||
         !writer_ids_are_of_same_region(here.origin, s->table->origin) ||
-        sync_vector_covers_writes_before_table_change(y, c->group, &c->theirs) ||
-        !conflict_encode_command_to_save_losing_write(s, c->group, &here, theirs,
-                                                      sync_get_scratch_buffer(y)))
+        sync_vector_covers_old_table(y, c->group, &c->theirs) ||
+        !conflict_encode_save_command(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
         return;
     c->entries++;
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
@@ -487,7 +484,7 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
     const struct comparison *c = y->comparison;
     struct region_entry here = region_find_replicated_entry_by_key(*y->state, e->space, e->key),
                         buried;
-    if (anti_entropy_find_value_before_discarded_write(*y->state, &here, &buried) &&
+    if (anti_entropy_find_prior_value(*y->state, &here, &buried) &&
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
@@ -495,9 +492,9 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
      * rule, all of the prefix's regions had it before the rule changed. So it must have been
      * deleted since. In that case, replace the entry with a tombstone, so that no conflict is
      * recorded. reshare.c removes the tombstone later. */
-    if (region_entry_predates_prefix_rule_change(*y->state, &here) && c->theirs.n &&
-        !region_resent_prefix_keys_may_be_outdated(
-            *y->state, region_entry_find_prefix_rule(*y->state, &here))) {
+    if (region_entry_predates_rule(*y->state, &here) && c->theirs.n &&
+        !region_resent_may_be_outdated(*y->state,
+                                       region_entry_find_prefix_rule(*y->state, &here))) {
         next.there = THERE_DELETED;
         next.hlc = here.hlc;
         next.origin = c->theirs.items[0].origin;
@@ -580,11 +577,10 @@ static void abandon_branch(struct region_sync *y, uint32_t group)
         region_find_retired_writer_id(state_table(s), group, origin);
     if (e && theirs == e->chain)
         region_sync_propose_raft_command(
-            y, (struct region_command){
-                   .kind = REGION_DO_FORKED,
-                   .group = group,
-                   .origin = origin,
-                   .chain = region_get_chain_hash_of_applied_records(s, group, origin) });
+            y, (struct region_command){ .kind = REGION_DO_FORKED,
+                                        .group = group,
+                                        .origin = origin,
+                                        .chain = region_applied_chain_hash(s, group, origin) });
 }
 
 static bool still_valid(const struct region_sync *y, const struct comparison *c)
@@ -639,7 +635,7 @@ static void finish(struct region_sync *y, struct comparison *c)
     }
 }
 
-bool anti_entropy_continue_comparison_with_peer(struct region_sync *sync)
+bool anti_entropy_continue_compare(struct region_sync *sync)
 {
     static enum progress (*const phases[PHASES])(struct region_sync *, struct comparison *) = {
         step_opened,      step_begun,           step_save_strays,   step_hashing, step_digested,

@@ -40,8 +40,7 @@ static void store(struct region_state *s, uint32_t group, const struct region_en
                                  .key = hider->key,
                                  .value = encoded };
     if (encoded.len)
-        non_kv_item_add(s, group, &item,
-                        region_entry_pack_timestamp_and_record_id(s, group, hider));
+        non_kv_item_add(s, group, &item, region_entry_pack_stamp(s, group, hider));
 }
 
 static struct span encode(struct region_state *s, const struct region_entry *e)
@@ -51,9 +50,9 @@ static struct span encode(struct region_state *s, const struct region_entry *e)
     return buf_all(&s->scratch);
 }
 
-void anti_entropy_back_up_losing_remote_entry(struct region_state *s, uint32_t group,
-                                              const struct region_entry *winner,
-                                              const struct region_entry *loser)
+void anti_entropy_back_up_remote(struct region_state *s, uint32_t group,
+                                 const struct region_entry *winner,
+                                 const struct region_entry *loser)
 {
     const struct group *g = &s->groups[group];
     struct region_entry kept, copied = *loser;
@@ -78,16 +77,16 @@ void anti_entropy_back_up_losing_remote_entry(struct region_state *s, uint32_t g
     store(s, group, winner, buf_all(&s->scratch));
 }
 
-void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_t group,
-                                                 const struct region_entry *local,
-                                                 const struct region_entry *remote)
+void anti_entropy_back_up_overwritten(struct region_state *s, uint32_t group,
+                                      const struct region_entry *local,
+                                      const struct region_entry *remote)
 {
     const struct version_vector *applied = &s->groups[group].applied;
     if (!s->features.data_loss_recovery || !remote->there || entry_is_in_vector(remote, applied))
         return;
     bool certain = entry_is_valid(local) && entry_is_in_vector(local, applied);
     store(s, group, remote, certain ? encode(s, local) : hidden_by(s, local));
-    anti_entropy_back_up_losing_remote_entry(s, group, remote, local);
+    anti_entropy_back_up_remote(s, group, remote, local);
 }
 
 static void store_if_newer(struct region_state *s, uint32_t group, const struct region_entry *here,
@@ -99,13 +98,12 @@ static void store_if_newer(struct region_state *s, uint32_t group, const struct 
         store(s, group, here, encode(s, loser));
 }
 
-void anti_entropy_back_up_losing_replicated_write(struct region_state *s, uint32_t group,
-                                                  const struct region_entry *local,
-                                                  const struct region_entry *loser)
+void anti_entropy_back_up_write(struct region_state *s, uint32_t group,
+                                const struct region_entry *local, const struct region_entry *loser)
 {
     if (s->features.data_loss_recovery && !entry_is_in_vector(local, &s->groups[group].applied))
         store_if_newer(s, group, local, loser);
-    clock_correction_save_losing_write_if_needed(s, group, local, loser);
+    clock_correction_save_loser(s, group, local, loser);
 }
 
 bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
@@ -115,9 +113,8 @@ bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t 
            !entry_is_in_vector(e, &s->groups[group].stable);
 }
 
-void clock_correction_save_losing_write_if_needed(struct region_state *s, uint32_t group,
-                                                  const struct region_entry *local,
-                                                  const struct region_entry *loser)
+void clock_correction_save_loser(struct region_state *s, uint32_t group,
+                                 const struct region_entry *local, const struct region_entry *loser)
 {
     if (region_entry_is_unacked_local_write(s, group, local) &&
         region_count_home_moves_as_of_entry(s, loser) ==

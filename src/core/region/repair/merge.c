@@ -13,8 +13,8 @@
 /* Encodes how far this region has applied each writer's transactions in a replication group. If
  * `whole` is set, also encodes which transactions each writer had seen, and the home region of each
  * prefix. Heartbeats omit these two parts to stay small. */
-void region_encode_group_replication_positions(const struct region_state *s, uint32_t group,
-                                               bool whole, struct buf *out)
+void region_encode_positions(const struct region_state *s, uint32_t group, bool whole,
+                             struct buf *out)
 {
     const struct group *g = &s->groups[group];
     buf_varint(out, state_table(s)->epoch);
@@ -60,7 +60,7 @@ bool replication_positions_decode(struct span bytes, struct arena *arena,
             in.bad || h->ahead.number < h->applied.number || h->ahead.number >> (NUMBER_BITS - 1);
     }
     out->homes = in.rest;
-    region_decode_and_merge_home_region_assignments(NULL, &in);
+    region_merge_encoded_homes(NULL, &in);
     return decoder_consumed_all_input(&in);
 }
 
@@ -86,12 +86,12 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 /* True if this region may still have to undo writes in one of its replication groups. That is the
  * case while anti-entropy is copying data from another region, or while keys hold writes that
  * replication has discarded. Compaction must then keep the old versions of keys, because undoing a
- * write needs them (anti_entropy_find_value_before_discarded_write). */
+ * write needs them (anti_entropy_find_prior_value). */
 static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         const struct group *g = &s->groups[group];
-        if ((g->comparison || g->voids || region_has_data_from_unfinished_anti_entropy(s, group)) &&
+        if ((g->comparison || g->voids || region_has_partial_repair(s, group)) &&
             region_self_is_in_replication_group(s, group))
             return true;
     }
@@ -107,7 +107,7 @@ int64_t region_max_compactable_revision(const struct region_state *s)
     return compacted > s->settled_revision ? compacted : s->settled_revision;
 }
 
-void anti_entropy_abort_merging_remote_entries(struct region_state *s, uint32_t group)
+void anti_entropy_abort_merge(struct region_state *s, uint32_t group)
 {
     struct group *g = &s->groups[group];
     g->comparison = g->entries = 0;
@@ -115,9 +115,8 @@ void anti_entropy_abort_merging_remote_entries(struct region_state *s, uint32_t 
     buf_shrink(&g->heads, 0);
 }
 
-enum err anti_entropy_begin_merging_remote_entries(struct region_state *s,
-                                                   const struct region_command *c,
-                                                   struct arena *arena)
+enum err anti_entropy_begin_merge(struct region_state *s, const struct region_command *c,
+                                  struct arena *arena)
 {
     struct group *g = &s->groups[c->group];
     struct replication_positions heads;
@@ -126,7 +125,7 @@ enum err anti_entropy_begin_merging_remote_entries(struct region_state *s,
         return ERR_REGION_PENDING;
     if (!has_unsettled_group(s))
         s->settled_revision = kv_revision(s->kv);
-    anti_entropy_abort_merging_remote_entries(s, c->group);
+    anti_entropy_abort_merge(s, c->group);
     if (!c->chain)
         return ERR_OK;
     g->comparison = c->chain;
@@ -135,20 +134,18 @@ enum err anti_entropy_begin_merging_remote_entries(struct region_state *s,
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         if (!h->ahead.number)
             continue;
-        uint32_t index = region_find_or_add_writer_replication_state(s, c->group, h->origin);
+        uint32_t index = region_ensure_writer(s, c->group, h->origin);
         if (h->ahead.number > s->rows.items[index].ahead.number)
             s->rows.items[index].ahead = h->ahead;
     }
     if (heads.last_hlc > s->last_hlc)
         s->last_hlc = heads.last_hlc;
-    region_decode_and_merge_home_region_assignments(s->table,
-                                                    &(struct decoder){ .rest = heads.homes });
+    region_merge_encoded_homes(s->table, &(struct decoder){ .rest = heads.homes });
     return ERR_OK;
 }
 
-enum err anti_entropy_finish_merging_remote_entries(struct region_state *s,
-                                                    const struct region_command *c,
-                                                    struct arena *arena)
+enum err anti_entropy_finish_merge(struct region_state *s, const struct region_command *c,
+                                   struct arena *arena)
 {
     struct group *g = &s->groups[c->group];
     struct replication_positions heads;
@@ -157,7 +154,7 @@ enum err anti_entropy_finish_merging_remote_entries(struct region_state *s,
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     if (c->group == AUTH_GROUP)
-        keyring_save_remotely_deleted_keys_as_conflicts(s);
+        keyring_save_remote_deletions(s);
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         struct writer_state *row = region_find_writer_replication_state(s, c->group, h->origin);
         if (!row || h->applied.number < version_vector_get(&g->applied, h->origin))
@@ -170,7 +167,7 @@ enum err anti_entropy_finish_merging_remote_entries(struct region_state *s,
      * wrote it. The data that we copied lacks the tombstones that the source region has dropped. So
      * adopt the source's stable vector too, to match that data. */
     region_advance_stable_version_vector(s, c->group, &heads.stable);
-    anti_entropy_abort_merging_remote_entries(s, c->group);
+    anti_entropy_abort_merge(s, c->group);
     regions_mark_local_region_joined(s->table, c->group);
     g->voids = false;
     s->jumps++;
@@ -216,9 +213,9 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
  *
  * The earlier version found in the history may be a deletion. The history does not show whether
  * that deletion was discarded too, so it is assumed to be valid. */
-bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
-                                                    const struct region_entry *discarded_write,
-                                                    struct region_entry *overwritten_out)
+bool anti_entropy_find_prior_value(const struct region_state *s,
+                                   const struct region_entry *discarded_write,
+                                   struct region_entry *overwritten_out)
 {
     const struct kv_version *v;
     if (discarded_write->fate != FATE_REVIEW ||
@@ -240,8 +237,8 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
     /* Record no conflict if our entry `here` was replicated before the prefix rule last changed.
      * Every region had `here` when the rule changed, so the other region's entry `theirs` is either
      * the same write or a later one, and not a concurrent one. */
-    bool superseded = theirs->there && region_entry_predates_prefix_rule_change(s, here);
-    anti_entropy_back_up_entry_before_overwrite(s, group, here, theirs);
+    bool superseded = theirs->there && region_entry_predates_rule(s, here);
+    anti_entropy_back_up_overwritten(s, group, here, theirs);
     region_store_replicated_entry(s, group, theirs);
     if (conflict ||
         (s->table->restore_rules && region_resent_entry_is_older_than_local(s, theirs, here)) ||
@@ -249,7 +246,7 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
          anti_entropy_must_replace_local_entry(s, group, here)))
         region_save_losing_write_as_conflict(s, group, here, theirs, NULL);
     else
-        keyring_back_up_keys_destroyed_in_split_brain(s, here, theirs);
+        keyring_back_up_destroyed(s, here, theirs);
 }
 
 /* True if anti-entropy must ignore the source region's entry `theirs`, and keep our tombstone
@@ -274,7 +271,7 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     bool redundant = is_redundant_past_deletion(s, &here, theirs);
     if (redundant ||
         (entry_is_valid(&here) && region_entry_compare_write_order(s, theirs, &here) < 0))
-        anti_entropy_back_up_losing_remote_entry(s, group, &here, theirs);
+        anti_entropy_back_up_remote(s, group, &here, theirs);
     if (redundant || denylist_local_revocation_is_stricter(s, &here, theirs))
         return;
     if (!theirs->there) {
@@ -298,7 +295,7 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
         if (order > 0) {
             replace(s, group, &here, theirs, !known_there);
         } else if (order < 0 && !known_here && !theirs->past) {
-            clock_correction_save_losing_write_if_needed(s, group, &here, theirs);
+            clock_correction_save_loser(s, group, &here, theirs);
             region_save_losing_write_as_conflict(s, group, theirs, &here, NULL);
         }
     }
@@ -310,8 +307,7 @@ static bool replace_outdated(struct region_state *s, uint32_t group,
                              const struct region_entry *theirs)
 {
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
-    if (!(region_key_existed_before_prefix_was_shared(s, &here) ||
-          region_entry_was_resent_under_new_prefix_rule(s, &here)) ||
+    if (!(region_key_predates_sharing(s, &here) || region_entry_was_resent(s, &here)) ||
         !anti_entropy_must_replace_local_entry(s, group, &here))
         return false;
     region_store_replicated_entry(s, group, theirs);

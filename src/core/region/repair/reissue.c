@@ -11,7 +11,7 @@ void region_stop_rereplicating_entries(struct region_sync *sync)
     region_snapshot_close(sync->reissuing);
     sync->reissuing = NULL;
     sync->reissue_group = 1;
-    clock_correction_clear_retimestamp_queue(sync);
+    clock_correction_clear_queue(sync);
 }
 
 static void reissue(struct region_sync *y, const struct region_entry *e)
@@ -37,7 +37,7 @@ static void reissue(struct region_sync *y, const struct region_entry *e)
 static bool may_undo_revocation(const struct regions *t, const struct region_entry *e)
 {
     int row = e->space == REGION_KEY ? keys_find_reserved_prefix(e->key) : -1;
-    return t->renewing == REGION_END_FORKED && regions_all_confirmed_min_cluster_version(t) &&
+    return t->renewing == REGION_END_FORKED && regions_all_confirmed_version(t) &&
            e->there == THERE_VALUE &&
            (region_key_can_hold_access_grants(e->space, e->key) || row == KEYS_MOUNT ||
             row == KEYS_TRANSIT);
@@ -47,10 +47,10 @@ static bool visit_entry(void *context, const struct region_entry *e)
 {
     struct region_sync *y = context;
     const struct regions *t = (*y->state)->table;
-    if (t->reissuing ? e->fate == FATE_REISSUE && !may_undo_revocation(t, e)
-                     : e->fate == FATE_UNSTAMPED && !entry_is_conflict(e) &&
-                           region_must_send_existing_keys_of_shared_prefix(
-                               t, region_entry_find_prefix_rule(*y->state, e)))
+    if (t->reissuing
+            ? e->fate == FATE_REISSUE && !may_undo_revocation(t, e)
+            : e->fate == FATE_UNSTAMPED && !entry_is_conflict(e) &&
+                  region_must_send_existing_keys(t, region_entry_find_prefix_rule(*y->state, e)))
         reissue(y, e);
     return y->pending < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
 }
@@ -104,7 +104,7 @@ static bool reissue_markers(struct region_sync *y, const struct region_state *s)
 static bool reissue_abandoned_branch(struct region_sync *y, const struct region_state *s)
 {
     bool restamps = s->table->renewing == REGION_END_RESTAMPED;
-    if (!y->reissuing && (restamps ? clock_correction_propose_corrected_timestamps(y)
+    if (!y->reissuing && (restamps ? clock_correction_propose(y)
                                    : y->reissue_group == AUTH_GROUP && reissue_markers(y, s)))
         return true;
     for (; y->reissue_group <= REGION_GROUPS_MAX; y->reissue_group++)
@@ -132,7 +132,7 @@ bool region_continue_rereplicating_entries(struct region_sync *sync)
     uint32_t group = rule->group;
     if (move.kind == REGION_MOVE_OPEN &&
         sync->status.doubtful_copy_epoch != state_table(s)->epoch &&
-        region_resent_prefix_keys_may_be_outdated(s, rule)) {
+        region_resent_may_be_outdated(s, rule)) {
         sync->status.doubtful_copy_epoch = state_table(s)->epoch;
         /* The keys may come from an outdated backup. Do not send them until the next call, so that
          * the node can first report the possible data loss. */

@@ -50,7 +50,7 @@ bool region_detect_diverged_history(struct region_sync *sync)
                 return true;
         }
     for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++) {
-        uint64_t chain = region_get_chain_hash_of_applied_records(s, e->group, e->origin);
+        uint64_t chain = region_applied_chain_hash(s, e->group, e->origin);
         if (region_self_is_in_replication_group(s, e->group) &&
             sync_peer_chain_hash_differs_from_local(
                 sync, e->group, e->origin, (struct history_position){ e->last, e->chain })) {
@@ -80,8 +80,7 @@ static bool end_is_verified(const struct region_sync *y, const struct region_ret
     return sync_lookup_chain_hash(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
 }
 
-uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
-                                                   struct span gossip)
+uint64_t region_sync_find_diverged(const struct region_sync *sync, struct span gossip)
 {
     struct region_table t, next;
     struct arena arena;
@@ -95,8 +94,7 @@ uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *syn
     return groups;
 }
 
-bool region_new_table_would_resurrect_deleted_data(const struct region_sync *sync,
-                                                   struct span gossip)
+bool region_table_would_resurrect(const struct region_sync *sync, struct span gossip)
 {
     const struct region_state *s = *sync->state;
     struct region_table t, next;
@@ -147,10 +145,9 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
 static struct history_position own_tail(const struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    return (struct history_position){
-        version_vector_get(&s->groups[group].applied, s->table->origin),
-        region_get_chain_hash_of_applied_records(s, group, s->table->origin)
-    };
+    return (
+        struct history_position){ version_vector_get(&s->groups[group].applied, s->table->origin),
+                                  region_applied_chain_hash(s, group, s->table->origin) };
 }
 
 /* The result of comparing two copies of this region's replication records: ours and another
@@ -248,7 +245,7 @@ static void end_group(struct region_sync *y, struct bisection *b)
      * As a side effect, the discarded records with numbers up to e->uncertain become conflicts. So
      * use the smallest nonzero value, 1. */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
-        regions_all_confirmed_min_cluster_version(t))
+        regions_all_confirmed_version(t))
         e->uncertain = 1;
     if (b->common != e->last.number)
         sync_lookup_chain_hash(y, b->group, t->origin, b->common, &e->common.chain);
@@ -341,8 +338,7 @@ bool region_continue_switch_to_new_writer_id(struct region_sync *sync)
     if (!regions_proposed_table(t))
         sync_propose_region_table_change(sync,
                                          (struct region_change){ .kind = REGION_CHANGE_RENEW });
-    if (!region_new_writer_id_is_acked_by_all_regions(t) || sync->exchange.waits ||
-        sync->now_ms < sync->duty_ms)
+    if (!region_writer_id_is_acked(t) || sync->exchange.waits || sync->now_ms < sync->duty_ms)
         return false;
     if (b->version != t->version)
         *b = (struct bisection){ .version = t->version, .group = 1 };

@@ -25,16 +25,15 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
     return e->space == REGION_KEY ? region_find_prefix_rule_for_key(s->table, e->key) : NULL;
 }
 
-bool region_entry_was_written_under_old_prefix_rule(const struct region_state *s, uint32_t group,
-                                                    const struct region_entry *e)
+bool region_entry_has_old_rule(const struct region_state *s, uint32_t group,
+                               const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         state_table(s)->cut ? region_entry_find_prefix_rule(s, e) : NULL;
     return rule && rule->since && (e->hlc <= rule->since || group != rule->group);
 }
 
-bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
-                                                 const struct region_entry *e)
+bool region_key_predates_sharing(const struct region_state *s, const struct region_entry *e)
 {
     if (!s->features.failover || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
@@ -52,12 +51,11 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
             (!rule->previous_group && !span_equal(rule->founder, regions_local_name(s->table))));
 }
 
-bool region_entry_predates_prefix_rule_change(const struct region_state *s,
-                                              const struct region_entry *e)
+bool region_entry_predates_rule(const struct region_state *s, const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         e->fate == FATE_UNSTAMPED && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
-    return rule && e->hlc <= rule->since && !region_key_existed_before_prefix_was_shared(s, e);
+    return rule && e->hlc <= rule->since && !region_key_predates_sharing(s, e);
 }
 
 /* ---- failures while a prefix's keys are being sent after a change of its prefix rule ---- */
@@ -76,9 +74,8 @@ static bool has_failed_since(const struct region_table *t, struct span name, uin
     return false;
 }
 
-bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
-                                               const struct region_entry *loser,
-                                               const struct region_entry *winner)
+bool region_loser_is_duplicate(const struct region_state *s, const struct region_entry *loser,
+                               const struct region_entry *winner)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, loser);
     if (is_copy(s, rule, loser))
@@ -100,7 +97,7 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
                                              const struct region_entry *resent,
                                              const struct region_entry *local)
 {
-    return region_entry_predates_prefix_rule_change(s, local) &&
+    return region_entry_predates_rule(s, local) &&
            is_copy(s, region_entry_find_prefix_rule(s, resent), resent) &&
            resent->time_ms < local->time_ms;
 }
@@ -134,8 +131,8 @@ bool region_key_is_awaiting_resent_entry(const struct region_state *s, struct sp
     return find_copier(r, rule) != 0;
 }
 
-bool region_resent_prefix_keys_may_be_outdated(const struct region_state *s,
-                                               const struct region_prefix_rule *rule)
+bool region_resent_may_be_outdated(const struct region_state *s,
+                                   const struct region_prefix_rule *rule)
 {
     const struct region_table *t = state_table(s);
     uint64_t copier = find_copier(s->table, rule);
@@ -149,7 +146,7 @@ bool region_resent_prefix_keys_may_be_outdated(const struct region_state *s,
     return false;
 }
 
-uint64_t region_get_time_of_last_acked_prefix_rule_change(const struct region_state *s)
+uint64_t region_last_rule_change_time(const struct region_state *s)
 {
     const struct region_table *next = regions_proposed_table(s->table);
     if (!region_self_is_in_replication_group(s, AUTH_GROUP))
@@ -184,7 +181,7 @@ static bool founder_has_newer_keys(const struct region_state *s,
     const struct region_table *t = state_table(s);
     if (!region_has_copy_recovery(s) ||
         !region_is_in_replication_group(t, rule->founder, rule->group) ||
-        region_resent_prefix_keys_may_be_outdated(s, rule))
+        region_resent_may_be_outdated(s, rule))
         return false;
     for (size_t i = t->n_ended; i-- > 0 && !span_equal(t->ended[i].name, rule->founder);)
         if (span_equal(t->ended[i].name, regions_local_name(s->table)))
@@ -255,8 +252,7 @@ static bool restore_is_only_failure(const struct region_state *s, struct backup_
  * 1. A region writes `e` in a group that has no other region.
  * 2. The prefix moves to a new group, and the region resends its keys there.
  * 3. The region is removed, which discards its writes in the old group. */
-bool region_entry_was_resent_under_new_prefix_rule(const struct region_state *s,
-                                                   const struct region_entry *e)
+bool region_entry_was_resent(const struct region_state *s, const struct region_entry *e)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return s->table->restore_rules && e->fate == FATE_REVIEW && rule && rule->previous_group &&
@@ -272,16 +268,15 @@ bool region_value_is_from_stale_backup(const struct region_sync *sync, const str
     if (!v || (uint64_t)v->mod_revision > backup.revision)
         return false;
     struct region_entry here = region_entry_from_kv_version(s, v);
-    if (region_entry_was_resent_under_new_prefix_rule(s, &here))
+    if (region_entry_was_resent(s, &here))
         return true;
-    return region_key_existed_before_prefix_was_shared(s, &here) &&
+    return region_key_predates_sharing(s, &here) &&
            restore_is_only_failure(s, backup, region_entry_find_prefix_rule(s, &here));
 }
 
 /* ---- commands ---- */
 
-void region_store_conflict_for_write_under_old_rule(struct region_state *s,
-                                                    const struct region_entry *late)
+void region_save_old_rule_conflict(struct region_state *s, const struct region_entry *late)
 {
     uint32_t group = region_entry_replication_group_id(s, late);
     struct region_entry here = region_find_replicated_entry_by_key(s, late->space, late->key);
@@ -300,7 +295,7 @@ static void regroup_item(struct region_state *s, struct non_kv_item *x)
         non_kv_item_add(s, rule->group, &e, x->stamp);
 }
 
-void region_move_crdts_to_new_replication_group(struct region_state *s)
+void region_regroup_crdts(struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
         for (struct non_kv_item *x = s->groups[group].first; x; x = x->next)
@@ -334,8 +329,8 @@ bool region_key_lacks_replication_metadata(const struct region_state *s,
     return rule->type ? !crdt_count_parts_of_key(s, e->key) : !e->hlc && is_settled(s, rule);
 }
 
-void region_delete_key_left_by_old_prefix_rule(struct region_state *s, uint8_t space,
-                                               struct span key, bool outdated, int64_t now_ms)
+void region_delete_leftover_key(struct region_state *s, uint8_t space, struct span key,
+                                bool outdated, int64_t now_ms)
 {
     struct region_entry here = region_find_replicated_entry_by_key(s, space, key);
     struct region_entry none = { .key = key, .space = space, .time_ms = now_ms };
@@ -345,10 +340,9 @@ void region_delete_key_left_by_old_prefix_rule(struct region_state *s, uint8_t s
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &here);
     bool listed = region_self_is_in_replication_group(s, rule->group);
     region_store_replicated_entry(s, rule->group, &none);
-    if (outdated && region_key_existed_before_prefix_was_shared(s, &here))
+    if (outdated && region_key_predates_sharing(s, &here))
         return;
-    if ((listed && !founder_has_newer_keys(s, rule)) ||
-        !region_entry_predates_prefix_rule_change(s, &here))
+    if ((listed && !founder_has_newer_keys(s, rule)) || !region_entry_predates_rule(s, &here))
         region_save_losing_write_as_conflict(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }
@@ -372,7 +366,7 @@ static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
     return true;
 }
 
-void region_activate_prefix_rule_change_if_ready(struct region_sync *sync)
+void region_activate_rule_if_ready(struct region_sync *sync)
 {
     const struct region_state *s = *sync->state;
     const struct region_table *t = state_table(s);
@@ -399,7 +393,7 @@ void region_activate_prefix_rule_change_if_ready(struct region_sync *sync)
                   .kind = REGION_DO_CHANGE, .chain = t->epoch, .bytes = buf_all(&sync->bytes) });
 }
 
-void region_cancel_cleanup_after_prefix_rule_change(struct region_sync *sync)
+void region_cancel_rule_cleanup(struct region_sync *sync)
 {
     region_snapshot_close(sync->sweep.pin);
     sync->sweep = (struct sweep){ 0 };
@@ -444,7 +438,7 @@ bool region_prefix_rule_change_cleanup_step(struct region_sync *sync)
     if (!state_table(s)->cut)
         return false;
     if (w->version != s->table->version || (w->pin && !region_snapshot_is_valid(w->pin)))
-        region_cancel_cleanup_after_prefix_rule_change(sync);
+        region_cancel_rule_cleanup(sync);
     w->version = s->table->version;
     uint32_t settled = settled_groups(s), due = settled & ~w->done;
     if (!w->pin && !due)

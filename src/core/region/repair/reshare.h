@@ -7,8 +7,7 @@
 
 /* True if e already existed as a local key of this region when its prefix became shared. Always
  * false below cluster version 18. */
-bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
-                                                 const struct region_entry *e);
+bool region_key_predates_sharing(const struct region_state *s, const struct region_entry *e);
 /* True if the key `e` is under a prefix that regions share, but was written as a local key and has
  * no replication metadata. Replication ignores such a key: it neither sends the key to other
  * regions nor removes it from this one. */
@@ -31,9 +30,8 @@ bool region_key_is_awaiting_resent_entry(const struct region_state *s, struct sp
  * - `loser` is not a new write. It is an existing value that was replicated again because its
  *   prefix rule changed.
  * - The other regions already have that value or a newer one. */
-bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
-                                               const struct region_entry *loser,
-                                               const struct region_entry *winner);
+bool region_loser_is_duplicate(const struct region_state *s, const struct region_entry *loser,
+                               const struct region_entry *winner);
 /* True if `resent`, an entry that was replicated again after its prefix's rule changed, has an
  * older value than our entry `local`. That happens if the sending region was restored from a
  * backup. */
@@ -45,26 +43,25 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
  * - The original sender failed, and a fallback region took over.
  * - The fallback region has ever been restored, rolled back or removed. It does not matter when,
  *   because the region table does not say whether that was before or after the rule change. */
-bool region_resent_prefix_keys_may_be_outdated(const struct region_state *s,
-                                               const struct region_prefix_rule *rule);
+bool region_resent_may_be_outdated(const struct region_state *s,
+                                   const struct region_prefix_rule *rule);
 /* Returns the timestamp of the last prefix rule change that this region has acknowledged. (Every
  * region must acknowledge such a change.) Returns UINT64_MAX if this region is not in the region
  * table. */
-uint64_t region_get_time_of_last_acked_prefix_rule_change(const struct region_state *s);
+uint64_t region_last_rule_change_time(const struct region_state *s);
 /* Pauses writes to shared keys if the region table shows that this region's disk was rolled back. A
  * change of a prefix rule needs the confirmation of every region. So if the table contains a change
  * that this region does not remember confirming, the region must have lost that memory in a
  * rollback.
  *
  * Call this when a new table takes effect. `last_acked_time` is what
- * region_get_time_of_last_acked_prefix_rule_change returned under the previous table. */
+ * region_last_rule_change_time returned under the previous table. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms);
 
 /* True if the value of the discarded write `e` is not lost, because its writer has replicated the
  * value again after a later change of the prefix rule. */
-bool region_entry_was_resent_under_new_prefix_rule(const struct region_state *s,
-                                                   const struct region_entry *e);
+bool region_entry_was_resent(const struct region_state *s, const struct region_entry *e);
 
 struct region_sync;
 /* True if the local value of e's key is an outdated one that a restore brought back. This happens

@@ -197,7 +197,7 @@ void clock_correction_enqueue_entry(struct region_sync *sync, const struct regio
         tree_insert(&sync->restamp.queue, w, &w->node);
 }
 
-bool clock_correction_propose_corrected_timestamps(struct region_sync *sync)
+bool clock_correction_propose(struct region_sync *sync)
 {
     struct restamp *r = &sync->restamp;
     bool any = r->queue.root != NULL;
@@ -221,7 +221,7 @@ bool clock_correction_propose_corrected_timestamps(struct region_sync *sync)
     return any;
 }
 
-void clock_correction_clear_retimestamp_queue(struct region_sync *sync)
+void clock_correction_clear_queue(struct region_sync *sync)
 {
     tree_walk(&sync->restamp.queue, free_write, sync->alloc);
     sync->restamp.queue.root = NULL;

@@ -122,7 +122,7 @@ static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
     x->repair = decoder_read_bounded_u8(in, 1);
     bool trusted = decoder_read_bounded_u8(in, 1);
     if (in->bad || !peer_may_read(x, group) ||
-        !(sync_local_region_can_serve_anti_entropy(s, group) || (trusted && !s->table->renewing)))
+        !(sync_can_serve_anti_entropy(s, group) || (trusted && !s->table->renewing)))
         return false;
     CHECK(!x->pin);
     x->pin = region_snapshot_open(s, group);
@@ -140,9 +140,9 @@ static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
     if (fork) {
         x->kind = MESSAGE_FORKED;
         buf_u64(&x->body, fork);
-        buf_u64(&x->body, region_get_chain_hash_of_applied_records(s, group, fork));
+        buf_u64(&x->body, region_applied_chain_hash(s, group, fork));
     } else {
-        region_encode_group_replication_positions(s, group, true, &x->body);
+        region_encode_positions(s, group, true, &x->body);
     }
     return true;
 }
@@ -354,7 +354,7 @@ static void send_backup(struct anti_entropy_server *x, const struct region_entry
         !region_decode_newest_overwritten_entry(item->value, &x->ours, &hidden) ||
         entry_is_in_vector(&hidden, &x->theirs) ||
         region_entry_replication_group_id(s, &hidden) != x->pin->group ||
-        region_entry_was_written_under_old_prefix_rule(s, x->pin->group, &hidden))
+        region_entry_has_old_rule(s, x->pin->group, &hidden))
         return;
     /* Mark the entry as an old version, so that the peer does not record a conflict for it. */
     hidden.past = true;
@@ -380,8 +380,8 @@ static bool visit_entry(void *context, const struct region_entry *e)
     return x->body.len < x->sync->set.answer_bytes;
 }
 
-bool anti_entropy_server_continue_building_reply(struct anti_entropy_server *server, int64_t now_ms,
-                                                 struct buf *answer)
+bool anti_entropy_continue_reply(struct anti_entropy_server *server, int64_t now_ms,
+                                 struct buf *answer)
 {
     if (server->pin &&
         (!region_snapshot_is_valid(server->pin) || now_ms - server->opened_ms > REGION_PIN_MS ||

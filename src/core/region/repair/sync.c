@@ -28,7 +28,7 @@ void region_sync_on_leadership_change(struct region_sync *sync, bool leads)
     sync->exchange.waits = false;
     anti_entropy_close(sync);
     region_stop_rereplicating_entries(sync);
-    region_cancel_cleanup_after_prefix_rule_change(sync);
+    region_cancel_rule_cleanup(sync);
     sync->bisection.version = 0;
     sync->restamp = (struct restamp){ 0 };
     sync->pending = 0;
@@ -233,7 +233,7 @@ static void each_second(struct region_sync *y, const struct region_state *s)
     y->stable_ms = y->now_ms + SYNC_RETRY_MS;
     remember_peer_auth(y, s);
     expel_silent(y, s);
-    struct span returning = region_get_name_of_region_asking_to_rejoin(s->table);
+    struct span returning = region_rejoining_name(s->table);
     y->returning_s = returning.len ? y->returning_s + 1 : 0;
     if (y->returning_s > SYNC_RETURN_S)
         sync_propose_region_table_change(
@@ -245,13 +245,13 @@ static void each_second(struct region_sync *y, const struct region_state *s)
             sync_propose_region_table_change(
                 y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
     for (size_t i = 0; i < t->n_groups; i++)
-        region_sync_propose_stable_version_vector(y, t->groups[i].id);
-    region_activate_prefix_rule_change_if_ready(y);
+        region_sync_propose_stable(y, t->groups[i].id);
+    region_activate_rule_if_ready(y);
 }
 
 static void step_while_removed(struct region_sync *y, const struct region_state *s)
 {
-    region_cancel_cleanup_after_prefix_rule_change(y);
+    region_cancel_rule_cleanup(y);
     anti_entropy_close(y);
     region_stop_rereplicating_entries(y);
     if (regions_local_region_removal_reason(s->table) == REGION_END_LEFT &&
@@ -286,7 +286,7 @@ bool region_sync_run_leader_tasks(struct region_sync *sync, int64_t now_ms, int6
     if (!s->table->renewing && !sync->pending)
         anti_entropy_start_if_needed(sync);
     if (sync->comparison && !sync->pending)
-        more = anti_entropy_continue_comparison_with_peer(sync) || more;
+        more = anti_entropy_continue_compare(sync) || more;
     if (!sync->pending)
         more = region_prefix_rule_change_cleanup_step(sync) || more;
     if (now_ms >= sync->stable_ms)

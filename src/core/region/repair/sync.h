@@ -125,16 +125,14 @@ void region_sync_mark_peer_log_unavailable(struct region_sync *sync, struct span
  * - All regions have confirmed the last record.
  * - The last record has not reached us yet, and we are not writing under that id ourselves.
  * - Our chain hash for the last record matches the one in the message. */
-uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
-                                                   struct span gossip);
+uint64_t region_sync_find_diverged(const struct region_sync *sync, struct span gossip);
 /* True if adopting the region table in `gossip` would silently bring back deleted data or revoked
  * access.
  *
  * After a split brain, adopting the other side's table undoes our side's writes since the split,
  * including deletions and revocations. To report that a deletion or revocation was undone, we need
  * its tombstone. If we have already dropped the tombstone, it is undone silently. */
-bool region_new_table_would_resurrect_deleted_data(const struct region_sync *sync,
-                                                   struct span gossip);
+bool region_table_would_resurrect(const struct region_sync *sync, struct span gossip);
 
 /* ---- operator requests ---- */
 
@@ -146,7 +144,7 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync);
  * empty. */
 void region_sync_schedule_repair(struct region_sync *sync, struct span region);
 /* Allows catching up from the named region even if that region is still catching up itself. */
-void region_sync_allow_catch_up_from_lagging_peer(struct region_sync *sync, struct span region);
+void region_sync_allow_lagging_peer(struct region_sync *sync, struct span region);
 
 struct region_sync_status {
     struct span source;            /* source region of the running comparison or repair, or empty */
@@ -198,8 +196,8 @@ void anti_entropy_server_on_request(struct anti_entropy_server *server, struct s
 /* Continues the work on the current anti-entropy request, and appends the reply once it is
  * complete. Call it after each request and once a second. Returns true if it must be called again
  * in the next loop iteration. */
-bool anti_entropy_server_continue_building_reply(struct anti_entropy_server *server, int64_t now_ms,
-                                                 struct buf *reply);
+bool anti_entropy_continue_reply(struct anti_entropy_server *server, int64_t now_ms,
+                                 struct buf *reply);
 
 /* True if authentication is off in this region but on in another region of the replication group.
  * Anybody could control this region while its authentication is off, so it must not become a home

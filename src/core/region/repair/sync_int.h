@@ -239,8 +239,9 @@ bool sync_peer_chain_hash_differs_from_local(const struct region_sync *sync, uin
 uint64_t sync_find_writer_whose_log_diverged(const struct region_sync *sync, uint32_t group,
                                              const struct replication_positions *positions);
 /* True if another region can catch up by copying this region's data for the replication group. */
-bool sync_local_region_can_serve_anti_entropy(const struct region_state *s, uint32_t group);
-void region_sync_propose_stable_version_vector(struct region_sync *sync, uint32_t group);
+bool sync_can_serve_anti_entropy(const struct region_state *s, uint32_t group);
+/* Proposes the stable version vector. */
+void region_sync_propose_stable(struct region_sync *sync, uint32_t group);
 
 /* ---- restamp.c ---- */
 
@@ -258,9 +259,9 @@ clock_correction_decide_next_step(struct region_sync *sync,
                                   const struct writer_final_position *last_record_by_group,
                                   uint64_t *valid_hlc);
 void clock_correction_enqueue_entry(struct region_sync *sync, const struct region_entry *e);
-bool clock_correction_propose_corrected_timestamps(
+bool clock_correction_propose(
     struct region_sync *sync); /* returns false if no writes were queued */
-void clock_correction_clear_retimestamp_queue(struct region_sync *sync);
+void clock_correction_clear_queue(struct region_sync *sync);
 
 /* ---- the leader's tasks; each step function returns true if it has more work ready ---- */
 
@@ -268,9 +269,9 @@ bool region_detect_diverged_history(struct region_sync *sync); /* true if it pro
 bool region_continue_switch_to_new_writer_id(struct region_sync *sync);
 bool region_continue_rereplicating_entries(struct region_sync *sync);
 void region_stop_rereplicating_entries(struct region_sync *sync);
-void region_activate_prefix_rule_change_if_ready(struct region_sync *sync);
+void region_activate_rule_if_ready(struct region_sync *sync);
 bool region_prefix_rule_change_cleanup_step(struct region_sync *sync);
-void region_cancel_cleanup_after_prefix_rule_change(struct region_sync *sync);
+void region_cancel_rule_cleanup(struct region_sync *sync);
 void anti_entropy_start_if_needed(struct region_sync *sync);
 
 /* ---- verify.c ---- */
@@ -295,22 +296,20 @@ struct fork_check {
 bool anti_entropy_continue_fork_check(struct region_sync *sync, struct fork_check *check);
 /* Makes anti-entropy send its requests to the region that we are copying from again. While it
  * checks for forked histories, it may send them to another region instead. */
-void anti_entropy_switch_back_to_source_region(struct region_sync *sync,
-                                               const struct fork_check *check);
+void anti_entropy_return_to_source(struct region_sync *sync, const struct fork_check *check);
 /* True if our entry `e` comes from a writer whose history anti-entropy could not check for a fork.
  * The peer's version vector then does not prove that the peer ever had `e`: after a fork, the same
  * record number can stand for different records. */
-bool anti_entropy_entry_may_be_from_forked_log(const struct region_sync *sync,
-                                               const struct fork_check *check,
-                                               const struct region_entry *e);
+bool anti_entropy_may_be_forked(const struct region_sync *sync, const struct fork_check *check,
+                                const struct region_entry *e);
 
 /* ---- compare.c ---- */
 
 void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t group, bool repair);
-bool anti_entropy_continue_comparison_with_peer(struct region_sync *sync);
+bool anti_entropy_continue_compare(struct region_sync *sync);
 void anti_entropy_close(struct region_sync *sync);
 /* Returns the group that an anti-entropy repair is running for, or 0. */
-uint32_t anti_entropy_get_id_of_group_being_repaired(const struct region_sync *sync);
+uint32_t anti_entropy_repair_group(const struct region_sync *sync);
 /* Hashes a replicated entry, so that two regions can compare their copies. Anti-entropy sorts the
  * hashes into buckets by their top bits. Those bits depend only on the entry's key, so all versions
  * of a key land in the same bucket. */
@@ -333,5 +332,5 @@ static inline bool comparison_uses_hash_for(const struct region_entry *e)
 
 /* Consider the writes that the group's other regions had applied when the current region table took
  * effect. True if the version vector `v` is known to cover all of them. */
-bool sync_vector_covers_writes_before_table_change(const struct region_sync *sync, uint32_t group,
-                                                   const struct version_vector *v);
+bool sync_vector_covers_old_table(const struct region_sync *sync, uint32_t group,
+                                  const struct version_vector *v);

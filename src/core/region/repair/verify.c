@@ -44,8 +44,7 @@ static void request_hash(struct region_sync *y, struct fork_check *v, struct syn
     sync_send_request_to_peer(y);
 }
 
-void anti_entropy_switch_back_to_source_region(struct region_sync *sync,
-                                               const struct fork_check *check)
+void anti_entropy_return_to_source(struct region_sync *sync, const struct fork_check *check)
 {
     struct exchange *x = &sync->exchange;
     if (!check->source || !x->peer || x->peer == check->source)
@@ -64,7 +63,7 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
     struct region_record_id last = {
         h->origin, version_vector_get(region_applied_version_vector(s, v->group), h->origin)
     };
-    uint64_t chain = region_get_chain_hash_of_applied_records(s, v->group, h->origin);
+    uint64_t chain = region_applied_chain_hash(s, v->group, h->origin);
     /* Skip further checks of this writer's history if any of these holds:
      * - We already have as many of the writer's records as the source region.
      * - Our chain hash is 0, which means that we found a fork and discarded the records.
@@ -95,7 +94,7 @@ bool anti_entropy_continue_fork_check(struct region_sync *sync, struct fork_chec
     struct exchange *x = &sync->exchange;
     uint64_t answer = x->answered == MESSAGE_CHAIN ? decoder_read_u64(&x->in) : 0;
     x->request_kind = x->answered = 0;
-    anti_entropy_switch_back_to_source_region(sync, check);
+    anti_entropy_return_to_source(sync, check);
     for (; check->next < check->theirs.n; check->next++) {
         if (!verify_stream(sync, check, &check->theirs.items[check->next], answer))
             return false;
@@ -105,9 +104,8 @@ bool anti_entropy_continue_fork_check(struct region_sync *sync, struct fork_chec
     return true;
 }
 
-bool anti_entropy_entry_may_be_from_forked_log(const struct region_sync *sync,
-                                               const struct fork_check *check,
-                                               const struct region_entry *e)
+bool anti_entropy_may_be_forked(const struct region_sync *sync, const struct fork_check *check,
+                                const struct region_entry *e)
 {
     return entry_is_valid(e) && entry_is_in_vector(e, &check->unverified) &&
            !is_stable(sync, check, (struct region_record_id){ e->origin, e->number });

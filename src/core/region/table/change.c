@@ -148,7 +148,7 @@ static enum err add_region(const struct regions *r, const struct region_change *
         inherit_groups(d, c->name);
     d->groups[0].regions |= UINT32_C(1) << t->n_regions;
     d->regions[t->n_regions++] = (struct region_info){ c->name, 0, c->urls, c->n_urls };
-    return region_table_change_would_skip_initial_sync(r, t) ? ERR_REGION_JOINING : ERR_OK;
+    return region_change_skips_sync(r, t) ? ERR_REGION_JOINING : ERR_OK;
 }
 
 /* Adds this region to the table again after its removal, in the groups that it was in before. */
@@ -309,7 +309,7 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
                                struct draft *d)
 {
     const struct region_table *was = &r->now.table;
-    struct span returning = region_get_name_of_region_asking_to_rejoin(r);
+    struct span returning = region_rejoining_name(r);
     /* A region that was removed earlier may be in the middle of rejoining, and may have gone down
      * again since. Cancel that attempt by retiring the writer id that the region proposed. If the
      * region is still alive, it will try again. */
@@ -338,7 +338,7 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
 static void hand_over_copies(const struct regions *r, struct draft *d)
 {
     for (struct region_prefix_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++) {
-        if (!region_must_send_existing_keys_of_shared_prefix(r, rule))
+        if (!region_must_send_existing_keys(r, rule))
             continue;
         struct span heir = choose_heir(r, &d->table, rule, epoch_after_change(&d->table, rule));
         if (region_is_in_replication_group(&d->table, heir, rule->group))
@@ -492,8 +492,7 @@ static bool only_adds_regions(const struct region_table *t, const struct region_
            regions != was && !(was & ~regions);
 }
 
-bool region_change_expands_former_group_of_a_prefix(const struct region_table *t,
-                                                    const struct region_change *c)
+bool region_change_expands_old_group(const struct region_table *t, const struct region_change *c)
 {
     const struct region_prefix_rule *rule =
         c->kind == REGION_CHANGE_RULE && c->n_names ? region_get_prefix_rule(t, c->prefix) : NULL;
@@ -503,8 +502,7 @@ bool region_change_expands_former_group_of_a_prefix(const struct region_table *t
     return false;
 }
 
-bool region_table_change_would_skip_initial_sync(const struct regions *r,
-                                                 const struct region_table *next)
+bool region_change_skips_sync(const struct regions *r, const struct region_table *next)
 {
     const struct region_table *t = &r->now.table;
     for (size_t i = 0; r->restore_rules && i < t->n_rules; i++) {
@@ -544,7 +542,7 @@ static enum err change_rule(const struct regions *r, const struct region_change 
      * just add those regions to the group. */
     if (!c->force && !c->webhook.len && is_alone_in_group(t, rule)) {
         was->regions = regions;
-        return region_table_change_would_skip_initial_sync(r, t) ? ERR_REGION_JOINING : ERR_OK;
+        return region_change_skips_sync(r, t) ? ERR_REGION_JOINING : ERR_OK;
     }
     if (was->regions && !(was->regions & regions))
         return ERR_REGION_LAST_COPY;

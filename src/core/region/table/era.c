@@ -48,7 +48,7 @@ struct region_op region_build_forced_failover_op(const struct regions *r, struct
                                                  struct arena *arena)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
-    CHECK(regions_all_confirmed_min_cluster_version(r));
+    CHECK(regions_all_confirmed_version(r));
     return takeover_of(r, marker_name(prefix, bytes), 1, arena);
 }
 
@@ -86,7 +86,7 @@ static uint64_t rank_of(const struct region_table *t, struct span name)
 static const struct region_prefix_rule *rule_with_eras(const struct regions *r, struct span key)
 {
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
-    if (!rule || rule->kind != REGION_HOME || !regions_all_confirmed_min_cluster_version(r))
+    if (!rule || rule->kind != REGION_HOME || !regions_all_confirmed_version(r))
         return NULL;
     int row = keys_find_reserved_prefix(key);
     return row < 0 || keys_rows[row].region == KEYS_REGION_HOME ? rule : NULL;
@@ -152,13 +152,12 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
  * The function only has to enable version ranges for the prefix, because the range itself is
  * derived from the region table's version. That version was raised when the writer ID that lost the
  * writes was retired. So the derived range is a new one. */
-void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
-                                                     const struct region_prefix_rule *rule,
-                                                     struct span earlier_home, int64_t now_ms)
+void version_range_advance_on_loss(struct region_state *s, const struct region_prefix_rule *rule,
+                                   struct span earlier_home, int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct region_home_status home = regions_get_home_region_status(r, rule);
-    if (s->features.disk_rollback && regions_all_confirmed_min_cluster_version(r) && !r->renewing &&
+    if (s->features.disk_rollback && regions_all_confirmed_version(r) && !r->renewing &&
         rule->kind == REGION_HOME && span_equal(home.region, regions_local_name(r)) &&
         !home.handed.len &&
         (may_have_lost_writes(&r->now.table, home.region, rule->group) ||
@@ -172,8 +171,8 @@ void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
  *
  * The new number comes from a range that neither history has used (era.h). The range is derived
  * from the region table's version, and that version rose when this region recovered. */
-void region_assign_unused_key_version_after_fork(struct region_state *s, struct region_entry *e,
-                                                 int64_t now_ms)
+void region_assign_version_after_fork(struct region_state *s, struct region_entry *e,
+                                      int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule =
@@ -195,8 +194,7 @@ void region_assign_unused_key_version_after_fork(struct region_state *s, struct 
  *   can then still arrive.
  * - This region holds writes that replication has discarded (`voids`). It was expelled or rolled
  *   back, and may have kept acting as the home. */
-bool region_key_may_have_had_two_home_regions(const struct region_state *s,
-                                              const struct region_entry *e)
+bool region_key_may_have_two_homes(const struct region_state *s, const struct region_entry *e)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
     const struct region_prefix_rule *rule = rule_with_eras(s->table, e->key);
@@ -209,8 +207,7 @@ bool region_key_may_have_had_two_home_regions(const struct region_state *s,
            (forced && forced->mark.number > version_vector_get(&g->stable, forced->mark.origin));
 }
 
-struct saved_failover_epoch key_version_range_save_before_rule_change(const struct region_state *s,
-                                                                      struct arena *arena)
+struct saved_failover_epoch version_range_save(const struct region_state *s, struct arena *arena)
 {
     struct span prefix = state_table(s)->target.prefix;
     if (!s->features.failover || !prefix.len ||
@@ -226,13 +223,13 @@ struct saved_failover_epoch key_version_range_save_before_rule_change(const stru
  * change resets that count to 0. So before its first write, the region that sends the prefix's
  * existing keys restores the count. It records `saved.takeovers` moves that do not really happen.
  * They look like real moves, so older releases apply them too. */
-void key_version_range_restore_after_rule_change(struct region_state *s,
-                                                 struct saved_failover_epoch saved, int64_t now_ms)
+void version_range_restore(struct region_state *s, struct saved_failover_epoch saved,
+                           int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule =
         saved.prefix.len ? rule_with_eras(r, saved.prefix) : NULL;
-    if (!rule || !region_must_send_existing_keys_of_shared_prefix(r, rule) || r->renewing ||
+    if (!rule || !region_must_send_existing_keys(r, rule) || r->renewing ||
         regions_local_region_is_joining_group(r, rule->group))
         return;
     for (uint64_t turn = 1; turn <= saved.takeovers; turn++)
@@ -261,9 +258,8 @@ static bool note_version(void *context, struct span key, const struct kv_version
  * The range is derived from the number of times that the home region has moved (era.h). That count
  * is lost while a prefix has no home. So this function raises the count, by recording moves that
  * did not really happen, until the range is high enough. */
-void key_version_range_advance_past_used_versions(struct region_state *s,
-                                                  const struct region_prefix_rule *rule,
-                                                  int64_t now_ms)
+void version_range_skip_used(struct region_state *s, const struct region_prefix_rule *rule,
+                             int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct version_search x = { .prefix = rule->prefix };
@@ -281,14 +277,13 @@ void key_version_range_advance_past_used_versions(struct region_state *s,
             now_ms);
 }
 
-void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms)
+void version_range_init_shared(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_table *t = state_table(s);
     for (size_t i = 0; s->features.unique_key_versions && !r->renewing && i < t->n_rules; i++) {
         const struct region_prefix_rule *rule = &t->rules[i];
-        if (rule->kind != REGION_HOME ||
-            !region_must_send_existing_keys_of_shared_prefix(r, rule) ||
+        if (rule->kind != REGION_HOME || !region_must_send_existing_keys(r, rule) ||
             regions_local_region_is_joining_group(r, rule->group) ||
             regions_get_key_version_range_index(r, rule->prefix) ||
             !span_equal(regions_get_home_region_status(r, rule).region, regions_local_name(r)))
@@ -299,7 +294,7 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
          * never assign the same version number. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
-        key_version_range_advance_past_used_versions(s, rule, now_ms);
+        version_range_skip_used(s, rule, now_ms);
     }
 }
 
@@ -315,8 +310,8 @@ static bool has_overtaken_forced_move(const struct regions *r, struct home_gener
     const struct prefix_home *h = &r->homes.items[rival.home];
     const struct prefix_home *forced =
         region_find_home_of_prefix(r, marker_name(home_prefix(h), bytes));
-    uint64_t earlier = regions_count_key_home_moves_as_of_record(r, home_prefix(h), h->mark.origin,
-                                                                 h->mark.number - 1);
+    uint64_t earlier =
+        regions_count_home_moves(r, home_prefix(h), h->mark.origin, h->mark.number - 1);
     return forced && forced->mark.origin == rival.origin && forced->mark.number == rival.number &&
            earlier && earlier + 1 == h->turn;
 }
@@ -348,7 +343,7 @@ static struct region_op build_tie_break(struct region_state *s, struct home_gene
  *
  * Without this, timestamps would decide between the two homes' writes. A late write could replace
  * ours and lower the key's version, and our next write would then reuse a version number. */
-void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms)
+void region_resolve_takeovers(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;
     for (size_t i = 0; s->features.breaks_home_ties && i < r->turns.n; i++) {

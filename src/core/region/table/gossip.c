@@ -276,7 +276,7 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
  * and it must not be undone. */
 static bool would_downgrade(const struct regions *r, const struct gossip *w)
 {
-    return regions_all_confirmed_min_cluster_version(r) && !w->now.upgraded;
+    return regions_all_confirmed_version(r) && !w->now.upgraded;
 }
 
 static bool should_adopt(const struct regions *r, const struct gossip *w)
@@ -369,7 +369,7 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
             around->has_keys(around->context, rule->prefix))
             return ERR_REGION_KEYS;
     }
-    if (region_table_change_would_skip_initial_sync(r, &w->next))
+    if (region_change_skips_sync(r, &w->next))
         return ERR_REGION_JOINING;
     if (!r->now.table.epoch && w->auth && !r->auth)
         return ERR_REGION_AUTH;
@@ -420,9 +420,9 @@ static bool proposes_new_origin(const struct regions *r)
            !was_removed(&r->next.table, r->origin);
 }
 
-bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r)
+bool region_writer_id_is_acked(const struct regions *r)
 {
-    return proposes_new_origin(r) && !regions_get_bitmask_of_missing_table_acks(r);
+    return proposes_new_origin(r) && !regions_missing_table_acks(r);
 }
 
 /* Copies the proposed region table to *t, and completes it from the other regions' confirmations.
@@ -457,7 +457,7 @@ static struct region_retired_writer *fill_in_proposal(const struct regions *r, s
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;
-    if (regions_get_bitmask_of_missing_table_acks(r) || proposes_new_origin(r))
+    if (regions_missing_table_acks(r) || proposes_new_origin(r))
         return;
     fill_in_proposal(r, arena, &t);
     region_table_activate(r, &t, now_ms);

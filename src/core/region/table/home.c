@@ -70,8 +70,7 @@ bool region_is_initial_sync_done(const struct regions *r, const struct region_pr
     return !region_is_in_replication_group(&r->now.table, rule->founder, rule->group);
 }
 
-bool region_must_send_existing_keys_of_shared_prefix(const struct regions *r,
-                                                     const struct region_prefix_rule *rule)
+bool region_must_send_existing_keys(const struct regions *r, const struct region_prefix_rule *rule)
 {
     return span_equal(rule->founder, name_of(&r->self)) && !region_is_initial_sync_done(r, rule);
 }
@@ -199,8 +198,8 @@ bool region_proposed_table_replicates_key(const struct regions *r, struct span k
     return rule && key_policy(rule, key, &own) != REGION_LOCAL;
 }
 
-uint64_t regions_count_key_home_moves_as_of_record(const struct regions *r, struct span key,
-                                                   uint64_t writer_id, uint64_t record_number)
+uint64_t regions_count_home_moves(const struct regions *r, struct span key, uint64_t writer_id,
+                                  uint64_t record_number)
 {
     const struct region_prefix_rule *rule =
         r && r->turns.n ? region_find_prefix_rule_for_key(r, key) : NULL;
@@ -362,7 +361,7 @@ void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint
     r->turns.n = kept;
 }
 
-void region_clear_home_regions_of_changed_prefixes(struct regions *r, const struct region_table *t)
+void region_clear_changed_homes(struct regions *r, const struct region_table *t)
 {
     for (size_t i = 0; i < r->homes.n; i++) {
         struct prefix_home *h = &r->homes.items[i];
@@ -380,8 +379,8 @@ void region_clear_home_regions_of_changed_prefixes(struct regions *r, const stru
     }
 }
 
-bool region_home_move_predates_current_prefix_rule(const struct regions *r, struct span body,
-                                                   uint32_t group, uint64_t hlc)
+bool region_home_move_is_outdated(const struct regions *r, struct span body, uint32_t group,
+                                  uint64_t hlc)
 {
     struct span prefix;
     if (!r->now.table.cut || !span_sized(&body, REGION_PREFIX_MAX, &prefix))
@@ -437,7 +436,7 @@ static enum err validate_handover(const struct regions *r, const struct region_p
         return ERR_REGION_UNKNOWN;
     if (!(region_group_find(t, rule->group)->regions >> at & 1))
         return ERR_REGION_ABSENT;
-    if (home.handed.len || region_must_send_existing_keys_of_shared_prefix(r, rule))
+    if (home.handed.len || region_must_send_existing_keys(r, rule))
         return ERR_REGION_MOVING;
     if (!span_equal(home.region, name_of(&r->self)))
         return ERR_REGION_ELSEWHERE;
@@ -459,7 +458,7 @@ static enum err validate_move(const struct regions *r, const struct region_prefi
     case REGION_MOVE_TAKE:
         return must_take_over(r, rule) ? ERR_OK : ERR_REGION_ELSEWHERE;
     case REGION_MOVE_OPEN:
-        return region_must_send_existing_keys_of_shared_prefix(r, rule) ? ERR_OK : ERR_REGION_THERE;
+        return region_must_send_existing_keys(r, rule) ? ERR_OK : ERR_REGION_THERE;
     case REGION_MOVE_KINDS:
     default:
         return ERR_BAD_REQUEST;
@@ -502,8 +501,7 @@ bool regions_find_next_home_move_to_propose(const struct regions *r, struct regi
             continue;
         *out = (struct region_home_move){ .prefix = rule->prefix };
         out->kind = must_take_over(r, rule) ? REGION_MOVE_TAKE : REGION_MOVE_OPEN;
-        if (out->kind == REGION_MOVE_TAKE ||
-            region_must_send_existing_keys_of_shared_prefix(r, rule))
+        if (out->kind == REGION_MOVE_TAKE || region_must_send_existing_keys(r, rule))
             return true;
     }
     return false;

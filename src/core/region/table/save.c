@@ -184,7 +184,7 @@ static bool load_joining(struct regions *r, struct span *s)
     return true;
 }
 
-void region_decode_and_merge_home_region_assignments(struct regions *r, struct decoder *in)
+void region_merge_encoded_homes(struct regions *r, struct decoder *in)
 {
     while (decoder_read_bounded_u8(in, 1)) {
         struct span prefix = decoder_read_length_prefixed(in, REGION_PREFIX_MAX);
@@ -232,7 +232,7 @@ static bool load_status(struct regions *r, struct span *s)
      * keeps_superseded is set. So set that flag while decoding. Its real value depends on the
      * cluster version, and is set after the checkpoint has loaded. */
     r->keeps_superseded = true;
-    region_decode_and_merge_home_region_assignments(r, &in);
+    region_merge_encoded_homes(r, &in);
     r->keeps_superseded = false;
     r->version = version;
     *s = in.rest;

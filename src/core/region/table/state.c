@@ -104,7 +104,7 @@ enum writer_retirement_reason regions_get_reason_for_new_writer_id(const struct 
     return r ? r->renewing : REGION_END_NONE;
 }
 
-bool regions_self_is_replication_group_coordinator(const struct regions *r, uint32_t group)
+bool regions_self_is_coordinator(const struct regions *r, uint32_t group)
 {
     const struct region_group *g = r ? region_group_find(&r->now.table, group) : NULL;
     return g && g->regions &&
@@ -121,12 +121,12 @@ enum region_drain regions_local_drain_mode(const struct regions *r)
     return r ? r->drained : REGION_DRAIN_NONE;
 }
 
-bool regions_all_confirmed_min_cluster_version(const struct regions *r)
+bool regions_all_confirmed_version(const struct regions *r)
 {
     return r && r->now.table.upgraded;
 }
 
-uint32_t regions_get_bitmask_of_missing_table_acks(const struct regions *r)
+uint32_t regions_missing_table_acks(const struct regions *r)
 {
     uint32_t needed = 0;
     if (!regions_proposed_table(r) || r->proposer != r->origin)
@@ -150,8 +150,7 @@ static size_t add_group(const struct region_table *t, uint32_t group, uint64_t *
     return n;
 }
 
-size_t regions_list_writers_that_must_ack_deletes(const struct regions *r, uint32_t group,
-                                                  uint64_t *out)
+size_t regions_list_delete_ackers(const struct regions *r, uint32_t group, uint64_t *out)
 {
     size_t n = r ? add_group(&r->now.table, group, out, 0) : 0;
     return r ? add_group(&r->next.table, group, out, n) : 0;
@@ -174,7 +173,7 @@ bool regions_may_accept_replication_record(const struct regions *r, uint32_t gro
     return g && at >= 0 && g->regions >> at & 1;
 }
 
-enum err regions_get_rejection_reason_for_proposed_table(const struct regions *r, struct span *by)
+enum err regions_table_rejection(const struct regions *r, struct span *by)
 {
     *by = r ? name_of(&r->refuser) : SPAN_NONE;
     return r ? r->refuser_why : ERR_OK;
@@ -200,7 +199,7 @@ void regions_mark_local_region_joined(struct regions *r, uint32_t group)
         }
 }
 
-struct span region_get_name_of_region_asking_to_rejoin(const struct regions *r)
+struct span region_rejoining_name(const struct regions *r)
 {
     bool outsider = r->now.table.epoch && r->proposer != r->origin &&
                     region_find_index_by_writer_id(&r->now.table, r->proposer) < 0;
@@ -280,7 +279,7 @@ void region_table_activate(struct regions *r, const struct region_table *t, int6
             region_table_mark_group_for_catch_up(r, id);
     }
     if (t->cut != was->cut)
-        region_clear_home_regions_of_changed_prefixes(r, t);
+        region_clear_changed_homes(r, t);
     follow_origin(r, t, now_ms);
     region_table_replace_with_deep_copy(&r->now, r->alloc, t);
     region_table_free_deep_copy(&r->next);

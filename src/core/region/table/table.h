@@ -207,7 +207,7 @@ enum writer_retirement_reason regions_local_region_removal_reason(const struct r
 enum writer_retirement_reason regions_get_reason_for_new_writer_id(const struct regions *r);
 /* True if this region is listed first in the replication group. The first region does the tasks
  * that must run in only one region. */
-bool regions_self_is_replication_group_coordinator(const struct regions *r, uint32_t group);
+bool regions_self_is_coordinator(const struct regions *r, uint32_t group);
 /* True if a region was removed without its consent, and is not back. */
 bool region_table_has_expelled_region(const struct region_table *t);
 bool regions_local_region_is_drained(const struct regions *r);
@@ -231,16 +231,15 @@ enum region_drain regions_local_drain_mode(const struct regions *r);
  * A region always learns of the upgrade before it applies a record that was written after the
  * upgrade. This is because each record carries its writer's region table version, and the receiver
  * applies the record only once it has that version. */
-bool regions_all_confirmed_min_cluster_version(const struct regions *r);
+bool regions_all_confirmed_version(const struct regions *r);
 /* Returns the other regions that have yet to confirm our proposed change to the region table. Bit i
  * stands for region i of the proposed table. Returns 0 if we have no proposal pending. */
-uint32_t regions_get_bitmask_of_missing_table_acks(const struct regions *r);
+uint32_t regions_missing_table_acks(const struct regions *r);
 /* Lists the writer ids of the regions that must receive a deletion before its tombstone can be
  * dropped. These are the group's regions in the current region table, plus those in the proposed
  * one. `out` must hold 2 * REGIONS_MAX ids. A region that has not reported its id yet has no
  * records, and is listed as 0. */
-size_t regions_list_writers_that_must_ack_deletes(const struct regions *r, uint32_t group,
-                                                  uint64_t *out);
+size_t regions_list_delete_ackers(const struct regions *r, uint32_t group, uint64_t *out);
 /* True if this region may accept record `number` from the writer `writer_id`.
  *
  * When a writer id is retired, as after a restore, the regions must agree on its last valid record.
@@ -317,8 +316,8 @@ enum err regions_build_op_to_change_home_region(const struct regions *r,
 bool regions_find_next_home_move_to_propose(const struct regions *r, struct region_home_move *out);
 /* Returns how many moves of the key's home region the writer knew of when it wrote the given
  * record. */
-uint64_t regions_count_key_home_moves_as_of_record(const struct regions *r, struct span key,
-                                                   uint64_t writer_id, uint64_t record_number);
+uint64_t regions_count_home_moves(const struct regions *r, struct span key, uint64_t writer_id,
+                                  uint64_t record_number);
 
 /* The state of a prefix's home, for status output. */
 struct region_home_status {
@@ -334,8 +333,7 @@ struct region_home_status regions_get_home_region_status(const struct regions *r
 /* When sharing of a prefix begins, one region (rule->founder) must send the prefix's existing keys
  * to the other regions. Returns true if this region is the founder and has not finished sending
  * them. */
-bool region_must_send_existing_keys_of_shared_prefix(const struct regions *r,
-                                                     const struct region_prefix_rule *rule);
+bool region_must_send_existing_keys(const struct regions *r, const struct region_prefix_rule *rule);
 
 /* ---- catching up ---- */
 
@@ -455,7 +453,7 @@ bool regions_gossip_decode_tables(struct span message, struct arena *arena,
                                   struct region_table *now, struct region_table *next);
 /* Returns why another region refused this region's last proposed table, or ERR_OK. Sets *by to the
  * refusing region's name. */
-enum err regions_get_rejection_reason_for_proposed_table(const struct regions *r, struct span *by);
+enum err regions_table_rejection(const struct regions *r, struct span *by);
 /* Applies a gossip message from the log. Nothing changes on an error. */
 enum err regions_gossip_apply(struct regions *r, struct span message, struct arena *arena,
                               const struct regions_callbacks *callbacks) MUST_CHECK;

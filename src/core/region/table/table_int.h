@@ -161,7 +161,8 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b);
  * retiring the old id. */
 void region_pause_writes_to_replicated_keys(struct regions *r, enum writer_retirement_reason why,
                                             int64_t now_ms);
-bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r);
+/* True if all regions have acknowledged the new writer ID. */
+bool region_writer_id_is_acked(const struct regions *r);
 /* Switches this region to its new writer id, by activating the region table that all regions have
  * confirmed. `last_record_by_group` gives the old id's last valid record in each replication
  * group. */
@@ -170,7 +171,7 @@ void region_activate_new_writer_id(struct regions *r,
                                    struct arena *arena);
 /* A removed region can propose to rejoin. If such a proposal is pending in this region, returns the
  * name of the removed region. Otherwise returns an empty span. */
-struct span region_get_name_of_region_asking_to_rejoin(const struct regions *r);
+struct span region_rejoining_name(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void region_table_mark_group_for_catch_up(struct regions *r, uint32_t group);
 
@@ -180,13 +181,11 @@ void region_table_mark_group_for_catch_up(struct regions *r, uint32_t group);
  * Suppose a prefix is moving from replication group A to group B. A region in both A and B is
  * assumed to have the prefix's keys: it answers reads, and may have to finish copying them. So a
  * region without the keys must not become a member of both groups during the move. */
-bool region_table_change_would_skip_initial_sync(const struct regions *r,
-                                                 const struct region_table *next);
+bool region_change_skips_sync(const struct regions *r, const struct region_table *next);
 /* True if the change `c` does nothing but add regions to a replication group that some prefix has
  * left. Such a change is unsafe. The regions of a prefix's former group are assumed to have that
  * prefix's keys, but the added regions never received them. */
-bool region_change_expands_former_group_of_a_prefix(const struct region_table *t,
-                                                    const struct region_change *c);
+bool region_change_expands_old_group(const struct region_table *t, const struct region_change *c);
 
 /* ---- home regions of prefixes ---- */
 
@@ -204,17 +203,17 @@ void region_prune_superseded_home_moves(struct regions *r, uint32_t group,
                                         const struct version_vector *stable);
 /* For each key prefix that the new region table `t` no longer shares, or shares under a different
  * rule, forgets which region is its home and how that home has moved. */
-void region_clear_home_regions_of_changed_prefixes(struct regions *r, const struct region_table *t);
+void region_clear_changed_homes(struct regions *r, const struct region_table *t);
 /* True if the home region move encoded in `body` was written under a prefix rule that has since
  * been replaced. */
-bool region_home_move_predates_current_prefix_rule(const struct regions *r, struct span body,
-                                                   uint32_t group, uint64_t hlc);
+bool region_home_move_is_outdated(const struct regions *r, struct span body, uint32_t group,
+                                  uint64_t hlc);
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
 void region_encode_home_region_assignments(const struct regions *r, uint32_t group,
                                            struct buf *out);
 /* Decodes the output of region_encode_home_region_assignments, and adopts each prefix's home region
  * if it is newer than the one in `r`. If `r` is NULL, only validates the input. */
-void region_decode_and_merge_home_region_assignments(struct regions *r, struct decoder *in);
+void region_merge_encoded_homes(struct regions *r, struct decoder *in);
 void region_update_prefix_home_if_newer(struct regions *r, struct span prefix,
                                         const struct prefix_home *home);
 bool region_prefix_is_in_replication_group(const struct regions *r, const struct prefix_home *home,

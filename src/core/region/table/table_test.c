@@ -157,8 +157,7 @@ TEST(region_table_refuses_one_with_keys)
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
     EXPECT(epoch(0) == 1 && epoch(1) == 0 && !regions_proposed_table(clusters[0].regions));
-    EXPECT(regions_get_rejection_reason_for_proposed_table(clusters[0].regions, &by) ==
-               ERR_REGION_KEYS &&
+    EXPECT(regions_table_rejection(clusters[0].regions, &by) == ERR_REGION_KEYS &&
            span_is(by, "us"));
     clusters[1].has_keys = false;
     EXPECT(add(0, "us") == ERR_OK);
@@ -194,8 +193,7 @@ TEST(region_table_withdrawn)
     EXPECT(add(0, "ap") == ERR_OK && send_gossip(0, 1, "us") == ERR_OK);
     EXPECT(regions_proposed_table(clusters[1].regions) && add(1, "af") == ERR_REGION_PENDING);
     uint64_t counted[2 * REGIONS_MAX];
-    EXPECT(regions_list_writers_that_must_ack_deletes(clusters[1].regions, 1, counted) == 3 &&
-           counted[2] == 0);
+    EXPECT(regions_list_delete_ackers(clusters[1].regions, 1, counted) == 3 && counted[2] == 0);
     EXPECT(apply_change(1, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) ==
            ERR_REGION_PENDING);
     EXPECT(apply_change(0, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) == ERR_OK);
@@ -279,8 +277,8 @@ TEST(region_home_moves)
     EXPECT(move(1, REGION_MOVE_TAKE, "", (struct region_record_stamp){ 3, 90, 1 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_WRITABLE);
     struct span key = SPAN("confman/config/a/b");
-    EXPECT(regions_count_key_home_moves_as_of_record(clusters[0].regions, key, 90, 1) == 1);
-    EXPECT(regions_count_key_home_moves_as_of_record(clusters[0].regions, key, 100, 99) == 0);
+    EXPECT(regions_count_home_moves(clusters[0].regions, key, 90, 1) == 1);
+    EXPECT(regions_count_home_moves(clusters[0].regions, key, 100, 99) == 0);
     EXPECT(teardown());
 }
 
@@ -401,20 +399,18 @@ TEST(region_table_upgrade_needs_all_regions_and_stays)
     EXPECT(b.data[0] == 1); /* the format that older releases read */
     buf_close(&b);
     EXPECT(apply_change(0, upgrade) == ERR_OK &&
-           !regions_all_confirmed_min_cluster_version(clusters[0].regions));
-    EXPECT(!send_gossip(0, 1, "us") &&
-           !regions_all_confirmed_min_cluster_version(clusters[1].regions));
-    EXPECT(!send_gossip(1, 0, "eu") &&
-           regions_all_confirmed_min_cluster_version(clusters[0].regions));
+           !regions_all_confirmed_version(clusters[0].regions));
+    EXPECT(!send_gossip(0, 1, "us") && !regions_all_confirmed_version(clusters[1].regions));
+    EXPECT(!send_gossip(1, 0, "eu") && regions_all_confirmed_version(clusters[0].regions));
     EXPECT(apply_change(0, upgrade) == ERR_REGION_THERE);
     /* Region "us" removes region "eu" before "us" learns that the upgrade has taken effect. */
     struct region_change remove = { .kind = REGION_CHANGE_REMOVE, .name = SPAN("eu") };
     remove.force = true;
     EXPECT(apply_change(1, remove) == ERR_OK && !send_gossip(1, 0, "eu"));
-    EXPECT(regions_all_confirmed_min_cluster_version(clusters[0].regions) &&
+    EXPECT(regions_all_confirmed_version(clusters[0].regions) &&
            !regions_local_region_removal_reason(clusters[0].regions));
     EXPECT(apply_change(1, upgrade) == ERR_OK && !send_gossip(1, 0, "eu"));
-    EXPECT(regions_all_confirmed_min_cluster_version(clusters[0].regions) &&
+    EXPECT(regions_all_confirmed_version(clusters[0].regions) &&
            regions_local_region_removal_reason(clusters[0].regions));
     EXPECT(teardown());
 }

@@ -198,9 +198,8 @@ static void check_op(struct check *j, const struct kv_op *op)
         check_op(j, &op->txn->failure[i]);
 }
 
-void region_check_kv_op_is_allowed_in_local_region(const struct region_state *s,
-                                                   const struct kv_op *op,
-                                                   struct region_verdict *out)
+void region_check_kv_op(const struct region_state *s, const struct kv_op *op,
+                        struct region_verdict *out)
 {
     static const enum err errs[] = {
         [REGION_WRITABLE] = ERR_OK,
@@ -223,7 +222,7 @@ void region_check_kv_op_is_allowed_in_local_region(const struct region_state *s,
 
 /* ---- before a prefix is shared ---- */
 
-bool region_is_key_in_prefix_proposed_by_peer(const struct region_state *s, struct span key)
+bool region_peer_proposed_key(const struct region_state *s, struct span key)
 {
     bool ours;
     return s && region_proposed_table_replicates_key(s->table, key, &ours) && !ours;

@@ -77,7 +77,7 @@ struct crdt_part *crdt_find_or_add_part_for_update(struct crdt *crdt, struct crd
 bool crdt_parse_integer(struct span text, int64_t *out);
 /* A bounded counter's value is divided among the regions. Returns the amount that `region` holds:
  * its own additions, plus transfers from other regions, minus transfers to them. */
-int64_t crdt_get_region_share_of_bounded_counter(const struct crdt *crdt, struct span region);
+int64_t crdt_counter_share(const struct crdt *crdt, struct span region);
 /* For a key with the merge policy first-writer, max or min, returns the stored write that
  * determines its value: the earliest, the highest or the lowest. Returns NULL if there is none. */
 const struct crdt_part *crdt_find_winning_write_by_merge_policy(const struct crdt *crdt);
@@ -91,17 +91,15 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, 
  * Before storing a part, call this with the part's CRDT key as `next_key`. When `next_key` changes,
  * the previous key's value is recomputed and stored. At the end of the command, pass an empty span
  * to update the last key. */
-void crdt_flush_merged_value_when_key_changes(struct region_state *s, struct span next_key);
+void crdt_flush_on_key_change(struct region_state *s, struct span next_key);
 /* Rewrites `loser`, a CRDT part that lost a conflict, as a client operation such as {"add": 5}.
  * Users can read that operation in the conflict list and apply it again. Returns false if there is
  * nothing to report.
  *
  * Set `may_exist_elsewhere` if other regions may still have the part. A lost deletion is then
  * reported even if the part no longer exists here. */
-bool crdt_convert_losing_write_to_client_operation(struct region_state *s,
-                                                   struct region_entry *loser,
-                                                   const struct region_entry *winner,
-                                                   bool may_exist_elsewhere);
+bool crdt_loser_to_operation(struct region_state *s, struct region_entry *loser,
+                             const struct region_entry *winner, bool may_exist_elsewhere);
 
 /* ---- typed/write.c ---- */
 

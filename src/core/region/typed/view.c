@@ -45,7 +45,7 @@ static bool sum_counter(const struct crdt *t, int64_t *out)
 
 /* Returns a region's share of a bounded counter: its own additions, plus the transfers that it
  * received, minus the transfers that it gave. */
-int64_t crdt_get_region_share_of_bounded_counter(const struct crdt *crdt, struct span region)
+int64_t crdt_counter_share(const struct crdt *crdt, struct span region)
 {
     uint64_t sum = 0;
     for (size_t i = 0; i < crdt->n; i++) {
@@ -70,7 +70,7 @@ static bool write_bounded(const struct crdt *t, struct jsonw *w)
         if (first < i)
             continue;
         jsonw_key(w, t->parts[i].region);
-        jsonw_number(w, crdt_get_region_share_of_bounded_counter(t, t->parts[i].region));
+        jsonw_number(w, crdt_counter_share(t, t->parts[i].region));
     }
     jsonw_object_end(w);
     jsonw_object_end(w);
@@ -174,7 +174,7 @@ static void record_losing_writers(struct region_state *s, const struct crdt *t)
     }
 }
 
-void crdt_flush_merged_value_when_key_changes(struct region_state *s, struct span next_key)
+void crdt_flush_on_key_change(struct region_state *s, struct span next_key)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;
@@ -256,10 +256,8 @@ static bool continues_winner(const struct region_state *s, const struct region_e
     return won->origin == lost->origin;
 }
 
-bool crdt_convert_losing_write_to_client_operation(struct region_state *s,
-                                                   struct region_entry *loser,
-                                                   const struct region_entry *winner,
-                                                   bool may_exist_elsewhere)
+bool crdt_loser_to_operation(struct region_state *s, struct region_entry *loser,
+                             const struct region_entry *winner, bool may_exist_elsewhere)
 {
     struct crdt_part p, kept;
     struct span key;

@@ -43,7 +43,7 @@ static enum err plan_count(struct operation *o)
     if (o->body->n != 1 || !amount_of(jdoc_get(o->body, "add"), &amount))
         return ERR_REGION_TYPE;
     if (o->t->type == REGION_TYPE_BOUNDED && amount < 0 &&
-        crdt_get_region_share_of_bounded_counter(o->t, o->fresh.region) < -amount)
+        crdt_counter_share(o->t, o->fresh.region) < -amount)
         return ERR_REGION_BOUND;
     struct crdt_part total = { .tag = TAG_TOTAL,
                                .origin = o->fresh.origin,
@@ -55,7 +55,7 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
                                int64_t amount)
 {
     struct buf *text = &o->s->scratch;
-    if (crdt_get_region_share_of_bounded_counter(o->t, from) < amount)
+    if (crdt_counter_share(o->t, from) < amount)
         return ERR_REGION_BOUND;
     buf_reset(text);
     buf_sized(text, from);
@@ -83,7 +83,7 @@ static bool may_reclaim(const struct region_state *s, uint32_t group, struct spa
     bool gone = s->features.failover ? !region_is_in_replication_group(t, from, group)
                                      : region_find_index_by_name(t, from) < 0;
     return gone && !regions_proposed_table(s->table) &&
-           regions_self_is_replication_group_coordinator(s->table, group);
+           regions_self_is_coordinator(s->table, group);
 }
 
 static enum err plan_bounded(struct operation *o)

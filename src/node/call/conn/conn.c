@@ -214,7 +214,7 @@ void conn_tick(struct node *n)
     pause_accept(n, false);
     conn_close_all_with_invalid_mesh_certs(n);
     admit_check_unread_responses(n);
-    admit_abort_slow_streams_if_over_memory_limit(n);
+    admit_abort_slow_streams(n);
     net_tick(n->state.serve->net);
 }
 

@@ -20,7 +20,7 @@ static void run_method(struct call *call)
 {
     const struct grpc_method *m = grpc_method_find(call->http.path);
     if (!m || m->kind != GRPC_UNARY) {
-        call_send_grpc_status_to_forwarding_region(call, 12, "only unary calls are forwarded");
+        call_relay_grpc_status(call, 12, "only unary calls are forwarded");
         return;
     }
     call->method = m;
@@ -37,7 +37,7 @@ void call_run_or_refuse_forwarded_request(struct call *call, enum err refusal)
 {
     bool grpc = span_is(call->http.method, RELAY_GRPC);
     if (refusal && grpc)
-        call_send_grpc_status_to_forwarding_region(call, err_grpc(refusal), err_text(refusal));
+        call_relay_grpc_status(call, err_grpc(refusal), err_text(refusal));
     else if (refusal)
         call_end(call, refusal);
     else if (grpc)
@@ -46,7 +46,7 @@ void call_run_or_refuse_forwarded_request(struct call *call, enum err refusal)
         call_dispatch_rest(call);
 }
 
-void call_send_http_response_to_forwarding_region(struct call *call, const struct http_answer *a)
+void call_relay_http_response(struct call *call, const struct http_answer *a)
 {
     struct conn *c = call->conn;
     call->ended = true;
@@ -58,11 +58,11 @@ void call_send_http_response_to_forwarding_region(struct call *call, const struc
     buf_close(&c->relayed);
 }
 
-void call_send_grpc_status_to_forwarding_region(struct call *call, int code, const char *text)
+void call_relay_grpc_status(struct call *call, int code, const char *text)
 {
     struct span body = code ? span_text(text) : buf_all(&call->conn->relayed);
-    call_send_http_response_to_forwarding_region(
-        call, &(struct http_answer){ .status = RELAY_GRPC_OK + code, .body = body });
+    call_relay_http_response(call,
+                             &(struct http_answer){ .status = RELAY_GRPC_OK + code, .body = body });
 }
 
 void call_save_forwarded_error_for_audit(struct call *call, enum err e)

@@ -226,7 +226,7 @@ static void on_members_changed(void *context, const struct reconfigured *r)
 
 static void check_member_change(struct call *call, const struct request *r)
 {
-    enum err e = reconfigure_validate_membership_or_leader_change(call->node, r);
+    enum err e = reconfigure_validate(call->node, r);
     if (e == ERR_OK)
         call_answer_dry_run(call, "whether the other members are up to date and agree", NULL);
     else

@@ -85,8 +85,7 @@ static const struct kv_op *ranges_of(const struct node *n, const struct kv_txn *
     return ops;
 }
 
-bool chunked_range_request_is_too_large_for_one_step(const struct call *call,
-                                                     const struct request *r)
+bool chunked_range_request_is_large(const struct call *call, const struct request *r)
 {
     const struct node *n = call->node;
     const struct kv *kv = n->machine.kv;
@@ -111,8 +110,7 @@ bool chunked_range_request_is_too_large_for_one_step(const struct call *call,
     return is_large(n, keys);
 }
 
-bool chunked_range_reply_is_too_large_for_one_step(const struct call *call,
-                                                   const struct reply *reply)
+bool chunked_range_reply_is_large(const struct call *call, const struct reply *reply)
 {
     return call->method && !call_flagd(call) && !call->rest && !call->conn->relay &&
            reply->err == ERR_OK && reply->type == REQUEST_RANGE && reply->range.n > 1 &&

@@ -30,12 +30,10 @@ enum {
 };
 
 /* True if the request is large enough to be read in steps. */
-bool chunked_range_request_is_too_large_for_one_step(const struct call *call,
-                                                     const struct request *r);
+bool chunked_range_request_is_large(const struct call *call, const struct request *r);
 /* True if a read that was executed in one go has such a large result that it should be discarded,
  * and the read repeated in steps. */
-bool chunked_range_reply_is_too_large_for_one_step(const struct call *call,
-                                                   const struct reply *reply);
+bool chunked_range_reply_is_large(const struct call *call, const struct reply *reply);
 /* Starts the read; the call is answered at the end of this iteration at the earliest. `message` is
  * the encoded request and may be call->body. */
 void chunked_range_begin(struct call *call, struct span message);

@@ -46,7 +46,7 @@ static struct export_stream *open_export(struct call *call, const struct reply *
     x->text = rest_export_open(call->rest, reply->revision, streamed, &call->arena);
     buf_open(&x->file, &n->alloc);
     audit_log_if_export(call, ERR_OK);
-    call_save_revision_and_consistency_headers(call);
+    call_save_read_point(call);
     call_push_work_item(call, &x->work, &export_work);
     VEC_PUSH(&n->state.serve->exports, &n->alloc, x);
     node_schedule_immediate_loop_iteration(n);

@@ -369,7 +369,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     /* A sink would delete what is missing here from its target. This is checked last, because the
      * region may have been removed during the wait for the read index. */
     enum err no_copy = call->rest->route == ROUTE_SINK_FEED && reply->err == ERR_OK
-                           ? region_check_has_complete_copy_of_configs(n->machine.region)
+                           ? region_check_configs_complete(n->machine.region)
                            : ERR_OK;
     if (no_copy != ERR_OK) {
         call_end(call, no_copy);
@@ -471,7 +471,7 @@ void call_dispatch_rest(struct call *call)
     call_prepare_rest(call);
     if (e != ERR_OK)
         refuse_rest(call, e, detail);
-    else if (!call_answer_early_if_dry_run_unsupported(call, NULL) &&
+    else if (!call_answer_unchecked_dry_run(call, NULL) &&
              !call->node->subsystems.hooks->regions->rest(call, rest_parsed))
         rest_parsed(call);
 }

@@ -132,7 +132,7 @@ static const char *unhealthy_reason(const struct node *n, const struct probe *p,
     bool serializable = !p->checks;
     if (alarm_any(alarms, ALARM_CORRUPT) && !p->no_corrupt)
         return "ALARM CORRUPT";
-    bool full = replica_is_out_of_disk_or_memory(n) || replica_writes_blocked_by_full_peer_disks(n);
+    bool full = replica_is_out_of_disk_or_memory(n) || replica_peer_disks_are_full(n);
     if ((full || alarm_any(alarms, ALARM_NOSPACE)) && !p->no_nospace)
         return "ALARM NOSPACE";
     if (!replica_leader_id(n) && !serializable)

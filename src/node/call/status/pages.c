@@ -127,7 +127,7 @@ static void ready(struct node *n, struct arena *arena, struct http_answer *out)
                replica_members(n)->n, peers_connected_count(n),
                (unsigned long long)replica_count_unapplied_entries(n));
     buf_format(&b, "cluster: %016llx\n", (unsigned long long)n->header.cluster_id);
-    subsystems_write_readiness_check_response(n, &b);
+    subsystems_write_readiness(n, &b);
     set_response(out, ok ? 200 : 503, "text/plain; charset=utf-8", arena_take(arena, &b));
 }
 
