@@ -122,6 +122,14 @@ broken 'int broken_long(int a);' 'int broken_long(int a)' '{' "$(yes '    a++;' 
     '    return a;' '}'
 refuses 'a long function' 'broken.c:3: function over 70 lines'
 
+broken 'int broken_name_that_has_forty_characters_in;'
+compile
+refuses 'a long name' 'broken.o exports broken_name_that_has_forty_characters_in, which has 40'
+
+broken 'int broken;'
+for i in $(seq 30); do : >"$copy/src/core/broken/part$i.c"; done
+refuses 'a crowded folder' 'src/core/broken: folder has 31 source files'
+
 broken "$(yes 'extern int broken;' | head -n 1001)"
 refuses 'a long file' 'broken.c: file over 1000 lines'
 

@@ -182,5 +182,14 @@ grep -E '^src/node/.*\.c$' "$work/src" | grep -vE '_(test|fuzz)\.c$' |
     xargs awk -f tools/pipeline_rule.awk /dev/null | sort >"$work/out"
 check pipeline
 
+# 10. A folder has one subject, and a name says what the thing is, not all about it.
+grep '\.c$' "$work/src" | grep -vE '_(test|fuzz)\.c$' | sed 's:/[^/]*$::' | sort | uniq -c |
+    awk '$1 > 30 { print $2 ": folder has " $1 " source files, over 30" }' >"$work/out"
+for o in $others $(objects_of io); do [ ! -e "$o" ] || echo "$o"; done |
+    xargs -r nm -A -g --defined-only | awk 'length($NF) >= 40 && $NF !~ /^__/ {
+        sub(/:.*/, "", $1); print $1 " exports " $NF ", which has 40 characters or more" }' \
+    >>"$work/out"
+check folders_and_names
+
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]
