@@ -21,8 +21,8 @@ struct request_state {
     struct rollout_plan resolved_plan;
     struct rollout_gate_query gates[ROLLOUT_GATES_MAX];
     size_t gates_left;
-    unsigned
-        replans; /* how often the plan has changed while clients were counted or gates tested */
+    /* How often the plan has changed while clients were counted or gates were tested. */
+    unsigned replans;
     int64_t first_replan_ms;
     bool gates_passed;
 };
