@@ -3,6 +3,8 @@
 vault_clients.py holds the same against a real Vault."""
 import base64
 import json
+import os
+import socket
 import ssl
 import subprocess
 import threading
@@ -10,14 +12,17 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from unittest import mock
 
 import hvac
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 
+from lib import http2
+from lib.connections import frames_of
 from lib.issuer import Issuer
-from lib.node import confman_bin, confman_only, make_certificate, wait_until
+from lib.node import confman_bin, confman_only, make_certificate, peak_memory_kib, wait_until
 from lib.sink_targets import Web
 from lib.vault_servers import Client, Confman
 
@@ -524,6 +529,31 @@ class EngineTest(Case):
         root.write("sys/rotate")
         wait_until(lambda: root.native("GET", "seal")["root_keys"] == 1, 60, "the old one is gone")
         self.assertEqual(root.write("transit/decrypt/z", ciphertext=sealed)["plaintext"], b64(b"m"))
+
+
+@confman_only
+class RefusalTest(unittest.TestCase):
+    def test_an_unread_refusal_keeps_no_parsed_body(self):
+        """Each body has 15 kB, and takes over 1 MB when it is parsed."""
+        reuse_memory = os.getenv("ASAN_OPTIONS", "") + ":quarantine_size_mb=0"
+        with mock.patch.dict(os.environ, ASAN_OPTIONS=reuse_memory):
+            root = Confman()
+        self.addCleanup(root.close)
+        fields = {":method": "PUT", ":scheme": "http", ":path": "/v1/secret/data/a",
+                  ":authority": "localhost",
+                  "x-vault-token": root.login("token/create", policies=["default"]).token}
+        head = b"".join(http2.literal(k.encode(), v.encode()) for k, v in fields.items())
+        body = b'{"data":{"a":[%s{}]}}' % (b"{}," * 5000)
+        no_window = http2.frame(http2.SETTINGS, 0, 0, b"\x00\x04" + bytes(4))
+        before = peak_memory_kib(root)
+        for _ in range(60):
+            s = self.enterContext(socket.create_connection(("127.0.0.1", root.port), 60))
+            s.sendall(http2.PREFACE + no_window +
+                      http2.frame(http2.HEADERS, http2.END_HEADERS, 1, head) +
+                      http2.frame(http2.DATA, http2.END_STREAM, 1, body))
+            self.assertIn(http2.HEADERS, (kind for kind, _ in frames_of(s)))
+        self.assertLess(peak_memory_kib(root) - before, 30_000)
+        self.assertEqual(root.node.rest.metric("confman_vault_denied_total"), 60)
 
 
 @confman_only

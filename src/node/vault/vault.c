@@ -312,9 +312,28 @@ static void send_answer(struct vault_work *w)
     vault_run_handler(w, vault_wrap_response);
 }
 
+static void end_pass(struct vault_work *w)
+{
+    if (w->pool)
+        vault_free_autoreleased_json(w);
+    w->pool = w->given = w->in = w->alias_meta = w->mount.record = NULL;
+    w->txn = NULL;
+}
+
+/* Ends a pass that was only authorized. One whose action is running ends in finish_pass. */
+static void abandon_pass(struct call_request *request)
+{
+    struct vault_work *w = request->context;
+    if (!w->txn)
+        end_pass(w);
+}
+
 static void refused(struct call_request *request, enum err e)
 {
     struct vault_work *w = request->context;
+    /* The parsed fields can be large and secret, and an HTTP/2 call lives until the client has read
+     * its response. */
+    abandon_pass(request);
     /* Once rest.secret is set, call_count_refusal counts the request. */
     w->node->metrics.secrets_refused +=
         !w->rest.secret && w->route && w->route->access & VAULT_SECRET;
@@ -385,14 +404,6 @@ static void write_answer(struct vault_work *w)
     if (is_open && !is_login)
         w->request.wrap_ttl_s = 0;
     vault_answer_write(&w->out, w->arena, &w->answer);
-}
-
-static void end_pass(struct vault_work *w)
-{
-    if (w->pool)
-        vault_free_autoreleased_json(w);
-    w->pool = w->given = w->in = w->alias_meta = w->mount.record = NULL;
-    w->txn = NULL;
 }
 
 /* The previous pass is still open if the pipeline has only authorized it, as it does for a
@@ -526,17 +537,11 @@ static void run(struct call_request *request)
     finish_pass(w);
 }
 
-/* Ends a pass that the pipeline has refused. One whose action is running ends in finish_pass. */
-static void gone(struct call_request *request)
-{
-    struct vault_work *w = request->context;
-    if (!w->txn)
-        end_pass(w);
-}
-
-static const struct call_ops vault_ops = {
-    .describe = describe, .run = run, .committed = committed, .refused = refused, .gone = gone
-};
+static const struct call_ops vault_ops = { .describe = describe,
+                                           .run = run,
+                                           .committed = committed,
+                                           .refused = refused,
+                                           .gone = abandon_pass };
 
 /* ---- calls ---- */
 
