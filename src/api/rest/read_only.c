@@ -54,12 +54,23 @@ static bool lists(const char *names, struct span name)
     return false;
 }
 
-/* Spares an ordinary write the cost of being parsed twice. */
+/* Maps the first two bytes of a name to one of 64 bits. */
+static uint64_t bit_of(const uint8_t *name)
+{
+    return 1ull << (name[0] * 5 + name[1]) % 64;
+}
+
+/* Spares an ordinary write the cost of being parsed twice. It searches only for the names that
+ * begin like one of the body's strings. */
 static bool mentions_any(struct span body, const struct shape *s)
 {
+    uint64_t begun = 0;
+    for (size_t i = 0; i + 2 < body.len; i++)
+        if (body.data[i] == '"' && body.data[i + 1] >= 'a')
+            begun |= bit_of(body.data + i + 1);
     for (struct span rest = span_text(s->fields); rest.len;) {
         struct span name = span_cut(&rest, ' ');
-        if (memmem(body.data, body.len, name.data, name.len))
+        if (begun & bit_of(name.data) && memmem(body.data, body.len, name.data, name.len))
             return true;
     }
     return false;
