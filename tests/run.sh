@@ -94,7 +94,7 @@ stage_test() {
         simulate quick sim_world --seeds 3
         simulate quick sim_region --seeds 20
     } &
-    in_memory step black_box env CONFMAN_NETWORK_THREADS=0 $pytest -n $(($(nproc) + 4)) \
+    in_memory step black_box env CONFMAN_NETWORK_THREADS=0 $pytest -n $(($(nproc) + 7)) \
         -m 'not check and not soak'
     wait
 }
