@@ -58,7 +58,7 @@ UBSAN         = -fsanitize-undefined-trap-on-error
 FLAGS_asan    = -Og -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer \
                 $(UBSAN) -fno-pie -no-pie $(if $(wildcard /usr/bin/ld.gold),-fuse-ld=gold)
 FLAGS_tsan    = -O0 -g1 -fsanitize=thread
-FLAGS_cov     = -O0 -g --coverage -fprofile-update=atomic
+FLAGS_cov     = -O0 -g --coverage -fprofile-update=atomic -fdata-sections
 FLAGS_fuzz    = -O1 -g -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=all
 O      = build/$(MODE)
 CFLAGS = -pipe $(WARN) $(FLAGS_$(MODE)) $(DEFINES) -Isrc -I$O/gen -MMD -MP
@@ -341,7 +341,9 @@ endif
 cover:
 	@tools/deps.sh check
 	+@tests/run.sh cover
-build/cov/confman: build/cov/tests/cover/dump.o
+build/cov/confman: build/cov/tests/cover/counters.o tests/cover/counters.ld
+build/cov/confman: LAYOUT_cov = -Wl,-T,tests/cover/counters.ld,--wrap=__gcov_exit
+build/cov/tests/cover/counters.o: FLAGS_cov = -DCOUNTERS_FILE='"$(CURDIR)/build/cov/counters"'
 # Every path may have spaces in it.
 ROOT = $(DESTDIR)$(PREFIX)
 INSTALLED = "$(ROOT)/bin/confman" "$(ROOT)/include/confman.h" "$(ROOT)/share/man/man1/confman.1" \

@@ -164,15 +164,16 @@ stage_heavy() {
         in_memory step sanitized tests/sanitized.sh asan $pytest $heavy
 }
 
-# A failed test does not prevent the table. CONFMAN_COVER lets killed servers save their counts.
+# A failed test does not prevent the table. tests/cover/counters.c says where the counts go.
 stage_cover() {
     step build_cov $make MODE=cov build/cov/confman build/cov/unit build/cov/driver || return
     step build_tools $make build/release/linear build/release/subscribers || return
-    find build/cov -name '*.gcda' -delete
-    export CONFMAN_COVER=1 GCOV_ERROR_FILE=/dev/null
+    find build/cov \( -name '*.gcda' -o -name counters \) -delete
+    export GCOV_ERROR_FILE=/dev/null
     in_memory step unit build/cov/unit
     in_memory step black_box env CONFMAN_BIN=build/cov/confman CONFMAN_DRIVER=build/cov/driver \
-        $pytest
+        $pytest -n $(($(nproc) + 5))
+    CONFMAN_COVER_DUMP=1 build/cov/confman version >/dev/null
     tests/py tests/cover/table.py build/cov | tee "$logs/table.md"
 }
 

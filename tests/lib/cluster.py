@@ -15,7 +15,7 @@ import urllib.request
 import grpc
 
 from lib.etcd_api import Api, pb
-from lib.node import Node, confman_bin, free_port, kill_server, target, wait_until
+from lib.node import Node, confman_bin, free_port, target, wait_until
 from lib.proxy import Proxy
 
 READY_SECONDS = 60
@@ -354,7 +354,7 @@ class Cluster:
         for m in self.members.values():
             m.resume()
             if m.process is not None:
-                kill_server(m.process)
+                m.process.kill()
                 m.process.wait()
             m.remove_folder()
         if self.proxy:

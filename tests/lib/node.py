@@ -4,7 +4,6 @@
         ... node.endpoint, node.url, node.kill(), node.start() ...
 """
 import collections
-import contextlib
 import errno
 import itertools
 import os
@@ -73,16 +72,6 @@ def wait_until(condition, seconds, what):
         if waited > seconds:
             raise AssertionError("not within %s s: %s" % (seconds, what))
         time.sleep(min(0.01 + waited / 20, 0.1))    # a long wait leaves the CPU to other tests
-
-
-def kill_server(process):
-    """Under `make cover`, the server first saves its counts; see tests/cover/dump.c."""
-    if "CONFMAN_COVER" in os.environ:
-        process.send_signal(signal.SIGPWR)
-        process.send_signal(signal.SIGCONT)
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            process.wait(10)
-    process.kill()
 
 
 def peak_memory_kib(server):
@@ -187,7 +176,7 @@ class Node(NodeClients):
         return code
 
     def kill(self):
-        kill_server(self.process)
+        self.process.kill()
         self.process.wait()
         self.process = None
 
