@@ -22,6 +22,8 @@ void enter(int m, int instance, int port, int ttl_s);
 void enter_as(int m, int instance, const char *service); /* the others use the service "web" */
 /* Uses Consul's API, with a TTL of 10 s and a DeregisterCriticalServiceAfter of one minute. */
 void register_with_removal(int m, int instance);
+/* Registers through Consul's API with replace-existing-checks, which ends a maintenance. */
+void register_replacing(int m, int instance, int port);
 void leave(int m, int instance);
 void maintain(int m, int instance, bool on);
 bool try_leave(int m, int instance); /* false: the member does not know it */

@@ -246,6 +246,13 @@ void register_with_removal(int m, int instance)
     EXPECT(post(m, "agent/service/register", body) == 200);
 }
 
+void register_replacing(int m, int instance, int port)
+{
+    char body[256];
+    snprintf(body, sizeof(body), "{\"Name\":\"web\",\"ID\":\"%d\",\"Port\":%d}", instance, port);
+    EXPECT(post(m, "agent/service/register?replace-existing-checks=true", body) == 200);
+}
+
 void leave(int m, int instance)
 {
     EXPECT(try_leave(m, instance));

@@ -199,6 +199,30 @@ static void maintenance_and_registration(void)
     EXPECT(port_at(0, 1) == OUT && port_at(0, 2) == 12 && port_at(0, 3) == 13);
 }
 
+/* A replacing registration ends a maintenance that is older, but not one that began after it. */
+static void replacement_and_maintenance(void)
+{
+    synchronize_clocks();
+    for (int i = 1; i <= 3; i++)
+        register_replacing(0, i, i);
+    maintain(0, 1, true), maintain(0, 3, true);
+    settle();
+    isolate(2);
+    pass(4 * SECOND);
+    for (int i = 1; i <= 3; i++)
+        register_replacing(2, i, 10 + i);
+    EXPECT(port_at(2, 1) == 11);
+    pass(SECOND);
+    maintain(0, 2, true), maintain(0, 3, false), maintain(0, 3, true);
+    enter(0, 4, 4, NO_CHECK);
+    link_members(2, 0, true), link_members(2, 1, true);
+    for (int ms = 0; ms < 60000 && port_at(2, 4) != 4; ms++)
+        pass(MS);
+    EXPECT(port_at(2, 2) == OUT); /* The member has caught up, but has not merged yet. */
+    settle();
+    EXPECT(port_at(0, 1) == 11 && port_at(0, 2) == OUT && port_at(0, 3) == OUT);
+}
+
 /* Ages order a rename and a deregistration of the old name, although the clocks differ. */
 static void rename_and_deregistration(void)
 {
@@ -480,6 +504,7 @@ const struct story stories[] = {
     STORY(removal_is_postponed),
     STORY(all_restart),
     STORY(maintenance_and_registration),
+    STORY(replacement_and_maintenance),
     STORY(rename_and_deregistration),
     STORY(id_of_another_service),
     STORY(last_instance_renamed),
