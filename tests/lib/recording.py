@@ -29,7 +29,7 @@ VARYING_TEXT = re.compile("|".join((
     r'((?<=cm[kj]_)|(?<=hvs\.)|(?<=access=)|(?<=vault:v\d:)|(?<="role_id":"))[^"]+',
     r'(?<=revision":)\d+|(?<="base":\[)\d+',
     r'(?:^|(?<=["/]))[\w-]{43}(?="|$)',     # SHA-256 in base64
-    r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{8,}")))
+    r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{8,}(-dirty)?")))
 # These records hold ciphertexts or binary times, so only their formats and sizes are compared.
 OPAQUE = re.compile("confman/(seal|secret/|token/|transit/|mesh/join/)")
 # The leader rewrites these records in the background.
