@@ -262,7 +262,7 @@ sim:
 mutants:
 	@tools/deps.sh build
 	@tests/py tests/sim/raft/mutants.py $(T)
-	@for sim in world region partition service rollout federation; do \
+	@for sim in world region partition service rollout federation crash; do \
 		tests/py tests/sim/world/mutants.py --$$sim $(T) || exit 1; done
 	@tools/deps.sh check
 	@tests/py tests/sim/pipeline/mutants.py $(T)

@@ -1,6 +1,7 @@
 """Puts each bug of the table `mutants` into a copy of its source file, and runs the simulator until
 it finds it: mutants.py [--service] [--seeds N] [--markdown] [NAME...]. Prints how many seeds that
-took. --service, --partition, --region, --rollout, --federation: that simulator, and its table."""
+took. --service, --partition, --region, --rollout, --federation: that simulator, and its table.
+--crash: tests/crash, which needs no seeds."""
 import concurrent.futures
 import os
 import pathlib
@@ -14,9 +15,9 @@ from sim.mutant_table import Mismatch, mutate, read_table
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 OUT = pathlib.Path(os.environ.get('O', 'build/release'))
-OTHERS = ('service', 'partition', 'rollout', 'region', 'federation')
+OTHERS = ('service', 'partition', 'rollout', 'region', 'federation', 'crash')
 WHICH = next((w for w in OTHERS if '--' + w in sys.argv), 'world')
-SIM = 'sim_' + WHICH
+SIM = WHICH if WHICH == 'crash' else 'sim_' + WHICH
 
 
 def run(*command, **more):
@@ -57,9 +58,12 @@ def try_one(work, link, mutant, seeds):
     done = run(*[w for w in words if not w.startswith('-M')])
     if done.returncode:
         return done.stdout[-500:]
-    done = run('timeout', '900', binary, '--seeds', str(seeds))
+    done = run('timeout', '900', binary, *(() if WHICH == 'crash' else ('--seeds', str(seeds))))
     if done.returncode == 0:
         return 0
+    if WHICH == 'crash':
+        failures = re.findall(r'^FAIL crash: (.{,100})', done.stdout, re.M)
+        return ('tests/crash', failures[0]) if failures else done.stdout[-500:]
     if WHICH == 'region':
         failures = re.findall(r'^(case \w+|seed \d+):', done.stdout, re.M)
         return (failures[0], ', '.join(failures[1:5])) if failures else done.stdout[-500:]
