@@ -273,7 +273,8 @@ class TableRelay(unittest.TestCase):
         eu.cli("region", "home", "h/", "ap")
         self.assertEqual(rules(eu)["h/"]["home"], "ap")
         writes(ap, "h/moved")
-        eu.cli("region", "unshare", "h/")
+        # It is refused until eu has finished its part of the move, which may be after ap's write.
+        eventually(lambda: eu.door.cli.run("region", "unshare", "h/").returncode == 0)
         eventually(lambda: "h/" not in rules(eu))
         eu.sees("h/moved", "v")
         ap.cli("region", "remove", "ap")
