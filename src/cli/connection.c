@@ -300,6 +300,14 @@ static void finish_resolving(struct options *o, struct typed_credentials typed, 
     warn_of_unused_certificate(o, typed);
 }
 
+static void select_project(struct options *o)
+{
+    if (!o->verb || o->verb->names.kind == NAMES_NONE)
+        return;
+    default_to(&o->project, variable("CONFMAN_PROJECT"));
+    default_to(&o->project, o->context ? o->context->project : NULL);
+}
+
 int connection_resolve_options(struct options *o, struct arena *arena)
 {
     struct typed_credentials typed = list_typed(o);
@@ -317,6 +325,7 @@ int connection_resolve_options(struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = o->context_name ? resolve_named(o, arena) : resolve_current(o, arena);
     default_to(&o->endpoint, "127.0.0.1:2379");
+    select_project(o);
     finish_resolving(o, typed, status, arena);
     return status;
 }

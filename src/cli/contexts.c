@@ -147,6 +147,8 @@ struct context *contexts_get(const struct contexts *c, const char *name, struct 
         one->user && one->password_file && one->token && strcmp(one->token, renewable) == 0;
     const char *cluster = jsonr_get_string(json_object_get(c->root, "clusters"), name);
     one->cluster = cluster[0] ? arena_text(arena, span_text(cluster)) : NULL;
+    const char *project = jsonr_get_string(json_object_get(c->root, "projects"), name);
+    one->project = project[0] ? arena_text(arena, span_text(project)) : NULL;
     return one;
 }
 
@@ -168,6 +170,7 @@ void contexts_delete(struct contexts *c, const char *name)
     json_object_del(c->all, name);
     set_extra(c, "renewable", name, NULL);
     set_extra(c, "clusters", name, NULL);
+    set_extra(c, "projects", name, NULL);
 }
 
 bool contexts_put(struct contexts *c, const struct context *context)
@@ -188,5 +191,6 @@ bool contexts_put(struct contexts *c, const struct context *context)
         json_object_set_new(stored, "insecure_skip_tls_verify", json_true());
     set_extra(c, "renewable", context->name, context->login_is_renewable ? context->token : NULL);
     set_extra(c, "clusters", context->name, context->cluster);
+    set_extra(c, "projects", context->name, context->project);
     return json_object_set_new(c->all, context->name, stored) == 0 && ok;
 }

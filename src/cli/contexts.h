@@ -10,6 +10,7 @@ struct context {
     const char *token;   /* the token from the last login */
     const char *members; /* the members' addresses, as listed at the last login */
     const char *cluster; /* the cluster's ID at the last login */
+    const char *project;
     int64_t timeout_ms;
     bool insecure_skip_verify;
     /* True if the token belongs to `user` and password_file is set, so the login can be
@@ -18,8 +19,8 @@ struct context {
 };
 
 /* The contexts file, which is JSON of the form {"current": NAME, "contexts": {NAME: {...}},
- * "renewable": {NAME: TOKEN}, "clusters": {NAME: ID}}. The last two fields are kept outside the
- * contexts because earlier releases reject unknown fields in a context.
+ * "renewable": {NAME: TOKEN}, "clusters": {NAME: ID}, "projects": {NAME: PROJECT}}. The last three
+ * fields are kept outside the contexts because earlier releases reject unknown fields in a context.
  *
  * "renewable" marks a login that can be repeated with the stored password. It holds a copy of the
  * login token instead of a boolean. If an earlier release then stores a different login, the copy

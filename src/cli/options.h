@@ -35,6 +35,9 @@ struct options {
     int64_t confirm_deletions;
     bool insecure_skip_verify, json, help, dry_run, yes;
     bool insecure_given, timeout_given;
+    /* The project that --project, CONFMAN_PROJECT or the context selects. NULL if there is none, or
+     * if the verb declares no cli_verb.names. */
+    const char *project;
     const char *context_name;      /* the value of --context */
     const struct context *context; /* NULL if none applies */
     /* The name of the current context, if its CA was not used because the context does not list the

@@ -17,6 +17,8 @@ static const struct cli_option globals[] = {
       .text = "servers to try in turn (CONFMAN_ENDPOINT)" },
     { "context", OPTION_TEXT, "NAME",
       .text = "use this context instead of the current one (CONFMAN_CONTEXT)" },
+    { "project", OPTION_TEXT, "NAME",
+      .text = "work in this project, with short names; '' for none (CONFMAN_PROJECT)" },
     { "output", OPTION_TEXT, "table|json", .text = "the output format" },
     { "json", OPTION_FLAG, .text = "the same as --output json" },
     { "timeout", OPTION_MS, "DURATION",
@@ -48,8 +50,8 @@ const struct cli_verb cli_globals = {
     .usage = "",
     .options = { &globals[0], &globals[1], &globals[2], &globals[3], &globals[4], &globals[5],
                  &globals[6], &globals[7], &globals[8], &globals[9], &globals[10], &globals[11],
-                 &globals[12], &globals[13], &globals[14], &globals[15], &globals[16],
-                 &globals[17] },
+                 &globals[12], &globals[13], &globals[14], &globals[15], &globals[16], &globals[17],
+                 &globals[18] },
 };
 
 /* Copies the parsed global options from `g` to the named fields of `out`, such as out->endpoint. */
@@ -58,6 +60,7 @@ static int apply_globals(const struct options *g, struct options *out)
     const char *output = option_text(g, "output");
     out->endpoint = option_text(g, "endpoint");
     out->context_name = option_text(g, "context");
+    out->project = option_text(g, "project");
     out->user = option_text(g, "user");
     out->token = option_text(g, "token");
     out->session = option_text(g, "session");

@@ -110,6 +110,8 @@ bool verb_uses_global_option(const struct cli_verb *v, const char *name)
 {
     if (strcmp(name, "dry-run") == 0)
         return v->would || verb_find_option(v, name) >= 0;
+    if (strcmp(name, "project") == 0)
+        return v->names.kind != NAMES_NONE;
     if (strcmp(name, "yes") == 0)
         return v->effect == VERB_DESTROYS || v->destroys_with || v->destroys_if || v->confirms ||
                v->risk;

@@ -41,6 +41,26 @@ enum verb_effect {
     VERB_DESTROYS,
 };
 
+/* What a verb's names stand for if the project "shop" is selected (cli/cmd/short_names.h). */
+enum name_kind {
+    NAMES_NONE,     /* projects do not concern the verb, so it rejects --project */
+    NAMES_FULL,     /* the names stay as they are; the handler reads options.project */
+    NAMES_PROJECT,  /* the argument is a project, and may be left out */
+    NAMES_CONFIG,   /* workers is shop/workers; with --flag or --flags, it is a flag */
+    NAMES_FLAG,     /* new-checkout is shop.new-checkout */
+    NAMES_SECRET,   /* db with -e prod is prod/db in the namespace shop */
+    NAMES_SERVICE,  /* -e selects the environment's namespace */
+    NAMES_RESOURCE, /* one of the above, by --kind or by the action in the argument before it */
+};
+
+struct verb_names {
+    enum name_kind kind;
+    int arg;     /* the position of the name in options.args; if it repeats, of the first */
+    bool or_all; /* without the name, the verb covers the whole project */
+    /* If set, this option holds the name, and `arg` is not used. */
+    const char *option;
+};
+
 struct options;
 struct cli_request;
 struct json_t;
@@ -57,6 +77,7 @@ struct cli_verb {
     int (*run)(const struct options *o, struct arena *arena);
     const char *text; /* the subcommand's help text; NULL if the command has no subcommands */
     const struct cli_option *options[VERB_OPTIONS_MAX];
+    struct verb_names names;
     /* The verb's REST request; request.h has the syntax. `body` may be NULL. */
     const char *method, *path, *body;
     /* Checks the arguments, or adds to the request what the row cannot express. Returns an exit
@@ -141,7 +162,7 @@ bool verb_name_matches_leading_words(const struct cli_verb *v, const char *const
 int verb_find_option(const struct cli_verb *v, const char *name);
 
 /* True if the verb makes use of the global option `name`. False if the verb lists it as ignored, or
- * if it is --dry-run or --yes and would have no effect on this verb. */
+ * if it is --dry-run, --yes or --project and would have no effect on this verb. */
 bool verb_uses_global_option(const struct cli_verb *v, const char *name);
 
 bool command_has_verbs(const struct cli_command *c);

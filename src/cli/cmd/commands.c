@@ -252,6 +252,8 @@ static int run(const struct cli_command *c, int argc, char **argv)
         warn_of_misspelled_variables();
         status = connection_resolve_options(&o, &arena);
     }
+    if (o.project && !o.project[0] && !c->local)
+        o.project = NULL;
     if (status == EXIT_DONE)
         status = cli_run_or_dry_run_command(&o, &arena);
     bool written = fflush(stdout) == 0;

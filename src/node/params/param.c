@@ -121,7 +121,8 @@ static bool has_other_use(const char *suffix)
         "ENDPOINT", "USER",    "TOKEN",     "PASSWORD_FILE",
         "CACERT",   "CERT",    "KEY",       "INSECURE_SKIP_TLS_VERIFY",
         "TIMEOUT",  "CONTEXT", "CONTEXTS",  "SESSION",
-        "SESSIONS", "LABELS",  "MESH_JOIN", "SEAL_TRANSIT_TOKEN"
+        "SESSIONS", "LABELS",  "MESH_JOIN", "SEAL_TRANSIT_TOKEN",
+        "PROJECT"
     };
     for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++)
         if (strcmp(suffix, names[i]) == 0)
