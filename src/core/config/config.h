@@ -725,6 +725,7 @@ struct draft_request {
     struct span title, text;
     struct span state;       /* state filter for listing; empty for all */
     struct span environment; /* if set, the draft must belong to this environment */
+    struct span project;     /* if set, only drafts that change this project's names are listed */
     int64_t before, limit;
     int64_t edit;     /* precondition on the draft's edit number; 0 for none */
     int64_t revision; /* precondition on the draft's revision; 0 for none */

@@ -46,6 +46,8 @@ struct timeline_query {
     /* Only changes older than this position are returned. It is where the previous page ended. */
     struct timeline_position before;
     struct span prefix; /* name prefix; setting a prefix or scope excludes journal entries */
+    /* If set, only the changes of this project's names and secrets; excludes journal entries. */
+    struct span project;
     bool has_scope, has_by;
     struct span scope, by;
     struct span kinds; /* names of kinds, separated by commas; empty for all */
