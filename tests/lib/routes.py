@@ -202,6 +202,7 @@ REST = [
     *of_rest("SECRET", "DELETE", "/v1/secrets/{t}?namespace=team", None, WRITE, SECRET),
     *of_rest("CAN_I", "GET HEAD", "/v1/can-i?verb=read&resource=a", None, KNOWN),
     *of_rest("CAN_I", "GET", "/v1/can-i?user=root&verb=read&resource=a", None, ROOT_ONLY),
+    *of_rest("WHO_CAN", "GET HEAD", "/v1/who-can?verb=read&resource=a", None, ROOT_ONLY),
     *of_rest("ME", "GET HEAD", "/v1/me", None, KNOWN),
     *of_rest("LOGIN", "GET HEAD", "/v1/login", None, ANY),
     *of_rest("LOGIN", "POST", "/v1/login", dict(user="person", password="pw"), ANY),
@@ -739,7 +740,7 @@ NOT_RATE_LIMITED = Selection(
 # Reads that count against no limit on confman/: those of plain keys, and those that quotas.md
 # limits only by user.
 NO_PREFIX = Selection(
-    etcd=".*", xds=".*", rest="KEYS? REGIONS_ACTION FIGURES CAN_I",
+    etcd=".*", xds=".*", rest="KEYS? REGIONS_ACTION FIGURES CAN_I WHO_CAN",
     vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
           "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
           "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE")
@@ -754,7 +755,7 @@ STATELESS = Selection(health=".*", etcd="/maintenance/status", rest="STATUS")
 # everything but secrets, users and Consul's keys, which are served from the member's own state.
 WITHOUT_QUORUM = Selection(
     rest="REGISTER HEARTBEAT DEREGISTER MAINTENANCE SD_PROMETHEUS SAY OFREP_.* FLAG_.* LOGOUT "
-         "MESH_CERTIFICATE SCHEMA:POST (?!CAN_I|SECRET|USER|ROLE|ACCOUNT|SINK).*:GET "
+         "MESH_CERTIFICATE SCHEMA:POST (?!CAN_I|WHO_CAN|SECRET|USER|ROLE|ACCOUNT|SINK).*:GET "
          "REGION.* CONFLICT",   # refused at once, since the cluster is not a region
     etcd="/watch /maintenance/(status|snapshot|defragment|hash|hashkv|downgrade) "
          "/cluster/member/list",

@@ -11,6 +11,7 @@
 
 struct buf;
 struct call;
+struct call_resource;
 struct http_answer;
 struct http_request;
 struct mesh_name;
@@ -102,4 +103,8 @@ struct hooks {
     void (*plan_service_changes)(struct call *call);
 
     enum err (*stream_admit)(struct call *call);
+
+    const char *(*explain_denial)(struct node *n, struct span user,
+                                  const struct call_resource *needs, size_t n_needs);
+    const char *(*explain_rest_denial)(struct call *call);
 };

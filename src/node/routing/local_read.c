@@ -181,8 +181,8 @@ static bool reads_own_keys(const struct call *call)
     if (route == ROUTE_SUBSCRIBE || route == ROUTE_SAY)
         return subscribes_to_shared_keys(call);
     return route == ROUTE_TIMELINE || route == ROUTE_SEARCH || route == ROUTE_CAN_I ||
-           route == ROUTE_ME || route == ROUTE_SINK_FEED || route == ROUTE_MESH ||
-           route == ROUTE_MESH_TRUST || route == ROUTE_MESH_EXPLAIN;
+           route == ROUTE_WHO_CAN || route == ROUTE_ME || route == ROUTE_SINK_FEED ||
+           route == ROUTE_MESH || route == ROUTE_MESH_TRUST || route == ROUTE_MESH_EXPLAIN;
 }
 
 /* True if the request's query string subscribes to configs or drafts, which regions share.
@@ -202,7 +202,7 @@ static bool needs_copy(const struct call *call)
     const struct rest_call *c = call->rest;
     if (c->route == ROUTE_SEARCH)
         return c->search->first != SEARCH_SERVICE;
-    if (c->route == ROUTE_CAN_I)
+    if (c->route == ROUTE_CAN_I || c->route == ROUTE_WHO_CAN)
         return c->can_i->kind != CAN_I_SERVICE && c->can_i->kind != CAN_I_CONSUL &&
                c->can_i->kind != CAN_I_KEY;
     return c->route == ROUTE_MESH || c->route == ROUTE_MESH_EXPLAIN || subscribes_by_query(call);

@@ -58,6 +58,7 @@ struct access_request {
      * concurrently. */
     unsigned attempts;
     int64_t first_attempt_ms;
+    bool summary; /* ?summary=true: a role is shown as the grants that it was given */
     bool partial; /* ?action=update: fields that the body omits are left unchanged */
     /* True if the user, role or service account must exist already. Set for a partial update,
      * unless its body has "create": true. */
