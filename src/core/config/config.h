@@ -149,6 +149,12 @@ struct config_callbacks {
      * wipe it after use. The callback is NULL if secrets are unavailable. Errors: authorization
      * errors, ERR_SECRET_NOT_FOUND, ERR_SEALED. */
     enum err (*secret)(void *context, struct span name_space, struct span path, struct span *data);
+    /* Like `secret`, but with the server's own permissions. It serves to find out whether a field
+     * exists, and its data must not reach the caller. May be NULL. */
+    enum err (*peek_secret)(void *context, struct span name_space, struct span path,
+                            struct span *data);
+    /* Adds a warning, shorter than CHANGE_WARNING_MAX, to a write's response. May be NULL. */
+    void (*warn)(void *context, const char *text);
     /* True if the service has an instance with this tag (any instance if the tag is empty). If the
      * callback is NULL, the service is assumed to have one. */
     bool (*registered)(void *context, const struct mesh_name *name, struct span tag);
@@ -345,10 +351,6 @@ void links_close(struct links *l);
 void links_rebuild(struct links *l, const struct kv *kv);
 void links_apply_changes(struct links *l, const struct kv_change *changes, size_t n);
 size_t links_count(const struct links *l);
-/* Returns one error for each config that refers to the secret and would break if it were
- * deleted. */
-void links_find_secret_referrers(const struct config_callbacks *world, struct span name_space,
-                                 struct span path, struct arena *arena, struct config_errors *out);
 
 /* ---- multi-key changes ----
  *

@@ -4,6 +4,7 @@
 #include "core/config/config_int.h"
 #include "core/config/guard/links.h"
 #include "core/config/change/rollout.h"
+#include "core/config/secret_refs.h"
 #include "core/flag/flag.h"
 
 enum {

@@ -76,6 +76,8 @@ struct hooks {
     bool (*vault_token_has_deny)(struct node *n, const struct bearer_token *t);
     bool (*vault_record_user_roles)(struct node *n, struct bearer_token *t, struct arena *arena);
     enum err (*secret_lend)(struct call *call, const struct secret_ask *request, struct span *data);
+    enum err (*secret_peek)(struct node *n, struct span name_space, struct span path,
+                            struct span *data);
     enum err (*secret_for_stream)(struct call *call, struct referenced_secret *s);
     enum err (*provided_for_stream)(struct call *call, struct referenced_secret *s);
     bool (*provides)(const struct node *n, struct span name);

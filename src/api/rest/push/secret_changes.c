@@ -5,6 +5,7 @@
 #include "base/hash.h"
 #include "base/map.h"
 #include "core/config/reference_filter.h"
+#include "core/config/secret_refs.h"
 #include "core/secret/secret.h"
 
 struct search {

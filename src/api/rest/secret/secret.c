@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/change/rollout.h"
+#include "core/config/secret_refs.h"
 
 enum { SETTING_NAME_SHOWN_MAX = 100 };
 
