@@ -91,6 +91,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         q->has_key = true;
     } else if (span_is(name, "environment")) {
         r->call->environment = value;
+        r->call->names_environment = true;
     } else if (span_is(name, "change_log")) {
         r->call->why = value;
         if (value.len > CHANGE_LOG_MAX)

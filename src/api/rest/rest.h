@@ -108,6 +108,7 @@ struct rest_call {
     struct span key;    /* the config's own key, decoded */
     struct span prefix; /* of a list or watch */
     struct span environment;
+    bool names_environment; /* If false, the request has left the environment to the server. */
     struct span chain[ENVIRONMENT_LEVELS_MAX]; /* of a list: what is looked through */
     size_t levels;
     bool own;               /* without what is inherited */

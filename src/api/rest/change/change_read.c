@@ -121,6 +121,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
     struct asking *a = context;
     if (span_is(name, "environment")) {
         a->c->environment = value;
+        a->call->names_environment = true;
         if (a->c->draft)
             a->c->draft->environment = value;
         *a->detail = ENVIRONMENT_RULE;

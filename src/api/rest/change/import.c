@@ -81,6 +81,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
     }
     if (span_is(name, "environment")) {
         c->environment = value;
+        a->call->names_environment = true;
         *a->detail = ENVIRONMENT_RULE;
         return environment_name_is_valid(value) ? ERR_OK : ERR_BAD_REQUEST;
     }

@@ -165,6 +165,7 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
         return ERR_BAD_REQUEST;
     e = read_scope(c, body, in_query, arena, detail);
     c->gathers = c->n_scopes > 0;
+    call->names_environment = named || jdoc_get(body, "environment");
     call->consent.restores_all = jdoc_get_bool(body, "everything");
     if (e == ERR_OK)
         ask_first(call, arena);

@@ -25,6 +25,7 @@ static enum err parse_start_param(struct request_parser *a, struct span name, st
                                            : NULL;
     if (span_is(name, "environment")) {
         a->call->environment = a->request->start.draft_environment = value;
+        a->call->names_environment = true;
         return require(a, environment_name_is_valid(value), ENVIRONMENT_RULE);
     }
     if (yes)

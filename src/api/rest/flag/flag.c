@@ -139,6 +139,7 @@ static enum err read_environment(struct asking *a)
     if (e == ERR_OK && !selected && f->ask >= OFREP_ONE &&
         http_header_find(a->http, "flagd-selector", &header))
         read_selector(arena_copy(a->arena, header), &f->environment);
+    a->call->names_environment = f->environment.data != fallback.data;
     if (e == ERR_OK && !is_name(f->environment, FLAG_ENVIRONMENT_MAX))
         e = http_refuse(a->detail, ERR_BAD_REQUEST,
                         "an environment's name has 1 to 50 bytes, none of them a "
