@@ -55,6 +55,9 @@ ROLL = ("POST", "/v1/rollouts?" + E, dict(changes=[
 ROLLED: tuple = (FLAG_PUT, ROLL, ("POST", "/v1/rollouts/{id}:abort", {}))
 REGISTER = ("POST", "/v1/register", dict(service="{t}", port=80, id="i-{t}", ttl_s=86400))
 JOINT = dict(service="{t}", port=80, id="of-{t}", ttl_s=86400)
+PROJECT = ("PUT", "/v1/projects/store", dict(environments=["prod"]))
+MEMBER = ("POST", PROJECT[1] + "/members", dict(user="some", role="viewer"))
+KEYS = PROJECT[1] + "/keys"
 ADMIT = ("POST", "/v1/mesh/admit", dict(service="a"))
 INSTANCE = dict(instance_id="default/{t}/127.0.0.1/i-{t}")
 
@@ -217,6 +220,17 @@ REST = [
     *of_rest("ACCOUNT", "POST", "/v1/service-accounts/ci?action=key", {}, ROOT_ONLY),
     *of_rest("ACCOUNT", "DELETE", "/v1/service-accounts/old", None, ROOT_ONLY,
              ("PUT", "/v1/service-accounts/old", dict(roles=[]))),
+    *of_rest("PROJECTS", "GET HEAD", "/v1/projects", None, KNOWN),
+    *of_rest("PROJECT", "GET HEAD", PROJECT[1], None, ROOT_ONLY, PROJECT),
+    *of_rest("PROJECT", "PUT", *PROJECT[1:], ROOT_ONLY),
+    *of_rest("PROJECT", "DELETE", "/v1/projects/old", None, ROOT_ONLY,
+             ("PUT", "/v1/projects/old", PROJECT[2])),
+    *of_rest("PROJECT_MEMBERS", "POST", *MEMBER[1:], ROOT_ONLY, PROJECT),
+    *of_rest("PROJECT_MEMBERS", "DELETE", MEMBER[1] + "?user=some", None, ROOT_ONLY, PROJECT,
+             MEMBER),
+    *of_rest("PROJECT_KEYS", "POST", KEYS, dict(role="ci", name="k{n}"), ROOT_ONLY, PROJECT),
+    *of_rest("PROJECT_KEYS", "DELETE", KEYS + "?key=ci", None, ROOT_ONLY, PROJECT,
+             ("POST", KEYS, dict(role="ci"))),
     *of_rest("USERS", "GET HEAD", "/v1/users", None, ROOT_ONLY),
     *of_rest("USER", "GET HEAD", "/v1/users/some", None, ROOT_ONLY),
     *of_rest("USER", "PUT", "/v1/users/new{n}", dict(roles=["read"]), ROOT_ONLY),

@@ -28,9 +28,13 @@ def requests():
     yield "POST", "service-accounts/ci?action=key", {}
     yield "PUT", "secrets/db/password", dict(data=dict(password="x"))
     yield "PUT", "secrets/db/old", dict(data=dict(password="x"))
+    yield "PUT", "projects/store", dict(environments=["prod"])
+    yield "POST", "projects/store/members", dict(user="ann", role="viewer")
+    yield "POST", "projects/store/keys", dict(role="ci")
     yield "POST", "mesh/init", {}
     for i, name in enumerate(NAMES, 1):
         yield "PUT", "environments/" + name, {}
+        yield "PUT", "projects/" + name, dict(environments=["prod"], strict=False)
         yield "PUT", "schemas/shop/" + name, {}
         yield "PUT", "guards/%s/" % name, {}
         yield "PUT", "keys/jobs/" + name, name

@@ -65,6 +65,7 @@ struct rest_call {
         struct diff_call *diff;
         struct document_request *document;
         struct enroll_request *enroll;
+        struct project_request *project;
         struct region_rest_request *regions;
         struct search_query *search;
         struct sink_query *changes;

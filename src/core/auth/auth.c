@@ -64,6 +64,7 @@ static void free_role(struct tree_node *n, void *context)
         drop(a, r->permissions.items[i].range_end);
     }
     VEC_CLOSE(&r->permissions, a->alloc);
+    mem_free(a->alloc, r->derived, r->derived_bytes);
     drop(a, r->name);
     mem_free(a->alloc, r, sizeof(*r));
 }
@@ -448,10 +449,10 @@ enum err auth_role_permissions(const struct auth *a, struct span role, struct ar
                                struct auth_permissions *out)
 {
     static const uint8_t zero[1];
-    const struct role *r = auth_find_role(a, role);
+    const struct role *r = auth_current_role(a, role);
     if (!r)
         return ERR_ROLE_NOT_FOUND;
-    *out = (struct auth_permissions){ r->permissions.items, r->permissions.n };
+    *out = auth_effective(r);
     if (!span_equal(role, AUTH_ROOT))
         return ERR_OK;
     struct auth_permission *all = ARENA_NEW(arena, struct auth_permission);
@@ -467,12 +468,23 @@ bool auth_has_role(const struct auth *a, struct span user, struct span role)
     return u && user_role_at(u, role, &at);
 }
 
+struct auth_names auth_roles_of(const struct auth *a, struct span user)
+{
+    const struct user *u = auth_find_user(a, user);
+    return u ? (struct auth_names){ u->roles.items, u->roles.n } : (struct auth_names){ NULL, 0 };
+}
+
+bool auth_role_exists(const struct auth *a, struct span role)
+{
+    return auth_find_role(a, role) != NULL;
+}
+
 uint64_t auth_permissions_stamp(const struct auth *a, struct span user)
 {
     const struct user *u = auth_find_user(a, user);
     uint64_t stamp = 0;
     for (size_t i = 0; u && i < u->roles.n; i++) {
-        const struct role *r = auth_find_role(a, u->roles.items[i]);
+        const struct role *r = auth_current_role(a, u->roles.items[i]);
         stamp = hash_bytes(u->roles.items[i], stamp + (r ? r->revision : 0));
     }
     return stamp | 1;
@@ -525,9 +537,9 @@ bool auth_may_write_below(const struct auth *a, struct span user, struct span pr
 {
     const struct user *u = auth_find_user(a, user);
     for (size_t i = 0; u && i < u->roles.n; i++) {
-        const struct role *role = auth_find_role(a, u->roles.items[i]);
-        for (size_t k = 0; role && k < role->permissions.n; k++) {
-            const struct auth_permission *p = &role->permissions.items[k];
+        struct auth_permissions held = auth_effective(auth_current_role(a, u->roles.items[i]));
+        for (size_t k = 0; k < held.n; k++) {
+            const struct auth_permission *p = &held.items[k];
             if (p->right != AUTH_READ && span_starts(p->key, prefix))
                 return true;
         }

@@ -48,6 +48,11 @@ struct auth_permission {
     struct span key, range_end;
 };
 
+struct auth_permissions {
+    const struct auth_permission *items;
+    size_t n;
+};
+
 struct auth *auth_open(struct alloc *alloc);
 void auth_close(struct auth *a);
 
@@ -89,15 +94,22 @@ enum err auth_role_grant(struct auth *a, struct span role,
 enum err auth_role_revoke(struct auth *a, struct span role, struct span key,
                           struct span range_end) MUST_CHECK;
 
+/* ---- derived roles ---- */
+
+/* Returns the permissions that a role has in place of its stored ones, or none. */
+typedef struct auth_permissions auth_derive_fn(const void *source, struct span role,
+                                               struct arena *arena);
+/* Sets where derived permissions come from; `derive` may be NULL. They are asked for when needed,
+ * and are neither saved, exported nor counted. */
+void auth_set_source(struct auth *a, auth_derive_fn *derive, const void *source);
+/* Must be called when derived permissions may have changed. It raises the revision. */
+void auth_source_changed(struct auth *a);
+
 /* ---- looking ---- */
 
 /* Spans are valid until the next change, arrays as long as the arena. */
 struct auth_names {
     struct span *items;
-    size_t n;
-};
-struct auth_permissions {
-    const struct auth_permission *items;
     size_t n;
 };
 
@@ -110,6 +122,9 @@ enum err auth_user_roles(const struct auth *a, struct span user, struct arena *a
 enum err auth_role_permissions(const struct auth *a, struct span role, struct arena *arena,
                                struct auth_permissions *out) MUST_CHECK;
 bool auth_has_role(const struct auth *a, struct span user, struct span role);
+/* Like auth_user_roles, but returns the list itself, which is empty for an unknown user. */
+struct auth_names auth_roles_of(const struct auth *a, struct span user);
+bool auth_role_exists(const struct auth *a, struct span role);
 /* A nonzero hash that changes when the user's roles or their permissions do. Valid only on this
  * member. */
 uint64_t auth_permissions_stamp(const struct auth *a, struct span user);

@@ -31,6 +31,10 @@ struct role {
     struct span name;
     VEC(struct auth_permission) permissions;
     uint64_t revision; /* of the last change of its permissions */
+    /* The derived permissions and their keys, in one allocation. */
+    struct auth_permission *derived;
+    size_t n_derived, derived_bytes;
+    uint64_t derived_at; /* the auth's source_changes when they were asked for */
 };
 
 struct auth {
@@ -39,10 +43,17 @@ struct auth {
     uint64_t revision;
     struct tree users, roles; /* by name */
     size_t n_users, n_roles, size_bytes;
+    auth_derive_fn *derive;
+    const void *source;
+    uint64_t source_changes;
 };
 
 struct user *auth_find_user(const struct auth *a, struct span name);
 struct role *auth_find_role(const struct auth *a, struct span name);
+/* Like auth_find_role, but first brings the role's derived permissions up to date. */
+struct role *auth_current_role(const struct auth *a, struct span name);
+/* Returns the permissions in effect for a role from auth_current_role, which may be NULL. */
+struct auth_permissions auth_effective(const struct role *r);
 bool auth_range_valid(struct span key, struct span range_end);
 
 /* Whether the user may, by its roles as they are now. */

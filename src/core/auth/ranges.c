@@ -103,9 +103,9 @@ static void make(const struct auth *a, struct user *u, enum auth_right right)
     struct ranges *r = &u->may[right];
     r->list.n = 0;
     for (size_t i = 0; i < u->roles.n; i++) {
-        const struct role *role = auth_find_role(a, u->roles.items[i]);
-        for (size_t k = 0; role && k < role->permissions.n; k++) { /* root need not be there */
-            const struct auth_permission *p = &role->permissions.items[k];
+        struct auth_permissions held = auth_effective(auth_current_role(a, u->roles.items[i]));
+        for (size_t k = 0; k < held.n; k++) {
+            const struct auth_permission *p = &held.items[k];
             if (p->right == (int32_t)right || p->right == AUTH_READ_WRITE)
                 VEC_PUSH(&r->list, a->alloc, range_of(p->key, p->range_end));
         }
@@ -120,7 +120,7 @@ static void refresh(const struct auth *a, struct user *u)
 {
     bool stale = u->ranges_revision == 0;
     for (size_t i = 0; i < u->roles.n && !stale; i++) {
-        const struct role *role = auth_find_role(a, u->roles.items[i]);
+        const struct role *role = auth_current_role(a, u->roles.items[i]);
         stale = role && role->revision > u->ranges_revision;
     }
     if (stale)

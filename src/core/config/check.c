@@ -810,8 +810,8 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
         check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);
     if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !deletes)
         config_validate_schema_definition(c, &op->put);
-    if (span_starts(key, keys_prefix(KEYS_GUARD)) && !deletes)
-        config_validate_guard_definition(c, &op->put);
+    if (span_starts(key, keys_prefix(KEYS_GUARD)))
+        config_validate_guard_write(c, key, deletes ? NULL : &op->put);
     if (span_starts(key, keys_prefix(KEYS_ENV)))
         check_environment(c, key, deletes);
     *configs = *configs || impact_analysis_applies_to_key(key);

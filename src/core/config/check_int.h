@@ -32,7 +32,8 @@ static inline void add_error(struct validator *c, enum err e, const struct confi
 }
 
 void config_validate_schema_definition(struct validator *c, const struct kv_put *put);
-void config_validate_guard_definition(struct validator *c, const struct kv_put *put);
+/* `put` is NULL for a deletion. */
+void config_validate_guard_write(struct validator *c, struct span key, const struct kv_put *put);
 
 /* True if another client's write may have changed the resolved value of the config `v` since the
  * batch was first validated. Use this only while validating a step of a batch. */

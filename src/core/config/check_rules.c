@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/check_int.h"
+#include "core/project/project.h"
 
 static void check_count(struct validator *c, enum keys_prefix_id rules, struct span key)
 {
@@ -49,7 +50,19 @@ static void check_leases(struct validator *c, const struct guard *g, struct span
     add_error(c, ERR_GUARD_INVALID, &f);
 }
 
-void config_validate_guard_definition(struct validator *c, const struct kv_put *put)
+/* True if the transaction writes the record of the project whose guard has this name. */
+static bool writes_project(struct validator *c, struct span guard)
+{
+    struct typed_value unused;
+    bool written = false;
+    struct span project = guard;
+    if (span_is(span_cut(&project, ':'), "project"))
+        config_lookup_after_txn(c->kv, c->impact.txn, NULL, project_record_key(project, c->scratch),
+                                0, &written, &unused);
+    return written;
+}
+
+static void check_guard_definition(struct validator *c, const struct kv_put *put)
 {
     struct guard any;
     struct span name = span_from(put->key, keys_prefix(KEYS_GUARD).len);
@@ -61,10 +74,23 @@ void config_validate_guard_definition(struct validator *c, const struct kv_put *
              (!c->callbacks->guards_11 && any.needs_version_11))
         add_error(c, ERR_LEVEL,
                   &(struct config_error){ .message = span_text(err_native_text(ERR_LEVEL)) });
+    else if (any.project.len && !writes_project(c, name))
+        on_guard_error(c, SPAN("/project"), "is set only by the server, in the guard of a project");
     else if (any.flags && name.len && memchr(name.data, '/', name.len))
         on_guard_error(c, SPAN("/flags"),
                        "flag names have no slash, so this guard would cover no flag: give the "
                        "flags a guard of their own, such as \"pay\" beside \"pay/\"");
     else if (any.refuse_raw)
         check_leases(c, &any, put->key);
+}
+
+void config_validate_guard_write(struct validator *c, struct span key, const struct kv_put *put)
+{
+    struct span name = span_from(key, keys_prefix(KEYS_GUARD).len);
+    struct config_error f = { .message = span_text(err_native_text(ERR_PROJECT_OBJECT)) };
+    if (span_starts(name, SPAN(PROJECT_GUARD_PREFIX)) && !writes_project(c, name) &&
+        project_exists(c->kv, span_from(name, sizeof(PROJECT_GUARD_PREFIX) - 1)))
+        add_error(c, ERR_PROJECT_OBJECT, &f);
+    else if (put)
+        check_guard_definition(c, put);
 }

@@ -14,6 +14,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/span.h"
+#include "core/env/env.h"
 #include "core/keys/keys.h"
 #include "core/machine/machine.h"
 #include "core/schema/schema.h"
@@ -24,14 +25,10 @@ struct links;
 struct mesh_name;
 
 enum {
-    /* Length limits in bytes. They match the columns key, environment and updated_by of the SQL
-     * table to which a sink copies configs. */
+    /* Length limits in bytes. They match the columns key and updated_by of the SQL table to
+     * which a sink copies configs. */
     CONFIG_KEY_MAX = 256,
-    ENVIRONMENT_NAME_MAX = 50,
     CONFIG_AUTHOR_MAX = 100,
-    /* Maximum length of an inheritance chain, including the environment itself. */
-    ENVIRONMENT_LEVELS_MAX = 8,
-    ENVIRONMENTS_MAX = 200, /* maximum number of environment records */
 };
 
 /* ---- keys and values ---- */
@@ -63,14 +60,8 @@ void config_write_value_and_type_json(struct jsonw *w, struct span value, uint8_
 enum err config_value_parse(struct span value, uint8_t type, struct arena *arena, struct jdoc **out,
                             struct jdoc_fault *error) MUST_CHECK;
 
-/* ---- environments ----
- *
- * An environment's record is the key "confman/env/<name>", a JSON object that names its parent. An
- * environment without a record inherits nothing. */
+/* ---- environments (core/env) ---- */
 
-#define ENVIRONMENT_RULE                                                                           \
-    "the environment's name must be 1 to 50 letters, digits, dots, hyphens and underscores"
-bool environment_name_is_valid(struct span s);
 /* Fills out with the environment and its ancestors, nearest first, as of a revision (0 for the
  * current one). out must hold ENVIRONMENT_LEVELS_MAX entries. Returns their number. */
 size_t environment_load_ancestry(const struct kv *kv, struct span name, int64_t revision,
@@ -87,10 +78,6 @@ size_t environment_load_current_ancestry(const struct kv *kv, struct span name, 
  * environment defines the key. */
 bool environment_inherits_key(const struct kv *kv, struct span name, struct span ancestor,
                               struct span key, struct arena *arena);
-/* Returns the key of the environment's record. */
-struct span environment_record_key(struct arena *arena, struct span name);
-/* Returns SPAN_NONE if the record names no parent. */
-struct span environment_parse_parent(struct span record, struct arena *arena);
 /* Returns the range of keys that holds the records of all environments. */
 struct kv_range environment_key_range(struct arena *arena);
 /* Iterates over the environments that have configs. *from is the cursor and starts empty. */

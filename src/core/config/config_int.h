@@ -86,6 +86,8 @@ struct guard {
     bool refuse_raw;
     bool needs_version_11;           /* the guard's JSON contains "flags" or "refuse_raw" */
     const struct jdoc *environments; /* array of environment names; NULL for all */
+    /* If set, the guard covers what this project owns, instead of what its name says. */
+    struct span project;
     /* True if it was created under release 0.1 or 0.2, and has neither of those two fields. It then
      * covers only the configs that it names, and its limits apply only to direct writes. */
     bool legacy;

@@ -2,6 +2,7 @@
 #include "base/crc.h"
 #include "core/keys/keys.h"
 #include "core/machine/long.h"
+#include "core/machine/projects.h"
 #include "core/machine/shared.h"
 #include "core/machine/journaling.h"
 #include "core/region/table/table.h"
@@ -360,7 +361,9 @@ static enum err check_limit_exists(const struct limit_table *limits, const struc
 enum err machine_check(const struct machine *m, const struct request *r, struct arena *arena)
 {
     struct auth_changes unused;
-    enum err refusal = r->goal ? auth_goal_plan(m->auth, r->goal, arena, &unused) : ERR_OK;
+    enum err refusal = machine_check_projects(m, r, arena);
+    if (refusal == ERR_OK && r->goal)
+        refusal = auth_goal_plan(m->auth, r->goal, arena, &unused);
     if (refusal != ERR_OK)
         return refusal;
     if (r->type == REQUEST_PUT) {
@@ -580,9 +583,12 @@ void apply_finish_command(struct machine *m, uint64_t index, uint64_t term, stru
     machine_skip(m, index, term);
 }
 
-static enum err check_fence(const struct machine *m, const struct request *r)
+static enum err check_conditions(const struct machine *m, const struct request *r,
+                                 struct arena *arena)
 {
-    return !r->fence || kv_compares_hold(m->kv, &r->fence->condition) ? ERR_OK : ERR_PRECONDITION;
+    if (r->fence && !kv_compares_hold(m->kv, &r->fence->condition))
+        return ERR_PRECONDITION;
+    return request_changes_users_or_roles(r->type) ? machine_check_projects(m, r, arena) : ERR_OK;
 }
 
 enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct span command,
@@ -603,7 +609,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     if (m->region)
         reply->err = machine_check_shared_keys(m, &c.request, reply->err, arena, &a.group);
     if (reply->err == ERR_OK)
-        reply->err = check_fence(m, &c.request);
+        reply->err = check_conditions(m, &c.request, arena);
     *changes = NULL;
     *n_changes = 0;
     bool may_be_long = !a.group && !c.request.goal && !must_put_fence(&c.request);
@@ -617,6 +623,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
             machine_replicate_changes_to_regions(m, &c, a.changes, a.n_changes, arena);
         if (reply->err == ERR_OK && c.number > COMMAND_TXN)
             journal_add_entries_for_applied_command(m, &c, before, reply->auth_changes, arena);
+        machine_follow_projects(m, &c, a.changes, a.n_changes, a.group != 0);
     }
     apply_finish_command(m, index, term, command, reply);
     CHECK(reply->revision == revision + (a.n_changes > 0) && (!reply->err || !a.n_changes));

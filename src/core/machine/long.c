@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/vec.h"
 #include "core/keys/keys.h"
+#include "core/machine/projects.h"
 
 struct machine_long {
     struct arena arena;
@@ -192,6 +193,7 @@ static void commit_command(struct machine *m, struct machine_long *l)
         l->reply.txn = l->result;
     else if (l->reply.type == REQUEST_DELETE)
         l->reply.del = l->result.ops[0].del;
+    machine_follow_projects(m, &l->command, l->own.items, l->own.n, false);
     apply_finish_command(m, l->index, l->term, buf_all(&l->bytes), &l->reply);
     d->reply = &l->reply;
     d->puts = l->puts.items;

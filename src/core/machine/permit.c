@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "core/keys/keys.h"
 #include "core/machine/long.h"
+#include "core/machine/projects.h"
 
 /* What may be done to keys. etcd's WRITE is both to put and to delete; of configs and flags these
  * are verbs of their own, too. */
@@ -379,5 +380,7 @@ enum err machine_permits(const struct machine *m, const struct request *r)
     if (!auth_enabled(m->auth) || r->auth_revision == REQUEST_BY_NODE)
         return ERR_OK;
     enum err e = rules[r->type] && !r->goal ? rules[r->type](m, r) : admin(m, r);
+    if (e == ERR_PERMISSION_DENIED && r->goal && machine_owner_may(m, r))
+        return ERR_OK;
     return e == ERR_OK && r->plain ? machine_authorize_raw_request(m, r) : e;
 }

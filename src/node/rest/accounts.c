@@ -44,11 +44,10 @@ static const struct auth_goal *user_goal(struct call *call)
     return &request->goal;
 }
 
-static void commit(struct call_request *request, const struct account *a, int64_t revision)
+void account_commit(struct call_request *request, const struct access_request *write_request,
+                    const struct account *a, int64_t revision, const struct auth_goal *goal)
 {
-    struct call *call = request->call;
-    struct node *n = call->node;
-    struct access_request *write_request = call->rest->access;
+    struct node *n = request->call->node;
     struct kv_compare *compare = ARENA_NEW(&n->turn, struct kv_compare);
     struct kv_op *write = ARENA_ARRAY(&n->turn, struct kv_op, 2);
     struct span place = account_place(write_request->name, &n->turn);
@@ -67,8 +66,7 @@ static void commit(struct call_request *request, const struct account *a, int64_
     size_t n_writes = 1 + plan_marker(n, write_request, &write[1]);
     struct request r = { .type = REQUEST_TXN,
                          .txn = { compare, write, NULL, 1, n_writes, 0, NULL } };
-    write_request->user_done = n->machine.level >= MACHINE_LEVEL_AUTH_UPDATE;
-    r.goal = write_request->user_done ? user_goal(call) : NULL;
+    r.goal = goal;
     call_commit(request, &r);
 }
 
@@ -86,8 +84,7 @@ static int64_t inherited_ms(struct node *n, struct span name, const struct accou
     return since_ms;
 }
 
-/* Appends a new key and removes the expired ones. */
-static enum err add_key(struct node *n, struct access_request *request, struct account *a)
+enum err account_add_key(struct node *n, struct access_request *request, struct account *a)
 {
     uint8_t id[ACCOUNT_ID / 2], secret[32];
     int64_t now = loop_wall_ms(n->loop);
@@ -155,11 +152,13 @@ static void change_account(struct call_request *request)
     if (e == ERR_OK && write_request->verb == ACCESS_ACCOUNT_SET)
         a.disabled = write_request->keeps_disabled ? a.disabled : write_request->disabled;
     else if (e == ERR_OK && write_request->verb == ACCESS_ACCOUNT_KEY)
-        e = add_key(call->node, write_request, &a);
+        e = account_add_key(call->node, write_request, &a);
     else if (e == ERR_OK && write_request->verb == ACCESS_ACCOUNT_DROP)
         e = drop_key(&a, write_request->key_id);
+    write_request->user_done = call->node->machine.level >= MACHINE_LEVEL_AUTH_UPDATE;
     if (e == ERR_OK)
-        commit(request, &a, revision);
+        account_commit(request, write_request, &a, revision,
+                       write_request->user_done ? user_goal(call) : NULL);
     else
         call_refuse(request, e);
 }

@@ -11,6 +11,9 @@ struct reply;
 void access_handle_rest(struct call *call);
 void access_on_rest_reply(struct call *call, const struct reply *reply);
 
+/* Projects, and their members and keys. */
+void projects_handle_rest(struct call *call);
+
 /* Builds a transaction from call->rest->change and the current state, and commits it. If the state
  * changes before the commit, retries a limited number of times. */
 void transaction_on_rest_reply(struct call *call, const struct reply *reply);

@@ -15,6 +15,16 @@
  * now respond from call->rest->access, and false if the call continues or has been refused. */
 bool service_accounts_handle_step_reply(struct call *call, const struct reply *reply);
 
+struct access_request;
+struct account;
+/* Appends a new key to the account, stores it in request->key, and removes the expired ones. */
+enum err account_add_key(struct node *n, struct access_request *request,
+                         struct account *a) MUST_CHECK;
+/* Writes or deletes the account's record if it still has this revision, together with `goal`, which
+ * may be NULL. */
+void account_commit(struct call_request *request, const struct access_request *write_request,
+                    const struct account *a, int64_t revision, const struct auth_goal *goal);
+
 /* Applies the per-prefix rate limits to the planned changes of a batch, as one request. */
 enum err transaction_rate_limit_batch(struct call_request *request) MUST_CHECK;
 

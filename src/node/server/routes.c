@@ -39,6 +39,7 @@ static const struct rest_handler
     on_secrets     = { .start = secrets_handle_rest, .replied = secrets_on_rest_reply },
     on_audit       = { .start = call_send_rest_to_store, .replied = audit_log_run_search },
     on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },
+    on_projects    = { .start = projects_handle_rest },
     on_batches     = { .start = batches_handle_rest },
     on_document    = { .start = document_handle_rest_download },
     on_figures     = { .start = time_series_handle_rest },

@@ -7,6 +7,7 @@
 #include "core/config/guard/legacy.h"
 #include "core/config/guard/links.h"
 #include "core/flagset/flagset.h"
+#include "core/project/project.h"
 #include "core/rollout/rollout.h"
 
 struct guard_parser {
@@ -74,6 +75,14 @@ static void parse_refuse_raw(struct guard_parser *r, const struct jdoc *v, struc
     out->needs_version_11 = true;
 }
 
+static void parse_project(struct guard_parser *r, const struct jdoc *v, struct guard *out)
+{
+    if (v->type != JDOC_STRING || project_name_error(v->text))
+        report_error(r, v, "is set only by the server, in the guard of a project");
+    else
+        out->project = v->text;
+}
+
 static void parse_environments(struct guard_parser *r, const struct jdoc *v, struct guard *out)
 {
     out->environments = v;
@@ -123,6 +132,7 @@ static const struct {
                 { "rollout", parse_rollout },
                 { "environments", parse_environments },
                 { "flags", parse_flags },
+                { "project", parse_project },
                 { "refuse_raw", parse_refuse_raw } };
 
 static void parse_field(struct guard_parser *r, const struct jdoc *v, struct guard *out)
@@ -197,6 +207,24 @@ struct guard_cache {
     struct parsed_guard *innermost;
 };
 
+/* Which environments count as reviewed depends on their parents, so the list is made when needed. */
+static void widen_to_reviewed(struct impact *m, struct guard *g, struct arena *scratch)
+{
+    struct project project;
+    if (!g->project.len || !project_load(m->kv, g->project, scratch, &project))
+        return;
+    struct project_scope scope = project_scope(m->kv, &project, scratch);
+    struct jdoc *list = ARENA_ARRAY(m->arena, struct jdoc, scope.n + 1);
+    *list = (struct jdoc){ .type = JDOC_ARRAY, .items = list + 1 };
+    for (size_t i = 0; i < scope.n; i++)
+        if (scope.items[i].reviewed)
+            list->items[list->n++] =
+                (struct jdoc){ .type = JDOC_STRING,
+                               .text = arena_copy(m->arena, scope.items[i].name) };
+    g->environments = list;
+    impact_analysis_consume_cpu_budget(m, scope.n * IMPACT_LOOKUP_COST);
+}
+
 static struct parsed_guard *find_parsed(struct impact *m, struct span name, struct arena *scratch)
 {
     const struct kv_version *stored = config_find_schema_or_guard(m->kv, KEYS_GUARD, name, scratch);
@@ -209,11 +237,13 @@ static struct parsed_guard *find_parsed(struct impact *m, struct span name, stru
             return p;
     struct parsed_guard *p = ARENA_NEW(m->arena, struct parsed_guard);
     struct span text = kv_value(stored);
-    *p = (struct parsed_guard){ .stored = stored, .name = name, .same_bucket = *bucket };
+    *p = (struct parsed_guard){ .stored = stored, .same_bucket = *bucket };
+    p->name = arena_copy(m->arena, name);
     p->invalid = text.len > GUARD_BYTES_MAX ||
                  !guard_read(arena_copy(m->arena, text), m->arena, &p->guard, ignore_error, NULL);
     if (p->invalid)
         p->guard = guard_none;
+    widen_to_reviewed(m, &p->guard, scratch);
     p->guard.legacy = legacy_is_guard(m->world->machine, stored, &p->guard);
     impact_analysis_consume_cpu_budget(
         m, PARSE_COST * (text.len < GUARD_BYTES_MAX ? text.len : GUARD_BYTES_MAX));
@@ -267,13 +297,25 @@ static enum overlap find_overlap(struct span guard, struct span config)
     return is_below(guard, config) ? OVERLAP_OBJECT : OVERLAP_NONE;
 }
 
+static void push_candidate(struct impact *m, struct parsed_guard *p)
+{
+    p->outer = m->guard_cache->innermost;
+    m->guard_cache->innermost = p;
+}
+
 static void add_candidate(struct impact *m, struct span name, struct arena *scratch)
 {
     struct parsed_guard *p = find_parsed(m, name, scratch);
-    if (!p)
-        return;
-    p->outer = m->guard_cache->innermost;
-    m->guard_cache->innermost = p;
+    if (p && !p->guard.project.len)
+        push_candidate(m, p);
+}
+
+static void add_project_guard(struct impact *m, struct span project, struct arena *scratch)
+{
+    struct parsed_guard *p =
+        find_parsed(m, ARENA_JOIN(scratch, SPAN(PROJECT_GUARD_PREFIX), project), scratch);
+    if (p && p->guard.project.len)
+        push_candidate(m, p);
 }
 
 /* Adds the overlapping guards whose names are no prefix of the config's name. */
@@ -291,6 +333,8 @@ static void add_overlapping(struct impact *m, struct span config, struct arena *
         struct span name = span_from(kv_key(found.items[i]), keys_prefix(KEYS_GUARD).len);
         if (!span_starts(config, name) && find_overlap(name, config))
             add_candidate(m, name, scratch);
+        else if (!below.len && span_starts(name, SPAN(PROJECT_GUARD_PREFIX)))
+            add_project_guard(m, span_from(name, sizeof(PROJECT_GUARD_PREFIX) - 1), scratch);
     }
 }
 
@@ -310,11 +354,16 @@ static struct parsed_guard *guards_of(struct impact *m, const struct impact_valu
             add_candidate(m, span_of(v->name.data, length), scratch);
     if (v->kind == LINK_CONFIG)
         add_overlapping(m, v->name, scratch);
+    struct span project = project_name_of(v->name);
+    if (project.len)
+        add_project_guard(m, project, scratch);
     return cache->innermost;
 }
 
-static bool names_value(struct span name, const struct impact_value *v)
+static bool names_value(const struct guard *g, struct span name, const struct impact_value *v)
 {
+    if (g->project.len)
+        return span_equal(project_name_of(v->name), g->project);
     return span_starts(v->name, name) && prefix_can_name_guard(v, name.len);
 }
 
@@ -342,13 +391,15 @@ bool guard_covers(struct impact *m, const struct guard *g, struct span name,
     /* The Spring clients of a newer environment get values from "default", whatever the guard's
      * age. A write there must not get around the guard. */
     if (g->legacy)
-        return v->kind == LINK_CONFIG && names_value(name, v) &&
+        return v->kind == LINK_CONFIG && names_value(g, name, v) &&
                !(v->spring &&
                  legacy_has_environment(m->world->machine, v->environment->name, scratch));
-    if (names_value(name, v))
+    if (names_value(g, name, v))
         return v->kind == LINK_CONFIG || (v->kind == LINK_FLAG && g->flags);
     if (v->kind != LINK_CONFIG || !guard_restricts_changes(g))
         return false;
+    if (g->project.len)
+        return span_starts(v->name, SPRING_SHARED);
     enum overlap overlap = find_overlap(name, v->name);
     /* The guard "pay" of flags usually stands beside a different guard of the configs "pay/". */
     if (overlap == OVERLAP_FIELD && g->flags)
@@ -383,7 +434,7 @@ bool guard_walk_next(struct guard_iterator *w)
         w->at = p;
         w->name = p->name;
         w->guard = p->guard;
-        w->merged = !names_value(p->name, v);
+        w->merged = !names_value(&p->guard, p->name, v);
         /* The limits apply only to the keys that it names. */
         if (w->merged || v->spring || (p->guard.legacy && !v->direct))
             w->guard.value_bytes_max = w->guard.deleted_percent_max = -1;

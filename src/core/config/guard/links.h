@@ -24,9 +24,6 @@ size_t environment_ancestry_after_txn_cached(const struct links *l, const struct
                                              const struct kv_txn *txn, struct span name,
                                              int64_t revision, struct arena *arena,
                                              struct span *out);
-/* True if environment_parse_parent needs the JSON parser to read this record. That can be the case
- * for a record from a raw write. */
-bool environment_record_is_noncanonical_json(struct span record);
 
 /* Returns the index, or NULL if there is none or `callbacks` is NULL. */
 static inline const struct links *links_of(const struct config_callbacks *callbacks)

@@ -1,0 +1,55 @@
+/* project: projects, their members and their keys over REST. */
+#pragma once
+#include "api/rest/access/access.h"
+#include "core/project/plan.h"
+
+enum project_verb {
+    PROJECT_LIST,
+    PROJECT_GET,
+    PROJECT_PUT,
+    PROJECT_DELETE,
+    PROJECT_MEMBER_SET, /* This verb and the following ones are for the project's owners too. */
+    PROJECT_MEMBER_REMOVE,
+    PROJECT_KEY_ADD,
+    PROJECT_KEY_ROTATE,
+    PROJECT_KEY_REMOVE,
+};
+
+struct project_request {
+    enum project_verb verb;
+    struct span name;
+    const struct jdoc *fields;     /* the body of a PUT */
+    struct span user;              /* the member, or the owner that a PUT names */
+    struct span key;               /* the name of the key within the project */
+    struct project_role role;      /* of the member or of the new key */
+    struct access_request account; /* the change of the key's service account */
+};
+
+/* What a response is built from. */
+struct project_view {
+    const struct kv *kv;
+    const struct auth *auth;
+    struct span caller;
+    bool sees_all; /* The caller is root, or authentication is off. */
+};
+
+/* The result of a PUT. */
+struct project_change {
+    struct project project;
+    bool creates;
+    struct project_adoption adopted; /* only if it creates the project */
+    struct project_plan plan;
+};
+
+/* `records` are those that the caller may read. */
+void project_answer_list(const struct rest_call *call, const struct project_view *view,
+                         const struct kv_range_result *records, struct arena *arena,
+                         struct http_answer *out);
+void project_answer_one(const struct project_view *view, const struct project *p,
+                        struct arena *arena, struct http_answer *out);
+void project_answer_put(const struct rest_call *call, const struct project_view *view,
+                        const struct project_change *change, struct arena *arena,
+                        struct http_answer *out);
+/* Answers a deletion, or a change of a member or key. */
+void project_answer_done(const struct project_request *r, struct arena *arena,
+                         struct http_answer *out);

@@ -1,0 +1,177 @@
+/* Encodes the responses about projects, their members and their keys. */
+#include "api/rest/access/project.h"
+#include "api/rest/rest_int.h"
+
+static void write_role(struct jsonw *w, const struct project_role *role)
+{
+    jsonw_put_string(w, "role", project_role_words[role->kind]);
+    jsonw_put_text_if_set(w, "environment", role->environment);
+}
+
+static int64_t version_of(const struct project_view *view, struct span name, struct arena *arena)
+{
+    const struct kv_version *v = kv_get(view->kv, project_record_key(name, arena), 0);
+    return v ? kv_get_cumulative_version_number(v) : 0;
+}
+
+static void write_project(struct jsonw *w, const struct project_view *view, const struct project *p,
+                          struct arena *arena)
+{
+    struct project_scope scope = project_scope(view->kv, p, arena);
+    struct project_role role;
+    jsonw_put_text(w, "name", p->name);
+    project_write_fields(w, p);
+    jsonw_put_number(w, "version", version_of(view, p->name, arena));
+    jsonw_put_array(w, "reviewed");
+    for (size_t i = 0; i < scope.n; i++)
+        if (scope.items[i].reviewed)
+            jsonw_text(w, scope.items[i].name);
+    jsonw_array_end(w);
+    jsonw_put_object(w, "service_namespaces");
+    for (size_t i = 0; i < p->environments.n; i++) {
+        struct span name_space = project_service_namespace(p, p->environments.items[i], arena);
+        if (!name_space.len)
+            continue;
+        jsonw_key(w, p->environments.items[i]);
+        jsonw_text(w, name_space);
+    }
+    jsonw_object_end(w);
+    if (project_role_of(view->auth, view->caller, p->name, &role))
+        write_role(w, &role);
+}
+
+void project_answer_list(const struct rest_call *call, const struct project_view *view,
+                         const struct kv_range_result *records, struct arena *arena,
+                         struct http_answer *out)
+{
+    struct jsonw *w = http_begin_json_response(arena);
+    struct rest_page_window *window = rest_page_key_range_open(call, arena);
+    size_t skipped = keys_prefix(KEYS_PROJECT).len;
+    struct project p;
+    struct arena scratch;
+    for (size_t i = 0; window && i < records->n; i++)
+        rest_page_key_range_add_key(window, span_from(kv_key(records->items[i]), skipped));
+    arena_open(&scratch, arena->alloc);
+    jsonw_put_array(w, "projects");
+    for (size_t i = 0; i < records->n; i++) {
+        const struct kv_version *v = records->items[i];
+        arena_reset(&scratch);
+        if (!rest_key_is_within_current_page(window, span_from(kv_key(v), skipped)) ||
+            !project_parse_listed(v, &scratch, &p))
+            continue;
+        jsonw_object(w);
+        write_project(w, view, &p, &scratch);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+    arena_close(&scratch);
+    http_finish_json_response(w, 200, arena, out);
+}
+
+static void write_members(struct jsonw *w, const struct auth *auth, struct span project,
+                          struct arena *arena)
+{
+    struct auth_names users;
+    struct project_role role;
+    auth_users(auth, arena, &users);
+    jsonw_put_array(w, "members");
+    for (const struct span *user = users.items; user < users.items + users.n; user++) {
+        if (!project_role_of(auth, *user, project, &role) || project_is_key_role(*user, &role))
+            continue;
+        jsonw_object(w);
+        jsonw_put_text(w, "user", *user);
+        write_role(w, &role);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
+static void write_keys(struct jsonw *w, const struct project_view *view, struct span project,
+                       struct arena *arena)
+{
+    size_t n;
+    const struct project_key *keys = project_list_keys(view->kv, view->auth, project, arena, &n);
+    struct account a;
+    jsonw_put_array(w, "keys");
+    for (const struct project_key *k = keys; k < keys + n; k++) {
+        jsonw_object(w);
+        jsonw_put_text(w, "name", k->name);
+        write_role(w, &k->role);
+        jsonw_put_text(w, "user", k->user);
+        if (account_read(kv_value(k->account), arena, &a) == ERR_OK && a.n) {
+            jsonw_put_number(w, "created_at_ms", a.keys[a.n - 1].created_ms);
+            jsonw_put_number_if_set(w, "expires_at_ms", a.keys[a.n - 1].expires_ms);
+            jsonw_put_bool_if_set(w, "disabled", a.disabled);
+        }
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
+void project_answer_one(const struct project_view *view, const struct project *p,
+                        struct arena *arena, struct http_answer *out)
+{
+    struct jsonw *w = http_begin_json_response(arena);
+    struct project_role role;
+    write_project(w, view, p, arena);
+    if (view->sees_all ||
+        (project_role_of(view->auth, view->caller, p->name, &role) && role.kind != PROJECT_APP)) {
+        write_members(w, view->auth, p->name, arena);
+        write_keys(w, view, p->name, arena);
+    }
+    http_finish_json_response(w, 200, arena, out);
+    http_answer_add_header(out, "etag",
+                           version_tag(version_of(view, p->name, arena), SPAN_NONE, arena));
+}
+
+static void write_adoption(struct jsonw *w, const struct project_adoption *a, struct span owner)
+{
+    jsonw_put_object(w, "adopted");
+    jsonw_put_number(w, "configs", a->configs);
+    jsonw_put_number(w, "flags", a->flags);
+    jsonw_put_number(w, "secrets", a->secrets);
+    jsonw_put_number(w, "services", a->services);
+    jsonw_object_end(w);
+    jsonw_put_array(w, "gains_access");
+    if (owner.len) {
+        jsonw_object(w);
+        jsonw_put_text(w, "user", owner);
+        jsonw_put_string(w, "role", project_role_words[PROJECT_OWNER]);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+    jsonw_put_texts(w, "other_roles", a->roles.items, a->roles.n);
+}
+
+void project_answer_put(const struct rest_call *call, const struct project_view *view,
+                        const struct project_change *change, struct arena *arena,
+                        struct http_answer *out)
+{
+    struct jsonw *w = http_begin_json_response(arena);
+    const struct project_names *created = &change->plan.new_environments;
+    jsonw_put_bool_if_set(w, "dry_run", call->dry_run);
+    write_project(w, view, &change->project, arena);
+    jsonw_put_texts(w, "created_environments", created->items, created->n);
+    if (change->creates)
+        write_adoption(w, &change->adopted, call->project->user);
+    http_finish_json_response(w, change->creates && !call->dry_run ? 201 : 200, arena, out);
+}
+
+void project_answer_done(const struct project_request *r, struct arena *arena,
+                         struct http_answer *out)
+{
+    struct jsonw *w = http_begin_json_response(arena);
+    if (r->verb == PROJECT_MEMBER_SET) {
+        jsonw_put_text(w, "user", r->user);
+        write_role(w, &r->role);
+    } else if (r->verb == PROJECT_KEY_ADD || r->verb == PROJECT_KEY_ROTATE) {
+        jsonw_put_text(w, "name", r->key);
+        write_role(w, &r->role);
+        jsonw_put_text(w, "user", account_user(r->account.name, arena));
+        jsonw_put_string(w, "key", r->account.key);
+    } else {
+        jsonw_put_bool(w, "deleted", true);
+    }
+    http_finish_json_response(w, r->verb == PROJECT_KEY_ADD ? 201 : 200, arena, out);
+    http_answer_add_header(out, "cache-control", SPAN("no-store"));
+}

@@ -1,0 +1,26 @@
+/* env: the names and records of environments.
+ *
+ * An environment's record is the key "confman/env/<name>", a JSON object that names its parent. An
+ * environment without a record inherits nothing. core/config has the rules for changing records.
+ * Pure. */
+#pragma once
+#include "base/arena.h"
+#include "base/span.h"
+
+enum {
+    ENVIRONMENT_NAME_MAX = 50, /* bytes; the width of the column in a sink's SQL table */
+    /* Maximum length of an inheritance chain, including the environment itself. */
+    ENVIRONMENT_LEVELS_MAX = 8,
+    ENVIRONMENTS_MAX = 200, /* maximum number of environment records */
+};
+
+#define ENVIRONMENT_RULE                                                                           \
+    "the environment's name must be 1 to 50 letters, digits, dots, hyphens and underscores"
+bool environment_name_is_valid(struct span s);
+/* Returns the key of the environment's record. */
+struct span environment_record_key(struct arena *arena, struct span name);
+/* Returns SPAN_NONE if the record names no parent. */
+struct span environment_parse_parent(struct span record, struct arena *arena);
+/* True if environment_parse_parent needs the JSON parser to read this record. That can be the case
+ * for a record from a raw write. */
+bool environment_record_is_noncanonical_json(struct span record);

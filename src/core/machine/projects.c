@@ -1,0 +1,174 @@
+/* Lets owners manage their project, and keeps a project's roles in step with its record. */
+#include "core/machine/projects.h"
+#include "core/keys/keys.h"
+#include "core/machine/shared.h"
+#include "core/project/project.h"
+
+/* ---- what an owner may do ---- */
+
+static bool is_owner(const struct machine *m, struct span user, struct span project)
+{
+    struct project_role role;
+    return project_role_of(m->auth, user, project, &role) && role.kind == PROJECT_OWNER &&
+           project_exists(m->kv, project);
+}
+
+static bool are_member_roles(const struct span *names, size_t n, struct span project)
+{
+    struct project_role role;
+    for (size_t i = 0; i < n; i++)
+        if (!project_role_parse(names[i], &role) || !span_equal(role.project, project))
+            return false;
+    return true;
+}
+
+/* Returns the project whose member the goal changes, or an empty span. */
+static struct span project_of_member(const struct auth_goal *g)
+{
+    struct project_role role;
+    if (!g->user_must_exist || g->deletes_user || !g->n_roles_taken ||
+        !project_role_parse(g->roles_taken[0], &role))
+        return SPAN_NONE;
+    bool within = are_member_roles(g->roles, g->n_roles, role.project) &&
+                  are_member_roles(g->roles_taken, g->n_roles_taken, role.project);
+    return within ? role.project : SPAN_NONE;
+}
+
+/* Returns the project whose key the goal creates, rotates or deletes, or an empty span. A new key
+ * must be a new user, so that an owner cannot take over one that has other roles. */
+static struct span project_of_key(const struct machine *m, const struct auth_goal *g)
+{
+    struct project_role role;
+    if (g->n_roles_taken || g->n_roles > 1)
+        return SPAN_NONE;
+    if (!g->n_roles)
+        return project_key_of(m->auth, g->user, &role) ? role.project : SPAN_NONE;
+    bool is_new = !auth_who(m->auth, g->user) && project_role_parse(g->roles[0], &role) &&
+                  project_is_key_role(g->user, &role);
+    return is_new ? role.project : SPAN_NONE;
+}
+
+bool machine_owner_may(const struct machine *m, const struct request *r)
+{
+    const struct auth_goal *g = r->goal;
+    if (m->level < MACHINE_LEVEL_0_4 || g->role.len || g->exact)
+        return false;
+    struct span project = r->type == REQUEST_TXN ? project_of_key(m, g) : project_of_member(g);
+    return project.len && is_owner(m, r->author, project);
+}
+
+/* ---- what nobody may do ---- */
+
+static bool takes_last_owner(const struct machine *m, const struct auth_goal *g, struct span name,
+                             struct arena *arena)
+{
+    struct project_role role;
+    struct auth_names users;
+    if (!project_role_parse(name, &role) || role.kind != PROJECT_OWNER ||
+        !auth_has_role(m->auth, g->user, name) || !project_exists(m->kv, role.project))
+        return false;
+    auth_users(m->auth, arena, &users);
+    for (size_t i = 0; i < users.n; i++)
+        if (auth_has_role(m->auth, users.items[i], name) && !span_equal(users.items[i], g->user))
+            return false;
+    return true;
+}
+
+enum err machine_check_projects(const struct machine *m, const struct request *r,
+                                struct arena *arena)
+{
+    const struct auth_goal *g = r->goal;
+    if (m->level < MACHINE_LEVEL_0_4)
+        return ERR_OK;
+    if (r->type >= REQUEST_ROLE_ADD && r->type <= REQUEST_ROLE_REVOKE)
+        return project_owns_role(m->kv, r->auth.role, arena) ? ERR_PROJECT_OBJECT : ERR_OK;
+    /* A login through single sign-on must be able to take any role away. */
+    if (r->type != REQUEST_AUTH_UPDATE || r->auth_revision == REQUEST_BY_NODE)
+        return ERR_OK;
+    if (project_owns_role(m->kv, g->role, arena))
+        return ERR_PROJECT_OBJECT;
+    for (size_t i = 0; i < g->n_roles_taken; i++)
+        if (takes_last_owner(m, g, g->roles_taken[i], arena))
+            return ERR_LAST_OWNER;
+    return ERR_OK;
+}
+
+/* ---- adding and deleting roles ---- */
+
+struct follower {
+    struct machine *machine;
+    const struct region_write_info *about; /* NULL if nothing is replicated */
+    struct arena arena;
+};
+
+static void replicate(struct follower *f, enum region_space space, struct span name)
+{
+    if (f->about)
+        region_replicate_auth_change(f->machine->region, space, name, f->about);
+}
+
+static void delete_role(struct follower *f, struct span role)
+{
+    struct auth *auth = f->machine->auth;
+    struct auth_names users;
+    size_t holders = 0;
+    auth_users(auth, &f->arena, &users);
+    for (size_t i = 0; i < users.n; i++)
+        if (auth_has_role(auth, users.items[i], role))
+            users.items[holders++] = users.items[i];
+    if (auth_role_delete(auth, role) != ERR_OK)
+        return;
+    for (size_t i = 0; i < holders; i++)
+        replicate(f, REGION_USER, users.items[i]);
+    replicate(f, REGION_ROLE, role);
+}
+
+static struct project_names roles_in(struct span name, const struct kv_version *record,
+                                     struct arena *arena)
+{
+    struct project p;
+    bool valid = record && !record->tombstone && project_parse(name, kv_value(record), arena, &p);
+    return valid ? project_roles(&p, arena) : (struct project_names){ NULL, 0 };
+}
+
+static void follow_record(struct follower *f, const struct kv_change *c)
+{
+    struct span name = span_from(kv_key(c->now), keys_prefix(KEYS_PROJECT).len);
+    struct project_names before = roles_in(name, c->replaced, &f->arena);
+    struct project_names after = roles_in(name, c->now, &f->arena);
+    for (size_t i = 0; i < before.n; i++)
+        if (!project_has(after, before.items[i]))
+            delete_role(f, before.items[i]);
+    for (size_t i = 0; i < after.n; i++)
+        if (auth_role_add(f->machine->auth, after.items[i]) == ERR_OK)
+            replicate(f, REGION_ROLE, after.items[i]);
+}
+
+void machine_follow_projects(struct machine *m, const struct command *c,
+                             const struct kv_change *changes, size_t n, bool shared)
+{
+    struct span records = keys_prefix(KEYS_PROJECT);
+    bool projects = false, environments = false;
+    for (size_t i = 0; i < n; i++) {
+        struct span key = kv_key(changes[i].now);
+        if (!keys_is_reserved(key))
+            continue;
+        projects |= span_starts(key, records);
+        environments |= span_starts(key, keys_prefix(KEYS_ENV));
+    }
+    if (m->level < MACHINE_LEVEL_0_4 ||
+        !(projects || (environments && kv_has_keys(m->kv, records, keys_prefix_end(KEYS_PROJECT)))))
+        return;
+    auth_source_changed(m->auth);
+    if (c->request.type == REQUEST_REGION) /* The region that wrote a record sends its roles too. */
+        return;
+    struct region_write_info about = { c->now_ms, c->request.author, SPAN_NONE };
+    struct follower f = { .machine = m, .about = shared ? &about : NULL };
+    arena_open(&f.arena, m->alloc);
+    for (size_t i = 0; i < n; i++) {
+        if (span_starts(kv_key(changes[i].now), records))
+            follow_record(&f, &changes[i]);
+        arena_reset(&f.arena);
+    }
+    arena_close(&f.arena);
+}

@@ -1,0 +1,108 @@
+/* The names of a project's roles and keys, and who holds them. */
+#include "base/format.h"
+#include "base/text.h"
+#include "core/account/account.h"
+#include "core/project/project.h"
+
+_Static_assert(PROJECT_NAME_MAX + 2 + PROJECT_KEY_NAME_MAX <= (int)ACCOUNT_NAME_MAX,
+               "a key is a service account");
+
+const char *const project_role_words[PROJECT_ROLE_KINDS] = { "viewer", "developer", "approver",
+                                                             "owner",  "ci",        "app" };
+
+bool project_role_parse(struct span name, struct project_role *out)
+{
+    struct span word = span_cut(&name, '@');
+    *out = (struct project_role){ .project = name, .kind = PROJECT_APP };
+    if (!name.len || name.len > PROJECT_NAME_MAX)
+        return false;
+    if (span_starts(word, SPAN("app-"))) {
+        out->environment = span_from(word, sizeof("app-") - 1);
+        return out->environment.len > 0;
+    }
+    for (out->kind = PROJECT_VIEWER; out->kind < PROJECT_APP; out->kind++)
+        if (span_is(word, project_role_words[out->kind]))
+            return true;
+    return false;
+}
+
+struct span project_role_name(struct project_role role, struct arena *arena)
+{
+    bool app = role.kind == PROJECT_APP;
+    return ARENA_JOIN(arena, span_text(project_role_words[role.kind]), app ? SPAN("-") : SPAN_NONE,
+                      app ? role.environment : SPAN_NONE, SPAN("@"), role.project);
+}
+
+bool project_owns_role(const struct kv *kv, struct span name, struct arena *arena)
+{
+    struct project_role role;
+    struct project p;
+    return project_role_parse(name, &role) && project_load(kv, role.project, arena, &p) &&
+           (role.kind != PROJECT_APP || project_has(p.environments, role.environment));
+}
+
+struct project_names project_roles(const struct project *p, struct arena *arena)
+{
+    struct span *names = ARENA_ARRAY(arena, struct span, PROJECT_APP + p->environments.n);
+    struct project_role role = { .project = p->name };
+    size_t n = 0;
+    for (role.kind = PROJECT_VIEWER; role.kind < PROJECT_APP; role.kind++)
+        names[n++] = project_role_name(role, arena);
+    for (size_t i = 0; i < p->environments.n; i++) {
+        role.environment = p->environments.items[i];
+        names[n++] = project_role_name(role, arena);
+    }
+    return (struct project_names){ names, n };
+}
+
+static int rank(enum project_role_kind kind)
+{
+    return kind <= PROJECT_OWNER ? (int)kind : -(int)kind;
+}
+
+bool project_role_of(const struct auth *auth, struct span user, struct span project,
+                     struct project_role *out)
+{
+    struct auth_names held = auth_roles_of(auth, user);
+    struct project_role role;
+    bool found = false;
+    for (size_t i = 0; i < held.n; i++) {
+        if (!project_role_parse(held.items[i], &role) || !span_equal(role.project, project) ||
+            (found && rank(role.kind) <= rank(out->kind)))
+            continue;
+        *out = role;
+        found = true;
+    }
+    return found;
+}
+
+struct span project_key_account(struct span project, struct span key, struct arena *arena)
+{
+    return ARENA_JOIN(arena, project, SPAN(PROJECT_KEY_SEPARATOR), key);
+}
+
+/* Returns the project that the name of a key's user starts with, or an empty span. */
+static struct span project_in_user(struct span user)
+{
+    if (!span_starts(user, SPAN(ACCOUNT_USER_PREFIX)))
+        return SPAN_NONE;
+    user = span_from(user, sizeof(ACCOUNT_USER_PREFIX) - 1);
+    const uint8_t *end = user.len ? memmem(user.data, user.len, PROJECT_KEY_SEPARATOR, 2) : NULL;
+    return end ? span_of(user.data, (size_t)(end - user.data)) : SPAN_NONE;
+}
+
+bool project_is_key_role(struct span user, const struct project_role *role)
+{
+    return role->kind >= PROJECT_CI && span_equal(project_in_user(user), role->project);
+}
+
+bool project_key_of(const struct auth *auth, struct span user, struct project_role *out)
+{
+    if (!project_in_user(user).len)
+        return false;
+    struct auth_names held = auth_roles_of(auth, user);
+    for (size_t i = 0; i < held.n; i++)
+        if (project_role_parse(held.items[i], out) && project_is_key_role(user, out))
+            return true;
+    return false;
+}
