@@ -50,6 +50,15 @@ static enum outcome_of_write outcome_of(const struct directory_command *r, int s
                : WRITE_REFUSED;
 }
 
+/* Records that the deletion of a project has removed its members. */
+static void note_members_removed(struct directory_command *r, const struct planned_change *project,
+                                 bool undo)
+{
+    for (size_t i = 0; project->kind == KIND(PROJECT) && i < r->changes.n; i++)
+        if (directory_project_change(r, r->changes.items[i]) == project)
+            r->changes.items[i]->written = !undo;
+}
+
 /* Writes an object that is not part of a transaction. If its kind has no versions, the server
  * offers no conditional write. The object is then read just before the write, to check that nobody
  * else has changed it. */
@@ -75,12 +84,10 @@ static enum outcome_of_write write_object(struct directory_command *r, struct pl
         c->written = deleted != EXIT_DONE;
         return outcome_of(r, deleted);
     }
-    const char *path = directory_object_url_path(c->kind, c->name, &r->scratch);
+    struct write_request w = directory_write_request(c->kind, c->name, to, &r->scratch);
     if (c->kind->versioned)
-        path = arena_format(&r->scratch, "%s?version=%lld", path, (long long)version);
-    int status =
-        directory_send_request(r, to.len ? "PUT" : "DELETE", path,
-                               directory_build_put_body(c->kind, to, &r->scratch), &answer);
+        w.path = arena_format(&r->scratch, "%s?version=%lld", w.path, (long long)version);
+    int status = directory_send_request(r, w.method, w.path, w.body, &answer);
     enum outcome_of_write outcome = outcome_of(r, status);
     if (status == EXIT_DONE) {
         c->written = !undo;
@@ -188,8 +195,17 @@ static enum outcome_of_write write_transaction(struct directory_command *r, stru
 static enum outcome_of_write write_step(struct directory_command *r, struct plan_step step,
                                         bool undo)
 {
-    return step.changes[0]->kind->txn_kind ? write_transaction(r, step, undo)
-                                           : write_object(r, step.changes[0], undo);
+    struct planned_change *c = step.changes[0];
+    const struct planned_change *project = directory_project_change(r, c);
+    if (c->kind->txn_kind)
+        return write_transaction(r, step, undo);
+    /* The last owner cannot be removed, so members leave together with their project. */
+    if (project && !(undo ? project->before : project->after))
+        return WRITE_DONE;
+    enum outcome_of_write outcome = write_object(r, c, undo);
+    if (outcome == WRITE_DONE && !(undo ? c->before : c->after))
+        note_members_removed(r, c, undo);
+    return outcome;
 }
 
 /* ---- undoing ---- */
@@ -346,7 +362,8 @@ static size_t report_differences(struct directory_command *r,
         const struct managed_object *other =
             directory_objects_find(in_file ? stored : &r->desired, x->kind, x->name);
         bool differs = in_file ? directory_object_needs_write_or_delete(r, other, x)
-                               : !other && directory_object_needs_write_or_delete(r, x, NULL);
+                               : !other && directory_object_needs_write_or_delete(r, x, NULL) &&
+                                     !directory_project_lists(r, x);
         if (differs && ++n <= DIRECTORY_ERRORS_MAX)
             cli_error(EXIT_DRIFT, "%s was changed by someone else",
                       directory_object_label(x->kind, x->name, &r->scratch));
@@ -565,8 +582,23 @@ static int apply(struct directory_command *r)
     return status;
 }
 
+/* True if a member was refused a write that it may propose. In a reviewed environment, developers
+ * and CI keys lack the permission to write, so the guard never gets to ask for a draft. */
+static bool may_only_propose(struct directory_command *r)
+{
+    if (!directory_is_for_member(r) || !r->steps.n || option_flag(&r->options, "draft") ||
+        !span_is(r->error_code, err_code(ERR_PERMISSION_DENIED)))
+        return false;
+    bool hushed = cli_mute_errors(true);
+    int status = directory_dry_run_plan_steps(r, true);
+    cli_mute_errors(hushed);
+    return status == EXIT_DONE;
+}
+
 static void advise(struct directory_command *r)
 {
+    if (may_only_propose(r))
+        r->error_code = SPAN("guard_approvals");
     bool rollout = span_is(r->error_code, "guard_rollout");
     if (span_is(r->error_code, "rollout_reaches_nobody"))
         cli_error(EXIT_REFUSED, "apply it without --rollout; if a guard requires one, add --now");

@@ -84,7 +84,7 @@ static int get(struct directory_command *r, struct buf *path, const struct jdoc 
     return directory_send_request(r, "GET", arena_take_text(&r->scratch, path), SPAN_NONE, out);
 }
 
-static int get_path(struct directory_command *r, const char *text, const struct jdoc **out)
+int directory_get(struct directory_command *r, const char *text, const struct jdoc **out)
 {
     struct buf path;
     buf_open(&path, &cli_heap);
@@ -113,7 +113,7 @@ int directory_catch_up_with_home_region(struct directory_command *r, const char 
         directory_disconnect(r);
     *why_stale = home.why_stale;
     if (!*why_stale && cli_get_session_token(&r->options)[0]) {
-        if (get_path(r, route, &answer) == EXIT_UNREACHABLE)
+        if (directory_get(r, route, &answer) == EXIT_UNREACHABLE)
             return EXIT_UNREACHABLE;
         if (span_is(r->error_code, err_code(ERR_SESSION_NOT_READY)))
             return cli_error(EXIT_UNREACHABLE,
@@ -136,11 +136,6 @@ static int complete_list(const struct jdoc *answer, const char *field, const str
     return EXIT_DONE;
 }
 
-static bool selects(struct object_selector s, struct span name)
-{
-    return s.is_prefix ? span_starts(name, s.name) : span_equal(name, s.name);
-}
-
 static void add(struct directory_command *r, struct directory_objects *out, struct managed_object x)
 {
     x.name = arena_copy(r->arena, x.name);
@@ -160,9 +155,14 @@ static void add_stored(struct directory_command *r, const struct object_kind *ki
     const struct jdoc text = { .type = JDOC_STRING, .text = kv->value };
     const struct jdoc *value =
         kind->body_field ? NULL : directory_parse_json(kv->value, &r->scratch);
+    struct span name = span_from(kv->key, strlen(kind->stored));
+    if (directory_is_derived(r, kind, name))
+        return;
+    if (kind == KIND(FLAG))
+        value = directory_without_pinned_hash(r, name, value);
     add(r, out,
         (struct managed_object){ .kind = kind,
-                                 .name = span_from(kv->key, strlen(kind->stored)),
+                                 .name = name,
                                  .value = jdoc_serialize(value ? value : &text, &r->scratch),
                                  .revision = kv->mod_revision });
 }
@@ -300,7 +300,7 @@ static int list_configs(struct directory_command *r, struct span environment, st
 static int list_environments(struct directory_command *r, struct directory_objects *out)
 {
     const struct jdoc *answer, *items = NULL;
-    int status = directory_print_server_error(r, get_path(r, "/v1/environments", &answer));
+    int status = directory_print_server_error(r, directory_get(r, "/v1/environments", &answer));
     if (status == EXIT_DONE)
         status = complete_list(answer, "items", &items);
     for (uint32_t i = 0; status == EXIT_DONE && items && i < items->n; i++) {
@@ -344,6 +344,7 @@ int directory_fetch_configs(struct directory_command *r, struct object_selector 
 void directory_fetch_environments(struct directory_command *r)
 {
     bool hushed = cli_mute_errors(true);
+    r->environments.n = 0;
     r->knows_environments = list_environments(r, &r->environments) == EXIT_DONE;
     cli_mute_errors(hushed);
     directory_objects_sort(&r->environments);
@@ -359,8 +360,9 @@ static int add_role(struct directory_command *r, const struct jdoc *role,
     struct directory_error defect = { 0 };
     struct arena arena;
     int status = EXIT_DONE;
-    /* Skip the built-in role root, which has no permissions that a directory could manage. */
-    if (span_is(x.name, "root"))
+    /* Skip root and the roles of projects. They have no permissions that a directory could
+     * manage. */
+    if (span_is(x.name, "root") || directory_is_derived(r, x.kind, x.name))
         return EXIT_DONE;
     arena_open(&arena, &cli_heap);
     const struct jdoc *value = directory_parse_json(
@@ -392,7 +394,7 @@ int directory_fetch_roles(struct directory_command *r, struct object_selector s,
         return directory_print_server_error(r, status);
     status = s.is_prefix ? complete_list(answer, "roles", &roles) : add_role(r, answer, out);
     for (uint32_t i = 0; status == EXIT_DONE && roles && i < roles->n; i++)
-        if (selects(s, jdoc_get_text(&roles->items[i], "name")))
+        if (directory_selects(s, jdoc_get_text(&roles->items[i], "name")))
             status = add_role(r, &roles->items[i], out);
     return status;
 }
@@ -401,7 +403,7 @@ int directory_fetch_quotas(struct directory_command *r, struct object_selector s
                            struct directory_objects *out)
 {
     const struct jdoc *answer, *quotas = NULL;
-    int status = directory_print_server_error(r, get_path(r, "/v1/quotas", &answer));
+    int status = directory_print_server_error(r, directory_get(r, "/v1/quotas", &answer));
     if (status == EXIT_DONE)
         status = complete_list(answer, "quotas", &quotas);
     for (uint32_t i = 0; status == EXIT_DONE && quotas && i < quotas->n; i++) {
@@ -409,7 +411,7 @@ int directory_fetch_quotas(struct directory_command *r, struct object_selector s
         const struct jdoc *name = jdoc_get(quota, s.kind == KIND(USER_QUOTA) ? "user" : "prefix");
         if (name && name->type != JDOC_STRING && s.is_prefix)
             status = cli_error(EXIT_REFUSED, "the name of a quota is not UTF-8");
-        else if (name && name->type == JDOC_STRING && selects(s, name->text))
+        else if (name && name->type == JDOC_STRING && directory_selects(s, name->text))
             add(r, out,
                 (struct managed_object){ .kind = s.kind,
                                          .name = name->text,
@@ -581,13 +583,14 @@ static int request_version(struct directory_command *r, const struct managed_obj
     struct jsonw w = { .out = &b };
     int status;
     if (!x->kind->txn_kind) {
-        status = get_path(r, directory_object_url_path(x->kind, x->name, &r->scratch), &answer);
+        status =
+            directory_get(r, directory_object_url_path(x->kind, x->name, &r->scratch), &answer);
         *version = jdoc_get_uint(answer, "version", 0);
         return r->http_status == 404 ? EXIT_DONE : status;
     }
     buf_open(&b, &cli_heap);
     jsonw_array(&w);
-    directory_write_txn_item_json(&w, x->kind, x->name, SPAN_NONE, 0);
+    directory_write_txn_item_json(&w, x->kind, x->name, SPAN_NONE, 0, false);
     jsonw_array_end(&w);
     status = directory_send_request(r, "POST", "/v1/txn?dry_run=draft", arena_take(&r->scratch, &b),
                                     &answer);

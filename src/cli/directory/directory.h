@@ -16,3 +16,5 @@ int directory_run_export_command(const struct options *o, struct arena *arena);
 int directory_run_validate_command(const struct options *o, struct arena *arena);
 int directory_run_plan_command(const struct options *o, struct arena *arena);
 int directory_run_apply_command(const struct options *o, struct arena *arena);
+/* Refuses the body of a transaction unless it changes only configs and flags of o->project. */
+int directory_confine_changes(const struct options *o, struct span json, struct arena *arena);

@@ -105,13 +105,15 @@ enum {
     KIND_POLICY,
     KIND_PREFIX_QUOTA,
     KIND_USER_QUOTA,
+    KIND_PROJECT,
+    KIND_MEMBER,
     KIND_COUNT
 };
 extern const struct object_kind directory_kinds[KIND_COUNT];
 #define KIND(name) (&directory_kinds[KIND_##name])
 #define KIND_SECTIONS                                                                              \
     "environments, configs, flags, shared_rules, schemas, guards, roles, policies, "               \
-    "prefix_quotas and user_quotas"
+    "prefix_quotas, user_quotas, projects and members"
 
 /* ---- plans ---- */
 
@@ -133,6 +135,7 @@ struct planned_change {
     /* `before` is NULL for a creation, `after` for a deletion */
     struct managed_object *before, *after;
     size_t lookups;     /* number of keys that the server reads to resolve the value's references */
+    int phase;          /* the changes are applied by ascending phase */
     bool needs_earlier; /* the new value may be valid only after another change is applied */
     /* True if the validity of some config or flag may depend on both this change and another change
      * in the plan. */
@@ -195,6 +198,14 @@ struct directory_command {
      * accident. */
     const char *empty_path;
 
+    /* The cluster's projects. If `sees_own_projects` is set, the caller is not root, and the list
+     * has only those in which it has a role. */
+    struct directory_objects projects;
+    bool sees_own_projects;
+    struct span user;                /* the caller's name */
+    struct span project;             /* the project that the directory is confined to, if any */
+    struct directory_objects bounds; /* the prefixes that this project owns */
+
     struct client *client;
     int http_status;
     struct span error_code; /* the error code of the last REST request, if it was refused */
@@ -230,6 +241,10 @@ void directory_mark_managed(struct directory_command *r, struct object_selector 
 void directory_dedup_managed(struct directory_command *r);
 bool directory_manages_object(const struct directory_command *r, const struct object_kind *kind,
                               struct span name);
+/* No name in the sorted list may be a prefix of another. */
+bool directory_has_prefix_of(const struct directory_objects *prefixes,
+                             const struct object_kind *kind, struct span name);
+bool directory_selects(struct object_selector s, struct span name);
 /* Splits ENVIRONMENT/KEY, and returns KEY. For a kind without environments, returns the whole name
  * and leaves *environment empty. */
 struct span directory_split_env_and_name(const struct object_kind *kind, struct span name,
@@ -257,13 +272,19 @@ struct span directory_comparable_json(const struct jdoc *value, struct span type
 struct span directory_split_config_value_and_type(struct span normalized, const char **type);
 struct span directory_encode_quota_limits(const struct jdoc *quota, struct arena *arena);
 /* Writes one item of a /v1/txn request. If `value` is empty, the item deletes the object. If
- * `version` is negative, the item has no version. */
+ * `version` is negative, the item has no version. `names_type` makes a config's type explicit. */
 void directory_write_txn_item_json(struct jsonw *w, const struct object_kind *kind,
-                                   struct span name, struct span value, int64_t version);
+                                   struct span name, struct span value, int64_t version,
+                                   bool names_type);
 const char *directory_object_url_path(const struct object_kind *kind, struct span name,
                                       struct arena *arena);
-struct span directory_build_put_body(const struct object_kind *kind, struct span value,
-                                     struct arena *arena);
+struct write_request {
+    const char *method, *path;
+    struct span body;
+};
+/* Returns the request that writes an object outside a transaction. An empty value deletes it. */
+struct write_request directory_write_request(const struct object_kind *kind, struct span name,
+                                             struct span value, struct arena *arena);
 struct rest_call;
 /* Validates a PUT request locally, with the server's own parser. If it is invalid, returns NULL and
  * sets *error. */
@@ -275,6 +296,61 @@ const struct rest_call *directory_validate_put_request_locally(const char *path,
 
 struct span directory_parse_role_to_canonical_json(const struct jdoc *value, struct arena *arena,
                                                    struct directory_error *error);
+
+/* ---- projects.c ---- */
+
+struct span directory_normalize_project(const struct jdoc *value, struct arena *arena,
+                                        struct directory_error *defect);
+void directory_check_member(const struct managed_object *x, struct arena *arena,
+                            struct directory_error *defect);
+const struct jdoc *directory_project_environments(const struct managed_object *project,
+                                                  struct arena *arena);
+/* Fills in r->projects and what is known about the caller. */
+int directory_discover_projects(struct directory_command *r);
+int directory_fetch_projects(struct directory_command *r, struct object_selector s,
+                             struct directory_objects *out);
+int directory_fetch_members(struct directory_command *r, struct object_selector s,
+                            struct directory_objects *out);
+/* True for the roles and the guard of a project, which no directory manages. */
+bool directory_is_derived(const struct directory_command *r, const struct object_kind *kind,
+                          struct span name);
+/* True for a config or flag that a project owns. */
+bool directory_is_project_data(const struct directory_command *r, const struct object_kind *kind,
+                               struct span name);
+/* Removes the field "bucketing" from a stored flag of a project if the flag's file has none. The
+ * server adds that field and keeps it, so the two would never be equal. */
+const struct jdoc *directory_without_pinned_hash(struct directory_command *r, struct span name,
+                                                 const struct jdoc *stored);
+/* Refuses files that define derived objects, or members without a project. */
+int directory_check_projects(struct directory_command *r);
+/* `adopted` is the field of that name in the response to the project's dry run. */
+void directory_warn_of_adoption(struct directory_command *r, const struct managed_object *project,
+                                const struct jdoc *adopted);
+/* Adds to r->desired the environments that projects need and that no file declares. */
+void directory_imply_environments(struct directory_command *r);
+/* True if the object is an environment of a project in the files. */
+bool directory_project_lists(struct directory_command *r, const struct managed_object *environment);
+struct write_request directory_member_request(struct span name, struct span role,
+                                              struct arena *arena);
+/* Orders the changes of members. Owners lose their role last, because a project must keep one. The
+ * caller is the very last, because it needs the role for the other changes. */
+int directory_member_rank(const struct directory_command *r, const struct planned_change *c);
+/* Returns the planned change of a member's project. Returns NULL for any other kind of object. */
+const struct planned_change *directory_project_change(const struct directory_command *r,
+                                                      const struct planned_change *member);
+/* True if the files name an owner of this member's project. */
+bool directory_keeps_owner(const struct directory_command *r, const struct planned_change *c);
+/* Checks a member of a project that does not exist yet, for which there is no dry run. */
+int directory_check_user(struct directory_command *r, const struct planned_change *c);
+
+/* ---- confine.c ---- */
+
+/* Does nothing unless r->project is set. */
+int directory_confine(struct directory_command *r);
+/* True if the directory is confined to a project, and the caller is not root. */
+bool directory_is_for_member(const struct directory_command *r);
+/* Reads all flags of the cluster, or for a member all flags of the project. */
+int directory_fetch_all_flags(struct directory_command *r, struct directory_objects *out);
 
 /* ---- files.c ---- */
 
@@ -298,6 +374,8 @@ int directory_exit_status_for_errors(const struct directory_command *r);
  * called. */
 int directory_send_request(struct directory_command *r, const char *method, const char *path,
                            struct span body, const struct jdoc **out);
+/* Sends a GET request, which is linearizable unless the user has chosen a consistency level. */
+int directory_get(struct directory_command *r, const char *text, const struct jdoc **out);
 /* Prints the server's error response if the last request was refused. Returns `status`
  * unchanged. */
 int directory_print_server_error(struct directory_command *r, int status);

@@ -27,20 +27,29 @@ static void own_kind(struct directory_command *r, const struct object_kind *kind
     directory_mark_managed(r, s);
 }
 
+/* Returns NULL for all kinds. */
+static const char *default_kinds(const struct directory_command *r, bool in_environment)
+{
+    if (r->options.n_args)
+        return "configs";
+    if (r->project.len)
+        return in_environment ? "configs,flags" : "configs,flags,schemas";
+    return in_environment ? "environments,configs,flags,shared_rules" : NULL;
+}
+
 static int select_objects(struct directory_command *r)
 {
     const struct options *o = &r->options;
     const char *prefix = o->n_args ? o->args[0] : NULL;
     const char *environment = option_text_or(o, "environment", prefix ? "default" : NULL);
-    const char *kinds = option_text_or(o, "kinds",
-                                       prefix        ? "configs"
-                                       : environment ? "environments,configs,flags,shared_rules"
-                                                     : NULL);
+    const char *kinds = option_text_or(o, "kinds", default_kinds(r, environment != NULL));
+    r->owned_names.n = r->owned_prefixes.n = 0;
     if (environment && !environment_name_is_valid(span_text(environment)))
         return cli_error(EXIT_USAGE, ENVIRONMENT_RULE);
     if (prefix && strchr(prefix, '*'))
         return cli_error(EXIT_USAGE, "with --dir, PREFIX cannot contain *; it is no pattern");
-    for (size_t i = 0; !kinds && i < KIND_COUNT; i++)
+    /* The export of a cluster without projects does not own those that are created later. */
+    for (size_t i = 0; !kinds && i < (r->projects.n ? KIND_COUNT : KIND_PROJECT); i++)
         own_kind(r, &directory_kinds[i], NULL, NULL);
     for (char *rest = kinds ? arena_text(r->arena, span_text(kinds)) : NULL; rest;) {
         const char *word = strsep(&rest, ",");
@@ -216,13 +225,19 @@ static int write_objects(struct directory_command *r, const char *folder)
     return status;
 }
 
-/* Writes confman.yaml, which lists the objects that the directory owns. An export has at most one
- * name or prefix for each kind. */
-static int write_manifest(struct directory_command *r, const char *folder)
+/* Returns the text of confman.yaml, which lists the objects that the directory owns. An export has
+ * at most one name or prefix for each kind. */
+static struct span build_manifest(struct directory_command *r)
 {
     const struct directory_objects *lists[] = { &r->owned_names, &r->owned_prefixes };
     struct buf b;
     buf_open(&b, &cli_heap);
+    if (r->project.len) {
+        buf_text(&b, "# confman apply changes and deletes nothing outside this project.\n"
+                     "project: ");
+        yaml_text_write_string(r->project, &b);
+        buf_u8(&b, '\n');
+    }
     buf_text(&b, "# confman apply deletes the objects that match these names and are in no file.\n"
                  "owns:\n");
     for (size_t k = 0; k < 2; k++)
@@ -232,8 +247,7 @@ static int write_manifest(struct directory_command *r, const char *folder)
             yaml_text_write_string(ARENA_JOIN(r->arena, x->name, span_text(k ? "*" : "")), &b);
             buf_text(&b, "]\n");
         }
-    return create_file(arena_format(r->arena, "%s/" DIRECTORY_MANIFEST ".yaml", folder),
-                       arena_take(r->arena, &b));
+    return arena_take(r->arena, &b);
 }
 
 /* Rejects invalid object names, which can exist if their keys were written through etcd's API. */
@@ -275,6 +289,14 @@ int directory_run_export_command(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = check_empty(folder);
     if (status == EXIT_DONE)
+        status = directory_discover_projects(&r);
+    /* The first selection has only checked the options, because it depends on the projects. */
+    if (status == EXIT_DONE)
+        status = select_objects(&r);
+    struct span manifest = build_manifest(&r);
+    if (status == EXIT_DONE)
+        status = directory_confine(&r);
+    if (status == EXIT_DONE)
         status = directory_fetch_current_state(&r);
     if (status == EXIT_DONE)
         status = check_names(&r);
@@ -285,7 +307,8 @@ int directory_run_export_command(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = write_objects(&r, folder);
     if (status == EXIT_DONE)
-        status = write_manifest(&r, folder);
+        status =
+            create_file(arena_format(arena, "%s/" DIRECTORY_MANIFEST ".yaml", folder), manifest);
     if (status == EXIT_DONE && o->json)
         printf("{\"objects\":%zu}\n", r.current.n);
     else if (status == EXIT_DONE)

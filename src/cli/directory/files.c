@@ -9,6 +9,7 @@
 #include "cli/directory/yaml_text.h"
 #include "cli/door.h"
 #include "core/config/config.h"
+#include "core/project/project.h"
 #include "wire/docfile/docfile.h"
 #include "wire/text/text.h"
 #include "wire/yaml/yaml.h"
@@ -159,6 +160,20 @@ static void read_section(struct loader *l, const struct object_kind *kind,
     }
 }
 
+static void read_project(struct loader *l, const struct jdoc *field)
+{
+    struct directory_command *r = l->run;
+    const char *why =
+        field->type == JDOC_STRING ? project_name_error(field->text) : "must be a project's name";
+    if (!why && r->project.len && !span_equal(r->project, field->text))
+        why = arena_format(r->arena, "the selected project is %.*s; add --project %.*s",
+                           SPAN_ARG(r->project), SPAN_ARG(field->text));
+    if (why)
+        refuse(l, field, why);
+    else
+        r->project = field->text;
+}
+
 static void read_field(struct loader *l, const struct jdoc *field, bool is_manifest)
 {
     const struct object_kind *kind = directory_find_object_kind(field->name);
@@ -171,12 +186,15 @@ static void read_field(struct loader *l, const struct jdoc *field, bool is_manif
     } else if (span_is(field->name, "environment")) {
         if (field->type != JDOC_STRING || !environment_name_is_valid(field->text))
             refuse(l, field, ENVIRONMENT_RULE "; quote it if it looks like a number");
-    } else if (!span_is(field->name, "owns")) {
+    } else if (!span_is(field->name, "owns") && !span_is(field->name, "project")) {
         refuse(l, field,
-               is_manifest ? "unknown field; the valid ones are owns, environment, " KIND_SECTIONS
-                           : "unknown field; the valid ones are environment, " KIND_SECTIONS);
+               is_manifest
+                   ? "unknown field; the valid ones are owns, project, environment, " KIND_SECTIONS
+                   : "unknown field; the valid ones are environment, " KIND_SECTIONS);
     } else if (!is_manifest) {
         refuse(l, field, "only " DIRECTORY_MANIFEST ".yaml at the top can have this field");
+    } else if (span_is(field->name, "project")) {
+        read_project(l, field);
     } else if (field->type == JDOC_OBJECT) {
         read_owns(l, field);
     } else if (field->type != JDOC_NULL) {

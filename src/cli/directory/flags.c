@@ -223,8 +223,7 @@ static void check_other_flags(struct view *v)
     struct directory_command *r = v->run;
     struct directory_objects all = { 0 };
     bool hushed = cli_mute_errors(true);
-    int status = directory_fetch_objects_from_raw_keys(
-        r, (struct object_selector){ KIND(FLAG), SPAN_NONE, true }, &all);
+    int status = directory_fetch_all_flags(r, &all);
     cli_mute_errors(hushed);
     if (status != EXIT_DONE)
         directory_warn(r, "flags outside the directory could not be read, so their shared rules "

@@ -11,8 +11,18 @@
 
 /* ---- requests ---- */
 
+static const char *implied_type(struct span json)
+{
+    uint8_t first = json.data[0];
+    return first == '"'                   ? "string"
+           : first == 't' || first == 'f' ? "boolean"
+           : strchr("n[{", first)         ? "json"
+                                          : "number";
+}
+
 void directory_write_txn_item_json(struct jsonw *w, const struct object_kind *kind,
-                                   struct span name, struct span value, int64_t version)
+                                   struct span name, struct span value, int64_t version,
+                                   bool names_type)
 {
     struct span environment, key = directory_split_env_and_name(kind, name, &environment);
     const char *type = NULL;
@@ -28,6 +38,8 @@ void directory_write_txn_item_json(struct jsonw *w, const struct object_kind *ki
         jsonw_put_raw(w, "value",
                       kind == KIND(CONFIG) ? directory_split_config_value_and_type(value, &type)
                                            : value);
+    if (names_type && !type && value.len && kind == KIND(CONFIG))
+        type = implied_type(value);
     jsonw_put_string_if_set(w, "type", type);
     if (version >= 0)
         jsonw_put_number(w, "if_version", version);
@@ -46,8 +58,8 @@ const char *directory_object_url_path(const struct object_kind *kind, struct spa
 
 /* Builds the body that writes one object. A Vault policy is always sent in base64, because Vault's
  * API decodes any text that happens to be valid base64. */
-struct span directory_build_put_body(const struct object_kind *kind, struct span value,
-                                     struct arena *arena)
+static struct span build_put_body(const struct object_kind *kind, struct span value,
+                                  struct arena *arena)
 {
     struct buf b;
     if (!kind->body_field || !value.len)
@@ -57,6 +69,16 @@ struct span directory_build_put_body(const struct object_kind *kind, struct span
     base64_encode(directory_parse_json(value, arena)->text, false, &b);
     buf_text(&b, "\"}");
     return arena_take(arena, &b);
+}
+
+struct write_request directory_write_request(const struct object_kind *kind, struct span name,
+                                             struct span value, struct arena *arena)
+{
+    if (kind == KIND(MEMBER))
+        return directory_member_request(name, value, arena);
+    return (struct write_request){ value.len ? "PUT" : "DELETE",
+                                   directory_object_url_path(kind, name, arena),
+                                   build_put_body(kind, value, arena) };
 }
 
 const struct rest_call *directory_validate_put_request_locally(const char *path, struct span body,
@@ -167,7 +189,7 @@ static void check_txn_item(const struct managed_object *x, struct arena *arena,
     struct jsonw w = { .out = &b };
     buf_open(&b, &cli_heap);
     jsonw_array(&w);
-    directory_write_txn_item_json(&w, x->kind, x->name, x->value, -1);
+    directory_write_txn_item_json(&w, x->kind, x->name, x->value, -1, false);
     jsonw_array_end(&w);
     change_set_init(set, arena);
     set->environment = SPAN("default");
@@ -243,9 +265,10 @@ static void check_policy(const struct managed_object *x, struct arena *arena,
 
 /* Each kind of object has a phase, which orders the writes of `confman apply`. Schemas come first,
  * because the new values must satisfy the new schemas. Guards and quotas come after the values, so
- * that the writes are checked against the guards and quotas that were in force at the start. The
- * kinds that /v1/txn supports have adjacent phases, so that they can share a transaction. Among
- * those kinds, order.c may depart from the order of the phases. */
+ * that the writes are checked against the guards and quotas that were in force at the start. So do
+ * projects, because they bring a guard and strict rules. The kinds that /v1/txn supports have
+ * adjacent phases, so that they can share a transaction. Among those kinds, order.c may depart from
+ * the order of the phases. */
 
 /* clang-format off */
 const struct object_kind directory_kinds[KIND_COUNT] = {
@@ -282,6 +305,14 @@ const struct object_kind directory_kinds[KIND_COUNT] = {
     [KIND_USER_QUOTA] = { "user_quotas", "user quota", SCOPE_CLUSTER, 14, 13,
         .path = "/v1/quotas/user/", .dry_run_prefix = DRY_RUN_PATH_PREFIX,
         .read = directory_fetch_quotas, .normalize = normalize_quota, .check = check_put },
+    [KIND_PROJECT] = { "projects", "project", SCOPE_CLUSTER, 15, 19,
+        .path = "/v1/projects/", .dry_run_prefix = DRY_RUN_PATH_PREFIX,
+        .read = directory_fetch_projects, .normalize = directory_normalize_project,
+        .check = check_put },
+    /* directory_member_rank spreads the members over three phases. */
+    [KIND_MEMBER] = { "members", "member", SCOPE_CLUSTER, 16, 16,
+        .dry_run_prefix = DRY_RUN_PATH_PREFIX,
+        .read = directory_fetch_members, .check = directory_check_member },
 };
 /* clang-format on */
 

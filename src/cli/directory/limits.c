@@ -4,6 +4,7 @@
 #include "cli/directory/directory_int.h"
 #include "core/config/config.h"
 #include "core/limit/limit.h"
+#include "core/project/project.h"
 
 static bool adds(const struct directory_command *r, const struct object_kind *kind)
 {
@@ -108,5 +109,6 @@ void directory_check_limits(struct directory_command *r)
     check_count(r, KIND(ENVIRONMENT), ENVIRONMENTS_MAX);
     check_count(r, KIND(SCHEMA), RULES_MAX);
     check_count(r, KIND(GUARD), RULES_MAX);
+    check_count(r, KIND(PROJECT), PROJECTS_MAX);
     check_quota_table(r);
 }

@@ -10,6 +10,7 @@ void directory_init_command_state(struct directory_command *r, const struct opti
 {
     *r = (struct directory_command){ .options = *o, .arena = arena };
     r->options.quiet = true;
+    r->project = span_text(o->project ? o->project : "");
     /* Drop --consistency if it is "serializable" or "linearizable". The option would be sent with
      * every request, and some routes refuse those two values. Neither value is needed: these
      * commands request linearizable reads themselves, and the server's default is serializable. */
@@ -23,7 +24,7 @@ void directory_free_command_state(struct directory_command *r)
 {
     struct directory_objects *lists[] = { &r->desired,        &r->current,      &r->owned_names,
                                           &r->owned_prefixes, &r->environments, &r->others,
-                                          &r->schemas };
+                                          &r->schemas,        &r->projects,     &r->bounds };
     for (size_t i = 0; i < sizeof(lists) / sizeof(*lists); i++) {
         for (size_t k = 0; k < lists[i]->n; k++)
             schema_free(lists[i]->items[k].compiled);
@@ -90,14 +91,19 @@ struct managed_object *directory_objects_find(const struct directory_objects *li
 
 /* ---- ownership ---- */
 
+bool directory_selects(struct object_selector s, struct span name)
+{
+    return s.is_prefix ? span_starts(name, s.name) : span_equal(name, s.name);
+}
+
 void directory_mark_managed(struct directory_command *r, struct object_selector s)
 {
     directory_objects_add(s.is_prefix ? &r->owned_prefixes : &r->owned_names,
                           (struct managed_object){ .kind = s.kind, .name = s.name });
 }
 
-static bool has_prefix_of(const struct directory_objects *prefixes, const struct object_kind *kind,
-                          struct span name)
+bool directory_has_prefix_of(const struct directory_objects *prefixes,
+                             const struct object_kind *kind, struct span name)
 {
     const struct managed_object *x = find_floor(prefixes, kind, name);
     return x && span_starts(name, x->name);
@@ -113,7 +119,7 @@ void directory_dedup_managed(struct directory_command *r)
     directory_objects_sort(names);
     prefixes->n = names->n = 0;
     for (size_t i = 0; i < n_prefixes; i++)
-        if (!has_prefix_of(prefixes, prefixes->items[i].kind, prefixes->items[i].name))
+        if (!directory_has_prefix_of(prefixes, prefixes->items[i].kind, prefixes->items[i].name))
             prefixes->items[prefixes->n++] = prefixes->items[i];
     for (size_t i = 0; i < n_names; i++)
         if (!directory_manages_object(r, names->items[i].kind, names->items[i].name))
@@ -123,7 +129,7 @@ void directory_dedup_managed(struct directory_command *r)
 bool directory_manages_object(const struct directory_command *r, const struct object_kind *kind,
                               struct span name)
 {
-    return has_prefix_of(&r->owned_prefixes, kind, name) ||
+    return directory_has_prefix_of(&r->owned_prefixes, kind, name) ||
            directory_objects_find(&r->owned_names, kind, name);
 }
 

@@ -276,17 +276,12 @@ static void find_order(struct directory_command *r, struct plan_step all, bool c
 
 /* ---- steps ---- */
 
-static int phase_of(const struct planned_change *c)
-{
-    return c->after ? c->kind->set_phase : c->kind->delete_phase;
-}
-
 static int compare_phases(const void *left, const void *right)
 {
     const struct planned_change *a = *(struct planned_change *const *)left,
                                 *b = *(struct planned_change *const *)right;
-    if (phase_of(a) != phase_of(b))
-        return phase_of(a) - phase_of(b);
+    if (a->phase != b->phase)
+        return a->phase - b->phase;
     return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
 }
 

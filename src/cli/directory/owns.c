@@ -5,15 +5,10 @@
 #include "base/format.h"
 #include "cli/directory/directory_int.h"
 
-static bool matches(struct object_selector s, struct span name)
-{
-    return s.is_prefix ? span_starts(name, s.name) : span_equal(name, s.name);
-}
-
 static bool matches_any(struct object_selector s, const struct directory_objects *list)
 {
     for (size_t i = 0; s.is_prefix && i < list->n; i++)
-        if (list->items[i].kind == s.kind && matches(s, list->items[i].name))
+        if (list->items[i].kind == s.kind && directory_selects(s, list->items[i].name))
             return true;
     return directory_objects_find(list, s.kind, s.name) != NULL;
 }
@@ -33,7 +28,7 @@ static struct span find_missing_start(const struct directory_command *r, struct 
     for (const struct managed_object *x = r->desired.items;
          x && x < r->desired.items + r->desired.n; x++)
         for (size_t i = 0; x->kind == s.kind && i < x->name.len; i++)
-            if (x->name.data[i] == '/' && matches(s, span_from(x->name, i + 1)))
+            if (x->name.data[i] == '/' && directory_selects(s, span_from(x->name, i + 1)))
                 return span_of(x->name.data, i + 1);
     return SPAN_NONE;
 }
@@ -75,7 +70,8 @@ static const char *find_mistake(struct directory_command *r, struct object_selec
 
 void directory_warn_of_idle_owns(struct directory_command *r, bool fetched)
 {
-    for (int is_prefix = 0; is_prefix < 2; is_prefix++) {
+    /* In a project's directory, the entries were narrowed or refused. */
+    for (int is_prefix = 0; !r->project.len && is_prefix < 2; is_prefix++) {
         const struct directory_objects *list = is_prefix ? &r->owned_prefixes : &r->owned_names;
         for (size_t i = 0; i < list->n; i++) {
             struct object_selector s = { list->items[i].kind, list->items[i].name, is_prefix };

@@ -32,6 +32,7 @@ static void add_change(struct directory_command *r, struct managed_object *befor
     *c = (struct planned_change){
         .kind = x->kind, .name = x->name, .before = before, .after = after
     };
+    c->phase = (after ? x->kind->set_phase : x->kind->delete_phase) + directory_member_rank(r, c);
     if (before)
         before->change = c;
     if (after)
@@ -125,6 +126,12 @@ int directory_build_plan(struct directory_command *r)
         status = directory_load(r, r->options.args[0]);
     if (status == EXIT_DONE)
         status = directory_catch_up_with_home_region(r, &why_stale);
+    if (status == EXIT_DONE)
+        status = directory_discover_projects(r);
+    if (status == EXIT_DONE)
+        status = directory_confine(r);
+    if (status == EXIT_DONE)
+        status = directory_check_projects(r);
     /* Read the rollouts before the objects. In the other order, a rollout could end between the two
      * reads, and the plan would miss it. */
     if (status == EXIT_DONE)
@@ -135,6 +142,7 @@ int directory_build_plan(struct directory_command *r)
         status = directory_fetch_cluster_id(r);
     if (status != EXIT_DONE)
         return status;
+    directory_imply_environments(r);
     directory_compute_changes(r);
     status = check_empty_path(r);
     if (status == EXIT_DONE && why_stale)
@@ -184,9 +192,11 @@ static struct span encode_changes(struct directory_command *r, struct plan_step 
         const struct planned_change *c = step.changes[i];
         const struct managed_object *to = undo ? c->before : c->after;
         int64_t version = undo ? c->written_version : c->before ? c->before->version : 0;
+        /* A file gives each config its type. A strict project accepts a new type only if the
+         * write names it. */
         if (!undo || c->written)
-            directory_write_txn_item_json(&w, c->kind, c->name, to ? to->value : SPAN_NONE,
-                                          version);
+            directory_write_txn_item_json(&w, c->kind, c->name, to ? to->value : SPAN_NONE, version,
+                                          directory_is_project_data(r, c->kind, c->name));
     }
     jsonw_array_end(&w);
     jsonw_object_end(&w);
@@ -438,24 +448,45 @@ static int check_and_split(struct checker *k, size_t i)
 static int check_write(struct directory_command *r, const struct planned_change *c)
 {
     const struct jdoc *answer;
-    const char *prefix = c->kind->dry_run_prefix;
+    /* Only the route's own dry run reports what a project adopts. */
+    const char *prefix = c->kind == KIND(PROJECT) && c->after ? "" : c->kind->dry_run_prefix;
     if (!prefix) {
         r->unchecked++;
         return EXIT_DONE;
     }
-    const char *path = arena_format(&r->scratch, "%s%s%s", prefix,
-                                    directory_object_url_path(c->kind, c->name, &r->scratch),
-                                    prefix[0] ? "" : "?dry_run=true");
-    int status = directory_send_request(r, c->after ? "PUT" : "DELETE", path,
-                                        c->after ? c->after->value : SPAN_NONE, &answer);
+    struct write_request w = directory_write_request(
+        c->kind, c->name, c->after ? c->after->value : SPAN_NONE, &r->scratch);
+    const char *path =
+        arena_format(&r->scratch, "%s%s%s", prefix, w.path, prefix[0] ? "" : "?dry_run=true");
+    int status = directory_send_request(r, w.method, path, w.body, &answer);
+    /* The dry run does not see a new owner who is added in an earlier step. */
+    if (span_is(r->error_code, err_code(ERR_LAST_OWNER)) && directory_keeps_owner(r, c))
+        return EXIT_DONE;
     /* A 403 is an error only for `confman apply`, because a read-only user may run `confman
      * plan`. */
     bool is_apply = strcmp(r->options.of->name, "apply") == 0;
     if (status == EXIT_REFUSED && (r->http_status != 403 || is_apply))
-        cli_error(status, "%s is refused:", directory_object_label(c->kind, c->name, &r->scratch));
+        cli_error(status, "%s is refused%s:", directory_object_label(c->kind, c->name, &r->scratch),
+                  r->http_status == 403 && r->project.len
+                      ? ", because an owner of the project must apply this change"
+                      : "");
     if (status == EXIT_DONE && c->kind == KIND(SCHEMA) && c->after)
         directory_warn_of_schemas(r, c->after, jdoc_get(answer, "values"));
+    if (status == EXIT_DONE && c->kind == KIND(PROJECT) && c->after)
+        directory_warn_of_adoption(r, c->after, jdoc_get(answer, "adopted"));
     return status;
+}
+
+static int check_step(struct checker *k, size_t i)
+{
+    struct directory_command *r = k->run;
+    const struct planned_change *first = r->steps.items[i].changes[0];
+    const struct planned_change *project = directory_project_change(r, first);
+    if (project && !project->before)
+        return directory_check_user(r, first);
+    if (project && !project->after)
+        return EXIT_DONE;
+    return first->kind->txn_kind ? check_and_split(k, i) : check_write(r, first);
 }
 
 /* Requires --confirm if the plan's deletions are spread over several steps, and a guard may limit
@@ -469,7 +500,7 @@ static int check_deletion_limits(const struct checker *k)
     for (size_t i = 0; i < k->deleted.n; i++) {
         const struct reach *x = &k->deleted.items[i];
         const struct jdoc *answer;
-        if (!x->guarded)
+        if (!x->guarded || directory_is_derived(r, KIND(GUARD), x->guard))
             continue;
         if (!x->hidden &&
             directory_send_request(r, "GET",
@@ -536,8 +567,7 @@ int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft)
         if (r->changes.items[i]->before)
             status = directory_fetch_object_version(r, r->changes.items[i]->before);
     for (size_t i = 0; status == EXIT_DONE && i < r->steps.n; i++) {
-        const struct planned_change *first = r->steps.items[i].changes[0];
-        status = first->kind->txn_kind ? check_and_split(&k, i) : check_write(r, first);
+        status = check_step(&k, i);
         directory_explain_quota_error(r, r->steps.items[i]);
     }
     if (status == EXIT_DONE)
@@ -754,6 +784,10 @@ int directory_run_validate_command(const struct options *o, struct arena *arena)
     buf_open(&messages, &cli_heap);
     cli_copy_errors_to(&messages);
     int status = directory_load(&r, o->args[0]);
+    if (status == EXIT_DONE)
+        status = directory_confine(&r);
+    if (status == EXIT_DONE)
+        status = directory_check_projects(&r);
     if (status == EXIT_DONE) {
         /* Without a server connection, every object counts as new. */
         directory_compute_changes(&r);

@@ -79,8 +79,10 @@ int directory_check_quotas(struct directory_command *r)
     }
     if (transactions < 2)
         return EXIT_DONE;
-    int status = directory_send_request(r, "GET", "/v1/quotas", SPAN_NONE, &answer);
-    if (r->http_status == 403) {
+    bool may_read = !directory_is_for_member(r);
+    int status =
+        may_read ? directory_send_request(r, "GET", "/v1/quotas", SPAN_NONE, &answer) : EXIT_DONE;
+    if (!may_read || r->http_status == 403) {
         if (growing > 1)
             directory_warn(r, "only the role root can read quotas, so the steps were checked "
                               "against them one by one, and may not fit together");
@@ -120,8 +122,9 @@ void directory_warn_of_undo_size(struct directory_command *r)
     for (size_t i = 0; r->steps.n > 1 && i < r->reaches.n; i++) {
         const struct reach *x = &r->reaches.items[i];
         const struct managed_object *guard =
-            x->guarded && !x->hidden ? directory_fetch_object_cached(r, KIND(GUARD), x->guard)
-                                     : NULL;
+            x->guarded && !x->hidden && !directory_is_derived(r, KIND(GUARD), x->guard)
+                ? directory_fetch_object_cached(r, KIND(GUARD), x->guard)
+                : NULL;
         const struct jdoc *limits = guard ? directory_parse_json(guard->value, &r->scratch) : NULL;
         int64_t max = jdoc_get_uint(limits, "max_value_bytes", -1);
         const struct planned_change *c = max < 0 ? NULL : find_oversized(r, x, max);

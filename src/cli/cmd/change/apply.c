@@ -86,6 +86,8 @@ static int apply_file(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = build_body(o, buf_all(&file), &body);
     if (status == EXIT_DONE)
+        status = directory_confine_changes(o, buf_all(&body), arena);
+    if (status == EXIT_DONE)
         status = send_txn(o, buf_all(&body), arena);
     buf_close(&file);
     buf_close(&body);
@@ -146,7 +148,8 @@ static const struct cli_option opt_markdown = { "markdown", OPTION_FLAG,
 static const struct cli_verb apply_verbs[] = {
     { "FILE|DIR|-", VERB_WRITES, run_apply,
       .options = { &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
-                   &opt_now, &opt_commit, &opt_plan, &opt_draft, &opt_rollout } },
+                   &opt_now, &opt_commit, &opt_plan, &opt_draft, &opt_rollout },
+      .names = { NAMES_FULL } },
     { 0 },
 };
 
@@ -166,7 +169,8 @@ const struct cli_command apply_command = {
 static const struct cli_verb plan_verbs[] = {
     { "DIR", VERB_READS, directory_run_plan_command,
       .options = { &opt_out, &opt_markdown, &opt_commit, &opt_change_log, &opt_confirm,
-                   &opt_force } },
+                   &opt_force },
+      .names = { NAMES_FULL } },
     { 0 },
 };
 

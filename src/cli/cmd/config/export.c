@@ -70,7 +70,8 @@ const struct cli_command export_command = {
     .summary = "write configs to a file, or all objects to a directory",
     .text = "print configs as YAML, JSON or NAME=\"value\" lines; the prefix is removed from their "
             "names. With --dir, write environments, configs, flags, schemas, guards, roles, "
-            "policies and quotas as a directory (docs/configs/directory.md)",
+            "policies, quotas and projects as a directory (docs/configs/directory.md). With a "
+            "project, the directory has only its configs, flags and schemas",
     .example = "confman export app/ --environment prod > app.yaml",
     .verbs = export_verbs,
 };

@@ -1,0 +1,247 @@
+"""Projects in a cluster's directory, and directories that are confined to one project."""
+import json
+import pathlib
+import tempfile
+
+import yaml
+
+from lib.node import Node
+from lib.projects import FLAG, MEMBERS, ProjectTest, Team, add_user
+
+DRIFT = 4
+
+
+class DirectoryTest(ProjectTest):
+    def setUp(self):
+        self.dir = pathlib.Path(tempfile.mkdtemp(dir=self.node.folder))
+        self.token = self.root.login("root")
+
+    def write(self, name="confman", **fields):
+        (self.dir / (name + ".yaml")).write_text(yaml.safe_dump(fields))
+
+    def files(self, folder=None):
+        folder = folder or self.dir
+        return {str(path.relative_to(folder))[:-5]: yaml.safe_load(path.read_text())
+                for path in folder.rglob("*.yaml")}
+
+    def cli(self, verb, *words, status=0, token=None):
+        folder = ("--dir", self.dir) if verb == "export" else (self.dir,)
+        return self.node.cli.expect(status, verb, *folder, *words, token=token or self.token).output
+
+    def put(self, key, value, environment="dev"):
+        self.root.put("config/%s?environment=%s" % (key, environment), dict(value=value))
+
+    def configs(self, prefix, environment="dev"):
+        page = self.root.get("config?own=true&prefix=%s&environment=%s" % (prefix, environment))
+        return {item["key"]: item["value"] for item in page["items"]}
+
+    def members(self, project):
+        return {m["user"]: m["role"] for m in self.root.get("projects/" + project)["members"]}
+
+
+class WholeCluster(DirectoryTest):
+    def test_an_export_reproduces_the_projects_in_an_empty_cluster(self):
+        self.put("old/a", 1, "undeclared")
+        self.root.put("projects/old", dict(environments=["undeclared"], services=[]))
+        self.shop.publish(dict(key="shop/workers", environment="prod", value=8),
+                          dict(key="shop.new", kind="flag", environment="prod", value=FLAG))
+        self.cli("export")
+        files = self.files()
+        self.assertEqual(files["members"]["members"], {"shop/shop-" + r: r for r in MEMBERS})
+        self.assertEqual({name: p["strict"] for name, p in files["projects"]["projects"].items()},
+                         dict(old=False, shop=True))
+        self.assertFalse({"roles", "guards"} & files.keys())
+        self.assertNotIn("cmk_", json.dumps(files))
+        self.cli("plan")
+        self.cli("validate")
+        with Node() as other:
+            self.assertIn("the user does not exist", other.cli.expect(1, "apply", self.dir).stderr)
+            self.assertEqual(other.rest.get("environments")["items"], [])
+            for role in MEMBERS:
+                other.rest.put("users/" + self.shop.user(role), dict(roles=[]))
+            other.cli.must("apply", self.dir)
+            other.cli.must("plan", self.dir)
+            other.cli.must("export", "--dir", "again")
+            self.assertEqual(self.files(pathlib.Path(other.folder) / "again"), files)
+            self.assertEqual(other.rest.get("guards/project:shop")["guard"]["approvals"], 1)
+
+    def test_a_cluster_without_projects_exports_none(self):
+        with Node() as other:
+            other.rest.put("roles/viewer@shop", {})
+            other.cli.must("export", "--dir", self.dir)
+        self.assertFalse({"projects", "members"} & self.files()["confman"]["owns"].keys())
+        self.assertEqual(self.files()["roles"], dict(roles={"viewer@shop": {}}))
+
+
+class Records(DirectoryTest):
+    def test_a_project_is_created_changed_and_deleted(self):
+        add_user(self.root, "ann")
+        owns = dict(projects=["cafe"])
+        self.write(owns=owns, projects=dict(cafe=dict(environments=["live"], review=["live"])),
+                   members={"cafe/ann": "owner"}, environment="live", configs={"cafe/a": 1})
+        self.assertNotIn("adopts", self.cli("apply"))
+        self.cli("plan")
+        self.assertEqual(self.root.get("environments/live")["parent"], "default")
+        self.assertTrue(self.root.get("projects/cafe")["strict"])
+        self.write(owns=owns, projects=dict(cafe=dict(environments=["live", "qa"])))
+        self.cli("apply")
+        self.assertEqual(self.root.get("projects/cafe")["review"], [])
+        self.assertEqual(self.members("cafe"), dict(ann="owner"))
+        self.write(owns=owns)
+        self.assertIn("- member cafe/ann", self.cli("apply"))
+        self.root.expect(404, "GET", "projects/cafe")
+        self.assertEqual(self.configs("cafe/", "live"), {"cafe/a": 1})
+        self.write(projects=dict(cafe=dict(environments=["live"])))
+        self.assertIn("write strict: false", self.cli("plan", status=DRIFT))
+
+    def test_a_failed_apply_removes_its_project_and_members(self):
+        """Each dry run passes, because the service is free until the first project is written."""
+        self.write(projects=dict(one=dict(services=["web"]), two=dict(services=["web"])),
+                   members={"one/shop-owner": "owner"})
+        self.assertIn("applied changes were undone", self.cli("apply", status=1))
+        self.root.expect(404, "GET", "projects/one")
+
+    def test_bad_files_are_refused(self):
+        for fields, message in (
+                (dict(roles={"viewer@shop": {}}), "derived from its project"),
+                (dict(guards={"project:shop": dict(approvals=1)}), "derived from its project"),
+                (dict(projects=dict(a={}), roles={"ci@a": {}}), "derived from its project"),
+                (dict(projects=dict(A={})), "lower-case"),
+                (dict(projects=dict(a=dict(reviews=[]))), "unknown field reviews"),
+                (dict(projects=dict(a=dict(review=["qa"]))), "not one of the project's"),
+                (dict(projects=dict(a=dict(owner="ann"))), "under members"),
+                (dict(members={"shop/ann": "ci"}), "must be viewer"),
+                (dict(members={"ann": "owner"}), "PROJECT/USER"),
+                (dict(members={"none/ann": "owner"}), "project would not exist")):
+            self.write(**fields)
+            self.assertIn(message, self.cli("apply", status=2))
+
+    def test_only_root_owns_all_projects(self):
+        for kind in ("projects", "members"):
+            self.write(owns={kind: ["*"]})
+            self.assertIn("cannot be read",
+                          self.cli("plan", status=1, token=self.shop.tokens["owner"]))
+
+
+class Pruning(DirectoryTest):
+    def test_projects_that_the_directory_does_not_mention_stay_whole(self):
+        for name, parent in (("base", None), ("dev", "base"), ("unused", None)):
+            self.root.put("environments/" + name, dict(parent=parent))
+        self.root.put("roles/unused", {})
+        self.root.put("guards/unused/", dict(approvals=1))
+        self.write(owns={kind: ["*"] for kind in ("environments", "roles", "guards")})
+        changes = json.loads(self.cli("apply", "--json"))["changes"]
+        self.assertEqual([c["name"] for c in changes], ["unused", "unused/", "unused"])
+        self.cli("plan")
+
+
+class OneProject(DirectoryTest):
+    def test_a_ci_key_exports_writes_proposes_and_publishes(self):
+        team = Team(self.root, "bar")
+        self.token = team.tokens["ci"]
+        for key in ("bar/a", "bar/old", "barn/a"):
+            self.put(key, 1)
+        self.cli("export")
+        self.assertEqual(self.files(), {
+            "confman": dict(project="bar", owns=dict(configs=["*"], flags=["*"], schemas=["*"])),
+            "configs/dev": dict(environment="dev", configs={"bar/a": 1, "bar/old": 1})})
+        self.write("configs/dev", environment="dev", configs={"bar/a": "one"},
+                   flags={"bar.new": dict(percentage=10)})
+        self.cli("validate")
+        self.assertNotIn("arning", self.cli("apply"))
+        self.cli("plan")
+        self.assertEqual(self.configs("bar"), {"bar/a": "one", "barn/a": 1})
+        for value in (2, 3):
+            self.write("staging", environment="staging", configs={"bar/a": value})
+            self.write("prod", environment="prod", configs={"bar/a": value},
+                       flags={"bar.new": dict(percentage=value)})
+            self.assertIn("apply with --draft", self.cli("plan", status=DRIFT))
+            self.assertIn("add --draft", self.cli("apply", status=1))
+            draft = json.loads(self.cli("apply", "--draft", "--json"))["draft"]
+            self.node.cli.expect(1, "draft", "publish", draft, token=self.token)
+            team.rest["approver"].post("drafts/%d:approve" % draft, {})
+            self.node.cli.must("draft", "publish", draft, token=self.token)
+            self.cli("plan")
+
+    def test_each_role_applies_within_its_rights(self):
+        team = Team(self.root, "pub")
+        for role, status in dict(viewer=1, developer=0, approver=0, owner=0).items():
+            self.write(project="pub", environment="dev", configs={"pub/by": role})
+            self.cli("plan", status=DRIFT, token=team.tokens[role])
+            self.cli("apply", status=status, token=team.tokens[role])
+            self.write(project="pub", environment="prod", configs={"pub/by": role})
+            self.cli("apply", "--draft", status=status, token=team.tokens[role])
+        for fields in (dict(schemas={"pub/by": dict(type="string")}),
+                       dict(members={"pub/shop-viewer": "viewer"})):
+            self.write(project="pub", **fields)
+            for role in ("ci", "approver"):
+                self.assertIn("an owner", self.cli("apply", status=1, token=team.tokens[role]))
+            self.cli("apply", token=team.tokens["owner"])
+            self.cli("plan", token=team.tokens["ci"])
+
+    def test_a_ci_key_applies_and_prunes_in_several_steps(self):
+        self.token = Team(self.root, "big").tokens["ci"]
+        owns = dict(configs=["*"], flags=["*"])
+        self.write(owns=owns, environment="dev", flags={"big.f": FLAG},
+                   configs={"big/k%d" % i: i for i in range(250)})
+        denied = self.root.metric("confman_requests_denied_total")
+        self.assertIn("not atomically", self.cli("apply"))
+        self.write(owns=owns, environment="dev", flags={"big.f": dict(FLAG, variants=dict(on=1))})
+        self.assertNotIn("arning", self.cli("apply"))
+        self.assertEqual(self.configs("big/"), {})
+        self.assertEqual(self.root.metric("confman_requests_denied_total"), denied)
+
+    def test_a_flag_whose_file_names_no_hash_has_no_drift(self):
+        flag = dict(percentage=10)
+        self.write(project="shop", environment="staging",
+                   flags={"shop.split": dict(flag, bucketing="flagd1")})
+        self.cli("apply")
+        self.write(project="shop", environment="staging", flags={"shop.split": flag})
+        self.cli("plan")
+
+    def test_a_ci_key_changes_schemas_without_review(self):
+        self.write(schemas={"lab/a": dict(type="string")})
+        self.cli("apply", token=Team(self.root, "lab", review=[]).tokens["ci"])
+
+    def test_an_owner_hands_the_project_over(self):
+        team = Team(self.root, "inn")
+        self.token = team.tokens["owner"]
+        self.write(project="inn", owns=dict(members=["*"]), members={"inn/inn-viewer": "viewer"})
+        self.assertIn("owner", self.cli("apply", status=1))
+        self.assertEqual(len(self.members("inn")), len(MEMBERS))
+        self.root.post("projects/inn/members", dict(user="shop-owner", role="owner"))
+        self.write(project="inn", owns=dict(members=["*"]), members={"inn/inn-viewer": "owner"})
+        self.cli("apply")
+        self.assertEqual(self.members("inn"), {"inn-viewer": "owner"})
+        self.assertEqual(len(self.members("shop")), len(MEMBERS))
+
+    def test_root_prunes_only_the_selected_project(self):
+        for key in ("shop/a", "shop.b", "shop", "shops/a"):
+            self.put(key, 1)
+        self.write(owns=dict(configs=["*"], flags=["dev/*"], schemas=["*"]))
+        self.cli("apply", "--project", "shop")
+        self.assertEqual(self.configs("shop"), {"shop": 1, "shops/a": 1})
+
+    def test_anything_outside_is_refused_before_a_write(self):
+        self.write("good", environment="staging", configs={"shop/good": 1})
+        for fields, message in (
+                (dict(environment="dev", configs=dict(workers=1)), 'start with "shop/"'),
+                (dict(environment="dev", flags={"pay.a": FLAG}), "outside project shop"),
+                (dict(environment="qa", configs={"shop/a": 1}), "has no environment qa"),
+                (dict(schemas={"": {}}), "outside project shop"),
+                (dict(members={"pay/ann": "owner"}), "outside project shop"),
+                (dict(projects=dict(shop={})), "can have only configs"),
+                (dict(owns=dict(roles=["*"])), "outside project shop"),
+                (dict(owns=dict(configs=["dev/pay/*"])), "outside project shop"),
+                (dict(project="pay"), "the selected project is shop")):
+            self.write(**fields)
+            self.assertIn(message, self.cli("apply", "--project", "shop", status=2))
+        self.write(project="pay")
+        self.assertIn("project pay not found", self.cli("apply", status=1))
+        self.assertEqual(self.configs("shop/", "staging"), {})
+
+    def test_a_file_of_changes_stays_in_the_project(self):
+        for key, status in (("shop/x", 0), ("x", 2)):
+            self.node.cli.expect(status, "apply", "-", "--project", "shop", "-e", "dev",
+                                 "--dry-run", stdin=json.dumps([dict(key=key, value=1)]),
+                                 token=self.token)
