@@ -6,14 +6,17 @@ import json
 import os
 import shutil
 import subprocess
+import threading
 from unittest import mock
 
 import pytest
 
 from lib.cluster import Cluster
+from lib.http_client import b64
 from lib.node import Node, confman_bin, wait_until
+from lib.projects import add_user, enable_auth
 from lib.release import LAST, RELEASES
-from lib.seal import sealed_node
+from lib.seal import make_key, sealed_node
 from lib.web import curl
 
 RELEASE = RELEASES[os.environ.get("COMPAT_RELEASE", LAST.name)]
@@ -170,6 +173,89 @@ def test_passwords_keys_and_permissions_hold(site):
         assert site.attempt("config set shop/workers 2 " + who).returncode == 1
         assert site.attempt("secret get db " + who).returncode == 1
     assert site.attempt("config get shop/workers").returncode == 1
+
+
+class Load(threading.Thread):
+    """Repeats a client's requests through one member, and keeps the answers that are no success."""
+
+    def __init__(self, client, requests):
+        super().__init__()
+        self.client, self.requests, self.done = client, requests, threading.Event()
+        self.rounds, self.failures = 0, []
+
+    def run(self):
+        while not self.done.is_set():
+            for method, path, body in self.requests:
+                answer = self.client.ask(method, path, body)
+                if answer.status >= 300:
+                    self.failures.append((method, path, answer))
+            self.rounds += 1
+
+    def await_rounds(self):
+        goal = self.rounds + 10
+        wait_until(lambda: self.rounds >= goal, 60, "the client gets on")
+
+
+HAND_MADE = {
+    "app": ([dict(environment=e, prefix=p, verbs=["read"])
+             for e in ("default", "prod") for p in ("shop/", "shop.")]
+            + [dict(namespace="shop", verbs=["reveal"]),
+               dict(services="default", prefix="shop", verbs=["write"])],
+            [("GET", "config/shop/url?environment=prod&resolve=true", None),
+             ("GET", "secrets/db?namespace=shop", None),
+             ("POST", "/ofrep/v1/evaluate/flags/shop.new", dict(context=dict(targetingKey="u"))),
+             ("POST", "register", dict(service="shop", id="one", port=80, ttl_s=600))]),
+    # This client makes each mistake that a strict project refuses.
+    "deploy": ([dict(environment=e, prefix=p, verbs=["write"])
+                for e in ("default", "prod") for p in ("shop/", "shop.")]
+               + [dict(namespace="shop", verbs=["write"])],
+               [("PUT", "config/shop/type", dict(value=1)),
+                ("PUT", "config/shop/type", dict(value="one")),
+                ("PUT", "config/shop/later?environment=prod", dict(value="${secret:shop/missing}")),
+                ("PUT", "secrets/db?namespace=shop", dict(data=dict(password="p"))),
+                ("POST", "/v3/kv/put", dict(key=b64("confman/config/prod/shop/raw")))])}
+
+
+@pytest.mark.skipif(RELEASE != LAST, reason="only the last release runs beside today's members")
+def test_a_project_adopts_data_under_load(tmp_path):
+    with contextlib.ExitStack() as stack:
+        with as_release():
+            cluster = stack.enter_context(Cluster(3, args=["--seal-key-file", make_key(tmp_path)]))
+        members = list(cluster.members.values())
+        root = members[0].rest
+        root.put("environments/prod", dict(parent="default"))
+        root.put("secrets/db?namespace=shop", dict(data=dict(password="p")))
+        root.set_config("shop/url", "db:${secret:shop/db#password}")
+        root.put("flags/shop.new", dict(percentage=10))
+        keys = {}
+        for name, (grants, _) in HAND_MADE.items():
+            root.put("roles/" + name, dict(grants=grants))
+            root.put("service-accounts/" + name, dict(roles=[name]))
+            keys[name] = root.post("service-accounts/%s?action=key" % name, {})["key"]
+        add_user(root, "ann")
+        enable_auth(members[0])
+        root = root.using(user="root:pw")
+        for member in members:
+            member.stop()
+            member.start().wait_ready()
+        wait_until(lambda: root.get("cluster")["level"] == todays_level(), 60, "the upgrade ends")
+        loads = [Load(member.rest.using(token=keys[name]), requests)
+                 for member in members for name, (_, requests) in HAND_MADE.items()]
+        for load in loads:
+            load.start()
+            stack.callback(load.join)
+            stack.callback(load.done.set)
+        for method, path, body in [
+                ("PUT", "projects/shop", dict(owner="ann")),
+                ("POST", "projects/shop/keys", dict(environment="prod")),
+                ("PUT", "environments/staging", dict(parent="dev")),
+                ("GET", "projects/shop", None)]:
+            for load in loads:
+                load.await_rounds()
+            project = root.must(method, path, body)
+        assert [load.failures for load in loads] == [[]] * len(loads)
+        assert project["strict"] is False
+        root.using(user="ann:pw").get("config/shop/url?environment=prod&resolve=true")
 
 
 @since_0_2

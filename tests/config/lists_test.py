@@ -25,6 +25,7 @@ LISTS = dict(
     ENVIRONMENTS=("environments?", "items"), SCHEMAS=("schemas?", "items"),
     GUARDS=("guards?", "items"), QUOTAS=("quotas?", "quotas"),
     ACCOUNTS=("service-accounts?", "service_accounts"), USERS=("users?", "users"),
+    PROJECTS=("projects?", "projects"),
     ROLES=("roles?", "roles"), SERVICES=("services?counts=true", None),
     SERVICE=("services/web?", None), SERVICE_EXPLAIN=("services/web:explain?", None))
 EMPTY = dict(CONFLICTS="conflicts", DELIVERIES="deliveries", SINKS="sinks",

@@ -34,6 +34,8 @@ ROUTES = {
     "/v1/secrets/{path}": ("secrets/db?namespace=n", {"data": {"path": "\u0000é"}}, "data"),
     "/v1/roles/{name}": ("roles/r", {"grants": [{"environment": "prod", "verbs": ["read"]}]},
                          "permissions grants"),
+    "/v1/projects/{name}": ("projects/p", {"environments": ["lab"], "approvals": 2},
+                            "environments review approvals services service_environment strict"),
     "/v1/users/{name}": ("users/u", {"roles": ["root"]}, "roles"),
     "/v1/service-accounts/{name}": ("service-accounts/s", {"roles": [], "disabled": True},
                                     "roles disabled"),

@@ -41,7 +41,7 @@ static const struct shape {
       "namespace path current_version created_at_ms updated_at_ms versions", "created_at_ms", NULL,
       "namespace", "secret" },
     { ROUTE_SECRETS, "configure", "namespace", "namespace", NULL, "namespace", "secret" },
-    { ROUTE_PROJECT, NULL, "name version reviewed service_namespaces role members keys", "version",
+    { ROUTE_PROJECT, NULL, "name version reviewed service_namespaces role environment members keys", "version",
       NULL, NULL, NULL },
     { ROUTE_USER, NULL, "name no_password", "name", NULL, NULL, NULL },
     { ROUTE_QUOTA_PREFIX, NULL, "prefix keys bytes", "prefix", NULL, NULL, NULL },

@@ -99,7 +99,7 @@ enum err auth_role_revoke(struct auth *a, struct span role, struct span key,
 /* Returns the permissions that a role has in place of its stored ones, or none. */
 typedef struct auth_permissions auth_derive_fn(const void *source, struct span role,
                                                struct arena *arena);
-/* Sets where derived permissions come from; `derive` may be NULL. They are asked for when needed,
+/* Sets where derived permissions come from. They are asked for when needed,
  * and are neither saved, exported nor counted. */
 void auth_set_source(struct auth *a, auth_derive_fn *derive, const void *source);
 /* Must be called when derived permissions may have changed. It raises the revision. */

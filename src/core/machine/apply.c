@@ -5,6 +5,7 @@
 #include "core/machine/projects.h"
 #include "core/machine/shared.h"
 #include "core/machine/journaling.h"
+#include "core/project/project.h"
 #include "core/region/table/table.h"
 
 /* One command at work. */
@@ -458,6 +459,9 @@ void machine_level_begins(struct machine *m)
         kv_enable_history_retention(m->kv);
     if (m->level >= MACHINE_LEVEL_BIRTHS && !kv_is_tracking_creation_time_and_author(m->kv))
         kv_track_creation_info(m->kv);
+    /* A region can receive projects while it still has members that do not know them. */
+    if (m->level >= MACHINE_LEVEL_0_4)
+        auth_set_source(m->auth, project_derive, m->kv);
 }
 
 /* A new cluster starts at MACHINE_LEVEL_FIRST, which no release has stayed at. */

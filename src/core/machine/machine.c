@@ -1,5 +1,4 @@
 #include "core/machine/long.h"
-#include "core/project/project.h"
 #include "core/region/state.h"
 
 void machine_open(struct machine *m, struct alloc *alloc)
@@ -12,7 +11,6 @@ void machine_open(struct machine *m, struct alloc *alloc)
                            .level = MACHINE_LEVEL_FIRST,
                            .alloc = alloc };
     buf_open(&m->members, alloc);
-    auth_set_source(m->auth, project_derive, m->kv);
 }
 
 void machine_close(struct machine *m)

@@ -20,7 +20,6 @@
 #include "base/check.h"
 #include "base/crc.h"
 #include "core/machine/shared.h"
-#include "core/project/project.h"
 
 enum {
     FORMAT = 11, /* the head has the legacy revision */
@@ -212,7 +211,6 @@ static enum err load_members(struct machine *m, struct span *s)
 
 static enum err load_auth(struct machine *m, struct span *s)
 {
-    auth_set_source(m->auth, NULL, NULL); /* The store cannot be read until it is loaded. */
     return auth_load(m->auth, s);
 }
 
@@ -363,7 +361,6 @@ enum err machine_load_end(struct machine *m)
             (m->loading.format > FORMAT_WITHOUT_BIRTHS))
         return ERR_CORRUPT;
     machine_level_begins(m);
-    auth_set_source(m->auth, project_derive, m->kv);
     if (m->region)
         machine_enable_region_features(m);
     return kv_loaded_leases(m->kv) || limit_prefixes(m->limit) ? attach(m, NULL) : ERR_OK;

@@ -26,7 +26,7 @@ static int64_t count_prefix(struct search *s, struct span prefix)
     return count_range(s, prefix, kv_prefix_end(prefix, s->arena));
 }
 
-/* Counts the project's configs or flags in all environments, also in those that it does not list. */
+/* Counts the project's configs or flags in all environments, listed or not. */
 static int64_t count_values(struct search *s, enum keys_prefix_id kind, struct span project)
 {
     struct span root = keys_prefix(kind);

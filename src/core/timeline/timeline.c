@@ -21,6 +21,7 @@ static const struct source {
     { KEYS_ENV, false, "environment" },
     { KEYS_SCHEMA, false, "schema" },
     { KEYS_GUARD, false, "guard" },
+    { KEYS_PROJECT, false, "project" },
     { KEYS_SECRET, true, "secret" },
     { KEYS_NAMESPACE, false, "namespace" },
     { KEYS_TRANSIT, false, "transit key" },

@@ -83,9 +83,9 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     if (span_is(name, "kind")) {
         *a->detail =
             "kind must be one or more of these, with commas between: config, flag, "
-            "flagset, rollout, environment, schema, guard, secret, namespace, transit key, "
-            "service account, maintenance, authentication, user, role, alarm, quota, "
-            "member, cluster";
+            "flagset, rollout, environment, schema, guard, project, secret, namespace, "
+            "transit key, service account, maintenance, authentication, user, role, alarm, "
+            "quota, member, cluster";
         q->kinds = value;
         return value.len <= KINDS_BYTES_MAX && timeline_change_kind_filter_is_valid(value)
                    ? ERR_OK

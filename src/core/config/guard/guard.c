@@ -207,7 +207,7 @@ struct guard_cache {
     struct parsed_guard *innermost;
 };
 
-/* Which environments count as reviewed depends on their parents, so the list is made when needed. */
+/* The reviewed environments depend on the parents, so they are listed when they are needed. */
 static void widen_to_reviewed(struct impact *m, struct guard *g, struct arena *scratch)
 {
     struct project project;
