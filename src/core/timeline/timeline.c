@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "core/project/project.h"
 #include "core/rollout/rollout.h"
 #include "core/rollout/client_error.h"
 #include "core/secret/secret.h"
@@ -198,6 +199,21 @@ static bool in_time_range(const struct timeline_query *query, struct timeline_po
 
 /* ---- keys ---- */
 
+static bool is_in_project(const struct timeline_change *c, struct span project)
+{
+    if (!project.len)
+        return true;
+    if (c->row == KEYS_SECRET)
+        return span_equal(c->scope, project);
+    if (c->row == KEYS_NAMESPACE)
+        return span_equal(c->name, project);
+    if (c->row == KEYS_GUARD && span_starts(c->name, SPAN(PROJECT_GUARD_PREFIX)))
+        return span_equal(span_from(c->name, strlen(PROJECT_GUARD_PREFIX)), project);
+    bool named = c->row == KEYS_CONFIG || c->row == KEYS_FLAG || c->row == KEYS_ROLLOUT_STATE ||
+                 c->row == KEYS_SCHEMA || c->row == KEYS_GUARD;
+    return named && span_equal(project_name_of(c->name), project);
+}
+
 /* Splits the key into scope and name. Returns false if the query does not match them. */
 static bool split_and_match(const struct timeline_query *query, const struct source *s,
                             struct span key, struct timeline_change *out)
@@ -211,7 +227,7 @@ static bool split_and_match(const struct timeline_query *query, const struct sou
         out->scope = span_of(rest.data, len);
         out->name = span_from(rest, slash ? len + 1 : len);
     }
-    return span_starts(out->name, query->prefix) &&
+    return span_starts(out->name, query->prefix) && is_in_project(out, query->project) &&
            (!query->has_scope || (s->scoped && span_equal(out->scope, query->scope)));
 }
 
@@ -364,7 +380,7 @@ static bool name_rollout(const struct timeline_query *query, const struct rollou
         if (found)
             continue;
         rollout_parse_key_environment_and_name(r->plan.changes[i].key, &c->scope, &c->name);
-        found = span_starts(c->name, query->prefix) &&
+        found = span_starts(c->name, query->prefix) && is_in_project(c, query->project) &&
                 (!query->has_scope || span_equal(c->scope, query->scope));
     }
     return found;
@@ -476,7 +492,7 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
 
 void timeline_add_journal_entries(struct timeline *t, const struct journal *j)
 {
-    if (t->query->prefix.len || t->query->has_scope)
+    if (t->query->prefix.len || t->query->has_scope || t->query->project.len)
         return;
     /* Identify a journal entry by its revision and its rank among the entries with that revision.
      * Its index in the journal cannot be used, because the index changes when old entries are

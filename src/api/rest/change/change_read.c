@@ -112,7 +112,11 @@ static enum err take_of_list(struct asking *a, struct span name, struct span val
     *a->detail = "before must be the number of a draft";
     if (span_is(name, "before"))
         return query_parse_int(value, 1, INT64_MAX, &d->before);
-    *a->detail = "unknown query parameter; known are environment, state, limit and before";
+    if (span_is(name, "project")) {
+        d->project = value;
+        return ERR_OK;
+    }
+    *a->detail = "unknown query parameter; known are environment, project, state, limit and before";
     return span_is(name, "state") ? parse_state_filter(a, value) : ERR_BAD_REQUEST;
 }
 

@@ -3,6 +3,7 @@
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
 #include "core/config/change/draft_conflicts.h"
+#include "core/project/project.h"
 
 /* What a list has of it too. */
 static void head_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
@@ -202,6 +203,14 @@ static bool is_still_hidden(const struct rest_call *call, const struct hidden_dr
            (h->malformed || !config_caller_may_read(call->world, h->denied_key));
 }
 
+static bool changes_project(const struct draft *d, struct span project)
+{
+    bool matches = !project.len;
+    for (uint32_t i = 0; i < d->changes->n && !matches; i++)
+        matches = span_equal(project_name_of(jdoc_get_text(&d->changes->items[i], "key")), project);
+    return matches;
+}
+
 /* Writes the drafts among `keys`. Returns true if it has reached the end of the page. */
 static bool write_page(struct jsonw *w, const struct rest_call *call, struct draft_listing *l,
                        const struct kv *kv, const struct kv_range_result *keys, struct arena *arena)
@@ -236,7 +245,7 @@ static bool write_page(struct jsonw *w, const struct rest_call *call, struct dra
         l->bytes += d.record->value_size;
         l->last = d.id;
         if ((ask->state.len && !span_equal(ask->state, draft_state_name(d.state))) ||
-            !draft_matches_environment(&d, ask->environment))
+            !draft_matches_environment(&d, ask->environment) || !changes_project(&d, ask->project))
             continue;
         jsonw_object(w);
         head_write(w, call, kv, &d, &scratch);
