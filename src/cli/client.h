@@ -177,6 +177,8 @@ bool credentials_were_refused(const char *user, const char *endpoint);
  * on the terminal without echo, and again for confirmation if `twice` is set. Prints an error and
  * returns EXIT_USAGE on failure. */
 int credentials_password(const char *file, const char *prompt, bool twice, struct buf *out);
+/* Returns the project that the token names if it looks like a project's key, or an empty span. */
+struct span credentials_key_project(const struct options *o);
 /* Appends the value of an Authorization header for HTTP Basic authentication (RFC 7617). */
 void credentials_write_basic(struct span user, struct span password, struct buf *out);
 /* True if the token is an Authorization value for HTTP Basic authentication. */

@@ -46,7 +46,7 @@ static int begin_http(struct client *c, const char *method, const char *path, bo
     buf_text(&target, path);
     path_query(&target, "consistency", c->options->consistency);
     path_number(&target, "confirm_deletions", c->options->confirm_deletions);
-    struct http_header headers[6] = {
+    struct http_header headers[7] = {
         { SPAN(":method"), span_text(method) },
         { SPAN(":scheme"), span_text(c->tls ? "https" : "http") },
         { SPAN(":authority"), span_text(c->authority) },
@@ -56,6 +56,8 @@ static int begin_http(struct client *c, const char *method, const char *path, bo
         client_add_header(headers, 4, "authorization", c->token.len ? buf_all(&bearer) : SPAN_NONE);
     n = client_add_header(headers, n, "x-confman-session",
                           span_text(cli_get_session_token(c->options)));
+    if (c->options->precondition && strcmp(method, "GET") != 0)
+        n = client_add_header(headers, n, c->options->precondition, SPAN("*"));
     client_clear_response(c);
     c->stream = h2_request(c->h2, headers, n, over);
     buf_close(&target);

@@ -6,6 +6,7 @@
 #include <string.h>
 #include <sys/stat.h>
 #include "base/format.h"
+#include "base/text.h"
 #include "cli/message.h"
 
 static const struct {
@@ -176,7 +177,7 @@ void contexts_delete(struct contexts *c, const char *name)
 bool contexts_put(struct contexts *c, const struct context *context)
 {
     json_t *stored = json_object();
-    bool ok = true;
+    bool ok = !context->project || utf8_valid(span_text(context->project));
     for (int i = 0; i < TEXTS; i++) {
         const char *text;
         memcpy(&text, (const char *)context + texts[i].offset, sizeof(text));

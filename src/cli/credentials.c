@@ -198,3 +198,14 @@ bool credentials_are_basic(struct span token)
 {
     return span_starts(token, SPAN("Basic "));
 }
+
+struct span credentials_key_project(const struct options *o)
+{
+    static const char prefix[] = "cmk_";
+    const char *token = o->token || o->user || !o->context ? o->token : o->context->token;
+    if (!token || strncmp(token, prefix, strlen(prefix)) != 0)
+        return SPAN_NONE;
+    const char *account = token + strlen(prefix);
+    const char *end = memmem(account, strcspn(account, "_"), "--", 2);
+    return end ? span_of(account, (size_t)(end - account)) : SPAN_NONE;
+}

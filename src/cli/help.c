@@ -50,14 +50,19 @@ static void print_row(const char *name, const char *text, size_t column)
 void help_print_overview(const struct cli_command *const *commands)
 {
     static const char *const headings[] = {
-        [GROUP_CONFIGS] = "Configs",       [GROUP_FEATURES] = "Flags, secrets, services",
-        [GROUP_KEYS] = "Keys, as in etcd", [GROUP_ACCESS] = "Users and permissions",
-        [GROUP_OPERATIONS] = "Operations", [GROUP_OTHERS] = "Others",
+        [GROUP_PROJECTS] = "Projects",
+        [GROUP_CONFIGS] = "Configs",
+        [GROUP_FEATURES] = "Flags, secrets, services",
+        [GROUP_KEYS] = "Keys, as in etcd",
+        [GROUP_ACCESS] = "Users and permissions",
+        [GROUP_OPERATIONS] = "Operations",
+        [GROUP_OTHERS] = "Others",
     };
     puts("confman: configs, flags, secrets, coordination and services in one server\n\n"
-         "  confman server                                     # its data is in ./data\n"
-         "  confman config set app/timeout 30 --type number    # in another terminal\n"
-         "  confman config get app/timeout");
+         "  confman server                 # its data is in ./data\n"
+         "  confman project create shop    # in another terminal\n"
+         "  export CONFMAN_PROJECT=shop\n"
+         "  confman config set timeout 30 --type number -e dev");
     for (size_t i = 0; commands[i]; i++) {
         if (i == 0 || commands[i]->group != commands[i - 1]->group) {
             putchar('\n');

@@ -38,6 +38,7 @@ struct options {
     /* The project that --project, CONFMAN_PROJECT or the context selects. NULL if there is none, or
      * if the verb declares no cli_verb.names. */
     const char *project;
+    struct json_t *project_record; /* as GET /v1/projects lists it; not set for NAMES_PROJECT */
     const char *context_name;      /* the value of --context */
     const struct context *context; /* NULL if none applies */
     /* The name of the current context, if its CA was not used because the context does not list the
@@ -52,7 +53,8 @@ struct options {
     /* True if these options are for a second cluster, from which the command reads data. */
     bool is_source;
 
-    bool quiet;   /* if true, the server's error responses are not printed */
+    const char *precondition; /* the name of a header to send with the value *, or NULL */
+    bool quiet;               /* if true, the server's error responses are not printed */
     bool patient; /* if true, wait longer than --timeout, for requests that may take minutes */
     /* If set, and the login fails because the cluster has no quorum, REST requests carry the
      * password instead of a token (HTTP Basic authentication). gRPC calls have no such fallback,

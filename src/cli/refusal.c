@@ -4,6 +4,7 @@
 #include <unistd.h>
 #include "base/buf.h"
 #include "base/err.h"
+#include "cli/client.h"
 #include "cli/contexts.h"
 #include "cli/message.h"
 #include "cli/missing.h"
@@ -65,7 +66,7 @@ static const char *const hints[ERR_COUNT] = {
 /* The kinds of argument that may be shown in error messages, by their placeholder in the usage
  * string. All other arguments are hidden, because they may be secret. */
 static const char identifiers[] = "KEY NAME PATH PREFIX ID ROLE USER SERVICE REGION REVISION FILE "
-                                  "MEMBER TTL SERIAL KIND FROM TO POLICY";
+                                  "MEMBER TTL SERIAL KIND FROM TO POLICY PROJECT";
 
 static const char *const scopes[] = { "environment", "namespace", "ns" };
 
@@ -129,7 +130,9 @@ void cli_describe_failed_command(const struct options *o, struct buf *out)
     }
     /* Name the default environment in the message, because a forgotten --environment is a common
      * cause of "not found". */
-    if (space_separated_list_contains("config flag", o->of->name) && !given_value(o, "environment"))
+    if (space_separated_list_contains("config flag", o->of->name) &&
+        !given_value(o, "environment") && !credentials_key_project(o).len &&
+        !(o->project && o->verb->effect != VERB_READS))
         buf_text(out, " in environment default");
 }
 

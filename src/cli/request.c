@@ -33,7 +33,7 @@ static void read_option(const struct options *o, struct span name, struct arena 
     }
     f->type = FIELD_JSON;
     if (option->type == OPTION_FLAG)
-        f->text = value->number ? "true" : NULL;
+        f->text = value->number ? "true" : value->given.n && option->sends_zero ? "false" : NULL;
     else if (value->number || (value->given.n && option->sends_zero))
         f->text = arena_format(arena, "%lld", (long long)value->number);
 }
@@ -170,13 +170,33 @@ void print_template(const char *text, const json_t *object)
     }
 }
 
+int request_list(const struct options *o, struct buf *path, json_t **out)
+{
+    if (!o->project)
+        return door_ask(o, "GET", path, SPAN_NONE, out);
+    int status = door_read(o, "GET", path, SPAN_NONE, out);
+    json_t *items = json_is_array(*out) ? *out : json_object_get(*out, "items");
+    for (size_t i = json_array_size(items); i > 0; i--)
+        if (!o->verb->names.keeps(o, json_array_get(items, i - 1)))
+            json_array_remove(items, i - 1);
+    if (status == EXIT_DONE && o->json) {
+        door_print(*out, false);
+        putchar('\n');
+        json_decref(*out);
+        *out = NULL;
+    }
+    return status;
+}
+
 int request_send(const struct options *o, struct cli_request *r, json_t **out)
 {
     const struct cli_verb *v = o->verb;
     struct options sender = *o;
     json_t *answer;
     sender.patient = o->patient || v->patient;
-    int status = door_ask(&sender, v->method, &r->path, buf_all(&r->body), &answer);
+    int status = v->names.keeps
+                     ? request_list(&sender, &r->path, &answer)
+                     : door_ask(&sender, v->method, &r->path, buf_all(&r->body), &answer);
     if (status == EXIT_DONE && answer && v->print)
         v->print(answer);
     if (status == EXIT_DONE && !o->json && v->says) {

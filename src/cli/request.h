@@ -38,6 +38,9 @@ int request_open(const struct options *o, struct arena *arena, struct cli_reques
 int request_send(const struct options *o, struct cli_request *r, json_t **out);
 void request_close(struct cli_request *r);
 
+/* Like door_ask for a GET, but in a project it drops the items that verb_names.keeps rejects. */
+int request_list(const struct options *o, struct buf *path, json_t **out);
+
 /* Prints text in which {name} stands for a field of the object. Some values come from clients, so
  * they are escaped for the terminal. */
 void print_template(const char *text, const json_t *object);

@@ -21,6 +21,19 @@ enum option_type {
     OPTION_SIZE, /* bytes, or a size such as 2GiB */
 };
 
+/* What a verb's names stand for if the project "shop" is selected (cli/cmd/short_names.h). */
+enum name_kind {
+    NAMES_NONE,    /* projects do not concern the verb, so it rejects --project */
+    NAMES_FULL,    /* the names stay as they are; the handler reads options.project */
+    NAMES_PROJECT, /* the argument is a project, and may be left out */
+    NAMES_CONFIG,  /* workers is shop/workers; with --flag or --flags, it is a flag */
+    NAMES_FLAG,    /* new-checkout is shop.new-checkout */
+    NAMES_SECRET,  /* db with -e prod is prod/db in the namespace shop */
+    NAMES_SERVICE, /* -e selects the environment's namespace */
+    NAMES_ANY, /* like NAMES_CONFIG, but the full name of a flag or of the guard stays as it is */
+    NAMES_RESOURCE, /* a config, flag, secret or service, by --kind or by the action before it */
+};
+
 /* If several verbs of a command declare an option with the same name, they must give it the same
  * type. */
 struct cli_option {
@@ -31,6 +44,7 @@ struct cli_option {
     /* Space-separated names of the options that cannot be combined with this option. */
     const char *excludes;
     bool sends_zero; /* 0 is a value for the server, and does not ask for the default (request.h) */
+    enum name_kind names; /* what each value starts with, in a verb that has verb_names.option */
 };
 
 /* What a verb does to the cluster's data, or to the user's contexts and logins. */
@@ -41,29 +55,19 @@ enum verb_effect {
     VERB_DESTROYS,
 };
 
-/* What a verb's names stand for if the project "shop" is selected (cli/cmd/short_names.h). */
-enum name_kind {
-    NAMES_NONE,     /* projects do not concern the verb, so it rejects --project */
-    NAMES_FULL,     /* the names stay as they are; the handler reads options.project */
-    NAMES_PROJECT,  /* the argument is a project, and may be left out */
-    NAMES_CONFIG,   /* workers is shop/workers; with --flag or --flags, it is a flag */
-    NAMES_FLAG,     /* new-checkout is shop.new-checkout */
-    NAMES_SECRET,   /* db with -e prod is prod/db in the namespace shop */
-    NAMES_SERVICE,  /* -e selects the environment's namespace */
-    NAMES_RESOURCE, /* one of the above, by --kind or by the action in the argument before it */
-};
+struct options;
+struct cli_request;
+struct json_t;
 
 struct verb_names {
     enum name_kind kind;
     int arg;     /* the position of the name in options.args; if it repeats, of the first */
     bool or_all; /* without the name, the verb covers the whole project */
-    /* If set, this option holds the name, and `arg` is not used. */
+    /* If set, the verb's names are in its options, and this one holds a prefix. */
     const char *option;
+    /* For a list that the server cannot limit to a project: true if the item is the project's. */
+    bool (*keeps)(const struct options *o, const struct json_t *item);
 };
-
-struct options;
-struct cli_request;
-struct json_t;
 
 struct cli_verb {
     /* The usage string. Its leading lower-case words are the verb's name. A command without
@@ -114,6 +118,7 @@ struct cli_verb {
 };
 
 enum command_group {
+    GROUP_PROJECTS,
     GROUP_CONFIGS,
     GROUP_FEATURES,
     GROUP_KEYS,

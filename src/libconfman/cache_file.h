@@ -1,9 +1,12 @@
 /* cache_file: reads a live copy's cache file without a client. The library does not export it. */
 #pragma once
 #include <stdbool.h>
+#include "base/arena.h"
 #include "libconfman/confman.h"
 
 /* Returns false if the file is missing, damaged, or of another environment or prefix. Otherwise
  * free *out with confman_list_free. */
 bool cache_file_list(const char *path, const char *environment, const char *prefix,
                      struct confman_list **out);
+/* Returns the file's environment, or NULL unless it is intact and its prefix starts with `stem`. */
+const char *cache_file_environment(const char *path, const char *stem, struct arena *arena);

@@ -190,6 +190,20 @@ bool cache_file_list(const char *path, const char *environment, const char *pref
     return ok;
 }
 
+const char *cache_file_environment(const char *path, const char *stem, struct arena *arena)
+{
+    struct arena scratch;
+    struct cached c;
+    struct span text;
+    char why[CONFMAN_TEXT_MAX];
+    arena_open(&scratch, arena->alloc);
+    bool ok = kept_read(path, &scratch, &text, why) && text.data &&
+              cache_read(text, &scratch, &c, why) && span_starts(c.prefix, span_text(stem));
+    const char *environment = ok ? arena_text(arena, c.environment) : NULL;
+    arena_close(&scratch);
+    return environment;
+}
+
 bool copy_restore(struct confman_copy *copy, struct confman_error *error)
 {
     struct arena arena;

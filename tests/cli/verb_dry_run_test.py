@@ -27,7 +27,7 @@ DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "
            "mesh remove", "mesh revoke", "user delete", "role delete", "service-account delete",
            "service-account key revoke", "service-account key rotate", "approle delete",
            "member remove", "region remove", "region discard", "region discard-all", "seal init",
-           "ca finish",
+           "ca finish", "project delete", "project key rotate", "project key remove",
            "seal migrate", "sink delete", "secret configure", "region share", "region rejoin",
            "secret import", "txn", "auth disable", "snapshot save", "ca export"}
 

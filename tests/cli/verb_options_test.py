@@ -33,6 +33,7 @@ CASES = {
     ("context add", "overwrite"): ("context add old --endpoint 127.0.0.1:1", None),
     ("secret rotate", "force"): ("secret rotate --namespace unused", None),
     ("del", "force"): ("del --prefix c", None),
+    **{("project key add", kind): ("project key add team", None) for kind in ("ci", "environment")},
     ("auth can-i", "namespace"): ("auth can-i ann write k", None),
     **{("role " + verb, option): ("role %s r --verbs write" % verb, None)
        for verb in ("grant", "revoke") for option in ("namespace", "services")},
@@ -67,6 +68,8 @@ class Options(unittest.TestCase):
     def assert_effect(self, verb, sample, option, baselines):
         both, second = CASES.get((verb.name, option), (None, None))
         base = self.fixture.words(both) if both else sample
+        if option == "environment" and verb.name.split()[0] in ("secret", "service"):
+            base = [*base, "--project", "team"]
         self.assertTrue(second or option in VALUES or not verb.options[option], "add a value")
         value = VALUES[option] if verb.options[option] and not second else ""
         words = [*base, *self.fixture.words(second or "--%s %s" % (option, value))]

@@ -46,10 +46,24 @@ draft propose draft.json
 service-account set robot
 context add old --endpoint 127.0.0.1:1
 context unset
+project create team --environments child --owner root
+project key add team --ci
 """ % (FLAG % "off")
 # One line for each verb; the longest verb name that a line starts with is its verb. Run in this
 # order, the writes succeed, except those that need a cluster, regions or a KMS.
 SAMPLES = """
+project create other
+project list
+project show team
+project set team --approvals 3
+project member add team ann --as viewer
+project member list team
+project member remove team ann
+project key add team --environment child
+project key list team
+project key rotate team ci
+project key remove team ci
+project delete other
 config get k
 config set k 3
 config list
@@ -254,6 +268,7 @@ version
 context list
 context show old
 context add new --endpoint 127.0.0.1:1
+context set old --project team
 context use old
 context unset
 context delete old
@@ -288,6 +303,10 @@ quota delete prefix none
 service deregister none
 service-account key revoke robot 00000000
 draft approve 999
+project create team
+project set none --strict
+project member add team none --as viewer
+project key add team --environment none
 member remove 1
 member promote {member}
 """
@@ -295,6 +314,7 @@ member promote {member}
 VALUES = dict(line.split(" ", 1) for line in """
 approvals 2
 around 03:12
+as owner
 away 7
 bake 7
 below p/
@@ -307,6 +327,7 @@ configs p/
 domain example.test
 draft 1
 environment child
+environments child,qa
 errors-max 7
 field a
 format json
@@ -325,10 +346,12 @@ max-keys 7
 metadata a=b
 min 7
 minutes 7
+name n
 namespace n
 new-password-file flag.json
 ns n
 order descend
+owner ann
 parent child
 peer 127.0.0.1:7
 preview siblings
@@ -339,6 +362,7 @@ reason why
 region eu
 reporters ann
 restarts-percent 7
+review ''
 revision 2
 roles r
 root-key password
@@ -346,6 +370,7 @@ root-key-out root.key
 search zz
 select 1
 secrets n/p/
+service-environment child
 services n
 shares 7
 since 2020-01-01T00:00:00Z

@@ -195,6 +195,16 @@ bool last_good_cache_load(const struct last_good_cache *cache, struct confman *c
     return loaded;
 }
 
+const char *run_cached_environment(const struct options *o, const char *project,
+                                   struct arena *arena)
+{
+    const char *path = option_text(o, "cache-file");
+    struct stat s;
+    if (!path || stat(path, &s) != 0 || !S_ISREG(s.st_mode))
+        return NULL;
+    return cache_file_environment(path, arena_format(arena, "%s/", project), arena);
+}
+
 static const char *refusal_path(const struct last_good_cache *cache, struct arena *arena)
 {
     return arena_format(arena, "%s.refused", cache->path);

@@ -6,6 +6,10 @@
 
 int run_run(const struct options *o, struct arena *arena);
 
+/* Returns the environment of --cache-file if it holds configs of this project, or else NULL. */
+const char *run_cached_environment(const struct options *o, const char *project,
+                                   struct arena *arena);
+
 /* What --on-change asks for. */
 struct on_change {
     enum { ACTION_RESTART, ACTION_SIGNAL, ACTION_EXEC, ACTION_NONE } action;

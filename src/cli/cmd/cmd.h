@@ -31,7 +31,7 @@ int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64
 extern const struct cli_command *const cli_commands[];        /* ends with NULL */
 const struct cli_command *cli_find_command(const char *name); /* NULL if there is none */
 
-extern const struct cli_command config_command, environment_command, run_command,
+extern const struct cli_command project_command, config_command, environment_command, run_command,
     deliveries_command, diff_command, apply_command, plan_command, validate_command,
     rollback_command, draft_command, rollout_command, import_command, export_command, batch_command,
     schema_command, guard_command, flag_command, secret_command, service_command, agent_command,

@@ -5,6 +5,7 @@
 #include <unistd.h>
 #include "base/nearest.h"
 #include "cli/cmd/cmd.h"
+#include "cli/cmd/short_names.h"
 #include "cli/connection.h"
 #include "cli/dry_run.h"
 #include "cli/help.h"
@@ -42,30 +43,73 @@ static const struct cli_command version_command = {
 };
 
 /* In the order in which the help overview lists them. The commands of a group are adjacent. */
-const struct cli_command *const cli_commands[] = {
-    &config_command,     &environment_command, &run_command,
-    &deliveries_command, &diff_command,        &apply_command,
-    &rollback_command,   &draft_command,       &rollout_command,
-    &import_command,     &export_command,      &validate_command,
-    &plan_command,       &batch_command,       &schema_command,
-    &guard_command,      &flag_command,        &secret_command,
-    &service_command,    &agent_command,       &mesh_command,
-    &put_command,        &get_command,         &del_command,
-    &watch_command,      &txn_command,         &lease_command,
-    &lock_command,       &elect_command,       &compact_command,
-    &context_command,    &login_command,       &logout_command,
-    &whoami_command,     &passwd_command,      &auth_command,
-    &user_command,       &role_command,        &service_account_command,
-    &approle_command,    &quota_command,       &reset_root_command,
-    &init_command,       &join_command,        &join_token_command,
-    &ca_command,         &server_command,      &cluster_command,
-    &status_command,     &doctor_command,      &member_command,
-    &value_command,      &region_command,      &snapshot_command,
-    &seal_command,       &timeline_command,    &audit_command,
-    &alarm_command,      &hash_command,        &defrag_command,
-    &sink_command,       &mirror_command,      &etcd_command,
-    &completion_command, &version_command,     NULL
-};
+const struct cli_command *const cli_commands[] = { &project_command,
+                                                   &config_command,
+                                                   &environment_command,
+                                                   &run_command,
+                                                   &deliveries_command,
+                                                   &diff_command,
+                                                   &apply_command,
+                                                   &rollback_command,
+                                                   &draft_command,
+                                                   &rollout_command,
+                                                   &import_command,
+                                                   &export_command,
+                                                   &validate_command,
+                                                   &plan_command,
+                                                   &batch_command,
+                                                   &schema_command,
+                                                   &guard_command,
+                                                   &flag_command,
+                                                   &secret_command,
+                                                   &service_command,
+                                                   &agent_command,
+                                                   &mesh_command,
+                                                   &put_command,
+                                                   &get_command,
+                                                   &del_command,
+                                                   &watch_command,
+                                                   &txn_command,
+                                                   &lease_command,
+                                                   &lock_command,
+                                                   &elect_command,
+                                                   &compact_command,
+                                                   &context_command,
+                                                   &login_command,
+                                                   &logout_command,
+                                                   &whoami_command,
+                                                   &passwd_command,
+                                                   &auth_command,
+                                                   &user_command,
+                                                   &role_command,
+                                                   &service_account_command,
+                                                   &approle_command,
+                                                   &quota_command,
+                                                   &reset_root_command,
+                                                   &init_command,
+                                                   &join_command,
+                                                   &join_token_command,
+                                                   &ca_command,
+                                                   &server_command,
+                                                   &cluster_command,
+                                                   &status_command,
+                                                   &doctor_command,
+                                                   &member_command,
+                                                   &value_command,
+                                                   &region_command,
+                                                   &snapshot_command,
+                                                   &seal_command,
+                                                   &timeline_command,
+                                                   &audit_command,
+                                                   &alarm_command,
+                                                   &hash_command,
+                                                   &defrag_command,
+                                                   &sink_command,
+                                                   &mirror_command,
+                                                   &etcd_command,
+                                                   &completion_command,
+                                                   &version_command,
+                                                   NULL };
 enum { COMMANDS = sizeof(cli_commands) / sizeof(cli_commands[0]) - 1 };
 
 const struct cli_command *cli_find_command(const char *name)
@@ -197,6 +241,9 @@ static void warn_of_sdk_variables(const struct options *o)
         const struct cli_command *only = variables[i].command;
         if (!value || !value[0] || (only ? only != o->of : strcmp(value, "default") == 0))
             continue;
+        /* For these verbs, --environment is valid only in a project. */
+        if (!only && space_separated_list_contains("secret service", o->of->name))
+            continue;
         if (!option)
             cli_error(EXIT_DONE, "warning: %s has no effect on confman %s", name, o->of->name);
         else if (verb_find_option(o->verb, option) >= 0 && !option_given(o, option))
@@ -252,13 +299,14 @@ static int run(const struct cli_command *c, int argc, char **argv)
         warn_of_misspelled_variables();
         status = connection_resolve_options(&o, &arena);
     }
-    if (o.project && !o.project[0] && !c->local)
-        o.project = NULL;
+    if (status == EXIT_DONE && !c->local)
+        status = short_names_expand(&o, &arena);
     if (status == EXIT_DONE)
         status = cli_run_or_dry_run_command(&o, &arena);
     bool written = fflush(stdout) == 0;
     if (status == EXIT_DONE)
         note_unknown_environments(&o);
+    short_names_close(&o);
     arena_close(&arena);
     return written ? status : cli_error(EXIT_REFUSED, "standard output cannot be written");
 }

@@ -102,6 +102,7 @@ static bool template_fits(const struct cli_verb *v)
 {
     int min, max;
     verb_get_arg_count_range(v, &min, &max);
+    min += v->names.kind == NAMES_PROJECT; /* The selected project fills its place. */
     for (const char *at = v->would; at && (at = strpbrk(at, "$@")) != NULL; at++)
         if (at[1] < '0' || at[1] - '0' >= min)
             return false;

@@ -2,6 +2,7 @@
  * commands, verbs and options, and asks the server for names: environments, keys, flags...
  * Nothing is printed where a file is wanted, so that the shell offers files. */
 #include <string.h>
+#include "base/format.h"
 #include "cli/cmd/cmd.h"
 #include "cli/connection.h"
 #include "cli/contexts.h"
@@ -115,6 +116,7 @@ static const struct source {
     const char *of, *path;     /* command or option; path: ends where what was typed may follow */
     const char *list, *member; /* of the answer; member NULL: the items are texts */
 } sources[] = {
+    { "project", "/v1/projects", "projects", "name" },
     { "config", "/v1/config?limit=200&prefix=", "items", "key" },
     { "flag", "/v1/flags", "flags", "name" },
     { "secret", "/v1/secrets?prefix=", "names", NULL },
@@ -131,7 +133,9 @@ static const struct source {
     { "to-environment", "/v1/environments", "items", "name" },
 };
 
-static void offer_item(const json_t *item, const char *member, const char *below, const char *begun)
+/* Offers `below` and the item's name, if that starts with `stem`, which is left out. */
+static void offer_item(const json_t *item, const char *member, const char *below, const char *stem,
+                       const char *begun)
 {
     const json_t *name = member ? json_object_get(item, member) : item;
     struct buf b;
@@ -142,7 +146,8 @@ static void offer_item(const json_t *item, const char *member, const char *below
     else
         buf_text(&b, json_is_string(name) ? json_string_value(name) : "");
     buf_u8(&b, 0);
-    offer_text((const char *)b.data, begun);
+    if (span_starts(buf_all(&b), span_text(stem)))
+        offer_text((const char *)b.data + strlen(stem), begun);
     buf_close(&b);
 }
 
@@ -172,6 +177,15 @@ static bool resolve_connection(const struct typed *t, struct options *o)
     return true;
 }
 
+/* Returns the prefix that a short name of this kind lacks, or "". */
+static const char *project_stem(const struct typed *t, const char *project, const char *of)
+{
+    if (!project || !project[0] || !space_separated_list_contains("config schema flag", of))
+        return "";
+    const char *stem = arena_format(t->arena, "%s%c", project, strcmp(of, "flag") == 0 ? '.' : '/');
+    return span_starts(span_text(last(t)), span_text(stem)) ? "" : stem;
+}
+
 static void offer_names(const struct typed *t, const char *of)
 {
     struct options o;
@@ -188,10 +202,13 @@ static void offer_names(const struct typed *t, const char *of)
         return;
     buf_open(&path, &cli_heap);
     buf_text(&path, s->path);
+    const char *stem = project_stem(t, o.project, of);
     if (strcmp(of, "secret") == 0 && slash) /* one folder at a time */
         snprintf(below, sizeof(below), "%.*s", (int)(slash - last(t)) + 1, last(t));
     if (s->path[strlen(s->path) - 1] == '=')
-        path_add(&path, strcmp(of, "secret") == 0 ? below : last(t), "/");
+        path_add(&path,
+                 strcmp(of, "secret") == 0 ? below : arena_format(t->arena, "%s%s", stem, last(t)),
+                 "/");
     path_query(&path, "environment", option_text(&t->o, "environment"));
     if (door_read(&o, "GET", &path, SPAN_NONE, &answer) == EXIT_DONE) {
         const json_t *list = s->list ? json_object_get(answer, s->list) : answer, *item;
@@ -200,7 +217,7 @@ static void offer_names(const struct typed *t, const char *of)
         if (json_is_object(list)) /* by name */
             json_object_foreach((json_t *)(uintptr_t)list, name, item) offer_text(name, last(t));
         else
-            json_array_foreach(list, i, item) offer_item(item, s->member, below, last(t));
+            json_array_foreach(list, i, item) offer_item(item, s->member, below, stem, last(t));
     }
     json_decref(answer);
     buf_close(&path);
@@ -272,7 +289,7 @@ static void complete(const struct typed *t)
 static int read_words(struct typed *t)
 {
     static const char names[] =
-        "endpoint context cacert cert key insecure-skip-tls-verify token environment";
+        "endpoint context cacert cert key insecure-skip-tls-verify token environment project";
     char *kept[32];
     int n = 0;
     for (int i = 0; i < t->n - 1; i++) {

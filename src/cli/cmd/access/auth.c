@@ -54,7 +54,8 @@ static const struct cli_verb auth_verbs[] = {
       .risk = "Anyone who can connect can then read and change everything." },
     { "status", VERB_READS, auth_status, .text = "show whether authentication is enabled",
       .anonymous = true },
-    { "can-i USER VERB RESOURCE", VERB_READS, cli_run_can_i_command, .method = "GET",
+    { "can-i USER VERB RESOURCE", VERB_READS, cli_run_can_i_command, .names = { NAMES_RESOURCE, 3 },
+      .method = "GET",
       .path = "/v1/can-i?user=$1&verb=$2&resource=$3&kind&environment&namespace&services",
       .text = "show whether a user may perform an action, and which role, policy or guard "
               "decides; exits with 0 for yes, 1 for no, and 2 or more for an error",

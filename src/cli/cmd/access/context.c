@@ -101,6 +101,7 @@ static int read_settings(const struct options *o, struct context *c, struct aren
                            .user = o->user,
                            .password_file = o->password_file,
                            .token = o->token,
+                           .project = o->project && o->project[0] ? o->project : NULL,
                            .timeout_ms = o->timeout_given ? o->timeout_ms : 0,
                            .insecure_skip_verify = o->insecure_skip_verify };
     if (o->timeout_given && (!o->timeout_ms || o->timeout_ms > INT32_MAX))
@@ -127,7 +128,24 @@ static int add(const struct options *o, struct contexts *all, struct arena *aren
                : cli_error(EXIT_USAGE, "context add: paths and names must be UTF-8");
 }
 
-/* ---- use, unset, delete ---- */
+/* ---- set, use, unset, delete ---- */
+
+static int set(const struct options *o, struct contexts *all, struct arena *arena)
+{
+    const char *name = o->n_args > 1 ? o->args[1] : contexts_current_name(all);
+    if (!o->project)
+        return cli_error(EXIT_USAGE, "context set: give --project NAME, or --project '' for none");
+    if (!name)
+        return cli_error(EXIT_REFUSED,
+                         "no context is current; name one, or add one with `confman context add`");
+    struct context *c = contexts_get(all, name, arena);
+    if (!c)
+        return EXIT_REFUSED;
+    c->project = o->project[0] ? o->project : NULL;
+    return contexts_put(all, c)
+               ? EXIT_DONE
+               : cli_error(EXIT_USAGE, "context set: the project's name must be UTF-8");
+}
 
 static int use(const struct options *o, struct contexts *all, struct arena *arena)
 {
@@ -222,6 +240,11 @@ static int run_add(const struct options *o, struct arena *arena)
     return change(o, add, arena);
 }
 
+static int run_set(const struct options *o, struct arena *arena)
+{
+    return change(o, set, arena);
+}
+
 static int run_use(const struct options *o, struct arena *arena)
 {
     return change(o, use, arena);
@@ -249,6 +272,8 @@ static json_t *describe(const struct contexts *all, const char *name)
                   "logged_in", json_object_get(stored, "token") != NULL);
     json_object_update(shown, stored);
     json_object_del(shown, "token");
+    json_object_set(shown, "project",
+                    json_object_get(json_object_get(all->root, "projects"), name));
     return shown;
 }
 
@@ -257,6 +282,7 @@ static const struct column columns[] = {
     { "CURRENT", .pipe = "\t%s" },
     { "LOGIN", .pipe = "\t%s" },
     { "ENDPOINT", "\t%s", .field = "endpoint" },
+    { "PROJECT", "\t%s", .field = "project", .optional = true },
     { 0 },
 };
 
@@ -336,9 +362,13 @@ static const struct cli_option opt_replace = {
 };
 
 static const struct cli_verb context_verbs[] = {
-    { "add NAME", VERB_WRITES, run_add, .would = "store context $1",
-      .text = "store --endpoint, the TLS options, --user, --password-file, --token and --timeout",
+    { "add NAME", VERB_WRITES, run_add, .names = { NAMES_FULL }, .would = "store context $1",
+      .text = "store --endpoint, the TLS options, --user, --password-file, --token, --timeout and "
+              "--project",
       .options = { &opt_replace } },
+    { "set [NAME]", VERB_WRITES, run_set, .names = { NAMES_FULL },
+      .would = "change the context's project",
+      .text = "store --project in a context, and keep its other settings and its login" },
     { "use NAME", VERB_WRITES, run_use, .would = "make $1 the current context",
       .text = "select the current context" },
     { "unset", VERB_WRITES, run_unset, .would = "unset the current context",

@@ -12,7 +12,7 @@
  * of a prefix. */
 static void explain_empty_diff(const struct options *o, const char *name)
 {
-    const char *from = option_text_or(o, "environment", "default");
+    const char *from = option_text(o, "environment");
     const char *to = option_text(o, "to-environment");
     if (!to && !option_given(o, "from") && !option_given(o, "to"))
         cli_error(EXIT_DONE,
@@ -70,7 +70,7 @@ const struct cli_option opt_inherited = { "inherited", OPTION_FLAG,
                                           .text = "include inherited configs" };
 
 static const struct cli_verb diff_verbs[] = {
-    { "[KEY]", VERB_READS, cli_run_diff_command,
+    { "[KEY]", VERB_READS, cli_run_diff_command, .names = { NAMES_CONFIG, 0 },
       .options = { &opt_prefix, &opt_diff_from, &opt_diff_to, &opt_environment, &opt_to_environment,
                    &opt_inherited } },
     { 0 },

@@ -133,6 +133,7 @@ static int run_list(const struct options *o, struct arena *arena)
         buf_open(&path, arena->alloc);
         buf_text(&path, "/v1/drafts");
         path_query(&path, "state", option_text(o, "state"));
+        path_query(&path, "project", o->project);
         path_number(&path, "before", before);
         status = door_read(o, "GET", &path, SPAN_NONE, &page);
         buf_close(&path);
@@ -177,7 +178,8 @@ static const struct cli_option opt_show_revision = {
 };
 
 static const struct cli_verb draft_verbs[] = {
-    { "list", VERB_READS, run_list, .text = "list drafts", .options = { &opt_state } },
+    { "list", VERB_READS, run_list, .names = { NAMES_FULL }, .text = "list drafts",
+      .options = { &opt_state } },
     { "propose FILE", VERB_WRITES, .method = "POST", .path = "/v1/drafts?confirm&force&environment",
       .prepare = read_proposal, .print = print_with_warning,
       .text = "create a draft from {\"title\", \"change_log\", \"changes\"}; - is standard input",
@@ -233,5 +235,5 @@ const struct cli_command draft_command = {
             "\"changes\"} as JSON or YAML; - is standard input",
     .example = "confman draft schedule 17 2026-12-01T04:00:00Z",
     .verbs = draft_verbs,
-    .ignores = "state confirm force now",
+    .ignores = "state confirm force now project",
 };

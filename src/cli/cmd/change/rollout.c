@@ -5,6 +5,7 @@
 #include <unistd.h>
 #include "base/text.h"
 #include "cli/cmd/cmd.h"
+#include "cli/cmd/short_names.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -322,7 +323,7 @@ static int list_active(const struct options *o)
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/rollouts?state=active");
     path_number(&path, "limit", option_number(o, "limit"));
-    int status = door_ask(o, "GET", &path, SPAN_NONE, &answer);
+    int status = request_list(o, &path, &answer);
     if (answer)
         print_list(answer);
     json_decref(answer);
@@ -426,7 +427,7 @@ static const struct cli_option opt_state = {
 };
 
 static const struct cli_verb rollout_verbs[] = {
-    { "start [KEY VALUE]", VERB_WRITES, run_start, .method = "POST",
+    { "start [KEY VALUE]", VERB_WRITES, run_start, .names = { NAMES_CONFIG, 1 }, .method = "POST",
       .path = "/v1/rollouts?environment&dry_run&confirm&force", .prepare = write_plan,
       .text = "roll out a value; with --draft, roll out all changes of a draft",
       .options = { &opt_environment,
@@ -453,11 +454,12 @@ static const struct cli_verb rollout_verbs[] = {
                    &opt_dry_run,
                    &opt_confirm,
                    &opt_force } },
-    { "list", VERB_READS, .method = "GET", .path = "/v1/rollouts?state&limit", .print = print_list,
+    { "list", VERB_READS, .names = { NAMES_FULL, .keeps = project_has_rollout }, .method = "GET",
+      .path = "/v1/rollouts?state&limit", .print = print_list,
       .text = "list rollouts, newest first", .options = { &opt_state, &opt_limit },
       .ignores = "dry-run environment" },
-    { "status [ID]", VERB_READS, run_status, .method = "GET", .path = "/v1/rollouts/#1",
-      .print = print_status,
+    { "status [ID]", VERB_READS, run_status, .names = { NAMES_FULL, .keeps = project_has_rollout },
+      .method = "GET", .path = "/v1/rollouts/#1", .print = print_status,
       .text = "show a rollout's waves and gates; without ID, list the active rollouts",
       .options = { &opt_limit, &opt_wait }, .ignores = "environment dry-run" },
     { "clients ID", VERB_READS, .method = "GET", .path = "/v1/rollouts/#1/clients?limit|1000",
@@ -493,5 +495,5 @@ const struct cli_command rollout_command = {
             "and a failed gate rolls the change back",
     .example = "confman rollout start app/timeout 60 --environment prod --wait",
     .verbs = rollout_verbs,
-    .ignores = "change-log confirm force",
+    .ignores = "change-log confirm force project",
 };

@@ -180,6 +180,7 @@ static int run_timeline(const struct options *o, struct arena *arena)
     buf_text(&path, "/v1/timeline");
     path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "project", o->project);
     path_query(&path, "by", option_text(o, "by"));
     path_query(&path, "kind", option_text(o, "kind"));
     path_query(&path, "around", cli_time_argument_to_unix_ms(option_text(o, "around"), arena));
@@ -231,7 +232,7 @@ static const struct cli_option opt_timeline_kind = {
 };
 
 static const struct cli_verb timeline_verbs[] = {
-    { "[PREFIX]", VERB_READS, run_timeline,
+    { "[PREFIX]", VERB_READS, run_timeline, .names = { NAMES_ANY, 0 },
       .options = { &opt_around, &opt_minutes, &opt_timeline_prefix, &opt_timeline_environment,
                    &opt_timeline_kind, &opt_by, &opt_since, &opt_until, &opt_limit } },
     { 0 },

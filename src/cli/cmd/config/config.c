@@ -20,7 +20,7 @@ static void path_of(struct buf *path, const struct options *o, const char *door,
         buf_text(path, "/");
         path_add(path, key, "/");
     }
-    path_query(path, "environment", option_text_or(o, "environment", "default"));
+    path_query(path, "environment", option_text(o, "environment"));
     path_query(path, "own", option_flag_if_declared(o, "own") ? "true" : NULL);
     path_number(path, "revision", option_number_if_declared(o, "revision"));
 }
@@ -372,23 +372,25 @@ static const struct cli_option opt_format = { "format", OPTION_TEXT, "json|yaml|
                                               .text = "the output format (default: json)" };
 
 static const struct cli_verb config_verbs[] = {
-    { "get KEY", VERB_READS, one, .method = "GET",
-      .path = "/v1/config/$1*?environment|default&own&revision", .text = "print a value",
+    { "get KEY", VERB_READS, one, .names = { NAMES_CONFIG, 1 }, .method = "GET",
+      .path = "/v1/config/$1*?environment&own&revision", .text = "print a value",
       .options = { &opt_environment, &opt_own, &opt_revision } },
-    { "set KEY VALUE", VERB_WRITES, one, .method = "PUT",
-      .path = "/v1/config/$1*?environment|default&change_log", .prepare = write_value,
+    { "set KEY VALUE", VERB_WRITES, one, .names = { NAMES_CONFIG, 1 }, .method = "PUT",
+      .path = "/v1/config/$1*?environment&change_log", .prepare = write_value,
       .text = "write a value; if VALUE is -, read the value from standard input",
       .options = { &opt_environment, &opt_type, &opt_change_log, &opt_now },
       .would = "set config $1" },
-    { "list [PREFIX]", VERB_READS, pages, .text = "list configs, including inherited configs",
+    { "list [PREFIX]", VERB_READS, pages, .names = { NAMES_CONFIG, 1, .or_all = true },
+      .text = "list configs, including inherited configs",
       .options = { &opt_environment, &opt_own, &opt_revision } },
-    { "delete KEY", VERB_WRITES, one, .method = "DELETE",
-      .path = "/v1/config/$1*?environment|default&force&change_log", .text = "delete a config",
+    { "delete KEY", VERB_WRITES, one, .names = { NAMES_CONFIG, 1 }, .method = "DELETE",
+      .path = "/v1/config/$1*?environment&force&change_log", .text = "delete a config",
       .options = { &opt_environment, &opt_change_log, &opt_force, &opt_now },
       .would = "delete config $1" },
-    { "history KEY", VERB_READS, pages, .text = "list the versions, newest first",
+    { "history KEY", VERB_READS, pages, .names = { NAMES_CONFIG, 1 },
+      .text = "list the versions, newest first",
       .options = { &opt_environment, &opt_own, &opt_history_revision } },
-    { "document [PREFIX]", VERB_READS, document,
+    { "document [PREFIX]", VERB_READS, document, .names = { NAMES_CONFIG, 1, .or_all = true },
       .text = "print configs as one file, with references and secrets resolved",
       .options = { &opt_environment, &opt_format } },
     { 0 },

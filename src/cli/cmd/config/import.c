@@ -140,8 +140,8 @@ static const struct cli_option opt_nested = { "nested", OPTION_FLAG,
                                               .text =
                                                   "turn nested objects into keys with slashes" };
 static const struct cli_option opt_below = { "below", OPTION_TEXT, "PREFIX",
-                                             .text =
-                                                 "the prefix to put before the imported names" };
+                                             .text = "the prefix to put before the imported names",
+                                             .names = NAMES_CONFIG };
 static const struct cli_option opt_replace = { "replace", OPTION_FLAG,
                                                .text = "delete configs that are not in the file" };
 static const struct cli_option opt_partial = {
@@ -184,7 +184,7 @@ static const struct cli_option opt_from_data_dir = { "from-data-dir", OPTION_TEX
                                                          "the data directory of a stopped etcd" };
 
 static const struct cli_verb import_verbs[] = {
-    { "FILE", VERB_WRITES, import_file,
+    { "FILE", VERB_WRITES, import_file, .names = { NAMES_CONFIG, .option = "below" },
       .text = "read configs from a YAML, JSON, .env, .properties, TOML, INI or XML file, or a "
               "ConfigMap",
       .options = { &opt_import_format, &opt_select, &opt_nested, &opt_numbers_as_text,

@@ -6,19 +6,22 @@
 /* ---- confman run ---- */
 
 static const struct cli_option opt_run_prefix = { "prefix", OPTION_TEXT, "PREFIX",
-                                                  .text = "only configs with this prefix" };
+                                                  .text = "only configs with this prefix",
+                                                  .names = NAMES_CONFIG };
 static const struct cli_option opt_map = {
     "map", OPTION_LIST, "KEY=VARIABLE",
-    .text = "use another variable name for a config; an empty name omits the config"
+    .text = "use another variable name for a config; an empty name omits the config",
+    .names = NAMES_CONFIG
 };
 static const struct cli_option opt_file = {
     "file", OPTION_LIST, "KEY=PATH",
-    .text = "write this config to a file that only its owner can read"
+    .text = "write this config to a file that only its owner can read", .names = NAMES_CONFIG
 };
 static const struct cli_option opt_secret = {
     "secret", OPTION_LIST, "PATH#NAME=VARIABLE|/FILE",
     .text = "pass a field of a secret in a variable or a file. The file must be on an in-memory "
-            "file system"
+            "file system",
+    .names = NAMES_SECRET
 };
 static const struct cli_option opt_on_change = {
     "on-change", OPTION_TEXT, "restart|signal:NAME|exec:COMMAND|none",
@@ -60,7 +63,8 @@ static const struct cli_option opt_label = {
 static const struct cli_option opt_service = {
     "service", OPTION_TEXT, "NAME",
     .text = "register the program as an instance of this service once it accepts connections on "
-            "--port. The instance is deregistered before the program is stopped"
+            "--port. The instance is deregistered before the program is stopped",
+    .names = NAMES_SERVICE
 };
 static const struct cli_option opt_port = {
     "port", OPTION_NUMBER, "N", .text = "with --service: the port that the program listens on"
@@ -82,7 +86,7 @@ static const struct cli_option opt_host = {
 };
 
 static const struct cli_verb run_verbs[] = {
-    { "-- COMMAND...", VERB_READS, run_run,
+    { "-- COMMAND...", VERB_READS, run_run, .names = { NAMES_CONFIG, .option = "prefix" },
       .options = { &opt_environment,    &opt_run_prefix, &opt_map,        &opt_file,
                    &opt_secret,         &opt_namespace,  &opt_on_change,  &opt_reload_timeout,
                    &opt_follow_secrets, &opt_spread,     &opt_cache_file, &opt_cache_key_file,
@@ -96,10 +100,12 @@ const struct cli_command run_command = {
     .name = "run",
     .group = GROUP_CONFIGS,
     .summary = "start a program with its configs",
-    .text = "start a program with the configs of an environment as variables or files. For "
-            "example, with --prefix app/, the key app/db-host becomes DB_HOST. When the configs "
-            "change, the program is restarted or notified. confman run forwards signals to the "
-            "program, and exits with the program's status",
+    .text =
+        "start a program with the configs of an environment as variables or files. For "
+        "example, with --prefix app/, the key app/db-host becomes DB_HOST. In a project, and with "
+        "a project's key, the prefix is that of the project. When the configs "
+        "change, the program is restarted or notified. confman run forwards signals to the "
+        "program, and exits with the program's status",
     .example =
         "confman run --environment prod --prefix app/ --cache-file /var/cache/app -- ./server",
     .verbs = run_verbs,

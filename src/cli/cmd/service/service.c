@@ -2,6 +2,7 @@
 #include <string.h>
 #include "agent/sidecar/sidecar.h"
 #include "cli/cmd/cmd.h"
+#include "cli/cmd/short_names.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -235,6 +236,10 @@ static int run_explain(const struct options *o, struct arena *arena)
 
 /* ---- confman service ---- */
 
+static const struct cli_option opt_instances_of = {
+    "environment", OPTION_TEXT, "NAME",
+    .text = "in a project: use the namespace of this environment"
+};
 static const struct cli_option opt_id = {
     "id", OPTION_TEXT, "ID",
     .text = "the instance's ID on its host (default: derived from service, host and port)"
@@ -306,21 +311,23 @@ static const struct cli_option opt_once = { "once", OPTION_FLAG,
                                             .text = "get or renew the certificate, and exit" };
 
 static const struct cli_verb service_verbs[] = {
-    { "register NAME [HOST:]PORT", VERB_WRITES, .method = "POST", .path = "/v1/register",
-      .prepare = register_body, .says = "{instance_id}",
+    { "register NAME [HOST:]PORT", VERB_WRITES, .names = { NAMES_SERVICE }, .method = "POST",
+      .path = "/v1/register", .prepare = register_body, .says = "{instance_id}",
       .text = "register an instance; prints its ID",
-      .options = { &opt_ns, &opt_id, &opt_zone, &opt_tags, &opt_metadata, &opt_ttl },
+      .options = { &opt_instances_of, &opt_ns, &opt_id, &opt_zone, &opt_tags, &opt_metadata,
+                   &opt_ttl },
       .would = "register an instance of $1 at $2" },
-    { "list [NAME]", VERB_READS, run_list, .method = "GET",
-      .path = "/v1/services?counts=true&ns&region", .prepare = prepare_list,
+    { "list [NAME]", VERB_READS, run_list, .names = { NAMES_SERVICE, .keeps = project_has_service },
+      .method = "GET", .path = "/v1/services?counts=true&ns&region", .prepare = prepare_list,
       .text = "list services, or the available instances of one service",
-      .options = { &opt_ns, &opt_list_tags, &opt_any, &opt_region } },
-    { "watch NAME", VERB_READS, cli_run_service_watch_command,
-      .text = "print instances as they are added and removed", .options = { &opt_ns } },
-    { "explain NAME", VERB_READS, run_explain, .method = "GET",
+      .options = { &opt_instances_of, &opt_ns, &opt_list_tags, &opt_any, &opt_region } },
+    { "watch NAME", VERB_READS, cli_run_service_watch_command, .names = { NAMES_SERVICE },
+      .text = "print instances as they are added and removed",
+      .options = { &opt_instances_of, &opt_ns } },
+    { "explain NAME", VERB_READS, run_explain, .names = { NAMES_SERVICE }, .method = "GET",
       .path = "/v1/services/$1:explain?ns&region", .prepare = add_tags, .print = print_reasons,
       .text = "show why each instance is available or not",
-      .options = { &opt_ns, &opt_list_tags, &opt_region } },
+      .options = { &opt_instances_of, &opt_ns, &opt_list_tags, &opt_region } },
     { "maintenance ID on|off", VERB_WRITES, .method = "PUT", .path = "/v1/maintenance",
       .prepare = maintenance_body, .says = "OK",
       .text = "exclude an instance from discovery, or include it again", .options = { &opt_reason },
@@ -355,5 +362,5 @@ const struct cli_command service_command = {
             "maintenance is turned off",
     .example = "confman service register web 10.0.0.5:8080 --tags v2",
     .verbs = service_verbs,
-    .ignores = "any reason",
+    .ignores = "any reason project",
 };

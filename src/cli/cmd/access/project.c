@@ -1,0 +1,353 @@
+/* `confman project`: a team's project, its members and its keys. */
+#include <string.h>
+#include <unistd.h>
+#include "cli/changes.h"
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+#include "cli/request.h"
+#include "cli/table.h"
+
+/* ---- printing ---- */
+
+static void print_words(const char *before, const json_t *words, const char *otherwise)
+{
+    fputs(before, stdout);
+    for (size_t i = 0; i < json_array_size(words); i++) {
+        fputs(i ? ", " : "", stdout);
+        write_name(jsonr_string_to_span(json_array_get(words, i)));
+    }
+    puts(json_array_size(words) ? "" : otherwise);
+}
+
+static void print_settings(const json_t *project)
+{
+    const json_t *reviewed = json_object_get(project, "reviewed");
+    print_template("configs       {name}/\nflags         {name}.\n"
+                   "secrets       the namespace {name}, with a folder for each environment\n",
+                   project);
+    print_words("services      ", json_object_get(project, "services"), "none");
+    print_template("              {service_environment} registers in the namespace default\n",
+                   project);
+    print_words("environments  ", json_object_get(project, "environments"), "none");
+    print_words("review        ", reviewed, "none");
+    if (json_array_size(reviewed))
+        print_template("approvals     {approvals}\n", project);
+    printf("strict        %s\n", jsonr_get_bool(project, "strict") ? "yes" : "no");
+}
+
+static void print_members(const json_t *project)
+{
+    static const struct column columns[] = {
+        { "USER", "%s", .field = "user" },
+        { "ROLE", "\t%s", .field = "role" },
+        { "ENVIRONMENT", "\t%s", .field = "environment", .optional = true },
+        { 0 },
+    };
+    table_print(columns, NULL, json_object_get(project, "members"), NULL);
+}
+
+static void print_keys(const json_t *project)
+{
+    static const struct column columns[] = {
+        { "KEY", "%s", .field = "name" },
+        { "ROLE", "\t%s", .field = "role" },
+        { "ENVIRONMENT", "\t%s", .field = "environment", .otherwise = "-" },
+        { "CREATED", "\t%s", .field = "created_at_ms", .kind = COLUMN_TIME },
+        { "EXPIRES", "\t%s", .field = "expires_at_ms", .kind = COLUMN_TIME, .otherwise = "never" },
+        { 0 },
+    };
+    table_print(columns, NULL, json_object_get(project, "keys"), NULL);
+}
+
+static void print_project(const json_t *project)
+{
+    print_settings(project);
+    if (json_array_size(json_object_get(project, "members"))) {
+        putchar('\n');
+        print_members(project);
+    }
+    if (json_array_size(json_object_get(project, "keys"))) {
+        putchar('\n');
+        print_keys(project);
+    }
+}
+
+static void project_cells(struct table *t, const json_t *project)
+{
+    table_add_list_cell(t, json_object_get(project, "environments"));
+    table_add_list_cell(t, json_object_get(project, "review"));
+}
+
+static void print_projects(const json_t *answer)
+{
+    static const struct column columns[] = {
+        { "NAME", "%s", .field = "name" },
+        { "ENVIRONMENTS", .pipe = "\t%s" },
+        { "REVIEW", .pipe = "\t%s" },
+        { "YOUR ROLE", "\t%s", .field = "role", .optional = true },
+        { 0 },
+    };
+    table_print(columns, NULL, json_object_get(answer, "projects"), project_cells);
+}
+
+static void print_key(const json_t *key)
+{
+    print_template("{key}\n", key);
+    if (terminal_stdout_is_tty())
+        puts("The key is shown only once. Programs read it from CONFMAN_TOKEN.");
+}
+
+/* ---- create, set ---- */
+
+static bool has_adopted(const json_t *project)
+{
+    const char *kind;
+    json_t *count;
+    json_object_foreach(json_object_get(project, "adopted"), kind, count)
+    {
+        if (json_integer_value(count))
+            return true;
+    }
+    return false;
+}
+
+static void print_effects(const json_t *project)
+{
+    const json_t *environments = json_object_get(project, "created_environments"), *one;
+    const json_t *roles = json_object_get(project, "other_roles");
+    size_t i;
+    if (json_array_size(environments))
+        print_words("new environments: ", environments, "");
+    if (has_adopted(project))
+        print_template("adopts existing data: configs {configs}, flags {flags}, secrets {secrets}, "
+                       "services {services}\n",
+                       json_object_get(project, "adopted"));
+    json_array_foreach(json_object_get(project, "gains_access"), i, one)
+    {
+        print_template("gains access: {user}{rule} as {role}\n", one);
+    }
+    if (json_array_size(roles))
+        print_words("existing roles that keep their access: ", roles, "");
+    if (has_adopted(project) && !jsonr_get_bool(project, "strict"))
+        print_template("So that existing clients keep working, the stricter rules only warn until "
+                       "you run: confman project set {name} --strict\n",
+                       project);
+}
+
+static void print_next_steps(const json_t *project)
+{
+    const char *name = jsonr_get_string(project, "name");
+    const char *first =
+        json_string_value(json_array_get(json_object_get(project, "environments"), 0));
+    printf("\nNext:\n"
+           "  export CONFMAN_PROJECT=%s\n"
+           "  confman config set workers 8 --type number -e %s\n"
+           "  confman project member add USER --as developer\n"
+           "  confman project key add -e %s\n",
+           name, first ? first : "ENVIRONMENT", first ? first : "ENVIRONMENT");
+}
+
+static void print_outcome(const json_t *project, bool creates)
+{
+    bool dry = jsonr_get_bool(project, "dry_run");
+    if (dry)
+        fputs(creates ? "dry run: would create" : "dry run: would change", stdout);
+    else
+        fputs(creates ? "created" : "changed", stdout);
+    print_template(" project {name}\n", project);
+    if (dry || terminal_stdout_is_tty())
+        print_settings(project);
+    print_effects(project);
+    if (creates && !dry && terminal_stdout_is_tty())
+        print_next_steps(project);
+}
+
+static bool names_a_setting(const struct options *o)
+{
+    for (int i = 0; o->verb->options[i]; i++)
+        if (o->values[i].given.n && o->verb->options[i] != &opt_dry_run)
+            return true;
+    return false;
+}
+
+static int run_put(const struct options *o, struct arena *arena)
+{
+    bool creates = strcmp(o->args[0], "create") == 0;
+    struct options put = *o;
+    json_t *project;
+    if (!creates && !names_a_setting(o))
+        return cli_error(EXIT_USAGE, "project set: give a setting to change, such as --review; see "
+                                     "confman help project set");
+    if (option_flag(o, "no-strict"))
+        option_set(&put, "strict", "false");
+    put.precondition = creates ? "if-none-match" : "if-match";
+    int status = request_ask(&put, arena, &project);
+    cli_print_warning(project);
+    if (project)
+        print_outcome(project, creates);
+    json_decref(project);
+    return status;
+}
+
+/* ---- members, keys ---- */
+
+static int run_list_part(const struct options *o, struct arena *arena)
+{
+    const char *field = strcmp(o->args[0], "key") == 0 ? "keys" : "members";
+    json_t *project;
+    int status = request_read(o, arena, &project);
+    json_t *part = json_pack("{s:O*}", field, json_object_get(project, field));
+    if (status == EXIT_DONE && !json_object_size(part)) {
+        status = cli_error(EXIT_REFUSED, "an application's key may not list the %s of project %s",
+                           field, o->args[2]);
+    } else if (status == EXIT_DONE && o->json) {
+        door_print(part, false);
+        putchar('\n');
+    } else if (status == EXIT_DONE) {
+        o->verb->print(part);
+    }
+    json_decref(part);
+    json_decref(project);
+    return status;
+}
+
+static int check_role(const struct options *o, struct cli_request *r)
+{
+    (void)r;
+    if (option_given(o, "as"))
+        return EXIT_DONE;
+    return cli_error(EXIT_USAGE, "project member add: give the role with --as viewer, developer, "
+                                 "approver or owner");
+}
+
+static int write_key(const struct options *o, struct cli_request *r)
+{
+    struct jsonw w;
+    if (!option_flag(o, "ci") && !option_given(o, "environment"))
+        return cli_error(EXIT_USAGE, "project key add: give --environment NAME for an "
+                                     "application's key, or --ci for a pipeline's");
+    jsonw_open(&w, &r->body);
+    jsonw_object(&w);
+    jsonw_put_string_if_set(&w, "environment", option_text(o, "environment"));
+    jsonw_put_string_if_set(&w, "role", option_flag(o, "ci") ? "ci" : NULL);
+    jsonw_put_string_if_set(&w, "name", option_text(o, "name"));
+    jsonw_put_number_if_set(&w, "ttl_s", option_number(o, "ttl"));
+    jsonw_object_end(&w);
+    return EXIT_DONE;
+}
+
+/* ---- confman project ---- */
+
+static const struct cli_option opt_environments = {
+    "environments", OPTION_TEXT, "NAME,...",
+    .text = "the project's environments; missing ones are created (default: dev,staging,prod)"
+};
+static const struct cli_option opt_review = {
+    "review", OPTION_TEXT, "NAME,...",
+    .text = "the environments in which a change needs approval; '' for none"
+};
+static const struct cli_option opt_approvals = {
+    "approvals", OPTION_NUMBER, "N", .text = "how many approvals a change needs (default: 1)",
+    .sends_zero = true
+};
+static const struct cli_option opt_services = {
+    "services", OPTION_TEXT, "NAME,...",
+    .text = "the services that the project may register (default: the project's name)"
+};
+static const struct cli_option opt_service_environment = {
+    "service-environment", OPTION_TEXT, "NAME",
+    .text = "the environment whose instances use the namespace default; the others use their own "
+            "name (default: the first with review, or else the last)"
+};
+static const struct cli_option opt_strict = {
+    "strict", OPTION_FLAG,
+    .text = "refuse mistakes such as a changed type or a reference to a missing secret (default, "
+            "unless the project adopts existing data)",
+    .sends_zero = true
+};
+static const struct cli_option opt_no_strict = { "no-strict", OPTION_FLAG,
+                                                 .text = "only warn of such mistakes",
+                                                 .excludes = "strict" };
+static const struct cli_option opt_owner = { "owner", OPTION_TEXT, "USER",
+                                             .text = "the first owner" };
+static const struct cli_option opt_as = {
+    "as", OPTION_TEXT, "viewer|developer|approver|owner",
+    .text = "a viewer reads; a developer also writes, or proposes where review is needed; an "
+            "approver also approves; an owner also manages members and keys"
+};
+static const struct cli_option opt_key_environment = {
+    "environment", OPTION_TEXT, "NAME", .text = "a key for the application in this environment",
+    .excludes = "ci"
+};
+static const struct cli_option opt_ci = {
+    "ci", OPTION_FLAG, .text = "a key for a pipeline, which plans, applies and proposes"
+};
+static const struct cli_option opt_name = {
+    "name", OPTION_TEXT, "NAME", .text = "the key's name (default: its environment, or ci)"
+};
+static const struct cli_option opt_ttl = { "ttl", OPTION_SECONDS, "DURATION",
+                                           .text = "how long the key is valid (default: forever)" };
+static const struct cli_option opt_grace = { "grace", OPTION_SECONDS, "DURATION",
+                                             .text =
+                                                 "how long the old key stays valid (default: 0)" };
+
+#define SETTINGS "environments, review, approvals, services, service_environment, strict"
+#define SETTING_OPTIONS                                                                            \
+    &opt_environments, &opt_review, &opt_approvals, &opt_services, &opt_service_environment,       \
+        &opt_strict, &opt_no_strict, &opt_dry_run
+
+static const struct cli_verb project_verbs[] = {
+    { "create NAME", VERB_WRITES, run_put, .method = "PUT", .path = "/v1/projects/$1?dry_run",
+      .body = "{" SETTINGS ", owner}",
+      .text = "create a project, which adopts any data under its names; only root may",
+      .options = { &opt_owner, SETTING_OPTIONS } },
+    { "list", VERB_READS, .method = "GET", .path = "/v1/projects", .print = print_projects,
+      .text = "list your projects" },
+    { "show [PROJECT]", VERB_READS, .method = "GET", .path = "/v1/projects/$1",
+      .names = { NAMES_PROJECT, 1 }, .print = print_project,
+      .text = "show a project's settings, members and keys" },
+    { "set [PROJECT]", VERB_WRITES, run_put, .method = "PUT", .path = "/v1/projects/$1?dry_run",
+      .body = "{" SETTINGS "}", .names = { NAMES_PROJECT, 1 },
+      .text = "change the settings that you give; only root may", .options = { SETTING_OPTIONS } },
+    { "delete NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/projects/$1", .says = "OK",
+      .text = "delete a project with its roles and its review rule; its data stays",
+      .would = "delete project $1 with its roles and its review rule, and keep its data" },
+    { "member add [PROJECT] USER", VERB_WRITES, .method = "POST", .path = "/v1/projects/$2/members",
+      .body = "{user=$3, role=--as}", .names = { NAMES_PROJECT, 2 }, .prepare = check_role,
+      .says = "OK", .text = "add a member, or change a member's role", .options = { &opt_as },
+      .would = "make $3 a member of project $2" },
+    { "member remove [PROJECT] USER", VERB_WRITES, .method = "DELETE",
+      .path = "/v1/projects/$2/members?user=$3", .names = { NAMES_PROJECT, 2 }, .says = "OK",
+      .text = "remove a member", .would = "remove $3 from project $2" },
+    { "member list [PROJECT]", VERB_READS, run_list_part, .method = "GET",
+      .path = "/v1/projects/$2", .names = { NAMES_PROJECT, 2 }, .print = print_members,
+      .text = "list the members" },
+    { "key add [PROJECT]", VERB_WRITES, .method = "POST", .path = "/v1/projects/$2/keys",
+      .names = { NAMES_PROJECT, 2 }, .prepare = write_key, .print = print_key,
+      .text = "create a key for an application or a pipeline, and print it once",
+      .options = { &opt_key_environment, &opt_ci, &opt_name, &opt_ttl },
+      .would = "add a key to project $2" },
+    { "key rotate [PROJECT] NAME", VERB_DESTROYS, .method = "POST",
+      .path = "/v1/projects/$2/keys?key=$3&action=rotate", .body = "{grace_s=--grace, ttl_s=--ttl}",
+      .names = { NAMES_PROJECT, 2 }, .print = print_key,
+      .text = "replace a key, and print the new one", .options = { &opt_grace, &opt_ttl },
+      .would = "replace key $3 of project $2 with a new one" },
+    { "key remove [PROJECT] NAME", VERB_DESTROYS, .method = "DELETE",
+      .path = "/v1/projects/$2/keys?key=$3", .names = { NAMES_PROJECT, 2 }, .says = "OK",
+      .text = "revoke a key", .would = "revoke key $3 of project $2" },
+    { "key list [PROJECT]", VERB_READS, run_list_part, .method = "GET", .path = "/v1/projects/$2",
+      .names = { NAMES_PROJECT, 2 }, .print = print_keys, .text = "list the keys" },
+    { 0 },
+};
+
+const struct cli_command project_command = {
+    .name = "project",
+    .group = GROUP_PROJECTS,
+    .summary = "set up a team, with its members and keys",
+    .text = "a project owns a team's configs, flags, secrets and services, and its owners manage "
+            "its members and keys. Select one with --project, CONFMAN_PROJECT or confman context "
+            "set. You can then leave out PROJECT, and other commands accept short names",
+    .example = "confman project create shop --environments dev,staging,prod --review prod --owner "
+               "ann",
+    .verbs = project_verbs,
+};

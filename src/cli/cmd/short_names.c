@@ -1,0 +1,448 @@
+/* Looks up the selected project, and turns short names into full ones. */
+#include "cli/cmd/short_names.h"
+#include <string.h>
+#include <unistd.h>
+#include "agent/run/run.h"
+#include "base/format.h"
+#include "base/nearest.h"
+#include "cli/client.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "io/loop/loop.h"
+
+enum { RETRY_MS = 200 };
+
+static bool starts_with(const char *name, const char *stem, char separator)
+{
+    size_t n = strlen(stem);
+    return strncmp(name, stem, n) == 0 && name[n] == separator;
+}
+
+static bool contains(const json_t *strings, struct span wanted)
+{
+    for (size_t i = 0; i < json_array_size(strings); i++)
+        if (span_equal(jsonr_string_to_span(json_array_get(strings, i)), wanted))
+            return true;
+    return false;
+}
+
+/* True if this is the full name of one of the project's configs or flags, or of its guard. */
+static bool is_full_name(const struct options *o, const char *name)
+{
+    return starts_with(name, o->project, '/') || starts_with(name, o->project, '.') ||
+           (starts_with(name, "project", ':') && strcmp(strchr(name, ':') + 1, o->project) == 0);
+}
+
+/* ---- the project's record ---- */
+
+static json_t *find_project(const json_t *list, const char *name)
+{
+    json_t *project;
+    size_t i;
+    json_array_foreach(json_object_get(list, "projects"), i, project)
+    {
+        if (strcmp(jsonr_get_string(project, "name"), name) == 0)
+            return json_incref(project);
+    }
+    return NULL;
+}
+
+/* Reads this member's copy, so that a verb that works without a quorum does so in a project too. */
+static int list_quietly(const struct options *o, json_t **list)
+{
+    struct options quiet = *o;
+    struct buf path;
+    quiet.quiet = true;
+    quiet.consistency = "serializable";
+    quiet.confirm_deletions = 0;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/projects");
+    client_enable_rate_limit_retries(); /* This read may use up the rate that the verb needs. */
+    int status = door_read(&quiet, "GET", &path, SPAN_NONE, list);
+    buf_close(&path);
+    return status;
+}
+
+static int report_unknown(const struct options *o, const json_t *list, struct arena *arena)
+{
+    const json_t *projects = json_object_get(list, "projects");
+    size_t n = json_array_size(projects);
+    const char **names = ARENA_ARRAY(arena, const char *, n + 1);
+    for (size_t i = 0; i < n; i++)
+        names[i] = jsonr_get_string(json_array_get(projects, i), "name");
+    const char *meant = nearest_word(o->project, names, n);
+    return cli_error(EXIT_REFUSED,
+                     "there is no project \"%s\" in which you have a role; %s. --project, "
+                     "CONFMAN_PROJECT or the context selects it, and --project '' selects none",
+                     o->project,
+                     meant ? arena_format(arena, "check whether you mean \"%s\"", meant)
+                           : "see confman project list");
+}
+
+/* The project may be newer than this member's copy, so a miss is checked in the home region. */
+static int find_latest(struct options *o, struct arena *arena)
+{
+    struct options reader = *o;
+    struct buf path;
+    json_t *list;
+    reader.consistency = NULL;
+    reader.confirm_deletions = 0;
+    buf_open(&path, arena->alloc);
+    buf_text(&path, "/v1/projects");
+    cli_set_error_prefix(arena_format(arena, "project %s", o->project));
+    int status = door_read_latest(&reader, &path, &list);
+    cli_set_error_prefix(NULL);
+    o->project_record = find_project(list, o->project);
+    if (status == EXIT_DONE && !o->project_record)
+        status = report_unknown(o, list, arena);
+    json_decref(list);
+    buf_close(&path);
+    return status;
+}
+
+static int load_record(struct options *o, struct arena *arena)
+{
+    json_t *list;
+    int status = list_quietly(o, &list);
+    bool answered = list != NULL; /* Otherwise the error has been printed. */
+    o->project_record = find_project(list, o->project);
+    json_decref(list);
+    return answered && !o->project_record ? find_latest(o, arena) : status;
+}
+
+/* ---- the record for confman run, which also starts during an outage ---- */
+
+/* Returns the project of the caller's key, unless --prefix asks for the configs of another. */
+static const char *implied_project(const struct options *o, struct arena *arena)
+{
+    const char *name = arena_text(arena, credentials_key_project(o));
+    const char *prefix = option_text(o, "prefix");
+    return name[0] && (!prefix || starts_with(prefix, name, '/')) ? name : NULL;
+}
+
+/* Like libconfman, keeps trying for the length of --timeout, unless there is a cache to use. */
+static int list_for_run(const struct options *o, bool has_cache, json_t **list)
+{
+    bool muted = cli_mute_errors(true);
+    int64_t deadline_ms = loop_lasting_ms() + (has_cache ? 0 : o->timeout_ms);
+    int status;
+    while ((status = list_quietly(o, list)) == EXIT_UNREACHABLE &&
+           loop_lasting_ms() < deadline_ms) {
+        json_decref(*list);
+        usleep(RETRY_MS * 1000);
+    }
+    cli_mute_errors(muted);
+    return status;
+}
+
+static int load_record_for_run(struct options *o, struct arena *arena)
+{
+    const char *name = o->project ? o->project : implied_project(o, arena);
+    const char *cached = name ? run_cached_environment(o, name, arena) : NULL;
+    json_t *list;
+    if (!name)
+        return EXIT_DONE;
+    int status = list_for_run(o, cached != NULL, &list);
+    o->project_record = find_project(list, name);
+    bool failed = status != EXIT_DONE && jsonr_get_integer(list, "status") != 404;
+    bool is_key = span_is(credentials_key_project(o), name);
+    json_decref(list);
+    if (failed && cached)
+        o->project_record = json_pack("{s:s*}", "environment", is_key ? cached : NULL);
+    /* A service account that is older than projects may have a name like that of a key. */
+    if (!o->project && status != EXIT_UNREACHABLE &&
+        !json_object_get(o->project_record, "environment"))
+        return EXIT_DONE;
+    o->project = name;
+    return o->project_record ? EXIT_DONE : find_latest(o, arena);
+}
+
+/* ---- environments ---- */
+
+static const char *key_environment(const struct options *o)
+{
+    return json_string_value(json_object_get(o->project_record, "environment"));
+}
+
+/* Reports that the environment is missing or not one of the project's. */
+static int refuse_environment(const struct options *o, const char *what, const char *given)
+{
+    const json_t *all = json_object_get(o->project_record, "environments");
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    for (size_t i = 0; i < json_array_size(all); i++)
+        buf_format(&b, "%s%s", i ? ", " : " with one of ",
+                   json_string_value(json_array_get(all, i)));
+    if (given)
+        cli_error(EXIT_USAGE, "project %s has no environment \"%s\"; give -e%.*s", o->project,
+                  given, SPAN_ARG(buf_all(&b)));
+    else
+        cli_error(EXIT_USAGE, "each environment of project %s has its own %s; give -e%.*s",
+                  o->project, what, SPAN_ARG(buf_all(&b)));
+    buf_close(&b);
+    return EXIT_USAGE;
+}
+
+/* For secrets and services, -e has been turned into a folder or a namespace. */
+static void drop_environment(struct options *o)
+{
+    int i = verb_find_option(o->verb, "environment");
+    if (i >= 0)
+        o->values[i] = (struct option_value){ 0 };
+}
+
+/* ---- names ---- */
+
+/* *name is NULL for a verb about the namespace, and "" for the whole folder or namespace. */
+static int expand_secret(struct options *o, const char **name, struct arena *arena)
+{
+    const json_t *all = json_object_get(o->project_record, "environments");
+    const char *given = option_text_if_declared(o, "environment");
+    const char *environment = given ? given : key_environment(o);
+    if (!*name)
+        return given ? cli_error(EXIT_USAGE, "secret: the settings of a namespace apply in every "
+                                             "environment; name a secret, or leave out -e")
+                     : EXIT_DONE;
+    struct span folder = span_of(*name, strcspn(*name, "/"));
+    bool is_folder = (*name)[folder.len] == '/' || o->verb->names.or_all;
+    if (given && all && !contains(all, span_text(given)))
+        return refuse_environment(o, NULL, given);
+    if (is_folder && environment && span_is(folder, environment))
+        return EXIT_DONE;
+    if (is_folder && contains(all, folder))
+        return given ? cli_error(EXIT_USAGE,
+                                 "the secret's path starts with environment %.*s, but -e names "
+                                 "%s; leave out one of them",
+                                 SPAN_ARG(folder), given)
+                     : EXIT_DONE;
+    if (!environment)
+        return **name ? refuse_environment(o, "secrets", NULL) : EXIT_DONE;
+    *name = arena_format(arena, "%s/%s", environment, *name);
+    return EXIT_DONE;
+}
+
+/* Decides whether the verb's secrets are those of the project, and if so sets --namespace. */
+static bool select_secrets(struct options *o)
+{
+    const char *namespace = option_text(o, "namespace");
+    if (!namespace)
+        return option_set(o, "namespace", o->project);
+    return strcmp(namespace, o->project) == 0 && option_text_if_declared(o, "environment");
+}
+
+/* Without -e, the server uses the namespace of a key's environment, or else "default". */
+static int select_services(struct options *o)
+{
+    const char *option = verb_find_option(o->verb, "ns") >= 0 ? "ns" : "services";
+    const char *given = option_text(o, "environment");
+    const json_t *namespaces = json_object_get(o->project_record, "service_namespaces");
+    bool registers = o->verb->effect != VERB_READS || o->command;
+    if (option_given(o, option))
+        return EXIT_DONE;
+    if (key_environment(o) && (!given || strcmp(given, key_environment(o)) == 0) && registers)
+        return EXIT_DONE;
+    if (!given)
+        return registers ? refuse_environment(o, "instances", NULL) : EXIT_DONE;
+    if (!namespaces)
+        return cli_error(EXIT_UNREACHABLE,
+                         "no server tells the namespace of the instances in "
+                         "environment %s; give --ns",
+                         given);
+    if (!json_is_string(json_object_get(namespaces, given)))
+        return refuse_environment(o, NULL, given);
+    option_set(o, option, jsonr_get_string(namespaces, given));
+    return EXIT_DONE;
+}
+
+static int expand_name(struct options *o, enum name_kind kind, const char **name,
+                       struct arena *arena)
+{
+    char separator = kind == NAMES_FLAG ? '.' : '/';
+    if (kind == NAMES_SECRET)
+        return expand_secret(o, name, arena);
+    if (*name && !starts_with(*name, o->project, separator) &&
+        !(kind == NAMES_ANY && is_full_name(o, *name)))
+        *name = arena_format(arena, "%s%c%s", o->project, separator, *name);
+    return EXIT_DONE;
+}
+
+/* ---- the verb ---- */
+
+static enum name_kind kind_of_resource(const struct options *o)
+{
+    static const char *const words[] = { [NAMES_CONFIG] = "config",
+                                         [NAMES_FLAG] = "flag",
+                                         [NAMES_SECRET] = "secret",
+                                         [NAMES_SERVICE] = "service" };
+    const char *kind = option_text(o, "kind");
+    for (enum name_kind k = NAMES_CONFIG; kind && k <= NAMES_SERVICE; k++)
+        if (strcmp(kind, words[k]) == 0)
+            return k;
+    if (kind)
+        return NAMES_FULL;
+    if (option_given(o, "namespace") || strcmp(o->args[o->verb->names.arg - 1], "reveal") == 0)
+        return NAMES_SECRET;
+    return option_given(o, "services") ? NAMES_SERVICE : NAMES_CONFIG;
+}
+
+static enum name_kind kind_of_verb(const struct options *o)
+{
+    enum name_kind kind = o->verb->names.kind;
+    if (kind == NAMES_RESOURCE)
+        return kind_of_resource(o);
+    if (option_text_if_declared(o, "dir")) /* A directory holds more than configs. */
+        return NAMES_FULL;
+    return option_flag_if_declared(o, "flag") || option_flag_if_declared(o, "flags") ? NAMES_FLAG
+                                                                                     : kind;
+}
+
+static int expand_arguments(struct options *o, enum name_kind kind, struct arena *arena)
+{
+    const struct verb_names *names = &o->verb->names;
+    const char *none = NULL;
+    bool by_prefix = option_flag_if_declared(o, "prefix");
+    if (o->n_args == names->arg && (names->or_all || by_prefix)) {
+        o->args[o->n_args++] = "";
+        if (verb_find_option(o->verb, "prefix") >= 0)
+            option_set(o, "prefix", "true");
+    }
+    /* In `secret configure`, a setting can stand in the place of the path. */
+    if (o->n_args <= names->arg ||
+        (strstr(o->verb->usage, "[PATH] [NAME=") && strchr(o->args[names->arg], '=')))
+        return expand_name(o, kind, &none, arena);
+    const char *word = verb_get_usage_suffix(o->verb, names->arg);
+    int end = memchr(word, '.', strcspn(word, " ")) ? o->n_args : names->arg + 1;
+    int status = EXIT_DONE;
+    for (int i = names->arg; i < end && status == EXIT_DONE; i++)
+        /* An empty name, as from an unset variable, must not become the project's prefix. */
+        if (o->args[i][0] || names->or_all || by_prefix || kind == NAMES_ANY)
+            status = expand_name(o, kind, &o->args[i], arena);
+    return status;
+}
+
+static int expand_option(struct options *o, int i, struct arena *arena)
+{
+    enum name_kind kind = o->verb->options[i]->names;
+    struct option_list *values = &o->values[i].given;
+    int status = EXIT_DONE;
+    if (kind == NAMES_NONE || !values->n || (kind == NAMES_SECRET && !select_secrets(o)))
+        return EXIT_DONE;
+    if (kind == NAMES_SERVICE)
+        return select_services(o);
+    for (int k = 0; k < values->n && status == EXIT_DONE; k++)
+        status = expand_name(o, kind, &values->items[k], arena);
+    return status;
+}
+
+static int expand_options(struct options *o, struct arena *arena)
+{
+    const char *prefix = o->verb->names.option;
+    int status = EXIT_DONE;
+    if (!option_given(o, prefix))
+        option_set(o, prefix, "");
+    /* The program's cache and its secrets are named after the environment. */
+    if (o->command && !option_given(o, "environment") && key_environment(o))
+        option_set(o, "environment", key_environment(o));
+    for (int i = 0; i < VERB_OPTIONS_MAX && o->verb->options[i] && status == EXIT_DONE; i++)
+        status = expand_option(o, i, arena);
+    return status;
+}
+
+static int expand(struct options *o, struct arena *arena)
+{
+    enum name_kind kind = kind_of_verb(o);
+    int status = EXIT_DONE;
+    if (kind == NAMES_FULL)
+        return EXIT_DONE;
+    if (o->verb->names.option)
+        return expand_options(o, arena);
+    if (option_flag_if_declared(o, "everything"))
+        return cli_error(EXIT_USAGE,
+                         "--everything reaches beyond project %s; give --prefix instead, or add "
+                         "--project ''",
+                         o->project);
+    if (kind == NAMES_SERVICE)
+        status = select_services(o);
+    else if (kind != NAMES_SECRET || select_secrets(o))
+        status = expand_arguments(o, kind, arena);
+    else if (option_text_if_declared(o, "environment"))
+        cli_error(EXIT_DONE, "warning: -e has no effect with --namespace");
+    if (kind == NAMES_SECRET || kind == NAMES_SERVICE)
+        drop_environment(o);
+    return status;
+}
+
+static int insert_project(struct options *o)
+{
+    int min, max, at = o->verb->names.arg;
+    verb_get_arg_count_range(o->verb, &min, &max);
+    if (o->n_args == max)
+        return EXIT_DONE;
+    if (!o->project)
+        return cli_error(EXIT_USAGE,
+                         "project %s: no project is selected, so name it; or give --project, or "
+                         "set CONFMAN_PROJECT",
+                         o->verb->usage);
+    memmove(&o->args[at + 1], &o->args[at], (size_t)(o->n_args++ - at) * sizeof(*o->args));
+    o->args[at] = o->project;
+    return EXIT_DONE;
+}
+
+static int check_without_project(const struct options *o)
+{
+    enum name_kind kind = o->verb->names.kind;
+    if ((kind != NAMES_SECRET && kind != NAMES_SERVICE) ||
+        !option_text_if_declared(o, "environment"))
+        return EXIT_DONE;
+    return cli_error(EXIT_USAGE,
+                     "%s: only a project's %ss have environments; give --project, or leave out "
+                     "--environment",
+                     o->of->name, o->of->name);
+}
+
+int short_names_expand(struct options *o, struct arena *arena)
+{
+    bool unselected = o->project && !o->project[0];
+    int status = EXIT_DONE;
+    if (unselected)
+        o->project = NULL;
+    if (o->verb->names.kind == NAMES_PROJECT)
+        return insert_project(o);
+    if (o->verb->run == run_run && !unselected)
+        status = load_record_for_run(o, arena);
+    else if (o->project)
+        status = load_record(o, arena);
+    if (!o->project)
+        return check_without_project(o);
+    cli_clear_session_token_unless_user_set(o);
+    return status == EXIT_DONE ? expand(o, arena) : status;
+}
+
+void short_names_close(struct options *o)
+{
+    json_decref(o->project_record);
+}
+
+/* ---- lists ---- */
+
+bool project_has_rule(const struct options *o, const json_t *schema_or_guard)
+{
+    return is_full_name(o, jsonr_get_string(schema_or_guard, "key"));
+}
+
+bool project_has_rollout(const struct options *o, const json_t *rollout)
+{
+    const json_t *changes = json_object_get(rollout, "changes");
+    for (size_t i = 0; i < json_array_size(changes); i++)
+        if (is_full_name(o, jsonr_get_string(json_array_get(changes, i), "key")))
+            return true;
+    return false;
+}
+
+bool project_has_service(const struct options *o, const json_t *service)
+{
+    bool lists_instances = o->n_args > 1;
+    return lists_instances || contains(json_object_get(o->project_record, "services"),
+                                       jsonr_get_text(service, "name"));
+}

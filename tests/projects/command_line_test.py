@@ -1,0 +1,229 @@
+"""`confman project`, and short names in the other commands."""
+import json
+import os
+import pty
+import shlex
+import subprocess
+
+from lib.node import confman_bin, free_port
+from lib.projects import ProjectTest, Team, add_user
+
+
+class CliTest(ProjectTest):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.tokens = dict(cls.shop.tokens, root=cls.node.rest.login("root"))
+
+    def type(self, who, line, status=0, project="shop", stdin="", **variables):
+        """Returns the standard output, or the standard error of a command that must fail."""
+        env = dict(CONFMAN_TOKEN=self.tokens.get(who, who), CONFMAN_PROJECT=project,
+                   CONFMAN_CONTEXTS=os.path.join(self.node.folder, "no-contexts"))
+        done = self.node.cli.expect(status, *shlex.split(line), stdin=stdin,
+                                    env={**env, **variables})
+        return done.stderr if status else done.stdout
+
+    def json(self, who, line, **options):
+        return json.loads(self.type(who, line + " --json", **options))
+
+
+class Projects(CliTest):
+    def test_a_team_runs_itself(self):
+        for user in "ann", "bob":
+            add_user(self.root, user)
+        ann = self.root.login("ann")
+        self.type("root", "project create pay --environments dev,prod --review prod --owner ann")
+        self.type(ann, "project member add pay bob --as viewer")
+        self.type(ann, "project member add bob --as developer", project="pay")
+        self.assertEqual(self.type(ann, "project member list", project="pay"),
+                         "ann\towner\nbob\tdeveloper\n")
+        self.assertEqual(self.type(ann, "project list"), "pay\tdev prod\tprod\towner\n")
+        key = self.type(ann, "project key add pay --environment prod")
+        self.assertRegex(key, r"\Acmk_pay--prod_\S+\n\Z")
+        self.type(ann, "project key add pay --ci --name deploy --ttl 1h")
+        self.assertRegex(self.type(ann, "project key list pay"),
+                         r"deploy\tci\t-\t\d+\t\d+\nprod\tapp\tprod\t\d+\tnever\n")
+        new = self.type(ann, "project key rotate pay prod").strip()
+        self.assertIn("may not list", self.type(new, "project member list pay", 1))
+        self.type(key.strip(), "project show pay", 1)
+        self.assertIn("owner", self.type(ann, "project member remove pay ann", 1))
+        self.assertIn("key", self.type("root", "project delete pay", 1))
+        for line in "key remove prod", "key remove deploy", "member remove bob":
+            self.type(ann, "project " + line, project="pay")
+        self.assertEqual(self.json(ann, "project key list pay"), {"keys": []})
+        self.type("root", "project delete pay")
+        self.assertEqual(self.type(ann, "project list"), "")
+
+    def test_set_changes_only_what_it_names(self):
+        self.type("root", "project create mail --review prod --approvals 2 --services a,b")
+        before = self.json("root", "project show mail")
+        self.assertIn("would change", self.type("root", "project set mail --review '' --dry-run"))
+        self.assertEqual(self.json("root", "project show mail"), before)
+        self.type("root", "project set mail --no-strict")
+        after = self.json("root", "project show mail")
+        self.assertEqual(after, dict(before, strict=False, version=after["version"]))
+        after = self.json("root", "project set mail --review '' --strict")
+        self.assertEqual([after[name] for name in ("review", "strict", "approvals", "services")],
+                         [[], True, 2, ["a", "b"]])
+
+    def test_mistakes_change_nothing(self):
+        before = self.json("root", "project list")
+        for line, status, said in (("create shop --review dev", 1, "exists"),
+                                   ("create Shop", 1, "lower-case"),
+                                   ("set shpo --strict", 1, "project"),
+                                   ("set shop", 2, "give a setting"),
+                                   ("set shop --review qa", 1, "qa"),
+                                   ("member add shop root", 2, "--as"),
+                                   ("member add root --as viewer", 2, "no project is selected"),
+                                   ("key add shop", 2, "--ci")):
+            with self.subTest(line):
+                self.assertIn(said, self.type("root", "project " + line, status, project=""))
+        self.assertEqual(self.json("root", "project list"), before)
+
+    def test_an_adoption_is_previewed_and_explained(self):
+        for line in ("config set old/a 1", "role add legacy",
+                     "role grant legacy old/ -e default --verbs read"):
+            self.type("root", line, project="")
+        preview = self.type("root", "project create old --owner shop-viewer --dry-run")
+        for said in ("would create project old", "configs 1,", "shop-viewer as owner",
+                     "keep their access: legacy"):
+            self.assertIn(said, preview)
+        self.type("root", "project show old", 1)
+        screen, terminal = pty.openpty()
+        self.addCleanup(os.close, screen)
+        subprocess.run([confman_bin(), "project", "create", "old", "--token", self.tokens["root"],
+                        "--endpoint", self.node.endpoint], stdout=terminal, check=True, timeout=60)
+        os.close(terminal)
+        shown = b""
+        while b"key add" not in shown:
+            shown += os.read(screen, 4096)
+        self.assertIn(b"confman project set old --strict", shown)
+        self.assertIn(b"export CONFMAN_PROJECT=old", shown)
+
+
+class ShortNames(CliTest):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.other = Team(cls.root, "shop-2")
+        cls.root.put("config/shop-2/hidden?environment=dev", dict(value=1))
+        cls.root.put("flags/shop-2.hidden?environment=dev", dict(percentage=1))
+        cls.root.put("schemas/shop-2/hidden", dict(type="number"))
+        cls.root.post("drafts?environment=prod", dict(changes=[dict(key="shop-2/hidden", value=2)]))
+        cls.root.post("register", dict(service="shop-2", host="127.0.0.1", port=1, ns="dev"))
+
+    def test_configs_and_flags(self):
+        for line in ("config set workers 8 --type number", "config set shop/workers 9",
+                     "rollback v1 workers", "flag set new '{\"percentage\": 100}'",
+                     "flag disable shop.new", "flag rollback v1 new"):
+            self.type("developer", line + " -e dev")
+        self.type("developer", "import - --format json -e dev", stdin='{"zone": "a"}')
+        self.assertEqual(self.root.get("config/shop/workers?environment=dev")["value"], 8)
+        self.assertEqual(self.root.get("config/shop/zone?environment=dev")["value"], "a")
+        self.assertEqual(self.root.get("flags/shop.new?environment=dev")["version"], 3)
+        self.assertEqual(self.type("dev", "config get workers -e dev"), "8\n")
+        self.assertEqual(self.type("viewer", "__complete config get -e dev wo"), "workers\n")
+        self.assertIn("shop/workers", self.type("viewer", "diff workers --to-environment dev"))
+        self.assertIn("shop.new", self.type("developer", "rollout start new '{\"percentage\": 5}' "
+                                                         "--flag -e dev --dry-run"))
+
+    def test_lists_show_only_the_project(self):
+        for line in ("config set listed 1 -e dev", "flag set listed '{\"percentage\": 5}' -e dev",
+                     "secret put listed a=1 -e dev", "schema set listed -"):
+            self.type("owner", line, stdin="{}")
+        self.root.post("drafts?environment=prod",
+                       dict(title="listed", changes=[dict(key="shop/listed", value="2")]))
+        for line in ("config list -e dev", "config document -e dev", "export -e dev", "timeline",
+                     "flag list -e dev", "flag export -e dev", "flag diff --to-environment dev",
+                     "diff --prefix --to-environment dev", "schema list", "schema list --json",
+                     "secret list -e dev"):
+            with self.subTest(line):
+                output = self.type("root", line)
+                self.assertIn("listed", output)
+                self.assertNotIn("hidden", output)
+        events = self.json("root", "timeline")["items"]
+        self.assertLessEqual({"config", "flag", "secret", "schema", "guard"},
+                             {change["kind"] for event in events for change in event["changes"]})
+        self.assertEqual([d["title"] for d in self.json("root", "draft list")["items"]], ["listed"])
+        self.assertEqual([g["key"] for g in self.json("root", "guard list")["items"]],
+                         ["project:shop"])
+        self.assertIn("approvals", self.type("root", "guard get project:shop"))
+
+    def test_secrets(self):
+        self.type("approver", "secret put db password=- -e staging", stdin="s3")
+        self.assertEqual(self.root.get("secrets/staging/db?namespace=shop")["data"],
+                         dict(password="s3"))
+        for who, name in (("staging", "db"), ("approver", "staging/db"),
+                          ("approver", "staging/db -e staging"),
+                          ("approver", "staging/db --namespace shop")):
+            self.assertEqual(self.type(who, "secret get --field password " + name), "s3")
+        for name, said in (("db", "give -e with one of dev, staging, prod"),
+                           ("db -e prdo", 'no environment "prdo"'),
+                           ("staging/db -e prod", "leave out one"),
+                           ("db -e prod --project ''", "only a project's secrets")):
+            self.assertIn(said, self.type("root", "secret put %s a=1" % name, 2))
+        self.type("root", "secret put db a=1 --namespace shared")
+        self.assertEqual(self.root.get("secrets/db?namespace=shared")["data"], dict(a="1"))
+        self.type("root", "secret configure max_versions=7")
+        self.assertEqual(self.root.get("secrets?namespace=shop&metadata=true")["max_versions"], 7)
+
+    def test_services(self):
+        self.assertIn("give -e", self.type("root", "service register shop 127.0.0.1:1", 2))
+        self.type("root", "service register shop 127.0.0.1:2 -e dev")
+        self.type("prod", "service register shop 127.0.0.1:3")
+        self.assertEqual([i["port"] for i in self.root.get("services/shop?ns=dev")], [2])
+        self.assertEqual([i["port"] for i in self.json("root", "service list shop -e prod")], [3])
+        self.assertEqual([s["name"] for s in self.json("root", "service list -e dev")], ["shop"])
+
+    def test_questions_about_access(self):
+        for words, expected in (("read a", ("config", "shop/a")),
+                                ("read a --kind flag", ("flag", "shop.a")),
+                                ("reveal a", ("secret", "dev/a"))):
+            for command in "auth can-i shop-developer", :
+                answer = self.json("root", "%s %s -e dev" % (command, words))
+                self.assertEqual((answer["kind"], answer["resource"]), expected)
+
+    def test_nothing_is_written_outside_by_mistake(self):
+        before = self.root.get("config?environment=dev")["revision"]
+        self.assertIn('mean "shop"', self.type("root", "config set a 1 -e dev", 1, project="shopp"))
+        self.assertIn("environment", self.type("root", "config set a 1", 1))
+        self.type("root", "config set '' 1 -e dev", 1)
+        self.assertIn("beyond", self.type("root", "rollback 1 --everything", 2))
+        self.assertIn("does not support", self.type("root", "put a 1 --project shop", 2))
+        self.assertEqual(self.root.get("config?environment=dev")["revision"], before)
+        self.type("root", "config set outside 1 --project ''")
+        self.assertEqual(self.root.get("config/outside")["value"], "1")
+
+    def test_a_context_selects_a_project(self):
+        contexts = dict(CONFMAN_CONTEXTS=os.path.join(self.node.folder, "contexts"), project="")
+        self.type("", "context add c --project shop --endpoint %s --token %s"
+                  % (self.node.endpoint, self.tokens["root"]), **contexts)
+        self.type("", "context use c", **contexts)
+        self.type("", "config set chosen 1 -e staging", **contexts)
+        self.type("", "context set --project shop-2", **contexts)
+        self.assertEqual(self.json("", "context show", **contexts)["project"], "shop-2")
+        self.assertIn("shop-2/chosen", self.type("", "config get chosen -e staging", 1, **contexts))
+        self.assertEqual(self.type("", "config get chosen -e staging",
+                                   **dict(contexts, project="shop")), "1\n")
+
+    def test_run_needs_only_a_key_even_in_an_outage(self):
+        self.type("developer", "config set pool-size 4 -e staging")
+        self.type("developer", "config set mode fast -e staging")
+        self.type("developer", "secret put api token=t -e staging")
+        with open(os.path.join(self.node.folder, "cache.key"), "wb") as f:
+            os.fchmod(f.fileno(), 0o600)
+            f.write(os.urandom(32))
+        line = ("run --map mode=SPEED --secret api#token=API --cache-file cache --cache-key-file "
+                "cache.key %s -- sh -c 'echo $POOL_SIZE $SPEED $API; until [ -s cache.secrets ]; "
+                "do sleep 0.1; done'")
+        self.assertEqual(self.type("staging", line % "", project=""), "4 fast t\n")
+        self.assertEqual(self.type("developer", line % "-e staging"), "4 fast t\n")
+        down = "--timeout 200ms --endpoint 127.0.0.1:%d" % free_port()
+        self.assertEqual(self.type("staging", line % down, project=""), "4 fast t\n")
+        self.type("staging", "run %s -- true" % down, 3, project="")
+
+    def test_an_account_that_only_looks_like_a_key(self):
+        self.type("root", "config set plain 1", project="")
+        self.type("root", "service-account set old--job --roles root")
+        key = self.type("root", "service-account key add old--job").strip()
+        self.assertEqual(self.type(key, "run -- sh -c 'echo $PLAIN'", project=""), "1\n")
