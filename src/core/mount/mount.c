@@ -349,3 +349,40 @@ struct mount_table mount_table_read(const struct kv *kv, struct arena *arena)
         add_unrecorded(&r, "transit", "transit", "transit", "");
     return r.table;
 }
+
+/* ---- projects ---- */
+
+static bool is_kv_version_2(const struct kv *kv, const struct mount *m, struct arena *arena)
+{
+    const struct kv_version *v =
+        kv_get(kv, arena_format_span(arena, MOUNT_RECORDS "%s/", m->path), 0);
+    char why[JSONR_WHY_MAX];
+    json_t *record;
+    if (strcmp(m->type, "kv") != 0 || !v || jsonr_read(kv_value(v), &record, why) != ERR_OK)
+        return false;
+    bool found = span_is(jsonr_get_text(json_object_get(record, "options"), "version"), "2");
+    json_decref(record);
+    return found;
+}
+
+const char *mount_project_error(const struct kv *kv, struct span project, struct arena *arena)
+{
+    const char *name = arena_text(arena, project);
+    struct mount_table table = mount_table_read_stored_mounts(kv, arena);
+    for (const struct mount *m = table.first; m; m = m->next) {
+        bool has_store = strcmp(m->store, name) == 0;
+        if (m->state == MOUNT_DUPLICATE || (!has_store && !overlaps(m->path, name)))
+            continue;
+        if (has_store && strcmp(m->path, name) != 0)
+            return arena_format(arena,
+                                "Vault's mount %s/ stores its data under the name %s; move it to "
+                                "%s/ or choose another name",
+                                m->path, name, name);
+        if (!has_store || !is_kv_version_2(kv, m, arena))
+            return arena_format(arena,
+                                "Vault's mount %s/ is in the way of the project's KV version 2 "
+                                "mount of the namespace %s; choose another name",
+                                m->path, name);
+    }
+    return NULL;
+}

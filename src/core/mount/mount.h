@@ -89,3 +89,7 @@ bool mount_key_is_internal(struct span key);
 /* Returns the key that maps an enabled auth method's accessor to its storage name. */
 struct span mount_build_accessor_index_key(const struct mount *m, struct arena *arena);
 bool mount_is_accessor_index_key(struct span key);
+
+/* A project's secrets are the KV version 2 mount of its name. Returns why a new project cannot have
+ * that mount, or NULL. */
+const char *mount_project_error(const struct kv *kv, struct span project, struct arena *arena);

@@ -111,22 +111,6 @@ static const char *find_taken_role(const struct kv *kv, const struct auth *auth,
     return NULL;
 }
 
-/* Vault's clients must find the project's secrets, and only them, at the project's name. */
-static const char *find_taken_mount(const struct kv *kv, struct span project, struct arena *arena)
-{
-    struct mount_table mounts = mount_table_read_stored_mounts(kv, arena);
-    const char *name = arena_text(arena, project);
-    const struct mount *m = mount_find_overlapping_path(&mounts, name);
-    if (!m)
-        m = mount_next_by_storage_name(&mounts, name, NULL);
-    if (!m || (!strcmp(m->path, name) && !strcmp(m->store, name) && !strcmp(m->type, "kv")))
-        return NULL;
-    return arena_format(arena,
-                        "the Vault mount %s/ uses this name; move the mount, or choose "
-                        "another name for the project",
-                        m->path);
-}
-
 /* ---- transactions ---- */
 
 /* The record, the guard, the namespace and the environments. */
@@ -259,7 +243,7 @@ enum err project_plan_put(const struct kv *kv, const struct auth *auth, const st
 {
     *out = (struct project_plan){ .detail = find_taken_role(kv, auth, p, arena) };
     if (!out->detail && !project_exists(kv, p->name))
-        out->detail = find_taken_mount(kv, p->name, arena);
+        out->detail = mount_project_error(kv, p->name, arena);
     if (!out->detail)
         out->detail = find_taken_service(kv, p, arena);
     if (!out->detail)

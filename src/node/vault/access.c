@@ -7,7 +7,8 @@
  *
  * A "deny" that applies to one of the token's creators also applies to the token (creators.c). A
  * deleted policy grants nothing, but still restricts the tokens that list it (policy.c). The same
- * holds for the policy of a role that the token's user has lost. */
+ * holds for the policy of a role that the token's user has lost, and for one that is named like
+ * the user's role in a project. */
 #include "node/vault/vault_int.h"
 #include "base/text.h"
 
@@ -333,13 +334,15 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
     if (folder)
         live.slashed.path = span_text(VAULT_TEXT(w, "%s/", path));
     for (size_t i = 0; i < json_array_size(names); i++)
-        add_policy(&live, vault_get_policy(w, vault_get_string_from_array(names, i)));
+        if (!vault_means_project_role(w, t, vault_get_string_from_array(names, i)))
+            add_policy(&live, vault_get_policy(w, vault_get_string_from_array(names, i)));
     struct vault_match *first = deciding_rule(w, &live), *last = first;
     size_t n_held = json_array_size(names);
     json_array_extend(names, vault_list_removed_roles(w, t));
     for (size_t i = 0; i < json_array_size(names); i++) {
         const char *name = vault_get_string_from_array(names, i);
-        json_t *lost = i < n_held ? NULL : vault_get_policy(w, name);
+        bool grants = i < n_held && !vault_means_project_role(w, t, name);
+        json_t *lost = grants ? NULL : vault_get_policy(w, name);
         if (!lost && !(lost = vault_get_deleted_policy(w, name)))
             continue;
         struct path_matcher with_lost = live;
@@ -463,6 +466,11 @@ static bool roles_allow_route(struct vault_work *w, const struct bearer_token *t
                                          : method >= VAULT_POST || access & VAULT_WRITES;
     if (method == VAULT_LIST && access & VAULT_SECRET && key[strlen(key) - 1] != '/')
         key = VAULT_TEXT(w, "%s/", key);
+    /* The list of a project's folders is filtered, so a part of it is enough. */
+    if (method == VAULT_LIST && vault_is_project_root(w, key) &&
+        some_role_covers(w, t, span_text(key), kv_prefix_end(span_text(key), w->arena), AUTH_READ,
+                         true))
+        return true;
     return !(writes && access & VAULT_ROLE) &&
            vault_token_roles_allow_access_to_key(w, t, key, writes);
 }

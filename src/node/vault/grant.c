@@ -277,10 +277,11 @@ static const char *check_grantable(struct vault_work *w, json_t *role, json_t *h
                : "child policies must be subset of parent";
 }
 
-static void warn_if_unknown(struct vault_work *w, const char *name)
+static void warn_if_unknown(struct vault_work *w, const char *name, bool beyond_user)
 {
     if (!vault_get_policy(w, name) &&
-        (!vault_policy_is_role(w, &w->caller.token, name) || !vault_role_exists(w, name)))
+        (!vault_policy_is_role(w, &w->caller.token, name) || !vault_role_exists(w, name) ||
+         (beyond_user && vault_is_project_role(w, name))))
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
@@ -317,15 +318,15 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     json_t *given = json_object_get(w->given, "policies");
     if (!json_array_size(wanted) && !json_array_size(given) && !json_string_length(given))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
-    json_t *spellings =
-        w->sudo || role_has_allowlist(role) ? vault_find_role_names_ignoring_case(w, wanted) : NULL;
+    bool beyond_user = w->sudo || role_has_allowlist(role);
+    json_t *spellings = beyond_user ? vault_find_role_names_ignoring_case(w, wanted) : NULL;
     for (size_t i = 0; i < json_array_size(wanted); i++) {
         const char *name =
             spell_name(w, role, held, spellings, vault_get_string_from_array(wanted, i));
         const char *why = check_grantable(w, role, held, name);
         if (why)
             return VAULT_BAD(w, "%s", why);
-        warn_if_unknown(w, name);
+        warn_if_unknown(w, name, wanted != held && beyond_user);
         if (!no_default || strcmp(name, "default") != 0)
             vault_list_insert_sorted(names, span_text(name));
     }

@@ -2,13 +2,36 @@
  * executes them. */
 #include "node/vault/vault_int.h"
 #include "api/rest/secret/secret.h"
+#include "base/text.h"
+#include "core/project/project.h"
+
+bool vault_is_project_root(struct vault_work *w, const char *key)
+{
+    if (!span_starts(span_text(key), SPAN(SECRET_ROOT)))
+        return false;
+    struct span rest = span_text(key + strlen(SECRET_ROOT)), name_space = span_cut(&rest, '/');
+    return !rest.len && project_exists(w->node->machine.kv, name_space);
+}
+
+static bool list_secrets(struct vault_work *w)
+{
+    if (w->by_policy || !vault_is_project_root(w, w->key))
+        return vault_handle_list_names_request(w);
+    json_t *all = vault_list_key_names(w, w->key, false);
+    json_t *readable = vault_autorelease(w, json_array());
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        const char *key = VAULT_TEXT(w, "%s%s", w->key, vault_get_string_from_array(all, i));
+        if (vault_token_roles_allow_access_to_key(w, &w->caller.token, key, false))
+            json_array_append(readable, json_array_get(all, i));
+    }
+    return vault_respond_keys(w, readable);
+}
 
 bool vault_handle_kv_request(struct vault_work *w)
 {
     if (w->request.method == VAULT_LIST) {
         w->key = VAULT_TEXT(w, "%s%s", w->key, w->names.name[0] ? "/" : "");
-        return seal_is_unsealed(w->node) ? vault_handle_list_names_request(w)
-                                         : vault_check_err(w, ERR_SEALED);
+        return seal_is_unsealed(w->node) ? list_secrets(w) : vault_check_err(w, ERR_SEALED);
     }
     struct secret_ask *a = ARENA_NEW(w->arena, struct secret_ask);
     const char *why = vault_kv_parse_request(w->route->op, w->request.method, w->in, w->arena, a);
@@ -49,6 +72,8 @@ static bool respond_result(struct vault_work *w)
     buf_grow(&b, a->data.len + 200);
     vault_kv_encode_data(a, w->arena, &b);
     w->out.data_text = vault_move_buf_to_arena(w->arena, &b);
+    if (w->rest.warning && w->out.data_text.len) /* A warning would turn a 204 into a 200. */
+        vault_warn(w, w->rest.warning);
     /* If the version is deleted, respond with 404, but still include its metadata. We recognize a
      * deleted version by the result `a`: it has no data after a read, and no settings after a
      * PATCH. */

@@ -11,6 +11,7 @@
 #include "base/version.h"
 #include "base/text.h"
 #include "core/keys/keys.h"
+#include "core/project/project.h"
 #include "node/vault/vault_int.h"
 
 enum {
@@ -627,6 +628,16 @@ static void remove_store(struct vault_work *w, const struct vault_mount *m)
     vault_txn_delete(w, VAULT_TEXT(w, MOUNT_STORES "%s", m->store));
 }
 
+static bool check_no_project(struct vault_work *w, const struct vault_mount *m)
+{
+    return !is_kv(m) || strcmp(m->path, m->store) != 0 ||
+           !project_exists(w->node->machine.kv, span_text(m->store)) ||
+           VAULT_BAD(w,
+                     "%s/ holds the secrets of project %s, and cannot be moved or disabled "
+                     "while the project exists",
+                     m->path, m->store);
+}
+
 /* Disables a Vault mount and deletes its data. The mount's store keys are derived from its storage
  * name, `m->store`. After a conflict between regions, two mounts of different types can have the
  * same storage name. The store keys that the two mounts share are then kept until both are
@@ -692,7 +703,7 @@ bool vault_handle_mount_request(struct vault_work *w)
     /* A built-in auth method without roles is reported as missing, but it may have issued tokens.
      * Disable it anyway, so that those tokens are revoked. */
     if (w->request.method == VAULT_DEL)
-        return !(auth ? found : there) || disable(w, &m);
+        return !(auth ? found : there) || (check_no_project(w, &m) && disable(w, &m));
     w->out.repeated = true;
     return there ? vault_respond_data(w, describe(w, &m, false))
                  : VAULT_BAD(w, "No %s at %s/", auth ? "auth engine" : "secret engine mount",
@@ -759,7 +770,8 @@ bool vault_handle_remount_request(struct vault_work *w)
                                  "Roles, references and confman's own API still know these "
                                  "secrets as the namespace \"%s\".",
                                  m.store));
-    return path_is_free(w, to, VAULT_ENGINE_NONE) && save_mount(w, to, record);
+    return check_no_project(w, &m) && path_is_free(w, to, VAULT_ENGINE_NONE) &&
+           save_mount(w, to, record);
 }
 
 bool vault_handle_remount_status_request(struct vault_work *w)

@@ -2,6 +2,7 @@
 #include <strings.h>
 #include "base/text.h"
 #include "core/keys/keys.h"
+#include "core/project/project.h"
 #include "node/vault/vault_int.h"
 
 #define POLICIES "confman/policy/"
@@ -76,6 +77,20 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
     return text_of(w, name).len;
 }
 
+bool vault_is_project_role(struct vault_work *w, const char *name)
+{
+    return project_owns_role(w->node->machine.kv, span_text(name), w->arena);
+}
+
+/* The name of a project's role never means both the role and a policy. For a user's token it means
+ * the role, because the project's owners hand it out and must not hand out a policy. For a token
+ * that has its permissions from an auth method or from sudo it means the policy, because only the
+ * owners decide who holds the role. */
+bool vault_means_project_role(struct vault_work *w, const struct bearer_token *t, const char *name)
+{
+    return (!t->chosen || t->within_user) && vault_is_project_role(w, name);
+}
+
 /* True if `name`, from the token's policy list, grants the confman role of that name. The role is
  * granted except when:
  * - a Vault policy has that name;
@@ -86,6 +101,8 @@ bool vault_policy_is_role(struct vault_work *w, const struct bearer_token *t, co
     for (struct span rest = t->unknown_names; rest.len;)
         if (span_is(span_cut(&rest, ','), name))
             return false;
+    if (vault_is_project_role(w, name))
+        return vault_means_project_role(w, t, name);
     return !text_of(w, name).data && !find_stored(w, KEYS_DELETED_POLICIES, name);
 }
 
@@ -201,6 +218,9 @@ static bool write_policy(struct vault_work *w, const char *key, const char *prob
         return VAULT_BAD(w, "%s: %s", problem, why);
     if (read == policy_parse_acl)
         warn_if_deny_cannot_bind(w, name, parsed);
+    if (read == policy_parse_acl && vault_is_project_role(w, name))
+        vault_warn(w,
+                   "A project has a role of this name. The policy grants nothing to its holders.");
     vault_txn_put(w, key, text);
     return vault_require_cluster_version(w);
 }

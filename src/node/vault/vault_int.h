@@ -356,6 +356,9 @@ struct span vault_get_text_of_deleted_policy(struct vault_work *w, const char *n
 json_t *vault_get_deleted_policy(struct vault_work *w, const char *name);
 /* True if this name, among the token's policies, refers to the role of the same name. */
 bool vault_policy_is_role(struct vault_work *w, const struct bearer_token *t, const char *name);
+bool vault_is_project_role(struct vault_work *w, const char *name);
+/* True if this name, among the token's policies, refers to a project's role and to no policy. */
+bool vault_means_project_role(struct vault_work *w, const struct bearer_token *t, const char *name);
 bool vault_role_exists(struct vault_work *w, const char *name);
 /* Requests give policy names in lower case, but a token stores a role's name exactly. If no policy
  * or role has this name, and just one role has it in another case, returns that role's name. */
@@ -409,6 +412,8 @@ void vault_expire_secret_ids(struct node *n);
 /* Call this on a complete transaction that deletes all secret IDs below `prefix`. If it is too
  * large to replicate, it is replaced by a deletion of secret IDs, and the handler runs again. */
 bool vault_delete_many_secret_ids(struct vault_work *w, const char *prefix);
+/* True if the store key is the prefix of all secrets of a project. */
+bool vault_is_project_root(struct vault_work *w, const char *key);
 /* Passes the request to node/secrets, which executes it. */
 bool vault_dispatch_to_secret_store(struct vault_work *w, struct secret_ask *ask);
 bool vault_respond_to_seal_operation(struct vault_work *w, const struct secret_answer *a);
