@@ -71,6 +71,12 @@ static void print_item(const json_t *item)
         print_side(item, "from", "-");
         print_side(item, "to", "+");
     }
+    json_array_foreach(json_object_get(item, "new_secret_references"), i, op)
+    {
+        if (isatty(STDOUT_FILENO)) /* Scripts rely on the layout of piped output. */
+            printf("! new reference to a secret: ${%s}\n",
+                   terminal_escape_single_line(json_string_value(op)));
+    }
 }
 
 static void print_reached_guard(FILE *to, const json_t *guard, bool waived)

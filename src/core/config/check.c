@@ -106,8 +106,10 @@ static bool check_references(struct validator *c, struct config *config)
         return true;
     enum err e =
         resolve(r, config->full, config->environment, config->value, config->type, &config->value);
-    if (e == ERR_OK)
+    if (e == ERR_OK) {
+        config_check_secret_refs(c, config->full, false);
         return check_cycles(c, config);
+    }
     struct config_error f = { .environment = config->environment,
                               .key = config->key,
                               .pointer = arena_copy(c->arena, r->pointer),
@@ -695,10 +697,10 @@ static bool check_change(struct validator *c, struct span key, struct span value
 {
     struct config config = { .full = key, .value = value, .type = type };
     config_split_key(key, &config.environment, &config.key);
-    if (deletes && !c->consent->forced)
-        /* Deleting this config makes the parent environment's config apply, which may form a
-         * reference cycle. */
-        (void)check_cycles(c, &config);
+    /* Deleting this config makes the parent environment's config apply, which may form a reference
+     * cycle or need a missing secret. */
+    if (deletes && !c->consent->forced && check_cycles(c, &config))
+        config_check_secret_refs(c, key, true);
     return deletes || c->consent->batch_step || check_config(c, &config);
 }
 
@@ -835,7 +837,7 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     c->impact = (struct impact){ .world = c->callbacks, .kv = kv, .txn = txn, .arena = &c->kept };
     c->cycles = NULL;
     c->prerequisites = NULL;
-    c->steps = 0;
+    c->steps = c->secret_bytes = 0;
     arena_open(scratch, c->arena->alloc);
     arena_open(&c->kept, c->arena->alloc);
     c->schemas = kv_has_keys(kv, keys_prefix(KEYS_SCHEMA), keys_prefix_end(KEYS_SCHEMA));

@@ -16,6 +16,8 @@ struct validator {
     bool ignores_rollouts, changes_environments;
     bool conflicts_with_rollouts; /* true if the write must fail during a rollout of its keys */
     bool schemas, guards;         /* true if any schemas or guards exist */
+    bool warned_of_secret;
+    size_t secret_bytes; /* of configs and secrets that secret_refs.c has read */
     struct guard_counts deleted;
     struct resolve_context resolving;
     struct read_set seen; /* keys read while resolving references */
@@ -34,6 +36,8 @@ static inline void add_error(struct validator *c, enum err e, const struct confi
 void config_validate_schema_definition(struct validator *c, const struct kv_put *put);
 /* `put` is NULL for a deletion. */
 void config_validate_guard_write(struct validator *c, struct span key, const struct kv_put *put);
+/* Checks the secrets that a config uses after it is put or deleted (secret_refs.c). */
+void config_check_secret_refs(struct validator *c, struct span key, bool deletes);
 
 /* True if another client's write may have changed the resolved value of the config `v` since the
  * batch was first validated. Use this only while validating a step of a batch. */

@@ -2,7 +2,9 @@
 #include "core/config/reference_filter.h"
 #include "base/check.h"
 #include "base/hash.h"
+#include "base/text.h"
 #include "core/config/guard/links.h"
+#include "core/config/secret_refs.h"
 #include "core/rollout/rollout.h"
 
 enum {
@@ -85,17 +87,48 @@ static void add_referrers(struct reference_filter *f, const struct link_target *
                             t->exactly || t->kind == LINK_SECRET ? add_origin : add_referrer, f);
 }
 
-static bool add_secret_if_changed(struct reference_filter *f, struct span name_space,
-                                  struct span path)
+static bool add_key_if_changed(struct reference_filter *f, struct span key)
 {
-    if (!f->secrets_since)
-        return false;
-    struct span key = secret_store_key(name_space, path, &f->arena);
     const struct kv_version *now = kv_get(f->kv, key, 0);
     if (now ? now->mod_revision <= f->secrets_since : !kv_get(f->kv, key, f->secrets_since))
         return false;
     VEC_PUSH(&f->secrets, f->arena.alloc, key);
     return true;
+}
+
+static bool take_first_key(void *context, struct span key, const struct kv_version *v)
+{
+    (void)v;
+    *(struct span *)context = key;
+    return false;
+}
+
+/* A path with "@env" stands for one secret in each folder. The scan at an earlier revision also
+ * finds the folders whose secrets have all been removed. */
+static bool add_secret_if_changed(struct reference_filter *f, struct span name_space,
+                                  struct span path)
+{
+    if (!f->secrets_since)
+        return false;
+    if (!secret_ref_follows_env(f->kv, name_space, path))
+        return add_key_if_changed(f, secret_store_key(name_space, path, &f->arena));
+    struct span root = secret_store_key(name_space, SPAN_NONE, &f->arena);
+    struct span below = span_from(path, strlen(SECRET_ENV_FOLDER));
+    bool changed = false;
+    for (struct span from = root;;) {
+        struct span key = SPAN_NONE;
+        kv_scan(f->kv, from, f->secrets_since, take_first_key, &key);
+        if (!span_starts(key, root))
+            return changed;
+        struct span rest = span_from(key, root.len), folder = span_cut(&rest, '/');
+        if (!rest.len) {
+            from = ARENA_JOIN(&f->arena, key, SPAN("\0"));
+            continue;
+        }
+        folder = span_of(key.data, root.len + folder.len + 1);
+        changed |= add_key_if_changed(f, ARENA_JOIN(&f->arena, folder, below));
+        from = kv_prefix_end(folder, &f->arena);
+    }
 }
 
 static void add_target(void *context, const struct link_target *link)

@@ -1,11 +1,13 @@
 /* Finds references that a write would leave dangling by deleting their target. A reference does not
  * dangle if a parent environment still provides the target. */
 #include "base/check.h"
+#include "base/format.h"
+#include "base/text.h"
 #include "core/config/config_int.h"
 #include "core/config/guard/links.h"
-#include "core/config/change/rollout.h"
 #include "core/config/secret_refs.h"
 #include "core/flag/flag.h"
+#include "core/rollout/rollout.h"
 
 enum {
     REFERRERS_EXAMINED_MAX = 250000, /* referring keys examined per request */
@@ -231,14 +233,6 @@ bool dangling_check_removed_rules(struct dangling_refs_search *m, struct span en
     return m->rule_checks <= RULE_CHECKS_MAX;
 }
 
-/* ---- references to a secret that is about to be deleted ---- */
-
-struct secret_referrers {
-    const struct config_callbacks *world;
-    struct arena *arena;
-    struct config_errors faults;
-};
-
 static const char *link_kind_name(enum reference_kind kind)
 {
     static const char *const words[] = { [LINK_CONFIG] = "config",
@@ -269,58 +263,136 @@ void dangling_build_error(const struct config_callbacks *world, enum reference_k
     out->message = arena_take(arena, &b);
 }
 
-static bool report_secret_referrer(void *context, struct span key)
-{
-    struct secret_referrers *l = context;
-    struct config_error f = { 0 };
-    enum reference_kind kind;
-    struct span environment, name;
-    CHECK(link_parse_store_key(key, &kind, &environment, &name));
-    dangling_build_error(l->world, kind, key, environment, name, l->arena, &f);
-    config_error_add(&l->faults, &f, l->arena);
-    return !l->faults.more;
-}
+/* ---- references to a secret that is about to be deleted, or to lose a field ---- */
 
-void links_find_secret_referrers(const struct config_callbacks *world, struct span name_space,
-                                 struct span path, struct arena *arena, struct config_errors *out)
-{
-    struct secret_referrers l = { .world = world, .arena = arena };
-    if (world->links)
-        links_for_each_referrer(world->links, LINK_SECRET, false, name_space, path, arena,
-                                report_secret_referrer, &l);
-    *out = l.faults;
-}
-
-struct secret_search {
-    struct span name_space, path;
-    bool found;
+struct secret_referrers {
+    const struct config_callbacks *world;
+    const struct kv *kv;
+    const struct secret_loss *loss;
+    struct arena *arena;
+    /* In a project's namespace: the secret's folder, and its path with "@env" for the folder. */
+    struct span folder, env_path;
+    struct span path; /* as it is written in the references that are being searched */
+    bool breaks;
+    struct span field; /* of the reference that would break */
+    struct config_errors faults;
 };
+
+/* Returns an empty span if the path has no folder. */
+static struct span with_env_folder(struct span path, struct span *folder, struct arena *arena)
+{
+    *folder = span_cut(&path, '/');
+    return path.len ? ARENA_JOIN(arena, SPAN(SECRET_ENV_FOLDER), path) : SPAN_NONE;
+}
+
+static bool stop_at_first(void *context, struct span key)
+{
+    (void)key;
+    *(bool *)context = true;
+    return false;
+}
+
+bool secret_may_have_referrers(const struct links *links, struct span name_space, struct span path,
+                               struct arena *arena)
+{
+    struct span folder, paths[] = { path, with_env_folder(path, &folder, arena) };
+    bool found = false;
+    for (size_t i = 0; i < 2 && links && !found; i++)
+        links_for_each_referrer(links, LINK_SECRET, false, name_space, paths[i], arena,
+                                stop_at_first, &found);
+    return found;
+}
 
 static void match_secret(void *context, const struct reference *r)
 {
-    struct secret_search *s = context;
-    if (r->secret && span_equal(r->name_space, s->name_space) && span_equal(r->key, s->path))
-        s->found = true;
+    struct secret_referrers *s = context;
+    const struct secret_loss *loss = s->loss;
+    if (s->breaks || !r->secret || !span_equal(r->name_space, loss->name_space) ||
+        !span_equal(r->key, s->path))
+        return;
+    s->breaks = !loss->before || (r->member.len && secret_data_has_field(loss->before, r->member) &&
+                                  !secret_data_has_field(loss->after, r->member));
+    if (s->breaks && loss->before)
+        s->field = arena_copy(s->arena, r->member);
 }
 
-int64_t rollout_find_id_using_secret(const struct rollout_index *rollouts, const struct kv *kv,
-                                     struct span name_space, struct span path, struct arena *arena)
+/* True if `v`, which is a value of the config `key`, would break. A reference with "@env" leads to
+ * the secret only if the environment of its folder reads that config. */
+static bool would_break(struct secret_referrers *s, struct span key, const struct kv_version *v)
+{
+    struct span environment, name;
+    struct arena scratch;
+    s->breaks = false;
+    config_split_key(key, &environment, &name);
+    arena_open(&scratch, s->arena->alloc);
+    if (v && (s->path.data != s->env_path.data || span_equal(environment, s->folder) ||
+              environment_inherits_key(s->kv, s->folder, environment, name, &scratch)))
+        config_for_each_reference(kv_value(v), v->type, &scratch, match_secret, s);
+    arena_close(&scratch);
+    return s->breaks;
+}
+
+static void add_secret_error(struct secret_referrers *s, struct span referrer)
+{
+    struct config_error f = { .by = "referred_by", .name = referrer };
+    f.message = s->loss->before ? ARENA_JOIN(s->arena, referrer, SPAN(" refers to the field \""),
+                                             s->field, SPAN("\", which this write drops"))
+                                : ARENA_JOIN(s->arena, referrer, SPAN(" refers to it"));
+    config_error_add(&s->faults, &f, s->arena);
+}
+
+static bool report_secret_referrer(void *context, struct span key)
+{
+    struct secret_referrers *s = context;
+    struct config_error f;
+    struct span environment, name;
+    if (!would_break(s, key, kv_get(s->kv, key, 0)))
+        return true;
+    config_split_key(key, &environment, &name);
+    dangling_build_error(s->world, LINK_CONFIG, key, environment, name, s->arena, &f);
+    add_secret_error(s, f.name);
+    return !s->faults.more;
+}
+
+/* The index of references does not cover the new values of running rollouts. The error names no
+ * key, because the caller may lack permission to view the rollout. */
+static void report_rollout(struct secret_referrers *s)
 {
     const struct rollout_set *set =
-        rollouts ? rollout_get_rollouts_still_in_effect(rollouts) : NULL;
-    struct secret_search search = { .name_space = name_space, .path = path };
+        s->world->rollouts ? rollout_get_rollouts_still_in_effect(s->world->rollouts) : NULL;
     for (size_t i = 0; set && i < set->n; i++) {
         const struct rollout *r = set->items[i];
         for (size_t k = 0; k < r->plan.n_changes; k++) {
             const struct rollout_change *c = &r->plan.changes[k];
             struct keys_buffer buffer;
-            const struct kv_version *v =
-                kv_get(kv, rollout_build_staged_value_key(r->id, false, c->key, &buffer), 0);
-            if (v && !c->flag)
-                config_for_each_reference(kv_value(v), v->type, arena, match_secret, &search);
-            if (search.found)
-                return r->id;
+            struct span staged = rollout_build_staged_value_key(r->id, false, c->key, &buffer);
+            if (c->flag || !would_break(s, c->key, kv_get(s->kv, staged, 0)))
+                continue;
+            add_secret_error(s, arena_format_span(s->arena, "rollout %lld", (long long)r->id));
+            return;
         }
     }
-    return 0;
+}
+
+static void search_path(struct secret_referrers *s, struct span path)
+{
+    s->path = path;
+    if (s->world->links)
+        links_for_each_referrer(s->world->links, LINK_SECRET, false, s->loss->name_space, path,
+                                s->arena, report_secret_referrer, s);
+    report_rollout(s);
+}
+
+struct config_errors secret_find_referrers(const struct config_callbacks *world,
+                                           const struct kv *kv, const struct secret_loss *loss,
+                                           struct arena *arena)
+{
+    struct secret_referrers s = { .world = world, .kv = kv, .loss = loss, .arena = arena };
+    s.env_path = with_env_folder(loss->path, &s.folder, arena);
+    if (!secret_ref_follows_env(kv, loss->name_space, loss->path))
+        search_path(&s, loss->path);
+    if (environment_name_is_valid(s.folder) &&
+        secret_ref_follows_env(kv, loss->name_space, s.env_path))
+        search_path(&s, s.env_path);
+    return s.faults;
 }

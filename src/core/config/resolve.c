@@ -10,6 +10,8 @@
 #include "base/hash.h"
 #include "core/config/config_int.h"
 #include "core/config/guard/links.h"
+#include "core/config/secret_refs.h"
+#include "core/project/project.h"
 #include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -288,6 +290,42 @@ static bool resolve_secret(struct resolve_context *r, const struct reference *re
     return good;
 }
 
+/* Returns the environment that "@env" means. Spring's clients can ask for several profiles, such
+ * as "prod,metrics", and then it is the first one that the project lists. The chain also has the
+ * ancestors of the profiles. They never count, so that no secret is inherited. */
+static struct span folder_of_reader(const struct resolve_context *r, struct span project,
+                                    struct span environment)
+{
+    struct project p;
+    struct span ancestry[ENVIRONMENT_LEVELS_MAX];
+    if (!r->chain || environment.data != r->chain[0].data ||
+        !project_load(r->kv, project, r->arena, &p))
+        return environment;
+    for (size_t i = 0; i < r->levels; i++) {
+        bool skipped = !project_has(p.environments, r->chain[i]);
+        for (size_t k = 0; k < i && !skipped; k++) {
+            size_t n = environment_load_ancestry(r->kv, r->chain[k], 0, r->arena, ancestry);
+            skipped = project_has((struct project_names){ ancestry, n }, r->chain[i]);
+        }
+        if (!skipped)
+            return r->chain[i];
+    }
+    return environment;
+}
+
+static bool resolve_own_secret(struct resolve_context *r, struct span environment,
+                               struct reference *ref, struct typed_value *out)
+{
+    if (!secret_ref_follows_env(r->kv, ref->name_space, ref->key))
+        return resolve_secret(r, ref, out);
+    environment = folder_of_reader(r, ref->name_space, environment);
+    ref->key = secret_ref_path(r->kv, ref->name_space, ref->key, environment, r->arena);
+    if (resolve_secret(r, ref, out))
+        return true;
+    r->detail = arena_format(r->arena, "%s (@env is %.*s)", r->detail, SPAN_ARG(environment));
+    return false;
+}
+
 /* "${vault:path#field}" and "${env:NAME}" are treated as secrets. On a member without such a
  * provider, "vault" and "env" are ordinary environment names. */
 static bool resolve_external(struct resolve_context *r, struct reference *ref,
@@ -328,7 +366,7 @@ static bool resolve_target(struct resolve_context *r, const struct frame *at, st
     if (at->first_secret && !at->first_secret->len && (ref.secret || external))
         *at->first_secret = arena_copy(r->arena, text);
     if (ref.secret)
-        return resolve_secret(r, &ref, out);
+        return resolve_own_secret(r, at->environment, &ref, out);
     if (external)
         return resolve_external(r, &ref, out);
     return resolve_config(r, at, ref.environment.len ? ref.environment : at->environment, ref.key,

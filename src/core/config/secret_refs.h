@@ -1,8 +1,39 @@
-/* secret_refs: the references from configs to secrets. */
+/* secret_refs: the references from configs to secrets.
+ *
+ * In a project's namespace, a path that starts with "@env/" means the folder of the environment
+ * that is being read. In any other namespace it is an ordinary path. The index of references holds
+ * such a path as it is written, so creating or deleting a project does not change the index. */
 #pragma once
 #include "core/config/config.h"
 
-/* Returns one error for each config that refers to the secret and would break if it were
- * deleted. */
-void links_find_secret_referrers(const struct config_callbacks *world, struct span name_space,
-                                 struct span path, struct arena *arena, struct config_errors *out);
+#define SECRET_ENV_FOLDER "@env/"
+
+bool secret_ref_follows_env(const struct kv *kv, struct span name_space, struct span path);
+/* Returns the path of the secret that a reference means when it is read in the environment. */
+struct span secret_ref_path(const struct kv *kv, struct span name_space, struct span path,
+                            struct span environment, struct arena *arena);
+/* True if `data`, which may be NULL, is a JSON object in which a reference would find the field. */
+bool secret_data_has_field(const struct jdoc *data, struct span field);
+
+/* A write that takes something away from a secret. */
+struct secret_loss {
+    struct span name_space, path;
+    /* The secret's data before and after a new version. Both are NULL for a deletion. */
+    const struct jdoc *before, *after;
+};
+/* Returns one error for each config that the write would break, and one for a running rollout. */
+struct config_errors secret_find_referrers(const struct config_callbacks *world,
+                                           const struct kv *kv, const struct secret_loss *loss,
+                                           struct arena *arena);
+/* False if no stored config refers to the secret, in any environment. */
+bool secret_may_have_referrers(const struct links *links, struct span name_space, struct span path,
+                               struct arena *arena);
+
+/* Writes the field "new_secret_references" if the change adds any to what its environment reads. */
+void secret_refs_write_new(struct jsonw *w, const struct config_callbacks *world,
+                           const struct kv *kv, const struct change *x, struct arena *arena);
+
+/* Raw (key-value API) writes are not validated. So a project's member may put only references that
+ * cannot leave the project and the environment. Returns ERR_PERMISSION_DENIED for any other. */
+enum err secret_refs_authorize_raw(const struct config_callbacks *world, const struct kv *kv,
+                                   const struct request *r, struct alloc *alloc) MUST_CHECK;

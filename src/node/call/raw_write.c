@@ -2,6 +2,7 @@
  * that check outdated. The write's fence then fails, and the pipeline runs the write again. */
 #include "base/hash.h"
 #include "core/config/prerequisites.h"
+#include "core/config/secret_refs.h"
 #include "node/call/call_int.h"
 
 /* A raw write that has a fence or overrides a guard. It is on top of the call's work stack from its
@@ -123,8 +124,12 @@ static enum err authorize_raw_write(struct call *call, const struct request *r)
     struct node *n = call->node;
     if (!auth_enabled(n->machine.auth))
         return ERR_OK;
-    struct config_callbacks world = { .permits = call_permits, .context = call };
+    struct config_callbacks world = { .machine = &n->machine,
+                                      .permits = call_permits,
+                                      .context = call };
     enum err e = machine_authorize_raw_request(&n->machine, r);
+    if (e == ERR_OK)
+        e = secret_refs_authorize_raw(&world, n->machine.kv, r, &n->alloc);
     return e == ERR_OK ? flag_authorize_raw_write(&world, n->machine.kv, r, &n->alloc) : e;
 }
 

@@ -26,11 +26,19 @@ static bool has_provider(void *context, struct span name)
     return a->node->subsystems.hooks->provides(a->node, name);
 }
 
+static enum err peek_secret(void *context, struct span name_space, struct span path,
+                            struct span *data)
+{
+    const struct change_author *a = context;
+    return a->node->subsystems.hooks->secret_peek(a->node, name_space, path, data);
+}
+
 struct config_callbacks config_callbacks_as_author(struct change_author *author)
 {
     struct config_callbacks callbacks = { .permits = authorize_request_as_change_author,
                                           .permits_user = authorize_request_as_user,
                                           .provides = has_provider,
+                                          .peek_secret = peek_secret,
                                           .context = author };
     config_fill_validation_context(author->node, &callbacks);
     return callbacks;

@@ -54,7 +54,7 @@ static void fail_request(const struct secret_work *w, enum err e)
 static void respond_rest(struct call *call, struct secret_answer *a)
 {
     struct http_answer out = { 0 };
-    rest_respond_secret(a, &call->node->turn, &out);
+    rest_respond_secret(a, call->rest->warning, &call->node->turn, &out);
     call_answer_http(call, &out);
     /* The body is in the per-iteration arena, not in the call's arena. */
     cipher_wipe((void *)(uintptr_t)out.body.data, out.body.len);
@@ -202,6 +202,19 @@ enum err secrets_read_for_stream(struct call *call, struct referenced_secret *s)
     return read_newest(call, &ask, s);
 }
 
+enum err secrets_peek(struct node *n, struct span name_space, struct span path, struct span *data)
+{
+    struct secret_ask ask = secret_ask_for_reference(name_space, path);
+    const struct kv_version *v = secrets_store_get(n, secret_store_key(name_space, path, &n->turn));
+    struct secret s;
+    enum err e = v ? secret_read(kv_value(v), &s) : ERR_SECRET_NOT_FOUND;
+    if (e != ERR_OK)
+        return e;
+    const struct secret_version *newest = secret_find(&s, 0);
+    return is_readable(n, newest) ? secrets_decrypt_version(n, &ask, newest, data)
+                                  : ERR_SECRET_NOT_FOUND;
+}
+
 /* ---- writing ---- */
 
 /* Encrypts the version with a fresh data key, which the namespace's newest key wraps. */
@@ -326,10 +339,14 @@ static void put_secret(struct call *call, struct secret_work *w)
         e = apply_patch(n, a, w, &data);
     if (e == ERR_OK)
         e = check_compatibility(n, data);
-    if (e == ERR_OK)
+    bool merged = data.data != a->data.data;
+    bool refused = e == ERR_OK && !secrets_check_fields(call, data);
+    if (e == ERR_OK && !refused)
         e = add_version(n, a, data, w);
-    if (data.data != a->data.data)
+    if (merged)
         cipher_wipe((void *)(uintptr_t)data.data, data.len);
+    if (refused)
+        return;
     if (e == ERR_NOT_FOUND) {
         e = ring_add_key(call, &ring, true,
                          w->responder ? w->responder->mount_key(call) : SPAN_NONE);
@@ -366,16 +383,6 @@ static bool removes_newest(const struct secret *s, const struct secret_ask *a)
     return newest;
 }
 
-static bool check_references(struct call *call, const struct secret *s, const struct secret_ask *a)
-{
-    struct http_answer out;
-    if (!removes_newest(s, a) ||
-        rest_secret_can_be_deleted(call->rest, call->node->machine.kv, &call->arena, &out))
-        return true;
-    call_answer_http(call, &out);
-    return false;
-}
-
 /* In Vault's API, delete_version_after starts again for the versions that a request undeletes. */
 static void restart_deletion_timers(struct secret_work *w, const struct secret_ask *a)
 {
@@ -398,7 +405,7 @@ static void change_secret(struct call *call, struct secret_work *w)
     }
     if (!w->mod_revision && (a->verb != SECRET_CONFIGURE || a->must_exist)) {
         fail_request(w, ERR_SECRET_NOT_FOUND);
-    } else if (!check_references(call, &w->secret, a)) {
+    } else if (removes_newest(&w->secret, a) && !secrets_check_deletion(call)) {
         return;
     } else if (a->verb == SECRET_REMOVE) {
         w->step = STEP_WRITE;
@@ -552,6 +559,9 @@ static void execute_on_secret(struct call *call, struct secret_work *w)
     w->secret.vault_retention = !gets && (w->responder || was_imported(call->node, a));
     struct secret_answer known = { .secret = &w->secret, .version = secret_find(&w->secret, 0) };
     bool deleted = known.version && !is_readable(call->node, known.version);
+    bool creates = !w->mod_revision && (a->verb == SECRET_PUT || a->verb == SECRET_CONFIGURE);
+    if (creates && !secrets_check_folder(call))
+        return;
     if (!w->mod_revision && (gets || a->verb == SECRET_VERSIONS || a->verb == SECRET_PATCH))
         fail_request(w, ERR_SECRET_NOT_FOUND);
     else if (gets)

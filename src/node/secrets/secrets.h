@@ -35,6 +35,9 @@ uint64_t secrets_seal_key_fingerprint(struct node *n, uint64_t federation_id);
  * must wipe it. Fails with ERR_SECRET_NOT_FOUND, ERR_SEALED or an authorization error. */
 enum err secrets_read_for_reference(struct call *call, const struct secret_ask *ask,
                                     struct span *data) MUST_CHECK;
+/* The same without a caller and an audit record, for checks whose data never leaves the server. */
+enum err secrets_peek(struct node *n, struct span name_space, struct span path,
+                      struct span *data) MUST_CHECK;
 struct referenced_secret;
 /* Like secrets_read_for_reference, but writes no audit record, because a stream audits the secrets
  * when it sends them. `s` holds both the arguments and the results. */

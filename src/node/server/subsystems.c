@@ -138,6 +138,7 @@ static const struct hooks hooks = {
     .vault_token_has_deny = vault_token_has_deny_rule,
     .vault_record_user_roles = vault_token_record_roles,
     .secret_lend = secrets_read_for_reference,
+    .secret_peek = secrets_peek,
     .secret_for_stream = secrets_read_for_stream,
     .provided_for_stream = secret_provider_read_nonblocking,
     .provides = secret_provider_is_configured,

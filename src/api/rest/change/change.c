@@ -1,7 +1,9 @@
 /* Changes of several keys, as answers. */
 #include "api/rest/change/change.h"
+#include "api/rest/change/rollout.h"
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
+#include "core/config/secret_refs.h"
 
 static const char *word_of(const struct change *x)
 {
@@ -69,12 +71,28 @@ void change_write_warning(struct jsonw *w, const struct change_set *c, struct ar
     jsonw_put_string_if_set(w, "warning", text);
 }
 
+void rest_warn(struct rest_call *call, const char *text, struct arena *arena)
+{
+    struct change_set *set = call->change    ? call->change
+                             : call->rollout ? call->rollout->start.set
+                                             : NULL;
+    const char *earlier = !set ? call->warning : set->n_warnings ? set->warning : NULL;
+    if (earlier && strstr(earlier, text)) /* The write is validated again after a conflict. */
+        return;
+    if (set)
+        change_set_warn(set, text);
+    else
+        call->warning =
+            arena_format(arena, "%s%s%s", earlier ? earlier : "", earlier ? "; " : "", text);
+}
+
 static size_t told(const struct change_set *c)
 {
     return c->n < CHANGES_TOLD_MAX ? c->n : CHANGES_TOLD_MAX;
 }
 
-void change_write(struct jsonw *w, const struct change_set *c, struct arena *arena)
+void change_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                  struct arena *arena)
 {
     struct diff_budget budget = { CHANGE_OPS_TOLD_MAX, DIFF_RESPONSE_STEPS_MAX };
     size_t start = w->out->len, n = told(c);
@@ -85,6 +103,8 @@ void change_write(struct jsonw *w, const struct change_set *c, struct arena *are
         whole = whole && w->out->len - start < CHANGE_ANSWER_BYTES_MAX;
         if (whole)
             sides_write(w, &c->items[i], &budget, arena);
+        if (c->draft)
+            secret_refs_write_new(w, c->world, kv, &c->items[i], arena);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -102,7 +122,7 @@ void change_plan_answer(const struct rest_call *call, const struct change_set *c
     jsonw_put_number_if_set(w, "approvals_needed", approvals);
     if (c->dry_run)
         change_set_write_impact_json(w, c, kv, arena);
-    change_write(w, c, arena);
+    change_write(w, c, kv, arena);
     service_write_changes_json(w, c, arena);
     if (c->dry_run && call->override_region.len)
         rest_add_flag_override_warning(w, call, arena);

@@ -30,7 +30,8 @@ struct change_set *change_begin(struct rest_call *call, struct arena *arena);
 void change_plan_answer(const struct rest_call *call, const struct change_set *c,
                         const struct kv *kv, struct arena *arena, struct http_answer *out);
 /* What would be changed, as the members of an object that is open. */
-void change_write(struct jsonw *w, const struct change_set *c, struct arena *arena);
+void change_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                  struct arena *arena);
 /* Writes the field "warning" if the request has one, or if a rollout keeps clients from getting
  * the requested values. */
 void change_write_warning(struct jsonw *w, const struct change_set *c, struct arena *arena);

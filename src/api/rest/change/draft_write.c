@@ -101,7 +101,7 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     change_set_check_versions(&c, kv, arena);
     if (!c.n_faults && d->state != DRAFT_PUBLISHED) {
         change_set_write_impact_json(w, &c, kv, arena);
-        change_write(w, &c, arena);
+        change_write(w, &c, kv, arena);
     }
 }
 

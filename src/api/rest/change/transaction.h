@@ -65,3 +65,6 @@ void rest_respond_batch_started(const struct batch *b, const struct change_set *
 void rest_respond_change_applied(const struct rest_call *call, const struct kv *kv,
                                  const struct reply *reply, struct arena *arena,
                                  struct http_answer *out);
+
+/* Adds a warning to the response of a write of configs. */
+void rest_warn(struct rest_call *call, const char *text, struct arena *arena);

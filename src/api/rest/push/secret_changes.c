@@ -184,12 +184,9 @@ bool secret_is_referenced_by_any_config(const struct links *references, struct s
                                         struct arena *arena)
 {
     struct span name_space, path;
-    struct config_callbacks callbacks = { .links = references };
-    struct config_errors referrers = { .n = 0 };
-    if (!push_split_secret_name(span_from(key, keys_prefix(KEYS_SECRET).len), &name_space, &path))
-        return false;
-    links_find_secret_referrers(&callbacks, name_space, path, arena, &referrers);
-    return referrers.n > 0;
+    return push_split_secret_name(span_from(key, keys_prefix(KEYS_SECRET).len), &name_space,
+                                  &path) &&
+           secret_may_have_referrers(references, name_space, path, arena);
 }
 
 void push_encode_rotated_secrets(const struct secret_changes *c, int64_t revision, int stagger,

@@ -33,7 +33,7 @@ static void store(struct fixture *f, struct span key, struct span value)
 }
 
 /* The environments e1 and e2 inherit from e0, and e3 from e1. The secrets s/0 and s/1 change after
- * revision 1. */
+ * revision 1, and so do e1/0 and e2/1 of the project p. */
 static void fixture_open(struct fixture *f)
 {
     *f =
@@ -47,6 +47,10 @@ static void fixture_open(struct fixture *f)
         store(f, TEXT(f, "confman/env/e%d", i), TEXT(f, "{\"parent\":\"e%d\"}", i / 3));
     for (int i = 0; i < 2; i++)
         store(f, secret_store_key(SPAN("s"), TEXT(f, "%d", i), &f->arena), SPAN("x"));
+    store(f, SPAN("confman/project/p"), SPAN("{}"));
+    store(f, SPAN("confman/secret/p/e1/0"), SPAN("x"));
+    store(f, SPAN("confman/secret/p/e1"), SPAN("x"));
+    store(f, SPAN("confman/secret/p/e2/1"), SPAN("x"));
 }
 
 static void fixture_close(struct fixture *f)
@@ -126,6 +130,20 @@ TEST(reference_filter_avoids_resolving_every_config)
     fixture_close(&f);
 }
 
+TEST(reference_filter_finds_the_secret_of_each_environment)
+{
+    struct fixture f;
+    struct reference_filter filter;
+    fixture_open(&f);
+    store(&f, SPAN("confman/config/e0/db"), SPAN("${secret:p/@env/0}${secret:p/@env/1}"));
+    filter_open(&f, &filter, false);
+    reference_filter_build(&filter);
+    for (int i = 0; i < 4; i++)
+        EXPECT(search(&f, &filter, i, SPAN("db"), false) == (unsigned)i % 3);
+    reference_filter_close(&filter);
+    fixture_close(&f);
+}
+
 TEST(reference_filter_costs_no_more_than_a_small_search)
 {
     struct fixture f;
@@ -156,9 +174,10 @@ static struct span random_value(struct fixture *f, struct prng *prng)
                              TEXT(f, "${k%d}", n % 5),
                              TEXT(f, "${e%d:k%d}", n % 4, n % 5),
                              TEXT(f, "${secret:s/%d}", n % 3),
+                             TEXT(f, "${secret:p/@env/%d}", n % 3),
                              TEXT(f, "${k%d}${secret:s/%d}", n % 5, n % 3),
                              TEXT(f, "${k%d}${k%d}", n % 5, n % 4) };
-    return values[prng_below(prng, 6)];
+    return values[prng_below(prng, 7)];
 }
 
 TEST(reference_filter_does_not_change_results)

@@ -3,7 +3,6 @@
 #include "api/rest/secret/secret.h"
 #include "base/check.h"
 #include "base/format.h"
-#include "core/config/change/rollout.h"
 #include "core/config/secret_refs.h"
 
 enum { SETTING_NAME_SHOWN_MAX = 100 };
@@ -522,27 +521,20 @@ enum err rest_parse_seal_action_request(const struct http_request *http, struct 
     return e;
 }
 
-bool rest_secret_can_be_deleted(const struct rest_call *call, const struct kv *kv,
-                                struct arena *arena, struct http_answer *out)
+bool rest_check_secret_loss(struct rest_call *call, const struct kv *kv,
+                            const struct secret_loss *loss, bool refuses, struct arena *arena,
+                            struct http_answer *out)
 {
-    const struct secret_ask *a = call->secret;
-    struct config_errors faults;
-    if (call->consent.forced || call->route < 0)
+    if (call->consent.forced)
         return true;
-    links_find_secret_referrers(call->world, a->name_space, a->path, arena, &faults);
-    int64_t id =
-        rollout_find_id_using_secret(call->world->rollouts, kv, a->name_space, a->path, arena);
-    if (id) {
-        /* The error names no key, because the caller may lack permission to view the rollout. */
-        struct span name = arena_format_span(arena, "rollout %lld", (long long)id);
-        struct config_error error = { .by = "referred_by",
-                                      .name = name,
-                                      .message = ARENA_JOIN(arena, name, SPAN(" refers to it")) };
-        config_error_add(&faults, &error, arena);
-    }
-    if (faults.n)
+    struct config_errors faults = secret_find_referrers(call->world, kv, loss, arena);
+    if (faults.n && refuses)
         faults_answer(ERR_REFERRED, NULL, &faults, arena, out);
-    return !faults.n;
+    else if (faults.n)
+        call->warning = arena_format(arena, "%.*s; write the field again, or change %s",
+                                     SPAN_ARG(faults.items[0].message),
+                                     faults.n > 1 ? "all references to it" : "that reference");
+    return !faults.n || !refuses;
 }
 
 /* ---- answers ---- */
@@ -674,7 +666,7 @@ static void write_answer(struct jsonw *w, const struct secret_answer *a)
     }
 }
 
-void rest_respond_secret(const struct secret_answer *a, struct arena *arena,
+void rest_respond_secret(const struct secret_answer *a, const char *warning, struct arena *arena,
                          struct http_answer *out)
 {
     struct buf b;
@@ -683,6 +675,7 @@ void rest_respond_secret(const struct secret_answer *a, struct arena *arena,
     jsonw_open(&w, &b);
     jsonw_object(&w);
     write_answer(&w, a);
+    jsonw_put_string_if_set(&w, "warning", warning);
     jsonw_object_end(&w);
     *out = (struct http_answer){ .status = 200, .body = arena_copy(arena, buf_all(&b)) };
     out->headers[0] = (struct http_header){ SPAN("content-type"), SPAN("application/json") };

@@ -10,16 +10,17 @@
 void rest_build_secret_request(const struct secret_ask *a, struct arena *arena,
                                struct request *out);
 
-/*
- * True if the latest version of the requested secret can be deleted. If configs still refer to the
- * secret, returns false and sets *out to an error response that lists them.
- */
-bool rest_secret_can_be_deleted(const struct rest_call *call, const struct kv *kv,
-                                struct arena *arena, struct http_answer *out);
+struct secret_loss;
+/* Looks for configs that a write of a secret would break, unless the write is forced. If there are
+ * any and `refuses` is set, returns false with an error response in *out. Without `refuses`, sets
+ * call->warning. */
+bool rest_check_secret_loss(struct rest_call *call, const struct kv *kv,
+                            const struct secret_loss *loss, bool refuses, struct arena *arena,
+                            struct http_answer *out);
 
 /*
  * Builds the response to a successful secret operation. The temporary buffer is wiped, but the
  * response body may still hold plaintext.
  */
-void rest_respond_secret(const struct secret_answer *a, struct arena *arena,
+void rest_respond_secret(const struct secret_answer *a, const char *warning, struct arena *arena,
                          struct http_answer *out);

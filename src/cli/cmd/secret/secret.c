@@ -3,6 +3,7 @@
 #include <string.h>
 #include <unistd.h>
 #include "base/format.h"
+#include "cli/changes.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/dry_run.h"
@@ -503,6 +504,9 @@ static const struct cli_option opt_versions = { "versions", OPTION_TEXT, "N,..."
 static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
                                                     .text = "delete the secret even if configs "
                                                             "refer to it" };
+static const struct cli_option opt_put_force = { "force", OPTION_FLAG,
+                                                 .text =
+                                                     "drop fields even if configs refer to them" };
 static const struct cli_option opt_rotate_force = { "force", OPTION_FLAG,
                                                     .text = "do not warn if the namespace "
                                                             "has no secrets" };
@@ -527,16 +531,18 @@ static const struct cli_verb secret_verbs[] = {
       .options = { &opt_folder, &opt_namespace, &opt_version, &opt_field, &opt_reason },
       .ignores = "dry-run" },
     { "put PATH NAME=VALUE...", VERB_WRITES, .names = { NAMES_SECRET, 1 }, .method = "PUT",
-      .path = "/v1/secrets/$1*?namespace&version", .prepare = put_body, .says = "version {version}",
+      .path = "/v1/secrets/$1*?namespace&version&force", .prepare = put_body,
+      .print = cli_print_warning, .says = "version {version}",
       .text = "write a new version. NAME=- reads one value from standard input; a single - reads a "
               "JSON object",
-      .options = { &opt_folder, &opt_namespace, &opt_put_version },
+      .options = { &opt_folder, &opt_namespace, &opt_put_version, &opt_put_force },
       .would = "write a new version of secret $1" },
     { "patch PATH NAME=VALUE...", VERB_WRITES, .names = { NAMES_SECRET, 1 }, .method = "POST",
-      .path = "/v1/secrets/$1*?action=patch&namespace&version", .prepare = put_body,
-      .says = "version {version}", .would = "write a new version of secret $1",
+      .path = "/v1/secrets/$1*?action=patch&namespace&version&force", .prepare = put_body,
+      .print = cli_print_warning, .says = "version {version}",
+      .would = "write a new version of secret $1",
       .text = "write a new version that changes only the given fields",
-      .options = { &opt_folder, &opt_namespace, &opt_put_version } },
+      .options = { &opt_folder, &opt_namespace, &opt_put_version, &opt_put_force } },
     { "list [PATH]", VERB_READS, run_list, .names = { NAMES_SECRET, 1, .or_all = true },
       .text = "list the secrets and folders in a folder",
       .options = { &opt_folder, &opt_namespace, &opt_recursive, &opt_search },

@@ -78,11 +78,6 @@ const struct rollout *rollout_drop_unauthorized_approvals(const struct rollout *
                                                           const struct config_callbacks *callbacks,
                                                           const struct kv *kv, struct arena *arena);
 
-/* Returns the id of a running rollout whose new values refer to the secret, or 0. The index of
- * references does not cover those values. `rollouts` may be NULL. */
-int64_t rollout_find_id_using_secret(const struct rollout_index *rollouts, const struct kv *kv,
-                                     struct span name_space, struct span path, struct arena *arena);
-
 /* Describes the key or prefix that a client reads. `levels` lists the client's environment, then
  * its parent, and so on. */
 struct rollout_reader {

@@ -1,5 +1,6 @@
 /* Validates REST writes before they are proposed, and supplies the callbacks that this needs. */
 #include "api/mcp/mcp.h"
+#include "api/rest/change/transaction.h"
 #include "core/region/table/era.h"
 #include "node/call/admit.h"
 #include "node/call/call_int.h"
@@ -46,6 +47,19 @@ static enum err read_secret(void *context, struct span name_space, struct span p
     if (withholds_secret(call))
         return ERR_NO_LEADER;
     return call->node->subsystems.hooks->secret_lend(call, &ask, data);
+}
+
+static enum err peek_secret(void *context, struct span name_space, struct span path,
+                            struct span *data)
+{
+    struct node *n = ((struct call *)context)->node;
+    return n->subsystems.hooks->secret_peek(n, name_space, path, data);
+}
+
+static void warn(void *context, const char *text)
+{
+    struct call *call = context;
+    rest_warn(call->rest, text, &call->arena);
 }
 
 bool call_has_provider(void *context, struct span name)
@@ -106,6 +120,8 @@ void call_prepare_rest(struct call *call)
                                         .would = dry_run,
                                         .permits_user = permits_user,
                                         .secret = read_secret,
+                                        .peek_secret = peek_secret,
+                                        .warn = warn,
                                         .registered = is_registered,
                                         .has_many_writers = has_many_writers,
                                         .era = config_era,

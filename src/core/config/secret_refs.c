@@ -1,0 +1,433 @@
+/* Checks the references to secrets that a write adds to a config.
+ *
+ * A reference is resolved with the permissions of its reader, and it blocks the deletion of its
+ * secret. A project's member must therefore not add one that reaches further than the member does.
+ * References that the environment already reads are not refused, so that a developer can edit a
+ * value to which root has added a shared secret. */
+#include "core/config/secret_refs.h"
+#include "base/format.h"
+#include "base/text.h"
+#include "core/config/check_int.h"
+#include "core/config/guard/links.h"
+#include "core/project/project.h"
+
+enum { NAME_SHOWN_MAX = 80 };
+
+bool secret_ref_follows_env(const struct kv *kv, struct span name_space, struct span path)
+{
+    return span_starts(path, SPAN(SECRET_ENV_FOLDER)) && project_exists(kv, name_space);
+}
+
+struct span secret_ref_path(const struct kv *kv, struct span name_space, struct span path,
+                            struct span environment, struct arena *arena)
+{
+    if (!secret_ref_follows_env(kv, name_space, path))
+        return path;
+    return ARENA_JOIN(arena, environment, SPAN("/"), span_from(path, strlen(SECRET_ENV_FOLDER)));
+}
+
+bool secret_data_has_field(const struct jdoc *data, struct span field)
+{
+    const struct jdoc *value = jdoc_is(data, JDOC_OBJECT) ? jdoc_member(data, field) : NULL;
+    return value && value->type != JDOC_NULL;
+}
+
+/* ---- the secrets that a value uses ---- */
+
+struct secret_use {
+    struct span text; /* the value's own reference, which may lead through other configs */
+    bool indirect, external;
+    struct span name_space, path, field; /* The namespace of an external value is its provider. */
+    struct secret_use *next;
+};
+
+struct walk {
+    const struct config_callbacks *world;
+    const struct kv *kv;
+    const struct kv_txn *txn;
+    struct arena *arena;
+    /* If set, references are followed to configs outside this project or environment. Those inside
+     * were checked when they were written. */
+    struct span project;
+    struct span environment, text;
+    unsigned depth;
+    size_t references, bytes;
+    struct secret_use *uses, *last;
+};
+
+/* Finds the config that the walk's environment reads. Returns false if there is none, or if it is
+ * in a nearer environment than `from`, which may be empty. */
+static bool find_value(const struct walk *w, struct span name, struct span from,
+                       struct typed_value *out)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    size_t n = environment_ancestry_after_txn_cached(links_of(w->world), w->kv, w->txn,
+                                                     w->environment, 0, w->arena, chain);
+    bool reached = !from.len, written;
+    for (size_t i = 0; i < n; i++) {
+        struct span key = config_build_store_key(w->arena, chain[i], name);
+        reached = reached || span_equal(chain[i], from);
+        if (config_lookup_after_txn(w->kv, w->txn, NULL, key, 0, &written, out))
+            return reached;
+    }
+    return false;
+}
+
+static bool has_use(const struct secret_use *list, const struct secret_use *u)
+{
+    for (; list; list = list->next)
+        if (list->external == u->external && span_equal(list->path, u->path) &&
+            span_equal(list->name_space, u->name_space) && span_equal(list->field, u->field))
+            return true;
+    return false;
+}
+
+static void add_use(struct walk *w, const struct reference *r)
+{
+    struct secret_use u = { .text = w->text, .indirect = w->depth > 0, .external = !r->secret };
+    struct span path = arena_copy(w->arena, r->key);
+    const uint8_t *hash = r->secret ? NULL : memrchr(path.data, '#', path.len);
+    u.name_space = arena_copy(w->arena, r->secret ? r->name_space : r->environment);
+    u.field =
+        hash ? span_from(path, (size_t)(hash - path.data) + 1) : arena_copy(w->arena, r->member);
+    path.len -= hash ? u.field.len + 1 : 0;
+    u.path =
+        r->secret ? secret_ref_path(w->kv, u.name_space, path, w->environment, w->arena) : path;
+    if (has_use(w->uses, &u))
+        return;
+    struct secret_use *copy = ARENA_NEW(w->arena, struct secret_use);
+    *copy = u;
+    w->last = *(w->uses ? &w->last->next : &w->uses) = copy;
+}
+
+static bool stays_inside(const struct reference *r, struct span project, struct span environment)
+{
+    return span_equal(project_name_of(r->key), project) &&
+           (!r->environment.len || span_equal(r->environment, environment));
+}
+
+static bool is_exhausted(const struct walk *w)
+{
+    return w->references > RESOLVE_REFERENCES_MAX || w->bytes > RESOLVE_PARSED_MAX;
+}
+
+static void visit_reference(void *context, const struct reference *r)
+{
+    struct walk *w = context;
+    struct span outer = w->environment;
+    struct typed_value next;
+    w->references++;
+    if (is_exhausted(w))
+        return;
+    if (!w->depth)
+        w->text = arena_copy(w->arena, r->text);
+    if (r->secret ||
+        (w->world->provides && w->world->provides(w->world->context, r->environment))) {
+        add_use(w, r);
+        return;
+    }
+    if (!w->project.len || w->depth == RESOLVE_DEPTH_MAX ||
+        (!w->depth && stays_inside(r, w->project, outer)))
+        return;
+    w->environment = r->environment.len ? r->environment : outer;
+    if (find_value(w, r->key, SPAN_NONE, &next)) {
+        w->bytes += next.value.len;
+        w->depth++;
+        config_for_each_reference(next.value, next.type, w->arena, visit_reference, w);
+        w->depth--;
+    }
+    w->environment = outer;
+}
+
+/* Returns the secrets that the stored config uses, before any transaction. */
+static const struct secret_use *stored_uses(struct walk *w, struct span name)
+{
+    struct walk before = *w;
+    struct typed_value value;
+    before.txn = NULL;
+    before.uses = NULL;
+    before.references = 0;
+    if (w->uses && find_value(&before, name, SPAN_NONE, &value))
+        config_for_each_reference(value.value, value.type, w->arena, visit_reference, &before);
+    w->bytes = before.bytes;
+    return before.uses;
+}
+
+void secret_refs_write_new(struct jsonw *w, const struct config_callbacks *world,
+                           const struct kv *kv, const struct change *x, struct arena *arena)
+{
+    struct walk walk = { .world = world, .kv = kv, .arena = arena };
+    struct span name;
+    size_t n = 0;
+    if (x->deletes || !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
+        return;
+    config_split_key(x->key, &walk.environment, &name);
+    config_for_each_reference(x->value, x->type, arena, visit_reference, &walk);
+    const struct secret_use *before = stored_uses(&walk, name);
+    for (const struct secret_use *u = walk.uses; u; u = u->next) {
+        if (has_use(before, u))
+            continue;
+        if (!n++)
+            jsonw_put_array(w, "new_secret_references");
+        jsonw_text(w, u->text);
+    }
+    if (n)
+        jsonw_array_end(w);
+}
+
+/* ---- the rules ---- */
+
+struct written_config {
+    struct validator *c;
+    struct span environment, name;
+    bool deletes;
+    struct project project; /* has no name for a config outside projects */
+    bool confined;          /* A reference that reaches too far is refused. */
+    struct span reader;     /* the environment that is being checked */
+};
+
+static bool caller_is_member(const struct config_callbacks *world, struct span key,
+                             struct span project)
+{
+    /* Authorizing a request names its author, whatever the result is. */
+    struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
+    struct project_role role;
+    (void)!config_authorize(world, &r);
+    return world->machine && r.author.len &&
+           project_role_of(world->machine->auth, r.author, project, &role);
+}
+
+static const char *shown(const struct written_config *k, struct span name)
+{
+    struct span part = utf8_truncate(name, NAME_SHOWN_MAX);
+    return arena_format(k->c->scratch, "%.*s%s", SPAN_ARG(part), part.len < name.len ? "..." : "");
+}
+
+/* Refuses the write or warns of it. Returns true if it was refused. */
+static bool report(const struct written_config *k, const struct secret_use *u, bool refuses,
+                   enum err e, const char *why)
+{
+    struct validator *c = k->c;
+    const char *text = arena_format(c->scratch, "${%s} %s", shown(k, u->text), why);
+    if (refuses) {
+        add_error(c, e,
+                  &(struct config_error){ .environment = k->environment,
+                                          .key = k->name,
+                                          .message = arena_copy(c->arena, span_text(text)) });
+    } else if (c->callbacks->warn && !c->warned_of_secret) {
+        struct span all = arena_format_span(c->scratch, "%s: %s", shown(k, k->name), text);
+        c->callbacks->warn(c->callbacks->context,
+                           arena_text(c->scratch, utf8_truncate(all, CHANGE_WARNING_MAX - 1)));
+        c->warned_of_secret = true;
+    }
+    return refuses;
+}
+
+static bool may_reveal(const struct written_config *k, const struct secret_use *u)
+{
+    struct arena *scratch = k->c->scratch;
+    return config_caller_may_read(k->c->callbacks,
+                                  u->external ? ARENA_JOIN(scratch, keys_prefix(KEYS_OUTSIDE),
+                                                           u->name_space, SPAN("/"), u->path)
+                                              : secret_store_key(u->name_space, u->path, scratch));
+}
+
+/* Returns the secret's folder if it is in the namespace of the config's project. */
+static struct span project_folder(const struct written_config *k, const struct secret_use *u)
+{
+    struct span rest = u->path, folder = span_cut(&rest, '/');
+    return !u->external && rest.len && span_equal(u->name_space, k->project.name) ? folder
+                                                                                  : SPAN_NONE;
+}
+
+/* Returns true if the write was refused. */
+static bool check_reach(const struct written_config *k, const struct secret_use *u)
+{
+    struct span folder = project_folder(k, u), project = k->project.name;
+    if (span_equal(folder, k->reader))
+        return false;
+    if (project_has(k->project.environments, folder))
+        return report(k, u, k->confined, ERR_REFERENCE_INVALID,
+                      arena_format(k->c->scratch,
+                                   "would give environment %.*s a secret of %.*s; write "
+                                   "${secret:%.*s/@env/PATH#FIELD}, which follows the environment",
+                                   SPAN_ARG(k->reader), SPAN_ARG(folder), SPAN_ARG(project)));
+    /* The author of an approved draft has passed this check, and its publisher need not. */
+    if (k->deletes || k->c->consent->approvals || may_reveal(k, u))
+        return false;
+    return report(k, u, k->confined, ERR_PERMISSION_DENIED,
+                  arena_format(k->c->scratch,
+                               "leads outside the folders of project %.*s, so it needs the verb "
+                               "reveal on that secret; the project's own secrets are "
+                               "${secret:%.*s/@env/PATH#FIELD}",
+                               SPAN_ARG(project), SPAN_ARG(project)));
+}
+
+/* Returns ERR_REFERENCE_UNKNOWN if the field is missing, or an error of reading the secret. */
+static enum err find_field(struct validator *c, const struct secret_use *u)
+{
+    struct span data;
+    struct jdoc *doc;
+    struct jdoc_fault fault;
+    struct arena scratch;
+    if (c->secret_bytes > RESOLVE_PARSED_MAX)
+        return ERR_REFERENCE_LIMIT;
+    enum err e = c->callbacks->peek_secret(c->callbacks->context, u->name_space, u->path, &data);
+    if (e != ERR_OK)
+        return e;
+    c->secret_bytes += data.len;
+    arena_open(&scratch, c->arena->alloc);
+    bool found = !u->field.len || (jdoc_read(data, &scratch, &doc, &fault) == ERR_OK &&
+                                   secret_data_has_field(doc, u->field));
+    arena_close(&scratch);
+    mem_wipe((void *)(uintptr_t)data.data, data.len);
+    return found ? ERR_OK : ERR_REFERENCE_UNKNOWN;
+}
+
+/* Unlike the commands, a reference has to name the default namespace. Returns the advice for a
+ * reference that seems to have left it out, or NULL. */
+static const char *suggest_namespace(const struct written_config *k, const struct secret_use *u)
+{
+    struct arena *scratch = k->c->scratch;
+    struct secret_use meant = { .name_space = SPAN(SECRET_NAMESPACE),
+                                .path = ARENA_JOIN(scratch, u->name_space, SPAN("/"), u->path) };
+    if (!kv_get(k->c->kv, secret_store_key(meant.name_space, meant.path, scratch), 0) ||
+        !may_reveal(k, &meant))
+        return NULL;
+    return arena_format(scratch, "starts with a namespace; did you mean ${secret:secret/%s}?",
+                        shown(k, span_from(u->text, strlen("secret:"))));
+}
+
+/* Returns true if the write was refused. */
+static bool check_exists(const struct written_config *k, const struct secret_use *u, bool refuses)
+{
+    struct arena *scratch = k->c->scratch;
+    /* An environment that the project does not list, such as "default", has no folder. */
+    if (u->external || u->indirect || !k->c->callbacks->peek_secret ||
+        (span_equal(project_folder(k, u), k->reader) &&
+         !project_has(k->project.environments, k->reader)))
+        return false;
+    bool reveals = may_reveal(k, u);
+    enum err e = reveals || refuses ? find_field(k->c, u) : ERR_SECRET_NOT_FOUND;
+    if (e == ERR_OK)
+        return false;
+    if (e != ERR_SECRET_NOT_FOUND && e != ERR_REFERENCE_UNKNOWN)
+        return refuses &&
+               report(k, u, true, e,
+                      arena_format(scratch, "cannot be checked: %s", err_native_text(e)));
+    const char *why = e == ERR_SECRET_NOT_FOUND ? suggest_namespace(k, u) : NULL;
+    if (!why && (reveals || refuses)) {
+        const char *lacks = arena_format(scratch, "has no field \"%s\"", shown(k, u->field));
+        why =
+            arena_format(scratch,
+                         "cannot be resolved in environment %.*s: the secret %s in namespace "
+                         "%.*s %s; write the secret first",
+                         SPAN_ARG(k->reader), shown(k, u->path), SPAN_ARG(u->name_space),
+                         !reveals && u->field.len ? arena_format(scratch, "is missing or %s", lacks)
+                         : e == ERR_REFERENCE_UNKNOWN ? lacks
+                                                      : "is missing");
+    }
+    return why && report(k, u, refuses, ERR_REFERENCE_UNKNOWN, why);
+}
+
+/* Checks the config as one environment reads it. Returns true if the write was refused. */
+static bool check_reader(struct written_config *k, struct span reader)
+{
+    struct validator *c = k->c;
+    struct typed_value value;
+    struct walk w = { .world = c->callbacks,
+                      .kv = c->kv,
+                      .txn = c->resolving.txn,
+                      .arena = c->scratch,
+                      .project = k->project.name,
+                      .environment = reader,
+                      .bytes = c->secret_bytes };
+    if (!find_value(&w, k->name, k->environment, &value))
+        return false;
+    config_for_each_reference(value.value, value.type, c->scratch, visit_reference, &w);
+    const struct secret_use *before = stored_uses(&w, k->name);
+    c->secret_bytes = w.bytes;
+    k->reader = reader;
+    if (is_exhausted(&w))
+        return k->confined && report(k, &(struct secret_use){ .text = w.text }, true,
+                                     ERR_REFERENCE_LIMIT, "leads to too many values to check");
+    for (const struct secret_use *u = w.uses; u; u = u->next) {
+        bool is_new = !has_use(before, u);
+        if ((is_new && k->project.name.len && check_reach(k, u)) ||
+            check_exists(k, u, is_new && k->project.strict))
+            return true;
+    }
+    return false;
+}
+
+void config_check_secret_refs(struct validator *c, struct span key, bool deletes)
+{
+    struct written_config k = { .c = c, .deletes = deletes };
+    /* The steps of a batch and the last write of a rollout were checked at their start. */
+    if (c->resolving.txn->pending || c->consent->batch_step ||
+        (c->consent->rollout && c->consent->accepted))
+        return;
+    config_split_key(key, &k.environment, &k.name);
+    if (project_of(c->kv, k.name, c->scratch, &k.project))
+        k.confined = k.project.strict || caller_is_member(c->callbacks, key, k.project.name);
+    else if (deletes)
+        return;
+    else
+        k.project = (struct project){ .strict = false };
+    bool refused = check_reader(&k, k.environment);
+    for (size_t i = 0; i < k.project.environments.n && !refused; i++)
+        if (!span_equal(k.project.environments.items[i], k.environment))
+            refused = check_reader(&k, k.project.environments.items[i]);
+}
+
+/* ---- raw writes ---- */
+
+struct raw_put {
+    struct span project;
+    bool leaves;
+};
+
+static void visit_raw_reference(void *context, const struct reference *r)
+{
+    struct raw_put *p = context;
+    p->leaves |= r->secret ? !span_equal(r->name_space, p->project) ||
+                                 !span_starts(r->key, SPAN(SECRET_ENV_FOLDER))
+                           : !stays_inside(r, p->project, SPAN_NONE);
+}
+
+static bool raw_put_leaves(const struct config_callbacks *world, const struct kv *kv,
+                           const struct kv_put *put, struct alloc *alloc)
+{
+    struct span environment, name;
+    struct arena scratch;
+    if (!span_starts(put->key, keys_prefix(KEYS_CONFIG)) || !resolve_has_references(put->value))
+        return false;
+    config_split_key(put->key, &environment, &name);
+    struct raw_put p = { .project = project_name_of(name) };
+    if (!project_exists(kv, p.project) || !caller_is_member(world, put->key, p.project))
+        return false;
+    arena_open(&scratch, alloc);
+    config_for_each_reference(put->value, put->type, &scratch, visit_raw_reference, &p);
+    arena_close(&scratch);
+    return p.leaves;
+}
+
+static bool raw_txn_leaves(const struct config_callbacks *world, const struct kv *kv,
+                           const struct kv_txn *t, struct alloc *alloc)
+{
+    for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
+        const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
+        if ((op->type == KV_OP_PUT && raw_put_leaves(world, kv, &op->put, alloc)) ||
+            (op->type == KV_OP_TXN && raw_txn_leaves(world, kv, op->txn, alloc)))
+            return true;
+    }
+    return false;
+}
+
+enum err secret_refs_authorize_raw(const struct config_callbacks *world, const struct kv *kv,
+                                   const struct request *r, struct alloc *alloc)
+{
+    bool leaves = (r->type == REQUEST_PUT && raw_put_leaves(world, kv, &r->put, alloc)) ||
+                  (r->type == REQUEST_TXN && raw_txn_leaves(world, kv, &r->txn, alloc));
+    return leaves ? ERR_PERMISSION_DENIED : ERR_OK;
+}
