@@ -366,7 +366,8 @@ export class FlagForm {
       const percents = percentsOf(box);
       this.checkPercents(box, split, percents);
       // At 100%, use a plain variant: unlike a split, it also applies without a user ID.
-      const plain = !split.by.length && !this.d.bucketing && split.parts[percents.indexOf(100)];
+      const imported = this.d.bucketing && this.d.bucketing !== "flagd3";
+      const plain = !split.by.length && !imported && split.parts[percents.indexOf(100)];
       this.plan.rest = !plain
         ? resplit(this.d, split, percents)
         : plain[0] === defaultOf(this.d)

@@ -240,7 +240,7 @@ func (c *Client) sendOnce(ctx context.Context, e *endpoint, r request) (*http.Re
 	if len(r.body) > 0 {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	if strings.HasPrefix(r.path, "/ofrep/") {
+	if strings.HasPrefix(r.path, "/ofrep/") && c.options.Environment != "" {
 		req.Header.Set("X-Confman-Environment", c.options.Environment)
 	}
 	if r.identity != "" {

@@ -79,8 +79,9 @@ func (c *Config[T]) load(ctx context.Context, client *Client, spec Spec[T]) erro
 	if spec.OnError == nil {
 		spec.OnError = client.report
 	}
-	l := &loader[T]{Config: c, spec: spec, cache: cacheFile{
-		first(spec.CacheFile, client.options.CacheFile), client.options.Environment, spec.Prefix}}
+	o := &client.options
+	l := &loader[T]{Config: c, spec: spec, environment: o.Environment,
+		cache: cacheFile{first(spec.CacheFile, o.CacheFile), o.environmentLabel(), spec.Prefix}}
 	c.stream = &stream{client: client, kind: "view", cacheFile: l.cache.path, query: l.query,
 		handle: l.onView, fallback: l.startFromCache, report: spec.OnError,
 		subject: fmt.Sprintf("prefix %q in environment %s", spec.Prefix, l.cache.environment)}
@@ -107,11 +108,17 @@ type loader[T any] struct {
 	server   map[string]item // the server's last state, which may have been refused
 	running  []item          // the source of the snapshot
 	revision int64           // of running
+
+	environment string // empty if the server chooses it
 }
 
 func (l *loader[T]) query() url.Values {
-	return url.Values{"prefix": {l.spec.Prefix}, "environment": {l.cache.environment},
-		"resolve": {"true"}, "runs": {strconv.FormatInt(l.revision, 10)}}
+	query := url.Values{"prefix": {l.spec.Prefix}, "resolve": {"true"},
+		"runs": {strconv.FormatInt(l.revision, 10)}}
+	if l.environment != "" {
+		query.Set("environment", l.environment)
+	}
+	return query
 }
 
 func (l *loader[T]) onView(m *message) error {

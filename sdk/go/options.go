@@ -38,7 +38,7 @@ type Options struct {
 	// is tried at least once (CONFMAN_TIMEOUT; 5s).
 	Timeout time.Duration
 
-	Environment string            // CONFMAN_ENVIRONMENT; "default"
+	Environment string            // CONFMAN_ENVIRONMENT; that of a project's key, or "default"
 	Name        string            // CONFMAN_CLIENT; the name of the executable
 	Instance    string            // CONFMAN_INSTANCE; unique to this Client
 	Labels      map[string]string // select rollout waves; added to CONFMAN_LABELS
@@ -73,7 +73,7 @@ func (o *Options) setDefaults() (err error) {
 	o.CACert = first(o.CACert, os.Getenv("CONFMAN_CACERT"))
 	o.Cert = first(o.Cert, os.Getenv("CONFMAN_CERT"))
 	o.Key = first(o.Key, os.Getenv("CONFMAN_KEY"))
-	o.Environment = first(o.Environment, os.Getenv("CONFMAN_ENVIRONMENT"), "default")
+	o.Environment = first(o.Environment, os.Getenv("CONFMAN_ENVIRONMENT"))
 	o.Name = first(o.Name, os.Getenv("CONFMAN_CLIENT"), filepath.Base(os.Args[0]))
 	o.Instance = first(o.Instance, os.Getenv("CONFMAN_INSTANCE"),
 		fmt.Sprintf("%.64s/%d/%08x", hostname(), os.Getpid(), random(1<<32)))
@@ -91,6 +91,16 @@ func (o *Options) setDefaults() (err error) {
 		return errors.New("the timeout (CONFMAN_TIMEOUT) must be a positive duration, such as 5s")
 	}
 	return o.setCredentials()
+}
+
+// environmentLabel is the environment in messages and cache files. If the server chooses it, the
+// label names a project's key, so that no application starts with the file of another key.
+func (o *Options) environmentLabel() string {
+	parts := strings.Split(o.Token, "_")
+	if o.Environment == "" && len(parts) > 2 && parts[0] == "cmk" && strings.Contains(parts[1], "--") {
+		return "key:" + parts[1]
+	}
+	return first(o.Environment, "default")
 }
 
 // parseTimeout accepts a duration or a number of seconds, and returns 0 for anything else.

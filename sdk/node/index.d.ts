@@ -25,7 +25,7 @@ export interface Options {
    * at least once. CONFMAN_TIMEOUT; 5 seconds.
    */
   timeoutMs?: number;
-  /** CONFMAN_ENVIRONMENT; "default". */
+  /** CONFMAN_ENVIRONMENT; that of a project's key, or "default". */
   environment?: string;
   /** CONFMAN_CLIENT; the name of the script. */
   name?: string;

@@ -5,8 +5,9 @@
 #include "libconfman/confman.h"
 
 /* Returns false if the file is missing, damaged, or of another environment or prefix. Otherwise
- * free *out with confman_list_free. */
-bool cache_file_list(const char *path, const char *environment, const char *prefix,
-                     struct confman_list **out);
-/* Returns the file's environment, or NULL unless it is intact and its prefix starts with `stem`. */
+ * free *out with confman_list_free. `environment` may be NULL, as for a copy. */
+bool cache_file_list(struct confman *client, const char *path, const char *environment,
+                     const char *prefix, struct confman_list **out);
+/* Returns the file's environment. Returns NULL unless the file is intact, names one, and has a prefix
+ * that starts with `stem`. */
 const char *cache_file_environment(const char *path, const char *stem, struct arena *arena);

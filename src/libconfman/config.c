@@ -202,6 +202,15 @@ struct reading {
     struct confman_list **list;
 };
 
+void path_begin_query(struct buf *b, const char *environment)
+{
+    buf_u8(b, '?');
+    if (!environment)
+        return;
+    buf_text(b, "environment=");
+    path_escape(b, environment);
+}
+
 static void path_of(struct buf *b, const char *key, const char *environment)
 {
     buf_text(b, "/v1/config");
@@ -209,20 +218,19 @@ static void path_of(struct buf *b, const char *key, const char *environment)
         buf_u8(b, '/');
         path_escape(b, key);
     }
-    buf_text(b, "?environment=");
-    path_escape(b, environment ? environment : "default");
+    path_begin_query(b, environment);
 }
 
 /* CONFMAN_OK: *out is in arena. */
-static void read_one(struct work *w, const char *environment, const char *key, bool linear,
+static void read_one(struct work *w, const char *environment, const char *key, bool settles,
                      struct arena *arena, struct item *out)
 {
     struct rpc *call = ask(w, "GET", "");
     if (!call)
         return;
     path_of(&call->path, key, environment);
-    if (linear)
-        buf_text(&call->path, "&consistency=linearizable");
+    if (settles)
+        buf_text(&call->path, "&own=true&consistency=linearizable");
     if (!answered(w, call))
         return;
     if (!decode_one(arena_copy(arena, buf_all(&call->in)), arena, out))
@@ -389,10 +397,8 @@ static void settle(struct writing *p)
     arena_open(&arena, &alloc);
     *p->work.error = (struct confman_error){ .code = CONFMAN_OK };
     read_one(&p->work, p->environment, p->key, true, &arena, &item);
-    const char *own = p->environment ? p->environment : "default";
-    bool there = p->work.error->code == CONFMAN_OK && span_is(item.environment, own);
-    bool gone =
-        p->work.error->code == CONFMAN_NOT_FOUND || (p->work.error->code == CONFMAN_OK && !there);
+    bool there = p->work.error->code == CONFMAN_OK;
+    bool gone = p->work.error->code == CONFMAN_NOT_FOUND;
     if (p->deletes ? gone
                    : there && item.version == p->if_version + 1 &&
                          (item.type == p->type || p->type == CONFMAN_BYTES) &&

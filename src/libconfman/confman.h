@@ -178,8 +178,9 @@ struct confman_list {
 };
 CONFMAN_FREE void confman_list_free(struct confman_list *list);
 
-/* environment NULL is "default". Reads are repeated at another server when one fails. A config
- * that the environment does not have is its parent's. CONFMAN_NOT_FOUND. */
+/* environment NULL is that of a project's key, or else "default". Reads are repeated at another
+ * server when one fails. A config that the environment does not have is its parent's.
+ * CONFMAN_NOT_FOUND. */
 CONFMAN_API enum confman_code confman_get(struct confman *c, const char *environment,
                                           const char *key, struct confman_config **out,
                                           struct confman_error *error);
@@ -435,7 +436,7 @@ struct confman_copy;
 
 struct confman_copy_options {
     size_t size;             /* by CONFMAN_COPY_OPTIONS */
-    const char *environment; /* "default" */
+    const char *environment; /* that of a project's key, or else "default" */
     const char *prefix;      /* NULL: all */
     int configs;             /* not 0: configs are wanted */
     int flags;               /* not 0: flags are wanted */

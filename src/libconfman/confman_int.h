@@ -147,6 +147,11 @@ bool decode_merged(struct span body, bool written, enum confman_merging type, st
 struct confman_config *config_make(const struct item *item); /* NULL: no memory */
 bool config_list(const struct item *items, size_t n, int64_t revision, struct confman_list **out);
 void path_escape(struct buf *b, const char *text); /* into a path or query */
+/* Starts a query. Without an environment, the server uses that of a project's key, or "default". */
+void path_begin_query(struct buf *b, const char *environment);
+/* Returns, to be freed, the environment that a cache file records. If the server chooses it, this
+ * names the key instead, so that no application starts with the file of another key. */
+char *environment_label(struct confman *c, const char *environment);
 
 /* ---- the last known good (cache.c) ---- */
 
@@ -266,6 +271,9 @@ void channel_forget_names(struct confman *c);
 
 /* ---- the client ---- */
 
+enum { KEY_NAME_BYTES = 64 };
+#define KEY_LABEL "key:" /* see environment_label */
+
 struct confman {
     struct monitor *monitor;
     struct monitor_thread *thread;
@@ -336,7 +344,8 @@ struct confman {
     uint64_t session_set;    /* where confman_session_set began a new session */
     char typed[TYPED_BYTES]; /* merging.c: a digit for the type, the prefix, a NUL; and so on */
     size_t typed_len;
-    char *next_token; /* NULL: none */
+    char *next_token;              /* NULL: none */
+    char key_name[KEY_NAME_BYTES]; /* "PROJECT--KEY" if the token is a project's key, else "" */
     bool closing, broken;
     char bug[200];
 };
@@ -419,7 +428,9 @@ struct confman_copy {
     struct confman *client;
     struct confman_copy *next;
     int64_t id;
-    char *environment, *prefix, *cache_file;
+    char *environment, *prefix, *cache_file; /* `environment` is that of environment_label */
+    bool names_environment;                  /* If false, the server chooses it. */
+    char key_name[KEY_NAME_BYTES];           /* of the client, when the copy was opened */
     bool wants[OF_KINDS], resolves, reports, follows_secrets, cache_read_only;
     char *named_secrets; /* a JSON array, or NULL */
     void (*on_change)(void *context, struct confman_copy *copy);

@@ -442,7 +442,11 @@ static void do_open(void *context)
     copy->resolves = o->resolve != 0;
     copy->on_change = o->on_change;
     copy->context = o->context;
-    copy->environment = strdup(o->environment ? o->environment : "default");
+    copy->environment = environment_label(c, o->environment);
+    copy->names_environment = o->environment != NULL;
+    monitor_enter(c->monitor);
+    memcpy(copy->key_name, c->key_name, sizeof(copy->key_name));
+    monitor_leave(c->monitor);
     copy->prefix = strdup(o->prefix ? o->prefix : "");
     copy->cache_file = o->cache_file ? strdup(o->cache_file) : NULL;
     copy->event = monitor_event();
@@ -451,8 +455,8 @@ static void do_open(void *context)
         error_set(p->work.error, CONFMAN_NO_MEMORY, "no memory, or no descriptor");
         return;
     }
-    if (!is_environment(copy->environment) || strlen(copy->prefix) > 256 ||
-        (copy->cache_file && strlen(copy->cache_file) > 4000)) {
+    if (!is_environment(o->environment ? o->environment : "default") ||
+        strlen(copy->prefix) > 256 || (copy->cache_file && strlen(copy->cache_file) > 4000)) {
         error_set(p->work.error, CONFMAN_INVALID,
                   "no name of an environment, or a path or prefix "
                   "that is too long");

@@ -173,8 +173,8 @@ static bool take_cached(struct confman_copy *copy, const struct cached *c,
     return true;
 }
 
-bool cache_file_list(const char *path, const char *environment, const char *prefix,
-                     struct confman_list **out)
+bool cache_file_list(struct confman *client, const char *path, const char *environment,
+                     const char *prefix, struct confman_list **out)
 {
     struct alloc heap;
     struct arena arena;
@@ -183,9 +183,11 @@ bool cache_file_list(const char *path, const char *environment, const char *pref
     char why[CONFMAN_TEXT_MAX];
     alloc_heap(&heap);
     arena_open(&arena, &heap);
-    bool ok = kept_read(path, &arena, &text, why) && text.data &&
-              cache_read(text, &arena, &c, why) && span_is(c.environment, environment) &&
+    char *label = environment_label(client, environment);
+    bool ok = label && kept_read(path, &arena, &text, why) && text.data &&
+              cache_read(text, &arena, &c, why) && span_is(c.environment, label) &&
               span_is(c.prefix, prefix) && config_list(c.items, c.n_items, c.revision, out);
+    free(label);
     arena_close(&arena);
     return ok;
 }
@@ -198,7 +200,8 @@ const char *cache_file_environment(const char *path, const char *stem, struct ar
     char why[CONFMAN_TEXT_MAX];
     arena_open(&scratch, arena->alloc);
     bool ok = kept_read(path, &scratch, &text, why) && text.data &&
-              cache_read(text, &scratch, &c, why) && span_starts(c.prefix, span_text(stem));
+              cache_read(text, &scratch, &c, why) && span_starts(c.prefix, span_text(stem)) &&
+              !span_starts(c.environment, SPAN(KEY_LABEL));
     const char *environment = ok ? arena_text(arena, c.environment) : NULL;
     arena_close(&scratch);
     return environment;

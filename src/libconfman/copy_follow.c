@@ -99,9 +99,11 @@ static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
 {
     struct buf b;
     buf_open(&b, &copy->alloc);
-    buf_format(
-        &b, "{\"type\":\"subscribe\",\"id\":%lld,\"environment\":", (long long)id_of(copy, kind));
-    jdoc_write_text(span_text(copy->environment), &b);
+    buf_format(&b, "{\"type\":\"subscribe\",\"id\":%lld", (long long)id_of(copy, kind));
+    if (copy->names_environment) {
+        buf_text(&b, ",\"environment\":");
+        jdoc_write_text(span_text(copy->environment), &b);
+    }
     if (kind == OF_CONFIGS && copy->by_views)
         resolved_view_append_fields(copy, &b);
     else

@@ -150,8 +150,8 @@ static void ask_flags(struct confman_copy *copy, struct span after)
 {
     struct rpc *call = ask(copy, "GET", got_flags);
     struct buf name;
-    buf_text(&call->path, "/v1/flags?environment=");
-    path_escape(&call->path, copy->environment);
+    buf_text(&call->path, "/v1/flags");
+    path_begin_query(&call->path, copy->names_environment ? copy->environment : NULL);
     call->about = after.len > 0;
     if (after.len) {
         buf_open(&name, &copy->alloc);
@@ -245,8 +245,8 @@ static void ask_page(struct confman_copy *copy, struct span token, bool lineariz
 {
     struct rpc *call = ask(copy, "GET", got_page);
     call->about = linearizable;
-    buf_text(&call->path, "/v1/config?environment=");
-    path_escape(&call->path, copy->environment);
+    buf_text(&call->path, "/v1/config");
+    path_begin_query(&call->path, copy->names_environment ? copy->environment : NULL);
     buf_format(&call->path, "%s&limit=%d&prefix=", copy->resolves ? "&resolve=true" : "",
                (int)PAGE);
     path_escape(&call->path, copy->prefix);

@@ -15,6 +15,7 @@ struct asking {
     struct flag_result result;
     enum confman_code code;
     const char *error; /* OpenFeature's word */
+    bool lacks_prerequisite;
 };
 
 /* What is put into the caller's variable. */
@@ -26,11 +27,21 @@ struct wanted {
     size_t text_size;
 };
 
+/* A project's key gets only its project's flags, so it cannot tell whether another one exists. */
+static bool is_hidden(const struct confman_copy *copy, struct span name)
+{
+    const char *end = strstr(copy->key_name, "--");
+    size_t len = end ? (size_t)(end - copy->key_name) : 0;
+    return end && !(name.len > len && name.data[len] == '.' &&
+                    span_starts(name, span_of(copy->key_name, len)));
+}
+
 static const struct flag *find(void *user, struct span name)
 {
-    const struct part *p = user;
-    long at = part_flag(p, name);
-    return at < 0 ? NULL : p->flags[at];
+    struct asking *a = user;
+    long at = part_flag(a->part, name);
+    a->lacks_prerequisite |= at < 0 && is_hidden(a->copy, name);
+    return at < 0 ? NULL : a->part->flags[at];
 }
 
 /* False: it is none that can be given. */
@@ -90,10 +101,12 @@ static void evaluate(void *context)
                                   .environment = span_text(a->copy->environment),
                                   .now_ms = loop_wall_now_ms(),
                                   .find = find,
-                                  .user = (void *)(uintptr_t)a->part,
+                                  .user = a,
                                   .scratch = a->scratch };
         flag_evaluate(flag, &c, &a->result);
     }
+    if (a->lacks_prerequisite)
+        a->result = (struct flag_result){ .reason = FLAG_FAILED, .error = FLAG_GENERAL };
     arena_close(&arena);
 }
 
@@ -163,7 +176,7 @@ static enum confman_code put_result(struct asking *a, const struct wanted *w)
 static void put_detail(const struct asking *a, struct confman_detail *out)
 {
     size_t n = a->result.variant.len < sizeof(out->variant) - 1 ? a->result.variant.len
-                                                                 : sizeof(out->variant) - 1;
+                                                                : sizeof(out->variant) - 1;
     if (n)
         memcpy(out->variant, a->result.variant.data, n);
     out->variant[n] = 0;

@@ -68,6 +68,25 @@ static bool is_token(const char *text)
     return strlen(text) < 16384;
 }
 
+/* A project's key has the form "cmk_PROJECT--KEY_ID_SECRET". */
+static void note_key_name(struct confman *c, const char *token)
+{
+    int len = token && strncmp(token, "cmk_", 4) == 0 ? (int)strcspn(token + 4, "_") : 0;
+    snprintf(c->key_name, sizeof(c->key_name), "%.*s", len, len ? token + 4 : "");
+    if (!strstr(c->key_name, "--"))
+        c->key_name[0] = 0;
+}
+
+char *environment_label(struct confman *c, const char *environment)
+{
+    char label[sizeof(KEY_LABEL) + KEY_NAME_BYTES] = "default";
+    monitor_enter(c->monitor);
+    if (c->key_name[0])
+        snprintf(label, sizeof(label), KEY_LABEL "%s", c->key_name);
+    monitor_leave(c->monitor);
+    return strdup(environment ? environment : label);
+}
+
 struct token_work {
     struct work work;
     const char *token;
@@ -85,6 +104,7 @@ static void do_token(void *context)
     monitor_enter(c->monitor);
     char *before = c->next_token;
     c->next_token = copy;
+    note_key_name(c, copy);
     if (!c->broken)
         loop_wake(c->loop);
     monitor_leave(c->monitor);
@@ -145,6 +165,7 @@ static void do_open(void *context)
         error_set(p->error, CONFMAN_INVALID, "the token has characters that no token has");
         return;
     }
+    note_key_name(c, o->token);
     if (o->token)
         buf_text(&c->token, o->token);
     else if (o->user) {

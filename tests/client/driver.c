@@ -69,7 +69,7 @@ static void do_get(char **w)
 {
     struct confman_error e;
     struct confman_config *k;
-    enum confman_code code = confman_get(client, w[1], w[2], &k, &e);
+    enum confman_code code = confman_get(client, strcmp(w[1], "-") ? w[1] : NULL, w[2], &k, &e);
     if (code != CONFMAN_OK) {
         answer(code, &e);
         return;
@@ -140,7 +140,7 @@ static void do_copy(char **w)
 {
     struct confman_copy_options o = CONFMAN_COPY_OPTIONS;
     struct confman_error e;
-    o.environment = w[1];
+    o.environment = strcmp(w[1], "-") ? w[1] : NULL;
     o.prefix = strcmp(w[2], "-") ? w[2] : "";
     o.flags = atoi(w[3]);
     o.cache_file = w[4];

@@ -442,6 +442,37 @@ def flags_example(app):
 
 
 @scenario
+def project_key(app):
+    project = "team-" + app.language
+    app.call("PUT", "/v1/projects/" + project, {})
+    dev, prod = [app.call("POST", "/v1/projects/%s/keys" % project, dict(environment=e))
+                 for e in ("dev", "prod")]
+    app.write({("default", project + "/timeout"): 1, ("prod", project + "/timeout"): 2})
+    cache = app.folder / "project-cache"
+    alone = dict(CONFMAN_TOKEN=prod["key"], CONFMAN_ENVIRONMENT=None, DRIVER_PREFIX=project + "/",
+                 CONFMAN_CACHE_FILE=str(cache))
+    driver = app.start(**alone)
+    driver.expect("config", timeout=2)
+    app.write({("prod", project + "/timeout"): 3})
+    driver.expect("config", timeout=3)
+    poll(lambda: cache.exists() and cache.read_text(), lambda text: '"value":3' in str(text),
+         "the cache file has the change")
+    assert driver.finish() == 0
+    offline = dict(alone, CONFMAN_TIMEOUT="1",
+                   CONFMAN_ENDPOINT="https://127.0.0.1:%d" % free_port())
+    app.start(**offline).expect("config", timeout=3)
+    app.fails_to_start("another", "key:%s--prod" % project,
+                       **dict(offline, CONFMAN_TOKEN=dev["key"]))
+    # The example's flag is outside the project, so only a provider that asks the server gets it.
+    if app.language != "c" and os.path.exists(os.path.join(BUILD, app.language, "flags_example")):
+        app.call("PUT", "/v1/flags/new-checkout?environment=prod", dict(enabled=True))
+        app.call("PUT", "/v1/roles/" + project, dict(grants=[
+            dict(environment="prod", prefix="new-checkout", verbs=["read"])]))
+        app.call("POST", "/v3/auth/user/grant", dict(user=prod["user"], role=project))
+        app.start("flags_example", **alone).await_line("new-checkout true".__eq__, "true")
+
+
+@scenario
 def live_instances(app):
     driver, service = app.reset(), app.language + "-backend"
     driver.send("watch", service)

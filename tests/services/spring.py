@@ -7,6 +7,7 @@ import unittest
 from lib.dns_client import Daemon, connects
 from lib.eureka_story import START_SECONDS, StoryTest
 from lib.node import confman_bin, free_port, wait_until
+from lib.projects import Team, enable_auth
 from lib.spring_apps import SERVER, build, java
 from lib.web import curl
 from services import eureka_differ
@@ -63,6 +64,22 @@ class SpringTest(StoryTest):
             config_set("shop/db/host", "db.new", "--environment", "prod")
             self.assertIn("db.host", curl(url + "/actuator/refresh", "-X", "POST").json)
             self.assertEqual(curl(url + "/text").body, b"hello, db.new")
+
+    def test_config_with_a_projects_key(self):
+        root = enable_auth(self.node)
+        key = Team(root, "shop", review=[]).tokens["prod"]
+        root.set_config("application/greeting", "hello")
+        for environment in ("default", "prod"):
+            root.set_config("shop/db/host", "db." + environment, environment)
+        for profiles in ((), ("spring.profiles.active=prod",)):
+            with Daemon(java("greeter.Greeter", "spring.application.name=shop", *profiles,
+                             "spring.config.import=configserver:%s/spring" % self.node.url,
+                             "spring.cloud.config.headers.authorization=Bearer " + key,
+                             "server.port=%(port)d", "eureka.client.enabled=false",
+                             "spring.cloud.consul.enabled=false"), {}, lambda _: True) as program:
+                wait_until(lambda: connects(program.port), START_SECONDS, "it starts")
+                self.assertEqual(curl("http://127.0.0.1:%d/text" % program.port).body,
+                                 b"hello, db.prod")
 
     def test_answers_of_eureka(self):
         port = free_port()

@@ -99,7 +99,8 @@ class Cluster {
     if (body) headers["content-type"] = "application/json";
     if (identity) headers["x-confman-client"] = identity;
     if (this.authorization) headers.authorization = this.authorization;
-    if (path.startsWith("/ofrep/")) headers["x-confman-environment"] = this.settings.environment;
+    const { environment } = this.settings;
+    if (environment && path.startsWith("/ofrep/")) headers["x-confman-environment"] = environment;
     return new Promise((resolve, reject) => {
       signal.throwIfAborted();
       const options = { ...endpoint.address, agent: endpoint.agent, method, path, headers };

@@ -62,7 +62,7 @@ class Config extends EventEmitter {
       subject: `prefix "${prefix}" in environment ${environment}`,
       cacheFile: cache.path,
       items: () => this.#seen,
-      query: () => ({ prefix, environment, resolve: "true", runs: String(this.#revision) }),
+      query: () => ({ prefix, resolve: "true", runs: String(this.#revision) }),
       handle: (view) => this.#onView(view),
       fallback: (cause) => this.#startFromCache(cause),
       report: (error) => this.#report(error),

@@ -54,10 +54,12 @@ class Client extends EventEmitter {
       throw invalid("load takes a prefix and a function, such as schema.parse");
     }
     if (prefix && !prefix.endsWith("/")) prefix += "/";
-    const { cacheFile, environment } = this.#cluster.settings;
-    const cache = { path: options.cacheFile ?? cacheFile, environment, prefix };
-    return Config.start(
-      new Config(this, cache, validate, (s) => this.#subscribe(s), this.#allItems));
+    const { cacheFile, environment, environmentLabel } = this.#cluster.settings;
+    const cache = { path: options.cacheFile ?? cacheFile, environment: environmentLabel, prefix };
+    /** @type {ConstructorParameters<typeof Config>[3]} */
+    const subscribe = (s) =>
+      this.#subscribe(environment ? { ...s, query: () => ({ ...s.query(), environment }) } : s);
+    return Config.start(new Config(this, cache, validate, subscribe, this.#allItems));
   }
 
   /** @param {string} service @param {string} host @param {number} port

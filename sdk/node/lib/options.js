@@ -41,7 +41,7 @@ function parseTimeout(text) {
 /** @param {Options} options @param {NodeJS.ProcessEnv} env */
 function credentials(options, env) {
   const given = options.token || options.user;
-  const token = ((given ? options.token : env.CONFMAN_TOKEN) ?? "").trim();
+  const token = tokenOf(options, env);
   if (/[^ -~]/.test(token)) throw invalid("the token (CONFMAN_TOKEN) must be one line of ASCII");
   const login = token ? "" : (given ? options.user : env.CONFMAN_USER) ?? "";
   const [user, ...rest] = options.password ? [login] : login.split(":");
@@ -122,6 +122,11 @@ function labels(options, env) {
 }
 
 /** @param {Options} options @param {NodeJS.ProcessEnv} env */
+function tokenOf(options, env) {
+  return ((options.token || options.user ? options.token : env.CONFMAN_TOKEN) ?? "").trim();
+}
+
+/** @param {Options} options @param {NodeJS.ProcessEnv} env */
 function resolveOptions(options, env) {
   refuseUnknown(options, KNOWN);
   const tls = tlsOptions(options, env);
@@ -132,13 +137,17 @@ function resolveOptions(options, env) {
   if (typeof timeoutMs !== "number" || !(timeoutMs > 0 && timeoutMs < 2 ** 31)) {
     throw invalid("the timeout (CONFMAN_TIMEOUT) must be a positive duration, such as 5s");
   }
+  const environment = options.environment || env.CONFMAN_ENVIRONMENT || "";
+  const key = /^cmk_([^_]+--[^_]+)_/.exec(tokenOf(options, env));
   return {
     ...credentials(options, env),
     tls,
     timeoutMs,
     endpoints: names.map((name) => parseEndpoint(name.trim(), Boolean(tls))),
     labels: labels(options, env),
-    environment: options.environment || env.CONFMAN_ENVIRONMENT || "default",
+    environment, // empty if the server chooses it
+    // This names a project's key, so that no application starts with the cache file of another.
+    environmentLabel: environment || (key ? `key:${key[1]}` : "default"),
     name: options.name || env.CONFMAN_CLIENT || parse(process.argv[1] || "node").name,
     instance: options.instance || env.CONFMAN_INSTANCE ||
       `${hostname().slice(0, 64)}/${process.pid}/${randomBytes(4).toString("hex")}`,

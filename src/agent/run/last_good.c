@@ -180,7 +180,7 @@ bool last_good_cache_load(const struct last_good_cache *cache, struct confman *c
 {
     const struct options *o = cache->o;
     struct confman_list *list = NULL;
-    if (!cache->path || !cache_file_list(cache->path, option_text_or(o, "environment", "default"),
+    if (!cache->path || !cache_file_list(c, cache->path, option_text(o, "environment"),
                                          option_text_or(o, "prefix", ""), &list))
         return false;
     out->revision = list->revision;

@@ -34,7 +34,8 @@ void flagd_head(const struct http_request *head, struct arena *arena, struct fla
     *out = (struct flagd_call){ .environment = SPAN("default") };
     if (http_header_find(head, "flagd-selector", &value))
         out->selector = arena_copy(arena, value);
-    if (http_header_find(head, "x-confman-environment", &value))
+    out->has_environment_header = http_header_find(head, "x-confman-environment", &value);
+    if (out->has_environment_header)
         out->environment = arena_copy(arena, value);
 }
 
@@ -120,6 +121,19 @@ void flagd_look(struct flagd_call *c, struct flagset *set, struct arena *arena)
         c->request.range.key = flagset_key(arena, c->levels[level], c->name);
     else if (c->n_levels > 1 && (c->ask == FLAGD_ALL || c->ask == FLAGD_FETCH))
         look_for_all(c, arena);
+}
+
+void flagd_narrow(struct flagd_call *c, uint64_t scope, struct arena *arena)
+{
+    c->scope = scope;
+    if (c->ask == FLAGD_SYNC || c->ask == FLAGD_EVENTS) {
+        struct request shared_rules = c->also[0];
+        c->also[0] = c->request;
+        c->request = shared_rules;
+        return;
+    }
+    c->request = (struct request){ .type = REQUEST_RANGE, .serializable = true };
+    c->request.range.key = flagset_shared_key(arena, c->environment);
 }
 
 static enum err decode_one(struct flagd_call *c, struct span message, struct arena *arena)
@@ -347,17 +361,22 @@ static void any_of(const struct flag_result *r, struct arena *arena, struct pb_a
     }
 }
 
+static void put_value(struct span name, const struct flag_result *r, struct arena *arena,
+                      struct buf *out)
+{
+    struct pb_any_flag any;
+    any_of(r, arena, &any);
+    struct pb_resolve_all_response_flags_entry entry = { .key = name, .value = &any };
+    struct pb_resolve_all_response m = { .flags = &entry, .n_flags = 1 };
+    pb_resolve_all_response_encode(&m, out);
+}
+
 void flagd_value(struct flagset *set, size_t i, struct flag_context *c, struct arena *arena,
                  struct buf *out)
 {
     struct flag_result r;
-    struct pb_any_flag any;
     flagset_evaluate(set, i, c, &r);
-    any_of(&r, arena, &any);
-    struct pb_resolve_all_response_flags_entry entry = { .key = flagset_name(set, i),
-                                                         .value = &any };
-    struct pb_resolve_all_response m = { .flags = &entry, .n_flags = 1 };
-    pb_resolve_all_response_encode(&m, out);
+    put_value(flagset_name(set, i), &r, arena, out);
 }
 
 const char *flagd_error_text(enum err e)
@@ -387,10 +406,34 @@ static int respond_all(const struct answering *a, struct flagset *set, struct fl
     return a->out->len - start > FLAGD_ANSWER_MAX ? flagd_too_much(a->text) : FINE;
 }
 
-static int respond_document(const struct answering *a, enum flagset_hash hash, struct flagset *set)
+static int respond_part(const struct answering *a, struct flagset *set,
+                        const struct flagset_part *part, struct flag_context c)
+{
+    int64_t steps = FLAG_ALL_STEPS_MAX;
+    size_t len_max = a->out->len + FLAGD_ANSWER_MAX;
+    size_t compiled_max = flagset_uncached_compiled_bytes(set) + FLAGSET_UNCACHED_BYTES_MAX;
+    c.steps = &steps;
+    for (size_t i = 0; i < part->n; i++) {
+        struct flag_result r;
+        if (flagset_evaluate_named(set, part->names[i], &c, &r))
+            put_value(part->names[i], &r, a->arena, a->out);
+        if (a->out->len > len_max || flagset_uncached_compiled_bytes(set) > compiled_max)
+            return flagd_too_much(a->text);
+    }
+    return FINE;
+}
+
+enum err flagd_document(const struct flagd_call *call, struct flagset *set, struct span *out)
+{
+    return call->scope ? flagset_part_document(set, &call->part, call->hash, out)
+                       : flagset_document(set, call->hash, out);
+}
+
+static int respond_document(const struct answering *a, const struct flagd_call *call,
+                            struct flagset *set)
 {
     struct pb_fetch_all_flags_response m;
-    if (flagset_document(set, hash, &m.flag_configuration) != ERR_OK)
+    if (flagd_document(call, set, &m.flag_configuration) != ERR_OK)
         return flagd_too_much(a->text);
     pb_fetch_all_flags_response_encode(&m, a->out);
     return FINE;
@@ -417,9 +460,9 @@ int flagd_answer(const struct flagd_call *call, struct flagset *set, int64_t now
     struct flag_result r;
     *text = "";
     if (call->ask == FLAGD_ALL)
-        return respond_all(&a, set, &c);
+        return call->scope ? respond_part(&a, set, &call->part, c) : respond_all(&a, set, &c);
     if (call->ask == FLAGD_FETCH)
-        return respond_document(&a, call->hash, set);
+        return respond_document(&a, call, set);
     if (call->ask == FLAGD_METADATA)
         return respond_metadata(&a, call->environment);
     if (!is_name(call->name, NAME_MAX_BYTES) || !flagset_evaluate_named(set, call->name, &c, &r))

@@ -3,7 +3,7 @@
  *
  * The flag set that flagd's selector names is an environment: the metadata "flagd-selector" as
  * "NAME" or "flagSetId=NAME", else the selector of a sync request, else "x-confman-environment",
- * else "default".
+ * else the environment of a project's key, else "default".
  *
  * Both versions use one encoding, but clients of version 1 read an omitted value as 0. As in flagd,
  * version 1 therefore returns NOT_FOUND if a flag needs its default variant and has none.
@@ -18,7 +18,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/span.h"
-#include "core/flagset/flagset.h"
+#include "core/flagset/part.h"
 #include "core/machine/machine.h"
 #include "core/watch/watch.h"
 #include "wire/http/http.h"
@@ -44,7 +44,7 @@ enum flagd_ask {
 /* One call; lives in the call's arena. */
 struct flagd_call {
     enum flagd_ask ask;
-    bool evaluation_v1;
+    bool evaluation_v1, has_environment_header;
     struct span selector; /* of the head */
     struct span environment, name;
     enum flagset_hash hash; /* by which the client deals out users, as its selector says */
@@ -54,9 +54,13 @@ struct flagd_call {
     size_t n_also;
     struct span levels[FLAGSET_LEVELS_MAX]; /* environments that are looked through */
     size_t n_levels;
-    bool ready;             /* of a stream: it has begun */
-    int64_t told;           /* of a sync: the revision that was told last */
-    enum err error;         /* of a sync: why the document could not be sent */
+    /* Nonzero if a request for all flags covers only the caller's (api/rest/flag/scope.h). The node
+     * then lists those in `part` before flagd_answer. */
+    uint64_t scope;
+    struct flagset_part part;
+    bool ready;     /* of a stream: it has begun */
+    int64_t told;   /* of a sync: the revision that was told last */
+    enum err error; /* of a sync: why the document could not be sent */
 };
 
 /* What the metadata says. */
@@ -70,9 +74,16 @@ enum err flagd_decode(const struct grpc_method *method, struct span message, str
 /* Where its flags stand now, own environment and parents: so what has to be permitted. */
 void flagd_look(struct flagd_call *call, struct flagset *set, struct arena *arena);
 
+/* Makes the permission on the shared rules, in place of that on all flags, admit the call. */
+void flagd_narrow(struct flagd_call *call, uint64_t scope, struct arena *arena);
+
 /* The answer of a unary call: its gRPC code; 0: the message is appended to out. */
 int flagd_answer(const struct flagd_call *call, struct flagset *set, int64_t now_ms,
                  struct arena *arena, struct buf *out, const char **text);
+
+/* The document of the flags that the call covers; see flagset_document. */
+enum err flagd_document(const struct flagd_call *call, struct flagset *set,
+                        struct span *out) MUST_CHECK;
 
 /* ResolveAll's message bit by bit: what one flag adds to it. */
 void flagd_value(struct flagset *set, size_t i, struct flag_context *c, struct arena *arena,

@@ -4,6 +4,7 @@
 #include "api/rest/service/service.h"
 #include "api/rest/admin/region.h"
 #include "api/rest/change/rollout.h"
+#include "api/rest/project_key.h"
 #include "api/rest/read_only.h"
 #include "api/rest/secret/secret.h"
 #include "base/check.h"
@@ -88,10 +89,15 @@ static int route_of(struct span path, struct span *part)
     return found;
 }
 
-bool rest_can_parse_on_network_thread(struct span path)
+int rest_route_of_path(struct span path)
 {
     struct span part;
-    int route = route_of(path, &part);
+    return route_of(path, &part);
+}
+
+bool rest_can_parse_on_network_thread(struct span path)
+{
+    int route = rest_route_of_path(path);
     return route >= 0 && routes[route].options & HOT;
 }
 

@@ -1,5 +1,6 @@
 /* An environment's flags as one document in flagd's form. */
 #include "core/flagset/flagset_int.h"
+#include "base/text.h"
 
 /* Weights of a percentage: hundredths of a percent, as core/flag counts them. */
 enum { WHOLE = 10000 };
@@ -286,16 +287,16 @@ static bool sends_broken_rule(struct flagset *s, const struct fval *def)
 }
 
 /* Clients that cannot evaluate what a rollout serves keep the stored definition. */
-static void entry_write(struct flagset *s, const struct entry *e, enum flagset_hash hash,
+static void entry_write(struct flagset *s, struct span name, enum flagset_hash hash,
                         struct writing *w)
 {
     struct fval def;
-    if (!read_sayable(s, flagset_definition(s, e->name), hash, &def) &&
-        !read_sayable(s, kv_value(flagset_find(s, e->name, NULL)), hash, &def))
+    if (!read_sayable(s, flagset_definition(s, name), hash, &def) &&
+        !read_sayable(s, kv_value(flagset_find(s, name, NULL)), hash, &def))
         return;
     if (sends_broken_rule(s, &def))
         return;
-    name_write(w, e->name);
+    name_write(w, name);
     flagset_plain_write(&def, false, w->out);
 }
 
@@ -319,29 +320,74 @@ static void shared_write(const struct fval *shared, struct buf *out)
     buf_u8(out, '}');
 }
 
-enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span *out)
+/* Writes the document of a part, or of all flags if `part` is NULL. Leaves `b` empty if it exceeds
+ * a limit. */
+static void document_write(struct flagset *s, const struct flagset_part *part,
+                           enum flagset_hash hash, struct buf *b)
 {
-    struct buf *b = &s->document[hash];
     struct writing w = { .out = b };
     struct fval id = { .type = FVAL_TEXT,
                        .n = (uint32_t)s->environment.len,
                        .text = s->environment.data };
-    *out = buf_all(b);
-    if (s->documented[hash])
-        return b->len ? ERR_OK : ERR_ANSWER_TOO_LARGE;
-    s->documented[hash] = true;
+    size_t compiled_before = s->uncached_bytes;
+    bool over = !part && s->over;
     buf_reset(b);
     buf_text(b, "{\"flags\":{");
-    for (size_t i = 0; i < s->entries.n && !s->over && b->len <= FLAGSET_DOCUMENT_MAX; i++)
-        if (flagset_sound(s, i))
-            entry_write(s, s->entries.items[i], hash, &w);
+    for (size_t i = 0; i < (part ? part->n : s->entries.n) && !over; i++) {
+        struct span name = part ? part->names[i] : s->entries.items[i]->name;
+        if (flagset_sound(s, name))
+            entry_write(s, name, hash, &w);
+        over = b->len > FLAGSET_DOCUMENT_MAX ||
+               s->uncached_bytes - compiled_before > FLAGSET_UNCACHED_BYTES_MAX;
+    }
     buf_text(b, "},\"$evaluators\":");
     shared_write(&s->shared, b);
     buf_text(b, ",\"metadata\":{\"flagSetId\":");
     fval_write(&id, b);
     buf_format(b, ",\"version\":\"%lld\"}}", (long long)kv_revision(s->kv));
-    if (b->len > FLAGSET_DOCUMENT_MAX || s->over)
+    if (b->len > FLAGSET_DOCUMENT_MAX || over)
         buf_shrink(b, 0);
-    *out = buf_all(b);
-    return b->len ? ERR_OK : ERR_ANSWER_TOO_LARGE;
+}
+
+enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span *out)
+{
+    if (!s->documented[hash])
+        document_write(s, NULL, hash, &s->document[hash]);
+    s->documented[hash] = true;
+    *out = buf_all(&s->document[hash]);
+    return out->len ? ERR_OK : ERR_ANSWER_TOO_LARGE;
+}
+
+enum err flagset_part_document(struct flagset *s, const struct flagset_part *part,
+                               enum flagset_hash hash, struct span *out)
+{
+    if (!part->id || s->part.id != part->id || s->part.generation != s->generation ||
+        s->part.hash != hash)
+        document_write(s, part, hash, &s->part.text);
+    s->part.id = part->id;
+    s->part.generation = s->generation;
+    s->part.hash = hash;
+    *out = buf_all(&s->part.text);
+    return out->len ? ERR_OK : ERR_ANSWER_TOO_LARGE;
+}
+
+bool flagset_part_needs_others(struct flagset *s, const struct flagset_part *part)
+{
+    for (size_t i = 0; i < part->n; i++) {
+        struct span text = kv_value(flagset_find(s, part->names[i], NULL));
+        char why[FLAG_WHY_MAX];
+        struct fval def;
+        /* Most flags need no parsing, because they have that word in no spelling. */
+        if ((!memmem(text.data, text.len, "prerequisites", 13) &&
+             !memmem(text.data, text.len, "\\u", 2)) ||
+            fval_read(text, &s->all->spare, &def, why) != ERR_OK)
+            continue;
+        const struct fval *needs = fval_find(&def, SPAN("prerequisites"));
+        for (uint32_t k = 0; needs && needs->type == FVAL_LIST && k < needs->n; k++) {
+            const struct fval *flag = fval_find(&needs->items[k], SPAN("flag"));
+            if (flag && !span_list_contains(part->names, part->n, fval_span(flag)))
+                return true;
+        }
+    }
+    return false;
 }

@@ -166,11 +166,6 @@ size_t flagset_uncompiled_bytes(const struct flagset *s, size_t i)
     return e->compiled ? 0 : flagset_definition(s, e->name).len;
 }
 
-bool flagset_sound(struct flagset *s, size_t i)
-{
-    return flag_of(s, s->entries.items[i]) != NULL;
-}
-
 /* Of one that is not kept, for this question alone. */
 static const struct flag *flag_behind(struct flagset *s, struct span name, char **why)
 {
@@ -181,6 +176,13 @@ static const struct flag *flag_behind(struct flagset *s, struct span name, char 
         return NULL;
     s->uncached_bytes += definition.len;
     return compile(s, arena_copy(spare, name), definition, spare, why);
+}
+
+bool flagset_sound(struct flagset *s, struct span name)
+{
+    size_t i;
+    char *why;
+    return place_of(s, name, &i) ? flag_of(s, s->entries.items[i]) : flag_behind(s, name, &why);
 }
 
 const struct fval *flagset_shared(const struct flagset *s)
@@ -198,6 +200,7 @@ static void set_free(struct flagset *s)
     VEC_CLOSE(&s->entries, f->alloc);
     for (int i = 0; i < FLAGSET_HASHES; i++)
         buf_close(&s->document[i]);
+    buf_close(&s->part.text);
     arena_close(&s->arena);
     mem_free(f->alloc, s, sizeof(*s));
     f->n--;
@@ -281,6 +284,7 @@ static struct flagset *set_new(struct flagsets *f, const struct kv *kv, struct s
     arena_open(&s->arena, f->alloc);
     for (int i = 0; i < FLAGSET_HASHES; i++)
         buf_open(&s->document[i], f->alloc);
+    buf_open(&s->part.text, f->alloc);
     s->environment = s->levels[0] = arena_copy(&s->arena, environment);
     s->n_levels = f->chain ? f->chain(kv, s->environment, &s->arena, s->levels) : 1;
     CHECK(s->n_levels > 0 && s->n_levels <= FLAGSET_LEVELS_MAX);

@@ -1,7 +1,7 @@
 /* flagset_int: what the files of core/flagset share. */
 #pragma once
 #include "base/vec.h"
-#include "core/flagset/flagset.h"
+#include "core/flagset/part.h"
 
 /* One flag of a set. */
 struct entry {
@@ -12,7 +12,7 @@ struct entry {
     const struct flag *flag;
     char *why;
     struct flagset_period stable; /* cached; empty if unknown */
-    struct flagset_usage usage; /* its hours end with that of last_ms */
+    struct flagset_usage usage;   /* its hours end with that of last_ms */
 };
 
 struct flagset {
@@ -27,7 +27,7 @@ struct flagset {
     struct shared_rules *rules; /* the same, for compiling */
     uint8_t *portability;       /* document.c caches here which shared rules flagd can evaluate */
     VEC(struct entry *) entries;
-    bool over; /* there are more than are here */
+    bool over;             /* there are more than are here */
     size_t uncached_bytes; /* see flagset_uncached_compiled_bytes */
     uint64_t generation;
     struct flagset_period stable; /* cached; empty if unknown */
@@ -35,6 +35,13 @@ struct flagset {
     int64_t counting_ms; /* the time of the running evaluation; 0: it does not count */
     struct buf document[FLAGSET_HASHES];
     bool documented[FLAGSET_HASHES];
+    /* The document of the part that was asked for last. The streams of one project follow each
+     * other after a change, so one is enough. */
+    struct {
+        struct buf text;
+        uint64_t id, generation;
+        enum flagset_hash hash;
+    } part;
 };
 
 struct flagsets {
@@ -54,7 +61,7 @@ struct flagsets {
 /* The definition as it is served; .data NULL: there is none. In the spare arena for as long as
  * the question. */
 struct span flagset_definition(const struct flagset *s, struct span name);
-bool flagset_sound(struct flagset *s, size_t i); /* its definition makes a flag */
+bool flagset_sound(struct flagset *s, struct span name); /* its definition makes a flag */
 
 /* ---- document.c ---- */
 

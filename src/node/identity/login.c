@@ -459,6 +459,13 @@ static void save_credential(struct call *call, struct span credential, bool unar
     call->caller.said = arena_copy(&call->arena, credential);
 }
 
+/* Without authentication, only such a call has no use for its credential. In the other APIs, a
+ * project's key still selects an environment. */
+static bool is_unary_etcd_call(const struct call *call)
+{
+    return call->method && call->method->api == GRPC_ETCD && grpc_method_is_unary(call->method);
+}
+
 void login_authenticate_from_headers(struct call *call, const struct http_request *head)
 {
     struct caller *c = &call->caller;
@@ -469,7 +476,7 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
     bool look = !enabled && !replica_members(n)->alone;
     c->certificate =
         !call_gateway(call); /* as in etcd, certificates do not count through the JSON gateway */
-    if (!enabled && unary && !look)
+    if (!enabled && is_unary_etcd_call(call) && !look)
         return;
     if (!find_credential(call, head, &said, &c->basic)) {
         if (enabled && !url_ticket_authenticate(call, head) && !mesh_cert_is_valid(call))
@@ -478,7 +485,7 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
     }
     if (look && await_auth_enable(call, said))
         return;
-    if (enabled || !unary || c->basic)
+    if (enabled || !is_unary_etcd_call(call) || c->basic)
         save_credential(call, said, unary);
     if (!enabled)
         return;

@@ -4,6 +4,7 @@
 #include "api/rest/push/push.h"
 #include "core/region/state.h"
 #include "node/call/call.h"
+#include "node/call/rest/project_key.h"
 #include "node/streams/resolved.h"
 #include "node/streams/secret_rotation.h"
 #include "node/streams/subscription_view.h"
@@ -509,6 +510,15 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
 
 /* ---- client messages ---- */
 
+static void subscribe_by_message(struct push_stream *s, struct push_message m)
+{
+    struct project_role key;
+    if (call_application_key(s->call, &key))
+        rest_key_complete_subscription(&key, &m, &s->call->node->turn);
+    if (admit_subscription(s, m.id) && is_within_rate_limit(s, &m))
+        subscribe(s, &m);
+}
+
 /* Another connection of the same user has claimed this client's identity, and the newer connection
  * wins. */
 static void revoke_identity(struct push_stream *s)
@@ -610,8 +620,7 @@ void push_handle_message(struct push_stream *s, const struct push_message *m)
         hello(s, m);
         return;
     case PUSH_SUBSCRIBE:
-        if (admit_subscription(s, m->id) && is_within_rate_limit(s, m))
-            subscribe(s, m);
+        subscribe_by_message(s, *m);
         return;
     case PUSH_UNSUBSCRIBE:
         unsubscribe(s, m);

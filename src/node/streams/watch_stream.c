@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/map.h"
 #include "core/rollout/rollout.h"
+#include "node/streams/flag_scope.h"
 #include "node/streams/secret_rotation.h"
 
 /* A flag's schedule is reported this late, because the client may evaluate the flag on a member
@@ -37,6 +38,7 @@ struct watch_stream {
     /* A flag stream also watches the ancestors and shared rules that its user may not read, because
      * readable flags can depend on them. This has a bit for the ID of each such watcher. */
     uint32_t unreadable;
+    struct flag_scope scope;
     /* A flag stream has reported the schedules up to from_ms, and has none to report before
      * until_ms. A change of the flags resets until_ms to 0. */
     struct flagset_period schedules;
@@ -61,6 +63,7 @@ void watch_stream_open(struct call *call)
     s->etcd = call->method && call->method->api == GRPC_ETCD;
     s->progress =
         (struct delayed_progress){ .call = call, .send = send_due_progress, .context = s };
+    s->scope.id = call_flagd(call) ? call_flagd(call)->scope : 0;
     map_open(&s->watchers, &n->alloc);
     s->next = n->state.streams->watches;
     if (s->next)
@@ -208,11 +211,21 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
     }
 }
 
+static bool is_in_scope(struct watch_stream *s, const struct watch_batch *batch)
+{
+    bool some = false;
+    for (size_t i = 0; i < batch->n; i++)
+        some |= flag_scope_has_change(&s->scope, s->call, s->user, batch->changes[i]);
+    return some;
+}
+
 /* Sends as many events as the queue allows. The watcher falls behind for the rest. */
 static void send_events(struct watch_stream *s, const struct watch_batch *batch,
                         struct etcd_events *alike)
 {
     struct node *n = s->node;
+    if (s->scope.id && !is_in_scope(s, batch))
+        return;
     for (size_t at = 0, count; at < batch->n && !s->ends; at += count) {
         if (!has_queue_space(s) || !admit_stream_is_within_iteration_budget(s->call)) {
             n->metrics.watch_fell_behind += batch->watcher->synced;
@@ -336,7 +349,8 @@ static void send_to_flag_streams(struct node *n, const struct kv_change *changes
             watch_range(b.watcher, &prefix, &end);
             b.n = 0;
             for (size_t i = 0; i < count; i++)
-                if (affects_flags_below(&changes[i], prefix))
+                if (affects_flags_below(&changes[i], prefix) &&
+                    flag_scope_has_change(&s->scope, s->call, s->user, &changes[i]))
                     b.changes[b.n++] = &changes[i];
             /* A stream that misses these changes must end, even if its account is enabled again. */
             if (b.n && login_stream_credential_ended(s->call, s->user))
@@ -740,7 +754,10 @@ static void reauthorize_stream(struct watch_stream *s)
         if (last)
             return;
     }
-    answer_progress(s);
+    if (flag_scope_is_outdated(&s->scope, s->call, user))
+        call_end(s->call, ERR_UNHEALTHY);
+    else
+        answer_progress(s);
 }
 
 /* Checks all streams immediately, so that no further event reaches a user who has lost
@@ -926,6 +943,7 @@ void watch_stream_stop_all(struct node *n, enum err e)
 void watch_handle_rest(struct call *call)
 {
     struct node *n = call->node;
+    uint64_t scope = cluster_can_serve_reads(n) ? flag_scope_narrow_ofrep(call) : 0;
     if (!call_authorize_rest(call) || !call_begin_events(call, NULL))
         return;
     /* The resume token is from another region, so the client has to read the full state again. */
@@ -938,6 +956,7 @@ void watch_handle_rest(struct call *call)
         return;
     }
     watch_stream_open(call);
+    call_watch(call)->scope.id = scope;
     call_send_rest_to_store(call);
     for (size_t i = 0; call_watch(call) && i < call->rest->n_also; i++) {
         struct request *r = &call->rest->also[i];

@@ -64,13 +64,15 @@ class BaseClient:
         parsed = _options.parse_endpoints(endpoints or variable("ENDPOINT") or "127.0.0.1:2379",
                                           bool(cacert or cert or key or insecure))
         tls = any(endpoint.tls for endpoint in parsed)
-        credentials = Credentials(token or (None if user else variable("TOKEN")),
-                                  user or variable("USER"), password,
+        token = token or (None if user else variable("TOKEN"))
+        credentials = Credentials(token, user or variable("USER"), password,
                                   password_file or variable("PASSWORD_FILE"))
         self._transport = Transport(
             parsed, _options.tls_context(cacert, cert, key, insecure) if tls else None,
             credentials, timeout)
-        self.environment = environment or variable("ENVIRONMENT") or "default"
+        named = environment or variable("ENVIRONMENT")
+        self.environment = named or _options.unnamed_environment(token)
+        self._unnamed = None if named else self.environment
         self._name = name or variable("CLIENT") or os.path.basename(sys.argv[0]) or "python"
         self._given_instance = instance or variable("INSTANCE")
         self._given_labels = {**_options.parse_labels(variable("LABELS") or ""), **(labels or {})}
@@ -79,6 +81,10 @@ class BaseClient:
         self._inherited: list[Subscription] = []
         self._begin_process(self._given_instance)
         _clients.add(self)
+
+    def _names_environment(self) -> bool:
+        """If false, the server chooses: the environment of a project's key, or else default."""
+        return self.environment != self._unnamed
 
     def _begin_process(self, instance: str | None) -> None:
         self._instance = instance or f"{socket.gethostname()}-{os.getpid()}-{next(_client_numbers)}"
@@ -118,8 +124,9 @@ class BaseClient:
             numbered = (_options.client_header(self._name, f"{self._instance}.{n}", self._labels)
                         for n in itertools.count(2))
             identity = next(i for i in itertools.chain([self._identity], numbered) if i not in used)
-            return self._add(Config(self._transport, identity, self.environment, prefix, bind,
-                                    cache, on_change, on_error, self._saw_secret))
+            return self._add(Config(self._transport, identity, self.environment,
+                                    self._names_environment(), prefix, bind, cache, on_change,
+                                    on_error, self._saw_secret))
 
     def _service(self, name: str, namespace: str,
                  on_change: Callable[[tuple[Instance, ...]], object] | None,

@@ -29,14 +29,15 @@ class Config(Subscription, Generic[T]):
     revision: int
     """The revision of `value`; 0 if it is from a cache file and lacks secrets."""
 
-    def __init__(self, transport: Transport, identity: str, environment: str, prefix: str,
-                 bind: Callable[[Document], T], cache: CacheFile | None,
-                 on_change: Callable[[T], object] | None, on_error: ErrorListener | None,
-                 saw_secret: threading.Event) -> None:
+    def __init__(self, transport: Transport, identity: str, environment: str,
+                 names_environment: bool, prefix: str, bind: Callable[[Document], T],
+                 cache: CacheFile | None, on_change: Callable[[T], object] | None,
+                 on_error: ErrorListener | None, saw_secret: threading.Event) -> None:
         super().__init__(transport, f'prefix "{prefix}" in environment {environment}',
                          {"X-Confman-Client": identity}, on_error)
         self.revision = 0
         self._environment, self._prefix, self._bind, self._cache = environment, prefix, bind, cache
+        self._selection = {"environment": environment} if names_environment else {}
         self._on_change = on_change
         self._saw_secret = saw_secret   # shared by all configs of a client
         # Differences are relative to the server's state, even if the application has refused it.
@@ -49,7 +50,7 @@ class Config(Subscription, Generic[T]):
         self._acks = 0                      # how many views have been answered
 
     def _query(self) -> dict[str, str]:
-        return {"prefix": self._prefix, "environment": self._environment, "resolve": "true",
+        return {"prefix": self._prefix, **self._selection, "resolve": "true",
                 "runs": "0" if self._forks.any_outdated() else str(self.revision)}
 
     def _rejection(self, response: Response) -> ConfmanError:

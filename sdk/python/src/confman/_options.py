@@ -96,3 +96,10 @@ def tls_context(cacert: Path | None, cert: Path | None, key: Path | None,
         files = ", ".join(os.fspath(path) for path in (cacert, cert, key) if path)
         raise ConfmanError(f"cannot load the TLS files {files}: {e}") from None
     return context
+
+
+def unnamed_environment(token: object) -> str:
+    """Returns what stands for the server's choice in messages and cache files. It names a project's
+    key, so that no application starts with the file of another key."""
+    key = re.match(r"\s*cmk_([^_]+--[^_]+)_", token) if isinstance(token, str) else None
+    return f"key:{key[1]}" if key else "default"

@@ -48,10 +48,10 @@ class _Adapter(BaseAdapter):
 
     def send(self, request: requests.PreparedRequest, *args: Any,
              **options: Any) -> requests.Response:
+        client = self._client
+        named = {"X-Confman-Environment": client.environment} if client._names_environment() else {}
         try:
-            answer = self._client._transport.post(
-                request.path_url, request.body or {},
-                {"X-Confman-Environment": self._client.environment})
+            answer = client._transport.post(request.path_url, request.body or {}, named)
         except ConfmanError as e:
             raise requests.ConnectionError(str(e)) from None
         self._report_denial(request.path_url, answer)

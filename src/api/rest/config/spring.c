@@ -7,6 +7,7 @@
  * configs in one environment, like a file in Spring's repository. Configs that were imported from a
  * multi-document file can be split over several property sources; see NUMBERS. */
 #include "api/rest/config/spring_int.h"
+#include "api/rest/project_key.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -63,6 +64,7 @@ struct spring_ask {
     /* True if a requested profile is an environment of release 0.1 or 0.2. `environments` then has
      * the whole ancestry of each profile, and one property source merges an ancestry. */
     bool legacy;
+    bool for_default; /* The request was for "default" alone, and a key has replaced that. */
 };
 
 /* Returns the index in a->environments of a source's environment. A source is one application's
@@ -216,6 +218,20 @@ enum err rest_parse_spring_request(const struct http_request *http, struct arena
     c->resolve = true;
     c->request.serializable = true;
     return rest_parse_client_labels(http, arena, c, detail);
+}
+
+/* The environment takes the rank of "default", below the other profiles. */
+void spring_replace_default_profile(struct rest_call *call, struct span environment)
+{
+    struct spring_ask *a = call->spring;
+    size_t at = 0;
+    while (at < a->n_profiles && !span_is(a->profiles[at], BASE))
+        at++;
+    if (at == a->n_profiles || span_list_contains(a->profiles, a->n_profiles, environment))
+        return;
+    memmove(a->profiles + 1, a->profiles, at * sizeof(*a->profiles));
+    a->profiles[0] = environment;
+    a->for_default = a->n_profiles == 1;
 }
 
 /* ---- ranges ---- */
@@ -805,6 +821,9 @@ static void read_sources(struct source_reader *x, int64_t revision)
         const struct part *p = &x->parts.items[r->n];
         struct spring_source *s = &r->sources[r->n];
         s->name = part_name(a, p, x->arena);
+        /* The client's second request must not find its names in use (see source_name). */
+        if (a->for_default)
+            s->name = ARENA_JOIN(x->arena, s->name, SPAN(" (by key)"));
         s->filter = filter_of(x, p);
         json_incref(s->filter.numbers);
         json_incref(s->filter.contested);

@@ -1,11 +1,11 @@
 /* Flags: definitions as keys, evaluation, and OFREP (OpenFeature's remote evaluation, 0.3). */
 #include "api/rest/rest_int.h"
-#include "api/rest/filter.h"
+#include "api/rest/project_key.h"
 #include "api/rest/push/watch.h"
 #include "api/rest/flag/values.h"
 #include "base/check.h"
 #include "base/format.h"
-#include "base/hash.h"
+#include "core/config/change/flag_hash.h"
 #include "core/flagset/flagset.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -33,9 +33,11 @@ enum { OFREP_NAME_MAX = 1000 }; /* of a flag that there cannot be */
 
 struct flag_call {
     enum flag_ask ask;
-    struct span environment, name, if_version, tag, after, prefix;
+    struct span environment, name, if_version, after, prefix;
     bool create_only, own; /* own: without what is inherited */
     bool usage, history, rules;
+    bool narrowed;    /* The caller's key has supplied `prefix`. */
+    struct span body; /* of a PUT */
     int64_t revision; /* of a list, or where a history starts; 0: the newest */
     struct span change_log;
     struct span definition; /* to explain instead of the stored one */
@@ -123,6 +125,21 @@ static void read_selector(struct span selector, struct span *environment)
             (span_starts(part, SPAN("flagSetId=")) || is_name(name, FLAG_ENVIRONMENT_MAX)))
             *environment = name;
     }
+}
+
+bool flag_selector_has_environment(const struct http_request *http)
+{
+    struct span selector, environment = SPAN_NONE;
+    if (http_header_find(http, "flagd-selector", &selector))
+        read_selector(selector, &environment);
+    return environment.len;
+}
+
+void flag_list_narrow(struct rest_call *call, struct span prefix)
+{
+    call->flag->narrowed = !call->flag->prefix.len && !call->flag->rules;
+    if (call->flag->narrowed)
+        call->flag->prefix = prefix;
 }
 
 static enum err read_environment(struct asking *a)
@@ -258,6 +275,7 @@ static enum err put(struct asking *a, struct span key)
         return http_refuse(a->detail, e,
                            e == ERR_BODY_TOO_LARGE ? "a flag's definition has at most 256 KiB"
                                                    : why);
+    a->flag->body = a->http->body;
     struct kv_op write = { .type = KV_OP_PUT,
                            .put = { .key = key, .value = a->http->body, .type = KV_JSON } };
     return write_txn(a, write, key);
@@ -292,7 +310,7 @@ static enum err ask(struct asking *a)
         return events(a);
     case OFREP_ALL:
         if (http_header_find(a->http, "if-none-match", &tag))
-            f->tag = arena_copy(a->arena, tag);
+            a->call->tag = arena_copy(a->arena, tag);
         e = read_context(a);
         break;
     case FLAG_EVALUATE:
@@ -369,13 +387,23 @@ static void plan_events(struct rest_call *c, struct arena *arena)
     }
 }
 
+static enum err plan_put(struct rest_call *c, const struct kv *kv, struct arena *arena,
+                         const char **detail)
+{
+    struct kv_txn *t = &c->request.txn;
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, t->n_success);
+    t->success = memcpy(ops, t->success, t->n_success * sizeof(*ops));
+    ops[0].put.value = c->flag->body;
+    *detail = flag_pin_hash(kv, ops[0].put.key, arena, &ops[0].put.value);
+    return *detail ? ERR_FLAG_INVALID : ERR_OK;
+}
+
 enum err rest_plan_flag(struct rest_call *c, const struct kv *kv, struct arena *arena,
                         const char **detail)
 {
-    (void)detail;
     struct flag_call *f = c->flag;
     if (f->ask == FLAG_PUT || f->ask == FLAG_DELETE)
-        return ERR_OK;
+        return f->ask == FLAG_PUT ? plan_put(c, kv, arena, detail) : ERR_OK;
     f->levels[0] = f->environment;
     f->n_levels = f->own || f->history ? 1
                                        : environment_load_ancestry(kv, f->environment, f->revision,
@@ -588,19 +616,6 @@ static void unsaved_answer(struct answering *a, struct http_answer *out)
     http_finish_json_response(w, 200, a->arena, out);
 }
 
-void rest_bulk_flags_end(struct span environment, struct buf *out)
-{
-    struct buf b;
-    struct jsonw w = { .out = out };
-    buf_open(&b, out->alloc);
-    buf_text(&b, "/ofrep/v1/events?environment=");
-    buf_span(&b, environment);
-    buf_text(out, "],\"eventStreams\":[{\"type\":\"sse\",\"endpoint\":{\"requestUri\":");
-    jsonw_text(&w, buf_all(&b));
-    buf_text(out, "}}]}");
-    buf_close(&b);
-}
-
 bool rest_is_bulk_flag_request(const struct rest_call *call, struct span *environment,
                                const struct fval **context)
 {
@@ -609,39 +624,6 @@ bool rest_is_bulk_flag_request(const struct rest_call *call, struct span *enviro
     *environment = call->flag->environment;
     *context = &call->flag->context;
     return true;
-}
-
-/* The address of the events, at the end of the answer, carries the caller's right. */
-static struct span with_ticket(struct span body, struct span ticket, struct arena *arena)
-{
-    static const char tail[] = "\"}}]}";
-    size_t keep = body.len - (sizeof(tail) - 1);
-    CHECK(body.len > sizeof(tail) && memcmp(body.data + keep, tail, sizeof(tail) - 1) == 0);
-    return ARENA_JOIN(arena, span_of(body.data, keep), SPAN("&access="), ticket, span_text(tail));
-}
-
-/* The tag is of what was answered, so times and other flags that took part count too. */
-void rest_respond_bulk_flags(const struct rest_call *call, struct span body, struct arena *arena,
-                             struct http_answer *out)
-{
-    if (!body.len) {
-        rest_refusal(call, ERR_ANSWER_TOO_LARGE,
-                     "there are too many flags, or they are too large, to evaluate at once; "
-                     "evaluate single flags, or use a credential that may read fewer flags",
-                     arena, out);
-        return;
-    }
-    uint64_t seed = call->ticket.len ? hash_bytes(call->ticket, 0) : 0;
-    struct span etag =
-        arena_format_span(arena, "\"%016llx\"", (unsigned long long)hash_bytes(body, seed));
-    *out = (struct http_answer){ .status = 304 };
-    if (!span_equal(etag, call->flag->tag)) {
-        if (call->ticket.len && !call->filter)
-            body = with_ticket(body, call->ticket, arena);
-        *out = (struct http_answer){ .status = 200, .body = body };
-        http_answer_add_header(out, "content-type", SPAN("application/json"));
-    }
-    http_answer_add_header(out, "etag", etag);
 }
 
 static bool is_listed(const struct answering *a, struct span name)
@@ -671,70 +653,6 @@ static const struct kv_version *next_flag(const struct kv_range_result **levels,
     for (size_t i = 0; i < n && out; i++)
         at[i] += at[i] < levels[i]->n && span_equal(name_of(levels[i]->items[at[i]]), name_of(out));
     return out;
-}
-
-/* Evaluates the flags that the caller may read, in an environment with more flags than its flag set
- * holds. The names therefore come from the store. Returns false if a limit is exceeded. */
-static bool add_permitted_flags(struct answering *a, struct buf *out)
-{
-    enum { UNCACHED_BYTES_MAX = 4 << 20 };
-    struct kv_range_result found[ENVIRONMENT_LEVELS_MAX];
-    const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX];
-    size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 }, count = 0;
-    size_t compiled_before = flagset_uncached_compiled_bytes(a->set);
-    struct jsonw w = { .out = out };
-    for (size_t i = 0; i < a->flag->n_levels; i++) {
-        struct span root = flagset_key(a->arena, a->flag->levels[i], SPAN_NONE);
-        struct kv_range all = { .key = root,
-                                .range_end = kv_prefix_end(root, a->arena),
-                                .limit = FLAGSET_FLAGS_MAX };
-        bool permitted;
-        levels[i] = &found[i];
-        enum err e = rest_read_permitted_keys_in_range(a->call->filter, a->kv, &all, a->arena,
-                                                       &permitted, &found[i]);
-        if (e != ERR_OK || found[i].more)
-            return false;
-    }
-    for (const struct kv_version *v; (v = next_flag(levels, at, a->flag->n_levels)) != NULL;) {
-        struct flag_result result;
-        struct span name = name_of(v);
-        if (!utf8_valid(name) || !is_listed(a, name) ||
-            !flagset_evaluate_named(a->set, name, &a->context, &result))
-            continue;
-        jsonw_object(&w);
-        flag_result_write_json_fields(&w, name, &result);
-        jsonw_object_end(&w);
-        if (++count > FLAGSET_FLAGS_MAX || out->len > REST_VALUES_MAX ||
-            flagset_uncached_compiled_bytes(a->set) - compiled_before > UNCACHED_BYTES_MAX)
-            return false;
-    }
-    return true;
-}
-
-/* A filtered response names no event stream, which needs permission on all flags. */
-static void all_answer(struct answering *a, struct http_answer *out)
-{
-    struct buf b;
-    int64_t steps = FLAG_ALL_STEPS_MAX;
-    open_answering(a);
-    a->context.steps = &steps;
-    buf_open(&b, a->arena->alloc);
-    rest_bulk_flags_begin(&b);
-    bool over = flagset_over(a->set);
-    size_t count = over ? 0 : flagset_count(a->set);
-    if (over && a->call->filter)
-        over = !add_permitted_flags(a, &b);
-    for (size_t i = 0; i < count && b.len <= REST_VALUES_MAX; i++)
-        if (is_listed(a, flagset_name(a->set, i)))
-            rest_bulk_flags_add_result(a->set, i, &a->context, &b);
-    if (a->call->filter)
-        buf_text(&b, "],\"metadata\":{\"filtered\":true}}");
-    else
-        rest_bulk_flags_end(a->flag->environment, &b);
-    over = over || b.len > REST_VALUES_MAX;
-    rest_respond_bulk_flags(a->call, over ? SPAN_NONE : arena_copy(a->arena, buf_all(&b)), a->arena,
-                            out);
-    buf_close(&b);
 }
 
 void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
@@ -882,9 +800,9 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
 
 static bool may_read_shared_rules(const struct answering *a)
 {
-    for (size_t i = 0; a->call->filter && i < a->flag->n_levels; i++) {
+    for (size_t i = 0; (a->call->filter || a->flag->narrowed) && i < a->flag->n_levels; i++) {
         struct span key = flagset_shared_key(a->arena, a->flag->levels[i]);
-        if (kv_get(a->kv, key, 0) && !rest_caller_may_read_listed_key(a->call, key))
+        if (kv_get(a->kv, key, 0) && !config_caller_may_read(a->call->world, key))
             return false;
     }
     return true;
@@ -938,8 +856,8 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
     if (v)
         jsonw_put_text(w, "next", name_of(last));
     rest_mark_list_if_acl_filtered(w, a->call);
-    bool merged =
-        !a->flag->own && !a->flag->after.len && !a->flag->prefix.len && !a->flag->revision;
+    bool merged = !a->flag->own && !a->flag->after.len &&
+                  (!a->flag->prefix.len || a->flag->narrowed) && !a->flag->revision;
     enum err e = ERR_OK;
     if (a->flag->rules && !a->call->filter) {
         e = rules_write(a, w);
@@ -965,7 +883,7 @@ void rest_build_flag_response(const struct rest_call *call, const struct kv *kv,
     else if (a.flag->ask == FLAG_LIST)
         list(&a, reply, out);
     else if (a.flag->ask == OFREP_ALL)
-        all_answer(&a, out);
+        rest_answer_bulk_flags(call, kv, &a.flag->context, arena, out);
     else if (a.flag->definition.len)
         unsaved_answer(&a, out);
     else if (a.flag->history)

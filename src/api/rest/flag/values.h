@@ -10,6 +10,10 @@ void flag_result_adapt_to_ofrep(struct flag_result *r);
  * *environment and *context (the evaluation context) from the request. */
 bool rest_is_bulk_flag_request(const struct rest_call *call, struct span *environment,
                                const struct fval **context);
+/* Evaluates all flags that the caller may read in one step, and responds. */
+void rest_answer_bulk_flags(const struct rest_call *call, const struct kv *kv,
+                            const struct fval *values, struct arena *arena,
+                            struct http_answer *out);
 /*
  * Begins the body of a bulk flag evaluation. Follow it with rest_bulk_flags_add_result for each
  * flag in order, and then with rest_bulk_flags_end.

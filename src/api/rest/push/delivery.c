@@ -12,7 +12,6 @@ struct asking {
     struct push_message *push;
     struct delivery_query *query;
     size_t wants;
-    bool has_environment;
 };
 
 /* key, prefix, flags, environment, client: what both routes have. False: none of these. */
@@ -30,7 +29,7 @@ static bool take_common(struct asking *a, struct span name, struct span value)
         }
     if (span_is(name, "environment")) {
         a->push->environment = a->query->environment = value;
-        a->has_environment = true;
+        a->push->has_environment = true;
         return true;
     }
     if (!span_is(name, "client"))
@@ -43,7 +42,7 @@ static bool take_common(struct asking *a, struct span name, struct span value)
 static enum err check_common(struct asking *a)
 {
     struct span header;
-    if (a->wants && a->push->kind == DELIVERY_FLAGS && !a->has_environment &&
+    if (a->wants && a->push->kind == DELIVERY_FLAGS && !a->push->has_environment &&
         http_header_find(a->http, "x-confman-environment", &header) && header.len)
         take_common(a, SPAN("environment"), arena_copy(a->arena, header));
     if (!environment_name_is_valid(a->push->environment))
@@ -248,7 +247,7 @@ static enum err deliveries_call(struct asking *a)
     if (e != ERR_OK)
         return e;
     q->has_text = a->wants > 0;
-    q->has_environment = q->has_text || a->has_environment;
+    q->has_environment = q->has_text || a->push->has_environment;
     q->environment = a->push->environment;
     struct push_range whole = deliveries_get_key_range(q, a->arena);
     range->key = whole.key;

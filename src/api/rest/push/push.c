@@ -139,6 +139,7 @@ static enum err take_text(struct reading *r, const char *name, struct span text)
     if (strcmp(name, "flags") == 0)
         return take_want(r, DELIVERY_FLAGS, text);
     m->has_reads = m->has_reads || strcmp(name, "reads") == 0;
+    m->has_environment = m->has_environment || strcmp(name, "environment") == 0;
     if (strcmp(name, "environment") == 0)
         m->environment = text;
     else if (strcmp(name, "client") == 0)

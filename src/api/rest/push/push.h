@@ -28,7 +28,7 @@ enum push_topic { PUSH_OF_CONFIGS, PUSH_OF_DRAFTS, PUSH_OF_DELIVERIES, PUSH_OF_S
 /* A parsed client message. push.def describes the fields of each message type. */
 struct push_message {
     enum push_client_type ask;
-    bool has_id, has_revision, has_runs, own;
+    bool has_id, has_revision, has_runs, has_environment, own;
     uint8_t topic; /* enum push_topic */
     uint8_t kind;  /* enum delivery_kind */
     /* For the topic "deliveries", which reports the revision that each client runs: true if the

@@ -2,6 +2,7 @@
  * so no pointers into it are kept, and each step resumes from a key. */
 #include <stdio.h>
 #include "base/check.h"
+#include "core/config/change/flag_hash.h"
 #include "core/config/config_int.h"
 
 enum { PAGE_KEYS = 500, MESSAGE_MAX = 500 };
@@ -74,6 +75,16 @@ bool config_versions_have_same_value(const struct kv_version *a, const struct kv
 
 /* ---- imports ---- */
 
+static enum err pin_hash(struct batch_planner *g, struct change *x)
+{
+    struct span pinned = x->value;
+    if (flag_pin_hash(g->kv, x->key, &g->scratch, &pinned))
+        return ERR_FLAG_INVALID;
+    if (pinned.len != x->value.len)
+        x->value = arena_copy(g->arena, pinned);
+    return ERR_OK;
+}
+
 static bool compare_file_step(struct batch_planner *g, size_t budget)
 {
     struct change_set *c = g->c;
@@ -83,6 +94,8 @@ static bool compare_file_step(struct batch_planner *g, size_t budget)
          * request was authorized. The response reveals something about their stored definitions,
          * even if it only counts the unchanged ones. */
         g->err = c->import->flags ? config_authorize_read(c->world, x->key, SPAN_NONE) : ERR_OK;
+        if (g->err == ERR_OK && c->import->flags)
+            g->err = pin_hash(g, x);
         if (g->err != ERR_OK)
             return false;
         import_keep_type(c, g->kv, x, &g->scratch);

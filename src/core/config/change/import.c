@@ -2,6 +2,7 @@
  * flags. */
 #include "base/check.h"
 #include "base/format.h"
+#include "core/config/change/flag_hash.h"
 #include "core/config/config_int.h"
 #include "core/config/file_value.h"
 #include "core/config/guard/impact.h"
@@ -279,6 +280,10 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
             m->flags ? config_authorize_read(c->world, c->items[i].key, SPAN_NONE) : ERR_OK;
         if (e != ERR_OK)
             return e;
+        const char *why =
+            m->flags ? flag_pin_hash(kv, c->items[i].key, arena, &c->items[i].value) : NULL;
+        if (why)
+            change_set_add_error(c, ERR_BAD_REQUEST, c->items[i].pointer, why);
         import_keep_type(c, kv, &c->items[i], arena);
     }
     if (!m->replace || c->n_faults)

@@ -1,6 +1,7 @@
 /* Parses the list of changes in a transaction request or a draft. */
 #include "base/check.h"
 #include "base/format.h"
+#include "core/config/change/flag_hash.h"
 #include "core/config/config_int.h"
 #include "core/flag/flag.h"
 #include "core/secret/secret.h"
@@ -92,10 +93,32 @@ const char *flagset_validate_shared_rules(struct span text, struct arena *arena)
     return NULL;
 }
 
+/* The request's own value changes too, because a draft stores that. */
+static const char *pin_hash(struct change_parser *r)
+{
+    struct jdoc *pinned;
+    struct jdoc_fault fault;
+    size_t len = r->x->value.len;
+    const char *why = flag_pin_hash(r->kv, r->x->key, r->arena, &r->x->value);
+    if (why || r->x->value.len == len)
+        return why;
+    if (jdoc_read(r->x->value, r->arena, &pinned, &fault) != ERR_OK)
+        return fault.why;
+    const struct jdoc *value = jdoc_get(r->item, "value");
+    struct jdoc *given = &value->parent->items[value->place];
+    given->n = pinned->n;
+    given->items = pinned->items;
+    for (uint32_t i = 0; i < given->n; i++)
+        given->items[i].parent = given;
+    return NULL;
+}
+
 static void read_flag(struct change_parser *r)
 {
     const char *detail =
         change_parse_feature_flag_definition(r->name, jdoc_get(r->item, "value"), r->arena, r->x);
+    if (!detail && r->kv && !r->c->n_faults)
+        detail = pin_hash(r);
     if (detail)
         add_field_error(r, "value", detail);
 }

@@ -36,7 +36,7 @@ static bool is_bulk_request(const struct call *call, struct span *environment,
         return call->rest && rest_is_bulk_flag_request(call->rest, environment, context);
     *environment = call_flagd(call)->environment;
     *context = &call_flagd(call)->context;
-    return call_flagd(call)->ask == FLAGD_ALL;
+    return call_flagd(call)->ask == FLAGD_ALL && !call_flagd(call)->scope;
 }
 
 static struct flagset *flagset_of_environment(struct node *n, struct span environment)

@@ -1,8 +1,10 @@
 /* Calls of flagd's gRPC services. The caller needs read permission on the flags, and streams are
  * implemented as watches on them. */
 #include "node/call/call_int.h"
+#include "api/rest/flag/scope.h"
 #include "base/check.h"
 #include "core/rollout/rollout.h"
+#include "node/call/rest/project_key.h"
 
 static struct flagset *flagset_of_call(struct call *call)
 {
@@ -36,12 +38,52 @@ static bool may_read_flag(const struct node *n, struct span user, struct flagset
     return v && may_read_key(n, user, kv_key(v));
 }
 
+static struct flag_reader reader_of(const struct node *n, struct span user,
+                                    const struct flagset *set,
+                                    struct span levels[FLAGSET_LEVELS_MAX])
+{
+    for (size_t i = 0; i < flagset_levels(set); i++)
+        levels[i] = flagset_level(set, i);
+    return (struct flag_reader){ n->machine.auth, n->machine.kv, user, levels,
+                                 flagset_levels(set) };
+}
+
+/* Sets flagd_call.part of a narrowed call, for use until the store changes. If the permissions have
+ * changed since the call began, the client has to call again. */
+static enum err list_part(struct call *call, struct span user, const struct flagset *set,
+                          struct arena *arena)
+{
+    struct flagd_call *f = call_flagd(call);
+    struct span levels[FLAGSET_LEVELS_MAX];
+    struct flag_reader reader = reader_of(call->node, user, set, levels);
+    if (flag_scope_id(&reader, arena) != f->scope)
+        return ERR_UNHEALTHY;
+    if (!flag_scope_list(&reader, arena, &f->part))
+        return ERR_ANSWER_TOO_LARGE;
+    f->part.id = f->scope;
+    return ERR_OK;
+}
+
+static enum err get_part_document(struct call *call, struct span user, struct span *out)
+{
+    struct flagset *set = flagset_of_call(call);
+    struct arena scratch;
+    arena_open(&scratch, &call->node->mem.pool.alloc);
+    enum err e = list_part(call, user, set, &scratch);
+    if (e == ERR_OK)
+        e = flagd_document(call_flagd(call), set, out);
+    arena_close(&scratch);
+    return e;
+}
+
 /* Fails if the environment inherits a flag or shared rule that the user may not read. In a filtered
  * document, such flags would look deleted. Each document is authorized again, because any write can
  * change what is inherited. */
 static enum err get_document(struct call *call, struct span user, struct span *out)
 {
     struct node *n = call->node;
+    if (call_flagd(call)->scope)
+        return get_part_document(call, user, out);
     struct flagset *set = flagset_of_call(call);
     unsigned restricted = restricted_levels(n, user, set, &n->turn);
     bool has_restricted_flags = false;
@@ -57,7 +99,7 @@ static enum err get_document(struct call *call, struct span user, struct span *o
     for (size_t i = 0; has_restricted_flags && i < flagset_count(set); i++)
         if (!may_read_flag(n, user, set, i))
             return ERR_PERMISSION_DENIED;
-    return flagset_document(set, call_flagd(call)->hash, out);
+    return flagd_document(call_flagd(call), set, out);
 }
 
 /* Runs every check that could refuse the call before the stream starts. */
@@ -88,11 +130,25 @@ static void open_stream(struct call *call)
                              login_set_request_author(call, &f->also[i]));
 }
 
+static void look(struct call *call)
+{
+    struct flagd_call *f = call_flagd(call);
+    struct flagset *set = flagset_of_call(call);
+    struct span levels[FLAGSET_LEVELS_MAX];
+    flagd_look(f, set, &call->arena);
+    if (f->ask >= FLAGD_BOOLEAN && f->ask <= FLAGD_OBJECT)
+        return;
+    struct flag_reader reader = reader_of(call->node, call_user_name(call), set, levels);
+    uint64_t scope = flag_scope_id(&reader, &call->node->turn);
+    if (scope)
+        flagd_narrow(f, scope, &call->arena);
+}
+
 static void run_request(struct call *call)
 {
     struct flagd_call *f = call_flagd(call);
     if (cluster_can_serve_reads(call->node))
-        flagd_look(f, flagset_of_call(call), &call->arena);
+        look(call);
     if (call->method->kind == GRPC_FLAGD_STREAM)
         open_stream(call);
     else
@@ -101,9 +157,15 @@ static void run_request(struct call *call)
 
 void call_flagd_on_request(struct call *call, struct span message)
 {
+    struct flagd_call *f = call_flagd(call);
+    struct project_role key;
+    if (call_application_key(call, &key)) { /* The selector overrides both. */
+        f->hash = FLAGSET_FLAGD3;
+        if (!f->has_environment_header)
+            f->environment = arena_copy(&call->arena, key.environment);
+    }
     /* The decoded request may point into the message, and may have to wait. */
-    enum err e = flagd_decode(call->method, arena_copy(&call->arena, message), &call->arena,
-                              call_flagd(call));
+    enum err e = flagd_decode(call->method, arena_copy(&call->arena, message), &call->arena, f);
     if (e == ERR_BAD_REQUEST)
         call_finish(call, err_grpc(e),
                     "the selector or environment is not valid: use ENVIRONMENT or "
@@ -121,10 +183,17 @@ void call_flagd_respond(struct call *call)
     const char *text;
     if (bulk_flag_eval_start_if_large_request(call))
         return;
+    struct flagset *set = flagset_of_call(call);
+    enum err e =
+        call_flagd(call)->scope ? list_part(call, call_user_name(call), set, &call->arena) : ERR_OK;
+    if (e != ERR_OK) {
+        call_end(call, e);
+        return;
+    }
     buf_open(&out, &n->mem.pool.alloc);
-    int code = flagd_answer(call_flagd(call), flagset_of_call(call), loop_wall_ms(n->loop),
-                            &call->arena, &out, &text);
-    enum err e = code == 0 ? call_reserve_response_memory(call, out.len) : ERR_OK;
+    int code =
+        flagd_answer(call_flagd(call), set, loop_wall_ms(n->loop), &call->arena, &out, &text);
+    e = code == 0 ? call_reserve_response_memory(call, out.len) : ERR_OK;
     if (code == 0 && e == ERR_OK) {
         buf_span(call_message_begin(call), buf_all(&out));
         call_message_end(call);
@@ -165,7 +234,7 @@ void call_flagd_send_names(struct call *call, struct span user,
     if (!elapsed && total == FLAGSET_FLAGS_MAX)
         total = 0; /* The list of all flags may be incomplete. */
     struct flagd_change *changes = ARENA_ARRAY(&arena, struct flagd_change, total + 1);
-    unsigned restricted = restricted_levels(n, user, set, &arena);
+    bool restricted = call_flagd(call)->scope || restricted_levels(n, user, set, &arena);
     for (size_t i = 0; i < total; i++) {
         if (elapsed && flagset_get_cacheable_period_of_flag(set, i, elapsed->until_ms).from_ms <=
                            elapsed->from_ms)
@@ -173,6 +242,22 @@ void call_flagd_send_names(struct call *call, struct span user,
         if (!restricted || may_read_flag(n, user, set, i))
             changes[count++] = (struct flagd_change){ .name = flagset_name(set, i) };
     }
+    if (count || !call_flagd(call)->scope) {
+        flagd_events(changes, count, &arena, call_message_begin(call));
+        call_message_end(call);
+    }
+    arena_close(&arena);
+}
+
+static void send_part_names(struct call *call, struct span user)
+{
+    struct flagd_call *f = call_flagd(call);
+    struct arena arena;
+    arena_open(&arena, &call->node->mem.pool.alloc);
+    size_t count = list_part(call, user, flagset_of_call(call), &arena) == ERR_OK ? f->part.n : 0;
+    struct flagd_change *changes = ARENA_ARRAY(&arena, struct flagd_change, count + 1);
+    for (size_t i = 0; i < count; i++)
+        changes[i].name = f->part.names[i];
     flagd_events(changes, count, &arena, call_message_begin(call));
     call_message_end(call);
     arena_close(&arena);
@@ -191,7 +276,10 @@ void call_flagd_send_ready(struct call *call, struct span user)
     flagd_ready(call_message_begin(call));
     call_message_end(call);
     /* Any flag may have changed while the client was disconnected. */
-    call_flagd_send_names(call, user, NULL);
+    if (f->scope)
+        send_part_names(call, user);
+    else
+        call_flagd_send_names(call, user, NULL);
 }
 
 void call_flagd_send_changes(struct call *call, struct span user, const struct watch_batch *batch)

@@ -7,6 +7,7 @@
 #include "api/rest/flag/values.h"
 #include "node/call/call_int.h"
 #include "node/call/rest/page.h"
+#include "node/call/rest/project_key.h"
 #include "base/check.h"
 
 static const struct http_header sse_headers[] = {
@@ -428,15 +429,25 @@ const struct work_ops call_http_ops = { .known = call_dispatch_rest,
                                         .read = call_execute_after_read_index,
                                         .replied = on_reply };
 
+/* A network thread parses a request before its caller is known, so that result is discarded if the
+ * caller's key adds to the query. */
 static enum err parse_rest(struct call *call, const char **detail)
 {
-    if (call->preparsed && !call->rest && !call->waiter.dry_run) {
+    struct project_role key;
+    enum err e;
+    bool is_key = call_application_key(call, &key);
+    bool completed = is_key && rest_key_complete_query(&key, &call->http, &call->arena);
+    if (call->preparsed && !call->rest && !call->waiter.dry_run && !completed) {
         call->rest = call->preparsed->rest;
         *detail = call->preparsed->detail;
-        return call->preparsed->err;
+        e = call->preparsed->err;
+    } else {
+        call->rest = arena_alloc(&call->arena, sizeof(*call->rest));
+        e = rest_parse_request(&call->http, &call->arena, call->rest, detail);
     }
-    call->rest = arena_alloc(&call->arena, sizeof(*call->rest));
-    return rest_parse_request(&call->http, &call->arena, call->rest, detail);
+    if (is_key && e == ERR_OK)
+        rest_key_complete_call(&key, call->rest, &call->arena);
+    return e;
 }
 
 static void rest_parsed(struct call *call);

@@ -43,9 +43,8 @@ public final class ConfigFeed implements AutoCloseable {
         received = empty;
         running = empty;
         subscription = new Subscription(transport, options, identity.reserve(), "view", subject(),
-                () -> "prefix=" + Identity.encode(empty.prefix()) + "&environment="
-                        + Identity.encode(options.environmentName()) + "&resolve=true&runs="
-                        + runs());
+                () -> "prefix=" + Identity.encode(empty.prefix()) + options.environmentQuery("&")
+                        + "&resolve=true&runs=" + runs());
     }
 
     private long runs() {

@@ -160,8 +160,8 @@ public final class Confman implements AutoCloseable {
     public OfrepAnswer postOfrep(String flag, JsonNode request) {
         checkOpen();
         Transport.Reply reply = transport.postToAny("/ofrep/v1/evaluate/flags/"
-                + Identity.encode(flag) + "?environment="
-                + Identity.encode(options.environmentName()), request, null, transport.timeout());
+                + Identity.encode(flag) + options.environmentQuery("?"), request, null,
+                transport.timeout());
         // OpenFeature's value methods return the default and hide the error.
         if (!Transport.isDenial(reply.status())) {
             deniedFlags.remove(flag);

@@ -130,8 +130,20 @@ public final class Options {
         return get(name, null) != null;
     }
 
+    /**
+     * Returns the environment for messages and cache files. If the server chooses it, this names a
+     * project's key, so that no application starts with the file of another key.
+     */
     String environmentName() {
-        return get("environment", "default");
+        String[] token = get("token", "").strip().split("_");
+        boolean isKey = token.length > 2 && "cmk".equals(token[0]) && token[1].contains("--");
+        return get("environment", isKey ? "key:" + token[1] : "default");
+    }
+
+    /** Returns the separator and the query parameter, or "" if the server chooses. */
+    String environmentQuery(String separator) {
+        return has("environment")
+                ? separator + "environment=" + Identity.encode(environmentName()) : "";
     }
 
     void report(ConfmanException error) {

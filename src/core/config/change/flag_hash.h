@@ -1,0 +1,13 @@
+/* flag_hash: chooses the hash of a project's flag whose definition names none.
+ *
+ * A new flag gets the hash of current OpenFeature providers. An existing flag, and an override of
+ * an inherited one, keeps its hash, so that no user changes variant. The choice is written into the
+ * definition, so it survives an export and the project's deletion. */
+#pragma once
+#include "base/arena.h"
+#include "core/kv/kv.h"
+
+/* Adds the field "bucketing" to a valid definition that is about to be written to `key`, if one is
+ * due. Returns why the result is not a valid definition, or NULL. */
+const char *flag_pin_hash(const struct kv *kv, struct span key, struct arena *arena,
+                          struct span *definition);
