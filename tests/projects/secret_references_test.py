@@ -165,6 +165,13 @@ class ConfigWriteTest(Case):
         self.assertEqual(self.reason(422, self.developer, "POST", "drafts", deletion),
                          without_secret)
 
+    def test_an_import_of_any_size_is_checked(self):
+        for size in (1, 400):
+            values = dict({"k%d" % i: i for i in range(size)}, z=ref("dev/absent%d" % size))
+            path = "import?environment=dev&format=json&prefix=%s/" + self.name + "/"
+            self.assertIn("is missing", self.reason(422, self.root, "POST", path % "shop", values))
+            self.assertIn("is missing", self.root.post(path % "other", values)["warning"])
+
     def test_reviewers_see_new_references(self):
         self.share()
         user = ref("@env/" + self.name, "user")
@@ -219,9 +226,12 @@ class SecretWriteTest(Case):
 
     def test_a_secret_belongs_to_an_environment(self):
         for path in ("db", "prod", "qa/db", "@env/db"):
-            self.assertIn("dev/, staging/ or prod/", self.refused(
-                400, "bad_request", self.shop.rest["owner"], "PUT",
-                "secrets/%s?namespace=shop" % path, dict(data=dict(a="b"))))
+            write = ("PUT", "secrets/%s?namespace=shop" % path, dict(data=dict(a="b")))
+            for status, client in ((400, self.shop.rest["owner"]), (403, self.developer)):
+                self.assertIn("dev/, staging/ or prod/", client.expect(status, *write).text)
+        add_user(self.root, "stranger")
+        self.assertNotIn("staging", self.root.expect(403, *write,
+                                                     token=self.root.login("stranger")).text)
 
 
 class LenientTest(Case):

@@ -14,13 +14,13 @@ static bool load_strict_project(struct call *call, struct project *out)
            out->strict;
 }
 
-bool secrets_check_folder(struct call *call)
+const char *secrets_folder_error(struct call *call)
 {
     struct project p;
     struct buf b;
     struct span rest = call->rest->secret->path, folder = span_cut(&rest, '/');
     if (!load_strict_project(call, &p) || (rest.len && project_has(p.environments, folder)))
-        return true;
+        return NULL;
     buf_open(&b, &call->node->alloc);
     buf_format(&b, "a secret of project %.*s belongs to an environment: start its path with ",
                SPAN_ARG(p.name));
@@ -30,8 +30,7 @@ bool secrets_check_folder(struct call *call)
                    : i + 1 < p.environments.n ? ", "
                                               : " or ",
                    SPAN_ARG(p.environments.items[i]));
-    secrets_refuse(call, ERR_BAD_REQUEST, arena_take_text(&call->arena, &b));
-    return false;
+    return arena_take_text(&call->arena, &b);
 }
 
 /* Vault's API has no way to force a write, and its tokens may have no access to configs. So its

@@ -1,6 +1,7 @@
 /* Executes requests on secrets, namespace settings and the seal, for both the REST API and the
  * Vault API. */
 #include "base/text.h"
+#include "core/project/project.h"
 #include "core/region/table/table.h"
 #include "node/secrets/secret_int.h"
 #include "api/rest/secret/secret.h"
@@ -560,8 +561,11 @@ static void execute_on_secret(struct call *call, struct secret_work *w)
     struct secret_answer known = { .secret = &w->secret, .version = secret_find(&w->secret, 0) };
     bool deleted = known.version && !is_readable(call->node, known.version);
     bool creates = !w->mod_revision && (a->verb == SECRET_PUT || a->verb == SECRET_CONFIGURE);
-    if (creates && !secrets_check_folder(call))
+    const char *misplaced = creates ? secrets_folder_error(call) : NULL;
+    if (misplaced) {
+        secrets_refuse(call, ERR_BAD_REQUEST, misplaced);
         return;
+    }
     if (!w->mod_revision && (gets || a->verb == SECRET_VERSIONS || a->verb == SECRET_PATCH))
         fail_request(w, ERR_SECRET_NOT_FOUND);
     else if (gets)
@@ -719,13 +723,26 @@ static void committed(struct call_request *request, const struct reply *reply)
     secrets_on_committed(request, ((struct rest_secret *)request)->work);
 }
 
+/* A developer has no permission outside the project's folders, but needs to be told of them. */
+static const char *explain_denial(const struct call_request *request)
+{
+    struct call *call = request->call;
+    const struct secret_ask *a = call->rest->secret;
+    struct project_role role;
+    bool member = a->verb == SECRET_PUT &&
+                  project_role_of(call->node->machine.auth, request->user, a->name_space, &role);
+    return member ? secrets_folder_error(call) : NULL;
+}
+
 /* A failed read has the error text of REST in gRPC too, like any other read of the store. */
 static void refused(struct call_request *request, enum err e)
 {
-    if (request->call->admitted && !((struct rest_secret *)request)->readable && e != ERR_NO_LEADER)
+    const char *why = e == ERR_PERMISSION_DENIED ? explain_denial(request) : NULL;
+    if (!why && request->call->admitted && !((struct rest_secret *)request)->readable &&
+        e != ERR_NO_LEADER)
         call_fail(request->call, e);
     else
-        secrets_refuse(request->call, e, NULL);
+        secrets_refuse(request->call, e, why);
 }
 
 /* The permission to write is checked before the request runs, so that nobody else makes the server

@@ -93,9 +93,11 @@ enum err seal_rotate_root_key(struct call *call) MUST_CHECK;
 enum err ring_rewrap(struct node *n, const struct key_ring *r, const struct secret_keys *before,
                      struct buf *out) MUST_CHECK;
 
-/* ---- rules.c: each returns false if it has refused the call's write ---- */
+/* ---- rules.c ---- */
 
-bool secrets_check_folder(struct call *call); /* for a new secret */
+/* Returns why the call cannot create a secret at its path, or NULL. */
+const char *secrets_folder_error(struct call *call);
+/* These return false if they have refused the call's write. */
 bool secrets_check_deletion(struct call *call);
 bool secrets_check_fields(struct call *call, struct span data); /* for a new version */
 

@@ -277,6 +277,12 @@ static const char *check_grantable(struct vault_work *w, json_t *role, json_t *h
                : "child policies must be subset of parent";
 }
 
+/* True if the new token may get policies that its creator does not hold. */
+static bool reaches_beyond_user(struct vault_work *w, json_t *role)
+{
+    return w->sudo || role_has_allowlist(role);
+}
+
 static void warn_if_unknown(struct vault_work *w, const char *name, bool beyond_user)
 {
     if (!vault_get_policy(w, name) &&
@@ -296,7 +302,7 @@ static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, 
     if (vault_list_contains(held, name) || strcmp(name, "root") == 0 ||
         strcmp(name, "default") == 0)
         return name;
-    if (w->sudo || role_has_allowlist(role))
+    if (reaches_beyond_user(w, role))
         return vault_find_role_ignoring_case(spellings, name);
     for (size_t i = 0; i < json_array_size(held); i++)
         if (http_is_word(span_text(vault_get_string_from_array(held, i)), name))
@@ -318,7 +324,7 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     json_t *given = json_object_get(w->given, "policies");
     if (!json_array_size(wanted) && !json_array_size(given) && !json_string_length(given))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
-    bool beyond_user = w->sudo || role_has_allowlist(role);
+    bool beyond_user = reaches_beyond_user(w, role);
     json_t *spellings = beyond_user ? vault_find_role_names_ignoring_case(w, wanted) : NULL;
     for (size_t i = 0; i < json_array_size(wanted); i++) {
         const char *name =
