@@ -75,6 +75,7 @@ class Projects(CliTest):
                                    ("set shop --review qa", 1, "qa"),
                                    ("member add shop root", 2, "--as"),
                                    ("member add root --as viewer", 2, "no project is selected"),
+                                   ("key remove shop none", 1, "see confman project key list"),
                                    ("key add shop", 2, "--ci")):
             with self.subTest(line):
                 self.assertIn(said, self.type("root", "project " + line, status, project=""))
@@ -179,7 +180,7 @@ class ShortNames(CliTest):
         for words, expected in (("read a", ("config", "shop/a")),
                                 ("read a --kind flag", ("flag", "shop.a")),
                                 ("reveal a", ("secret", "dev/a"))):
-            for command in "auth can-i shop-developer", :
+            for command in ("auth can-i shop-developer",):
                 answer = self.json("root", "%s %s -e dev" % (command, words))
                 self.assertEqual((answer["kind"], answer["resource"]), expected)
 
@@ -221,6 +222,7 @@ class ShortNames(CliTest):
         down = "--timeout 200ms --endpoint 127.0.0.1:%d" % free_port()
         self.assertEqual(self.type("staging", line % down, project=""), "4 fast t\n")
         self.type("staging", "run %s -- true" % down, 3, project="")
+        self.assertIn("give --project and -e", self.type("ci", "run -- true", 1, project=""))
 
     def test_an_account_that_only_looks_like_a_key(self):
         self.type("root", "config set plain 1", project="")

@@ -153,7 +153,11 @@ static int load_record_for_run(struct options *o, struct arena *arena)
     /* A service account that is older than projects may have a name like that of a key. */
     if (!o->project && status != EXIT_UNREACHABLE &&
         !json_object_get(o->project_record, "environment"))
-        return EXIT_DONE;
+        return !o->project_record
+                   ? EXIT_DONE
+                   : cli_error(EXIT_DONE, "warning: only an application's key supplies a project "
+                                          "and an environment, and only while authentication is "
+                                          "enabled; give --project and -e");
     o->project = name;
     return o->project_record ? EXIT_DONE : find_latest(o, arena);
 }
