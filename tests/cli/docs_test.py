@@ -311,6 +311,9 @@ class Page:
             except AssertionError as e:
                 self.wrong.append("%s:\n%s%s" % (self.name, body, e))
                 return
+            # Each block has a shell of its own, but a reader's choice of a project lasts.
+            for _, project in re.findall(r"^(export|unset) CONFMAN_PROJECT=?(\S*)", body, re.M):
+                env["CONFMAN_PROJECT"] = project
 
     def type(self, mark, script, env, folder):
         process = subprocess.Popen(["bash", "-c", script], env=env, cwd=folder, text=True,
