@@ -18,7 +18,8 @@ static const char *const hints[ERR_COUNT] = {
                         "forgets sessions when it restarts"),
     [ERR_AUTH_OLD_REVISION] = "run `confman login`",
     [ERR_PERMISSION_DENIED] =
-        "`confman whoami` shows your roles; root grants more with `confman role grant`",
+        ("`confman whoami` shows your roles; root grants more with `confman role grant`, "
+         "and a project's owner with `confman project member add`"),
     [ERR_AUTH_ROOT_USER] = "run `confman user add root` and `confman user grant-role root root`",
     [ERR_AUTH_ROOT_ROLE] = "run `confman user grant-role root root`",
     [ERR_USER_NOT_FOUND] = "`confman user list` shows the users; `confman user add` creates one",

@@ -112,7 +112,7 @@ class CanI(unittest.TestCase):
             answer = self.ask(*case, **more)
             seen.add(really)
             self.assertEqual("remedy" in answer, not answer["allowed"], answer)
-            if answer["allowed"] != really:
+            if (answer["allowed"] and "api" not in answer) != really:
                 wrong.append(answer)
         self.assertFalse(wrong)
         self.assertEqual(seen, {True, False})
@@ -322,8 +322,8 @@ class CanI(unittest.TestCase):
         self.assertIn("confman role grant ROLE web/ --services default --verbs write",
                       self.command("u-none write web --services default", 1))
         self.assertIn("--disabled=false", self.command("service:off read a", 1))
-        answer = json.loads(self.command("root put review --environment prod --json", 1))
-        self.assertEqual((answer["decided_by"], answer["names"]), ("guard", ["review"]))
+        answer = json.loads(self.command("root publish staged --environment prod --json", 1))
+        self.assertEqual((answer["decided_by"], answer["names"]), ("guard", ["staged"]))
 
     def test_a_no_does_not_reveal_that_a_key_exists(self):
         self.store("config", "default", "there")

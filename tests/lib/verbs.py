@@ -167,6 +167,7 @@ compact 2
 whoami
 auth status
 auth can-i ann read k
+who-can read k
 user add bob --new-password-file password
 user get ann
 user list

@@ -37,7 +37,7 @@ extern const struct cli_command project_command, config_command, environment_com
     schema_command, guard_command, flag_command, secret_command, service_command, agent_command,
     mesh_command, put_command, get_command, del_command, watch_command, txn_command, lease_command,
     lock_command, elect_command, compact_command, context_command, login_command, logout_command,
-    whoami_command, passwd_command, auth_command, user_command, role_command,
+    whoami_command, who_can_command, passwd_command, auth_command, user_command, role_command,
     service_account_command, approle_command, quota_command, cluster_command, status_command,
     doctor_command, member_command, value_command, region_command, snapshot_command, seal_command,
     timeline_command, audit_command, alarm_command, hash_command, defrag_command, sink_command,
@@ -64,6 +64,7 @@ int cli_run_diff_command(const struct options *o, struct arena *arena); /* `diff
 int cli_run_flag_rollback_command(const struct options *o, struct arena *arena);
 int cli_run_flag_export_command(const struct options *o, struct arena *arena);
 int cli_run_can_i_command(const struct options *o, struct arena *arena);
+void cli_print_who_can(const struct json_t *answer);
 int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and `role revoke` */
 /* Prints a warning with the regions that did not respond to a request about write conflicts. */
 void region_warn_about_unreachable_regions(const json_t *answer);

@@ -282,6 +282,21 @@ static void each_in(struct import *im, const char *folder,
     json_decref(listed);
 }
 
+/* A policy applies to the users of the role of its name, and that role to the tokens that have the
+ * policy. Skipping the policy would not undo the latter, and would lose its "deny" rules. */
+static void warn_if_role_exists(struct import *im, const char *name)
+{
+    struct span answer = SPAN_NONE;
+    if (im->status == EXIT_DONE &&
+        client_http(im->client, "GET", escaped(im, "/v1/roles/", name, ""), SPAN_NONE, &answer) ==
+            EXIT_DONE)
+        cli_error(EXIT_DONE,
+                  "warning: the policy %s has the name of a role: the role's users get the "
+                  "policy's access, and tokens with the policy get the role's; rename one of them "
+                  "if that is not intended",
+                  import_printable_name(im->arena, span_text(name)));
+}
+
 static void copy_policy(struct import *im, const char *path)
 {
     char why[POLICY_WHY_MAX];
@@ -289,6 +304,8 @@ static void copy_policy(struct import *im, const char *path)
     json_t *there = strcmp(path, "sys/policies/acl/root") ? read_or_skip(im, path) : NULL;
     json_t *rules = (acl ? policy_parse_acl
                          : policy_parse_password_policy)(jsonr_get_text(there, "policy"), why);
+    if (there && rules && acl)
+        warn_if_role_exists(im, path + strlen("sys/policies/acl/"));
     if (there && rules)
         sync_settings(im, "policies", path,
                       json_pack("{ss%}", "policy", jsonr_get_string(there, "policy"),

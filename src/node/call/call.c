@@ -9,6 +9,7 @@
 #include "api/http/request_id.h"
 #include "api/rest/admin/region.h"
 #include "base/check.h"
+#include "node/call/rest/denial.h"
 
 static const struct waiter_ops waiter_ops;
 
@@ -387,6 +388,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
         call_count_refusal(call, error_of(a));
         count_rule_violation(call, a);
         call_audit_refusal(call, error_of(a));
+        a = call_name_missing_grant(call, a);
     }
     if (call_mcp(call))
         a = call_wrap_as_mcp_result(call, a);
@@ -510,10 +512,11 @@ void call_end(struct call *call, enum err e)
         int code = e == ERR_OK ? 0 : etcd_status(e, &text);
         if (e != ERR_OK && call_flagd(call))
             text = flagd_error_text(e);
+        const char *why = e == ERR_PERMISSION_DENIED ? call_explain_denial(call) : NULL;
         call_count_refusal(call, e);
         if (e != ERR_OK)
             call_audit_refusal(call, e);
-        call_finish(call, code, e == ERR_OK ? "" : text);
+        call_finish(call, code, e == ERR_OK ? "" : why ? why : text);
     } else if (call->begun && rest_is_event_stream(call->rest)) {
         call_end_text_stream(call);
     } else {

@@ -87,8 +87,10 @@ static enum err build_config(struct can_i_evaluation *x, const char **detail)
     a->on_draft = a->draft != DRAFT_PUBLISH || span_is(q->verb, "publish");
     if (a->on_draft) /* The user also needs permission to write the draft's own record. */
         add_update(x, draft_key(x->arena, 1, ""));
-    if (span_is(q->verb, "admin"))
-        add_update(x, ARENA_JOIN(x->arena, keys_prefix(KEYS_FLAGSET), q->scope));
+    if (span_is(q->verb, "admin")) {
+        a->key = ARENA_JOIN(x->arena, keys_prefix(KEYS_FLAGSET), q->scope);
+        add_update(x, a->key);
+    }
     if (includes(x, "read"))
         add_read(x, read);
     if (span_is(q->verb, "override"))
@@ -153,7 +155,7 @@ enum err can_i_resolve_action_to_authorize(struct can_i_evaluation *evaluation, 
         build_service(evaluation);
     else if (q->kind == CAN_I_CONSUL)
         build_key(evaluation, consul_kv_build_store_key(q->resource, evaluation->arena), false);
-    else
+    else if (q->kind == CAN_I_KEY)
         build_key(evaluation, q->resource, true);
     return ERR_OK;
 }

@@ -1,10 +1,9 @@
-/* Handles GET /v1/can-i. */
+/* Handles GET /v1/can-i, and decides who may ask about others. */
 #include "node/explain/explain.h"
 #include "core/account/account.h"
-#include "node/consul/consul.h"
 #include "node/explain/explain_int.h"
 #include "node/identity/identity.h"
-#include "node/vault/vault.h"
+#include "node/vault/explain.h"
 
 static void explain_account(struct can_i_evaluation *x)
 {
@@ -23,110 +22,106 @@ static void explain_account(struct can_i_evaluation *x)
     };
 }
 
-static enum err explain_action(struct can_i_evaluation *x, const char **detail)
+static bool owns_service(const struct project *p, const struct can_i_query *q, struct arena *arena)
 {
-    const struct can_i_query *q = x->query;
-    enum err e = can_i_resolve_action_to_authorize(x, detail);
-    if (e != ERR_OK)
-        return e;
-    if (auth_enabled(x->node->machine.auth))
-        can_i_evaluate_roles(x);
-    else
-        x->result = (struct can_i_result){ .allowed = true,
-                                           .decided_by = "authentication",
-                                           .reason = "authentication is disabled" };
-    if (x->result.allowed)
-        can_i_evaluate_guards_for_action(x);
-    if (x->result.allowed && q->kind == CAN_I_CONFIG && span_is(q->verb, "admin"))
-        x->result.reason = arena_format(
-            x->arena,
-            "%s; this is about the schema, which all environments "
-            "share: changing it needs admin in one of them, and in those that guard its configs",
-            x->result.reason);
-    return ERR_OK;
+    for (size_t i = 0; i < p->environments.n; i++)
+        if (span_equal(project_service_namespace(p, p->environments.items[i], arena), q->scope))
+            return project_has(p->services, q->resource);
+    return false;
 }
 
-/* Below --consul-config-prefix, a Consul key is a read-only view of a config. */
-static enum err explain_consul_config(struct can_i_evaluation *x, struct span environment,
-                                      struct span key, const char **detail)
+static bool owns(const struct project *p, const struct can_i_query *q, struct arena *arena)
 {
-    struct can_i_query *config = ARENA_NEW(x->arena, struct can_i_query);
-    if (!span_is(x->query->verb, "read")) {
-        x->result = (struct can_i_result){
-            .decided_by = "default",
-            .reason = "keys below --consul-config-prefix are configs, which nobody can change "
-                      "through Consul's API",
-            .remedy = "use confman config set or confman config delete"
-        };
-        return ERR_OK;
-    }
-    *detail = "below --consul-config-prefix, ask about one config, as PREFIX/ENVIRONMENT/KEY";
-    if (!key.len)
-        return ERR_BAD_REQUEST;
-    *config = *x->query;
-    config->kind = CAN_I_CONFIG;
-    config->scope = environment;
-    config->resource = key;
-    x->query = config;
-    return explain_action(x, detail);
+    /* The verb admin on a flag is about the rules that all projects share. */
+    if (q->kind == CAN_I_CONFIG || (q->kind == CAN_I_FLAG && !span_is(q->verb, "admin")))
+        return span_equal(project_name_of(q->resource), p->name);
+    if (q->kind == CAN_I_SECRET)
+        return span_equal(q->scope, p->name);
+    if (q->kind == CAN_I_SERVICE)
+        return owns_service(p, q, arena);
+    return q->kind == CAN_I_PROJECT && span_equal(q->resource, p->name);
+}
+
+static bool is_root(const struct call_request *request)
+{
+    return call_may_access_list_item(request, call_acl_resource_for_key(CALL_ADMIN, SPAN_NONE));
+}
+
+bool explain_caller_may_ask(const struct call_request *request, enum project_role_kind least)
+{
+    struct node *n = request->call->node;
+    struct auth_names roles = auth_roles_of(n->machine.auth, request->user);
+    struct project_role role;
+    struct project p;
+    if (is_root(request))
+        return true;
+    for (size_t i = 0; i < roles.n; i++)
+        if (project_role_parse(roles.items[i], &role) && role.kind >= least &&
+            role.kind <= PROJECT_OWNER && project_load(n->machine.kv, role.project, &n->turn, &p) &&
+            owns(&p, request->call->rest->can_i, &n->turn))
+            return true;
+    return false;
 }
 
 static enum err explain(struct can_i_evaluation *x, const char **detail)
 {
     const struct can_i_query *q = x->query;
-    const struct auth *auth = x->node->machine.auth;
-    struct span environment, key;
+    const struct auth *auth = x->machine->auth;
     bool known = auth_who(auth, q->user) || (!q->user.len && !auth_enabled(auth));
+    enum err e = ERR_USER_NOT_FOUND;
     *detail = arena_format(x->arena,
                            "user \"%.*s\" does not exist: see confman user list; a service "
                            "account is service:NAME",
                            SPAN_ARG(q->user));
     if (q->kind == CAN_I_VAULT)
-        return vault_explain_access(x->node, q, known, x->arena, &x->result, detail);
-    if (!known)
-        return ERR_USER_NOT_FOUND;
-    if (q->kind == CAN_I_CONSUL &&
-        consul_map_key_to_config(x->node, q->resource, &environment, &key))
-        return explain_consul_config(x, environment, key, detail);
-    return explain_action(x, detail);
+        e = vault_explain_access(x->node, q, known, x->arena, &x->result, detail);
+    else if (known)
+        e = explain_decide(x, detail);
+    if (e == ERR_OK && known) {
+        explain_try_userpass(x);
+        explain_account(x);
+    }
+    return e;
 }
 
 static void run(struct call_request *request)
 {
     struct call *call = request->call;
     struct can_i_query q = *call->rest->can_i;
-    const char *detail = "only the role root can ask about another user";
+    const char *detail = "only the role root can ask about another user, or a project's owner "
+                         "about what the project owns";
     struct http_answer answer;
     /* Refresh what call->rest knows about the node, because the cluster version may have risen
      * while the call waited for the read index. */
     call_prepare_rest(call);
-    struct can_i_evaluation x = {
-        .node = call->node, .arena = &call->arena, .query = &q, .caller = call->rest->world
-    };
     if (!q.user.len)
         q.user = request->user;
-    enum err e =
-        span_equal(q.user, request->user)
-            ? ERR_OK
-            : call_authorize_list_item(request, call_acl_resource_for_key(CALL_ADMIN, SPAN_NONE));
-    if (e == ERR_OK)
-        e = explain(&x, &detail);
+    bool is_own = span_equal(q.user, request->user);
+    struct can_i_evaluation x = { .node = call->node,
+                                  .arena = &call->arena,
+                                  .query = &q,
+                                  .caller = call->rest->world,
+                                  .hides_roles = !is_own && !is_root(request),
+                                  .machine = &call->node->machine };
+    bool may_ask = is_own || explain_caller_may_ask(request, PROJECT_OWNER);
+    enum err e = may_ask ? explain(&x, &detail) : ERR_PERMISSION_DENIED;
     if (e != ERR_OK) {
         call_refuse_http(call, e, detail);
         return;
     }
-    explain_account(&x);
     can_i_encode_response(&q, &x.result, x.arena, &answer);
     call_answer_http(call, &answer);
 }
 
-void can_i_handle_permission_check_request(struct call *call)
+void explain_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = run };
     static const struct call_resource any_user = { .verb = CALL_USER };
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
-    *request = (struct call_request){
-        .ops = &ops, .resources = &any_user, .n_resources = 1, .consistency = CALL_STRICT
-    };
+    *request =
+        (struct call_request){ .ops = call->rest->route == ROUTE_WHO_CAN ? &who_can_ops : &ops,
+                               .resources = &any_user,
+                               .n_resources = 1,
+                               .consistency = CALL_STRICT };
     call_submit(call, request);
 }

@@ -40,6 +40,11 @@ static void add_note(struct can_i_evaluation *x, const char *note)
     x->result.reason = arena_format(x->arena, "%s%s", x->result.reason, note);
 }
 
+static const struct config_callbacks *callbacks_of_user(const struct can_i_evaluation *x)
+{
+    return explain_user_callbacks(x->node, x->machine, x->query->user, x->arena);
+}
+
 static bool puts_below(const struct request *r, enum keys_prefix_id prefix)
 {
     return r->type == REQUEST_PUT && span_starts(r->put.key, keys_prefix(prefix));
@@ -49,8 +54,7 @@ static void check_raw(struct can_i_evaluation *x, struct request r, struct arena
 {
     const struct kv *kv = x->node->machine.kv;
     struct span name;
-    struct config_callbacks user =
-        *config_make_validation_context_for_user(x->node, x->query->user, scratch);
+    struct config_callbacks user = *callbacks_of_user(x);
     if (!auth_enabled(x->node->machine.auth))
         user.permits = NULL; /* While authentication is disabled, nobody can override a guard. */
     bool guarded = guards_must_check_raw_kv_write(user.links, kv, &r);
@@ -61,7 +65,7 @@ static void check_raw(struct can_i_evaluation *x, struct request r, struct arena
     if (verdict != GUARD_RAW_REFUSED) {
         if (guarded && puts_below(&r, KEYS_ENV))
             add_note(x, ", unless a new parent changes a value whose guard has refuse_raw");
-        if (span_is(x->query->verb, "override"))
+        if (span_is(x->query->verb, "override") || verdict == GUARD_RAW_OVERRIDDEN)
             add_note(x, verdict == GUARD_RAW_OVERRIDDEN
                             ? ", and the user may override the guards that refuse raw writes"
                             : ", and no guard refuses raw writes, so nothing is overridden");
@@ -96,8 +100,7 @@ static void check_approval(struct can_i_evaluation *x)
 {
     if (!auth_enabled(x->node->machine.auth))
         return;
-    struct config_callbacks user =
-        *config_make_validation_context_for_user(x->node, x->query->user, x->arena);
+    struct config_callbacks user = *callbacks_of_user(x);
     const struct kv *kv = x->node->machine.kv;
     bool drafts = draft_caller_is_valid_approver_of_key(&user, kv, x->action.key, x->arena);
     enum wave_approval waves =
@@ -119,9 +122,7 @@ static void check_schema(struct can_i_evaluation *x, struct span key)
 {
     struct config_error f;
     if (!auth_enabled(x->node->machine.auth) ||
-        !guard_forbids_schema_change(
-            config_make_validation_context_for_user(x->node, x->query->user, x->arena),
-            x->node->machine.kv, key, x->arena, &f))
+        !guard_forbids_schema_change(callbacks_of_user(x), x->node->machine.kv, key, x->arena, &f))
         return;
     refuse(x, ERR_PERMISSION_DENIED, NULL, arena_text(x->arena, f.message));
     x->result.remedy = "as root, grant admin in that environment";

@@ -1,4 +1,5 @@
 /* Authorizes an action for a user, and finds the roles that allow it. */
+#include "node/config/config.h"
 #include "node/explain/explain_int.h"
 
 struct subject {
@@ -6,54 +7,94 @@ struct subject {
     struct span user;
 };
 
+static enum err permits_user(void *context, struct span user, struct request *r)
+{
+    const struct subject *s = context;
+    return authorize_user_against_state_machine(s->machine, user, r);
+}
+
 static enum err permits(void *context, struct request *r)
 {
     const struct subject *s = context;
-    return authorize_user_against_state_machine(s->machine, s->user, r);
+    return permits_user(context, s->user, r);
+}
+
+bool explain_permits(const struct machine *m, struct span user, struct request r)
+{
+    return authorize_user_against_state_machine(m, user, &r) == ERR_OK;
+}
+
+struct config_callbacks *explain_user_callbacks(struct node *n, const struct machine *m,
+                                                struct span user, struct arena *arena)
+{
+    struct subject *subject = ARENA_NEW(arena, struct subject);
+    struct config_callbacks *callbacks = ARENA_NEW(arena, struct config_callbacks);
+    *subject = (struct subject){ m, user };
+    *callbacks = (struct config_callbacks){ .permits = permits,
+                                            .permits_user = permits_user,
+                                            .context = subject };
+    config_fill_validation_context(n, callbacks);
+    callbacks->machine = m;
+    return callbacks;
+}
+
+static bool has_project_role(const struct can_i_evaluation *x, const struct auth *auth)
+{
+    const struct can_i_query *q = x->query;
+    struct project_role role;
+    return auth_has_role(auth, q->user, AUTH_ROOT) ||
+           (project_exists(x->machine->kv, q->resource) &&
+            project_role_of(auth, q->user, q->resource, &role) &&
+            (span_is(q->verb, "read") || role.kind == PROJECT_OWNER));
 }
 
 static bool is_allowed(const struct can_i_evaluation *x, const struct machine *m)
 {
     const struct explain_action *a = &x->action;
-    struct subject subject = { m, x->query->user };
-    struct config_callbacks callbacks = *x->caller;
     struct arena scratch;
+    if (x->query->kind == CAN_I_PROJECT)
+        return has_project_role(x, m->auth);
     CHECK(a->n_requests > 0);
-    for (size_t i = 0; i < a->n_requests; i++) {
-        struct request r = a->requests[i];
-        if (permits(&subject, &r) != ERR_OK)
+    for (size_t i = 0; i < a->n_requests; i++)
+        if (!explain_permits(m, x->query->user, a->requests[i]))
             return false;
-    }
     if (!a->on_draft)
         return true;
-    callbacks = (struct config_callbacks){ .machine = callbacks.machine,
-                                           .links = callbacks.links,
-                                           .guards_11 = callbacks.guards_11,
-                                           .permits = permits,
-                                           .context = &subject };
     arena_open(&scratch, x->arena->alloc);
-    enum err e = draft_authorize_action_on_key(&callbacks, m->kv, a->draft, a->key, &scratch);
+    enum err e =
+        draft_authorize_action_on_key(explain_user_callbacks(x->node, m, x->query->user, &scratch),
+                                      m->kv, a->draft, a->key, &scratch);
     arena_close(&scratch);
     return e == ERR_OK;
 }
 
-/* Authorizes the action against a temporary user table in which the user has only this role. */
+struct machine *explain_open_lone_role(const struct machine *m, struct span user, struct span role,
+                                       struct arena *arena)
+{
+    struct machine *lone = ARENA_NEW(arena, struct machine);
+    struct auth_permissions held = { NULL, 0 };
+    *lone = *m;
+    struct auth *auth = lone->auth = auth_open(arena->alloc);
+    bool ok = auth_user_add(auth, AUTH_ROOT, SPAN_NONE, true) == ERR_OK &&
+              auth_user_grant(auth, AUTH_ROOT, AUTH_ROOT) == ERR_OK && auth_enable(auth) == ERR_OK;
+    CHECK(ok);
+    /* The role root need not exist. If another role does not, the user gets none. */
+    ok = auth_user_add(auth, user, SPAN_NONE, true) == ERR_OK &&
+         (span_equal(role, AUTH_ROOT) ||
+          (auth_role_permissions(m->auth, role, arena, &held) == ERR_OK &&
+           auth_role_add(auth, role) == ERR_OK)) &&
+         auth_user_grant(auth, user, role) == ERR_OK;
+    /* A project's role stores no permissions, so exporting it would lose them. */
+    for (size_t i = 0; ok && i < held.n; i++)
+        ok = auth_role_grant(auth, role, &held.items[i]) == ERR_OK;
+    return lone;
+}
+
 static bool role_suffices(const struct can_i_evaluation *x, struct span role)
 {
-    struct machine alone = x->node->machine;
-    struct span user = x->query->user;
-    struct buf saved;
-    buf_open(&saved, x->arena->alloc);
-    auth_role_export(alone.auth, role, &saved);
-    struct auth *auth = alone.auth = auth_open(x->arena->alloc);
-    bool suffices = auth_role_import(auth, role, buf_all(&saved)) &&
-                    auth_user_add(auth, AUTH_ROOT, SPAN_NONE, true) == ERR_OK &&
-                    auth_user_grant(auth, AUTH_ROOT, AUTH_ROOT) == ERR_OK &&
-                    auth_user_add(auth, user, SPAN_NONE, true) == ERR_OK &&
-                    auth_user_grant(auth, user, role) == ERR_OK && auth_enable(auth) == ERR_OK &&
-                    is_allowed(x, &alone);
-    auth_close(auth);
-    buf_close(&saved);
+    struct machine *lone = explain_open_lone_role(x->machine, x->query->user, role, x->arena);
+    bool suffices = is_allowed(x, lone);
+    auth_close(lone->auth);
     return suffices;
 }
 
@@ -82,18 +123,49 @@ static const char *grant_command(const struct can_i_evaluation *x)
                         span_is(q->verb, "override") ? ",put" : "");
 }
 
-static void explain_denial(struct can_i_evaluation *x, const struct auth_names *roles)
+/* Returns a remedy that a project's owner can apply, or NULL. Only members learn that a project
+ * exists. */
+static const char *project_remedy(const struct can_i_evaluation *x)
+{
+    const struct can_i_query *q = x->query;
+    struct project_role role;
+    struct span name = q->kind == CAN_I_PROJECT  ? q->resource
+                       : q->kind == CAN_I_SECRET ? q->scope
+                       : q->kind <= CAN_I_FLAG   ? project_name_of(q->resource)
+                                                 : SPAN_NONE;
+    bool is_member = project_exists(x->machine->kv, name) &&
+                     project_role_of(x->machine->auth, q->user, name, &role) &&
+                     role.kind <= PROJECT_OWNER;
+    if (!is_member && q->kind != CAN_I_PROJECT)
+        return NULL;
+    role = (struct project_role){ .project = name };
+    for (; role.kind <= PROJECT_OWNER; role.kind++)
+        if (is_member ? role_suffices(x, project_role_name(role, x->arena))
+                      : span_is(q->verb, "read") || role.kind == PROJECT_OWNER)
+            return arena_format(x->arena,
+                                "as an owner: confman project member add %.*s USER --as %s",
+                                SPAN_ARG(name), project_role_words[role.kind]);
+    return NULL;
+}
+
+static void explain_no(struct can_i_evaluation *x, const struct auth_names *roles)
 {
     const struct can_i_query *q = x->query;
     struct can_i_result *r = &x->result;
     r->decided_by = "default";
-    r->reason = roles->n
-                    ? arena_format(x->arena, "none of the user's roles (%s) allows it",
-                                   can_i_format_quoted_name_list(roles->items, roles->n, x->arena))
-                    : "the user has no role";
+    if (x->hides_roles)
+        r->reason = "no role of the user allows it";
+    else if (!roles->n)
+        r->reason = "the user has no role";
+    else
+        r->reason = arena_format(x->arena, "none of the user's roles (%s) allows it",
+                                 can_i_format_quoted_name_list(roles->items, roles->n, x->arena));
     if (!span_equal(x->action.scope, q->scope))
         r->reason = arena_format(x->arena, "the value is inherited from environment %.*s, and %s",
                                  SPAN_ARG(x->action.scope), r->reason);
+    r->remedy = project_remedy(x);
+    if (r->remedy)
+        return;
     if (q->kind == CAN_I_KEY && keys_is_reserved(q->resource))
         r->remedy = "keys under confman/ belong to the server: use the command for this kind of "
                     "resource, or ask root";
@@ -104,14 +176,15 @@ static void explain_denial(struct can_i_evaluation *x, const struct auth_names *
 
 void can_i_evaluate_roles(struct can_i_evaluation *evaluation)
 {
-    const struct auth *auth = evaluation->node->machine.auth;
+    const struct auth *auth = evaluation->machine->auth;
     struct can_i_result *r = &evaluation->result;
     struct auth_names roles;
     enum err e = auth_user_roles(auth, evaluation->query->user, evaluation->arena, &roles);
     CHECK(e == ERR_OK && auth_enabled(auth));
-    r->allowed = is_allowed(evaluation, &evaluation->node->machine);
+    r->allowed = is_allowed(evaluation, evaluation->machine);
     if (!r->allowed) {
-        explain_denial(evaluation, &roles);
+        if (!evaluation->only_yes)
+            explain_no(evaluation, &roles);
         return;
     }
     bool root = auth_has_role(auth, evaluation->query->user, AUTH_ROOT);
@@ -119,7 +192,7 @@ void can_i_evaluate_roles(struct can_i_evaluation *evaluation)
     size_t n = 0;
     for (size_t i = 0; i < roles.n; i++)
         if (root ? span_equal(roles.items[i], AUTH_ROOT)
-                 : role_suffices(evaluation, roles.items[i]))
+                 : roles.n == 1 || role_suffices(evaluation, roles.items[i]))
             names[n++] = roles.items[i];
     r->decided_by = roles.n ? "role" : "default";
     r->names = n ? names : roles.items;

@@ -12,6 +12,7 @@
 #include "io/key/key.h"
 #include "io/password/password.h"
 #include "node/identity/account.h"
+#include "node/identity/holders.h"
 #include "node/identity/identity.h"
 #include "node/identity/login_throttle.h"
 #include "node/identity/oidc.h"
@@ -147,8 +148,6 @@ void login_update_last_caught_up_time(struct node *n);
 void token_reset_idle_timeout_on_all_members(struct node *n, struct proof *p);
 bool token_on_peer_usage_report(struct node *n, uint64_t from, const struct peer_frame *f);
 
-/* Reads the Vault token stored at `key`. True if it is valid, also outside Vault's API. */
-bool client_token_works_outside_vault(struct node *n, struct span key, struct bearer_token *out);
 /* Returns in *user the owner of the Vault token string, or ERR_AUTH_TOKEN if the token is not
  * valid. */
 enum err client_token_authenticate(struct node *n, struct span text, struct span *user,

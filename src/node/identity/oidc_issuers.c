@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "node/identity/oidc_int.h"
 #include "wire/json/json.h"
 #include "wire/text/text.h"
@@ -204,4 +205,23 @@ void oidc_select_issuer(struct call *call, struct span token)
         oidc_parse_claims(parts.claims, SPAN_NONE, SPAN("sub"), NULL, 0, &n->turn, &c) == ERR_OK)
         place = issuer_index(n, c.issuer);
     call->caller.issuer = place ? place : !n->state.identity->oidc;
+}
+
+struct oidc_mappings oidc_list_mappings(const struct node *n, struct arena *arena)
+{
+    struct oidc *const *issuers = n->state.identity->issuers;
+    size_t count = 0;
+    for (size_t i = 0; i < OIDC_ISSUERS_MAX; i++)
+        count += issuers[i] ? issuers[i]->n_rules : 0;
+    struct oidc_mappings all = { ARENA_ARRAY(arena, struct oidc_mapping, count + 1), 0 };
+    for (size_t i = 0; i < OIDC_ISSUERS_MAX; i++) {
+        for (size_t k = 0; issuers[i] && k < issuers[i]->n_rules; k++) {
+            const struct oidc_rule *rule = &issuers[i]->rules[k];
+            all.items[all.n++] =
+                (struct oidc_mapping){ span_text(issuers[i]->is.issuer),
+                                       ARENA_JOIN(arena, rule->claim, SPAN("="), rule->value),
+                                       rule->role };
+        }
+    }
+    return all;
 }

@@ -364,7 +364,8 @@ static void feed_close(struct node *n, struct feed *f)
     mem_free(&n->alloc, f, sizeof(*f));
 }
 
-static enum err permitted(struct push_stream *s, struct span ns, struct span service)
+/* Returns false if it has sent a denial. */
+static bool permitted(struct push_stream *s, int64_t id, struct span ns, struct span service)
 {
     struct arena *turn = &s->call->node->turn;
     struct push_range r;
@@ -374,19 +375,21 @@ static enum err permitted(struct push_stream *s, struct span ns, struct span ser
      * get the prefix of the service, or of the namespace if no service is named. */
     r.key.len -= service.len ? 1 : 2;
     r.end = kv_prefix_end(r.key, turn);
-    return push_check_read_permission(s, &r, 1);
+    enum err e = push_check_read_permission(s, &r, 1);
+    if (e == ERR_OK)
+        return true;
+    s->call->node->metrics.watch_denied++;
+    push_send_error(s, PUSH_DENIED, &id, e,
+                    e == ERR_PERMISSION_DENIED ? push_explain_denial(s, &r, 1) : NULL);
+    return false;
 }
 
 static void subscribe(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
-    enum err e = permitted(s, catalog_escape_name(m->ns, &n->turn),
-                           catalog_escape_name(m->service, &n->turn));
-    if (e != ERR_OK) {
-        n->metrics.watch_denied++;
-        push_send_error(s, PUSH_DENIED, &m->id, e, NULL);
+    if (!permitted(s, m->id, catalog_escape_name(m->ns, &n->turn),
+                   catalog_escape_name(m->service, &n->turn)))
         return;
-    }
     if (!registry_get_catalog_if_ready(n)) {
         push_send_error(s, PUSH_ERROR, &m->id, ERR_UNHEALTHY, NULL);
         return;
@@ -459,14 +462,9 @@ static void drop_all(struct push_stream *s)
 static void reauthorize(struct push_stream *s)
 {
     for (struct push_feed *u = s->feeds, *next; u; u = next) {
-        int64_t id = u->id;
         next = u->sibling;
-        enum err e = permitted(s, u->of->ns, u->of->service);
-        if (e == ERR_OK)
-            continue;
-        s->call->node->metrics.watch_denied++;
-        drop_subscription(u);
-        push_send_error(s, PUSH_DENIED, &id, e, NULL);
+        if (!permitted(s, u->id, u->of->ns, u->of->service))
+            drop_subscription(u);
     }
 }
 

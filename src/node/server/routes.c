@@ -46,7 +46,7 @@ static const struct rest_handler
     on_openapi     = { .start = openapi_handle_rest },
     on_doctor      = { .start = doctor_handle_rest },
     on_enroll      = { .start = enroll_handle_rest },
-    on_explain     = { .start = can_i_handle_permission_check_request },
+    on_explain     = { .start = explain_handle_rest },
     on_timeline    = { .start = timeline_handle_rest },
     on_search      = { .start = search_handle_rest },
     on_rollouts    = { .start = rollout_handle_rest },

@@ -17,6 +17,7 @@
 #include "node/doctor/doctor.h"
 #include "node/enroll/enroll.h"
 #include "node/eureka/eureka.h"
+#include "node/explain/explain.h"
 #include "node/health/health.h"
 #include "node/resolver/resolver.h"
 #include "node/vault/vault.h"
@@ -157,6 +158,8 @@ static const struct hooks hooks = {
     .registered = mesh_is_service_registered,
     .plan_service_changes = services_add_to_change_set,
     .stream_admit = subscription_check_stream_rate,
+    .explain_denial = explain_denial,
+    .explain_rest_denial = explain_rest_denial,
 };
 
 void server_register_subsystems(struct node *n)

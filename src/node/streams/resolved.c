@@ -503,7 +503,7 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
     enum err e = authorize(u, &user);
     if (e != ERR_OK) {
         n->metrics.watch_denied++;
-        push_send_error(u->stream, PUSH_DENIED, &u->id, e, NULL);
+        subscription_send_denial(u->stream, u->id, e, u->view->scope);
         subscription_drop(u);
         return;
     }

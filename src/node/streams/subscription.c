@@ -336,6 +336,25 @@ enum err subscription_check_permission(struct push_stream *s, const struct deliv
     return e;
 }
 
+const char *push_explain_denial(struct push_stream *s, const struct push_range *ranges,
+                                size_t count)
+{
+    struct node *n = s->call->node;
+    struct call_resource *needs = ARENA_ARRAY(&n->turn, struct call_resource, count);
+    for (size_t i = 0; i < count; i++)
+        needs[i] = (struct call_resource){ CALL_READ, ranges[i].key, ranges[i].end };
+    return n->subsystems.hooks->explain_denial(n, stream_get_user(s->call, &s->user), needs, count);
+}
+
+void subscription_send_denial(struct push_stream *s, int64_t id, enum err e,
+                              const struct delivery_scope *scope)
+{
+    struct push_range ranges[PUSH_RANGES_MAX];
+    size_t count = push_list_key_ranges(scope, &s->call->node->turn, ranges);
+    push_send_error(s, PUSH_DENIED, &id, e,
+                    e == ERR_PERMISSION_DENIED ? push_explain_denial(s, ranges, count) : NULL);
+}
+
 /* True if a subscription with this ID may start. Sends an error otherwise. */
 static bool admit_subscription(struct push_stream *s, int64_t id)
 {
@@ -419,8 +438,8 @@ static void subscribe_to_keys(struct push_stream *s, const struct push_message *
     enum err e = subscription_check_permission(s, scope);
     if (e != ERR_OK) {
         n->metrics.watch_denied++;
+        subscription_send_denial(s, m->id, e, scope);
         delivery_scope_drop(p->table, scope);
-        push_send_error(s, PUSH_DENIED, &m->id, e, NULL);
         return;
     }
     struct subscription *u = allocate_subscription(n, m);
@@ -872,13 +891,12 @@ void subscription_reauthorize(struct node *n)
         n->state.streams->subscriptions->services->reauthorize(s);
         for (struct subscription *u = s->first, *next; u; u = next) {
             next = u->sibling;
-            int64_t id = u->id;
             enum err e = subscription_check_permission(s, u->view->scope);
             if (e == ERR_OK)
                 continue;
             n->metrics.watch_denied++;
+            subscription_send_denial(s, u->id, e, u->view->scope);
             subscription_drop(u);
-            push_send_error(s, PUSH_DENIED, &id, e, NULL);
         }
         /* The credential was revoked, or the stream is older than authentication. */
         if (!has_user)

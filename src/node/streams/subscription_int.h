@@ -93,6 +93,9 @@ void push_send_error(struct push_stream *s, enum push_server_type message_type, 
 /* Checks that the stream's user may read all the ranges. */
 enum err push_check_read_permission(struct push_stream *s, const struct push_range *ranges,
                                     size_t count);
+/* Returns a message that names the first range that the user may not read, or NULL. */
+const char *push_explain_denial(struct push_stream *s, const struct push_range *ranges,
+                                size_t count);
 void push_handle_message(struct push_stream *s, const struct push_message *m);
 
 /* ---- subscription_summary.c ---- */

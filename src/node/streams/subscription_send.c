@@ -302,11 +302,9 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
             push_send_notice(u->stream, PUSH_ENVIRONMENT, &u->id, revision);
             continue;
         }
-        int64_t id = u->id;
-        struct push_stream *stream = u->stream;
         bool last = !u->next && v->first == u;
+        subscription_send_denial(u->stream, u->id, ERR_PERMISSION_DENIED, s);
         subscription_drop(u);
-        push_send_error(stream, PUSH_DENIED, &id, ERR_PERMISSION_DENIED, NULL);
         if (last)
             break; /* the view was freed with its last subscription */
     }

@@ -70,6 +70,8 @@ void subscription_remove_view_watchers(struct node *n, struct view *v);
 void subscription_stop_history_replay(struct subscription *u);
 void subscription_drop(struct subscription *u);
 enum err subscription_check_permission(struct push_stream *s, const struct delivery_scope *scope);
+void subscription_send_denial(struct push_stream *s, int64_t id, enum err e,
+                              const struct delivery_scope *scope);
 
 /* ---- subscription_send.c ---- */
 

@@ -1,6 +1,6 @@
 /* Tells whether a user, a token, an AppRole or a set of policies is allowed to request a path of
  * the Vault API, and which policy or role decides. */
-#include "api/rest/access/can_i.h"
+#include "node/vault/explain.h"
 #include "base/text.h"
 #include "node/vault/vault_int.h"
 
@@ -67,22 +67,27 @@ static bool find_subject(struct vault_work *w, struct span name, bool is_user)
            VAULT_FAIL(w, 404, "no valid token has this accessor");
 }
 
-static bool find_route(struct vault_work *w, const struct can_i_query *q)
+static bool route_exists(struct vault_work *w, struct span verb, struct span path)
 {
     static const char *const verbs[VAULT_OTHER] = {
         [VAULT_GET] = "read",   [VAULT_LIST] = "list",   [VAULT_HEAD] = "read",
         [VAULT_POST] = "write", [VAULT_PATCH] = "patch", [VAULT_DEL] = "delete"
     };
+    w->request = (struct vault_request){ .path = arena_text(w->arena, path) };
+    while (w->request.method < VAULT_OTHER && !span_is(verb, verbs[w->request.method]))
+        w->request.method++;
+    CHECK(w->request.method < VAULT_OTHER);
+    return !strstr(w->request.path, "//") && vault_find_route(w) == ERR_OK;
+}
+
+static bool find_route(struct vault_work *w, const struct can_i_query *q)
+{
     struct span path = span_from(q->resource, q->resource.data[0] == '/');
     if (memchr(path.data, '?', path.len) || http_decode(path, false, w->arena, &path) != ERR_OK ||
         (path.len && memchr(path.data, 0, path.len)))
         return VAULT_BAD(w, "give the path as in a URL, with valid percent escapes and no query");
     path.len -= path.len && path.data[path.len - 1] == '/';
-    w->request = (struct vault_request){ .path = arena_text(w->arena, path) };
-    while (w->request.method < VAULT_OTHER && !span_is(q->verb, verbs[w->request.method]))
-        w->request.method++;
-    CHECK(w->request.method < VAULT_OTHER);
-    return (!strstr(w->request.path, "//") && vault_find_route(w) == ERR_OK) ||
+    return route_exists(w, q->verb, path) ||
            VAULT_BAD(w,
                      "the Vault API cannot %.*s the path \"%s\": give the whole path after "
                      "/v1/, such as secret/data/app",
@@ -215,21 +220,160 @@ static void decide(struct vault_work *w, struct can_i_result *out)
     }
 }
 
-enum err vault_explain_access(struct node *n, const struct can_i_query *q, bool is_user,
-                              struct arena *arena, struct can_i_result *out, const char **detail)
+/* Authorization stores its result in the call, so a hypothetical request gets a call of its own. */
+static struct vault_work *open_work(struct node *n, struct arena *arena)
 {
-    /* Authorize on a temporary call. Authorization stores its result in the call, and this
-     * hypothetical request must not affect the real one. */
     struct vault_work *w = ARENA_NEW(arena, struct vault_work);
     w->call = ARENA_NEW(arena, struct call);
     w->node = w->call->node = n;
     w->arena = arena;
     w->pool = json_array();
     w->in = vault_autorelease(w, json_object());
+    return w;
+}
+
+enum err vault_explain_access(struct node *n, const struct can_i_query *q, bool is_user,
+                              struct arena *arena, struct can_i_result *out, const char **detail)
+{
+    struct vault_work *w = open_work(n, arena);
     if (find_subject(w, q->user, is_user) && find_route(w, q))
         decide(w, out);
     vault_free_autoreleased_json(w);
     if (w->err != ERR_USER_NOT_FOUND)
         *detail = w->detail;
     return w->err_status == 404 ? ERR_NOT_FOUND : w->err;
+}
+
+/* ---- secrets, which Vault's clients reach through a KV mount ---- */
+
+static bool allows_secret_at(struct vault_work *w, const struct can_i_query *q, const char *mount,
+                             struct span verb, struct can_i_result *out)
+{
+    vault_mount_find(w, mount, &w->mount);
+    bool versioned = w->mount.engine == VAULT_ENGINE_KV2;
+    if (!versioned && w->mount.engine != VAULT_ENGINE_KV1)
+        return false;
+    struct span path =
+        ARENA_JOIN(w->arena, span_text(mount), span_text(versioned ? "/data/" : "/"), q->resource);
+    if (!route_exists(w, verb, path) || !span_is(q->scope, w->mount.store))
+        return false;
+    decide(w, out);
+    out->api = "vault";
+    out->reason = VAULT_TEXT(w, "through Vault's API: %s", out->reason);
+    return out->allowed;
+}
+
+/* A namespace is served under its own name, unless a mount's record gives it another path. */
+static bool allows_secret(struct vault_work *w, const struct can_i_query *q, struct span verb,
+                          struct can_i_result *out)
+{
+    const char *store = arena_text(w->arena, q->scope);
+    const struct mount *m = NULL;
+    while ((m = mount_next_by_storage_name(vault_recorded_mounts(w), store, m)))
+        if (allows_secret_at(w, q, m->path, verb, out))
+            return true;
+    return allows_secret_at(w, q, store, verb, out);
+}
+
+bool vault_explain_token(struct node *n, const struct can_i_query *q, const struct bearer_token *t,
+                         struct arena *arena, struct can_i_result *out)
+{
+    struct vault_work *w = open_work(n, arena);
+    struct can_i_result r = { .allowed = false };
+    bool allowed = false;
+    w->caller.token = *t;
+    if (q->kind == CAN_I_VAULT && find_route(w, q)) {
+        decide(w, &r);
+        allowed = r.allowed;
+    } else if (span_is(q->verb, "reveal")) {
+        allowed = allows_secret(w, q, SPAN("read"), &r);
+    } else if (q->kind == CAN_I_SECRET && span_is(q->verb, "write")) {
+        allowed = allows_secret(w, q, q->verb, &r) || allows_secret(w, q, SPAN("patch"), &r);
+    }
+    vault_free_autoreleased_json(w);
+    if (allowed)
+        *out = r;
+    return allowed;
+}
+
+/* ---- the roles and users of auth methods ---- */
+
+static bool find_auth_method(struct vault_work *w, const char *path)
+{
+    return !vault_mount_find(w, path, &w->mount)[0] &&
+           (w->mount.engine == VAULT_ENGINE_APPROLE || w->mount.engine == VAULT_ENGINE_USERPASS ||
+            w->mount.engine == VAULT_ENGINE_JWT || w->mount.engine == VAULT_ENGINE_KUBERNETES);
+}
+
+static void add_login_roles(struct vault_work *w, const char *path, json_t *all)
+{
+    if (!find_auth_method(w, path))
+        return;
+    json_t *names = vault_list_key_names(w, vault_mount_store_key_prefix(w, &w->mount), true);
+    for (size_t i = 0; i < json_array_size(names); i++)
+        json_array_append_new(all, json_string(VAULT_TEXT(w, "%s/%s", path + strlen("auth/"),
+                                                          vault_get_string_from_array(names, i))));
+}
+
+struct auth_names vault_list_login_roles(struct node *n, struct arena *arena)
+{
+    static const char *const built_in[] = { "auth/approle", "auth/userpass" };
+    struct vault_work *w = open_work(n, arena);
+    json_t *all = vault_autorelease(w, json_array());
+    const struct mount_table *recorded = vault_recorded_mounts(w);
+    for (size_t i = 0; i < sizeof(built_in) / sizeof(built_in[0]); i++)
+        if (!mount_find_by_path(recorded, span_text(built_in[i])))
+            add_login_roles(w, built_in[i], all);
+    for (const struct mount *m = recorded->first; m; m = m->next)
+        add_login_roles(w, m->path, all);
+    struct auth_names out = { ARENA_ARRAY(arena, struct span, json_array_size(all) + 1), 0 };
+    for (; out.n < json_array_size(all); out.n++)
+        out.items[out.n] = arena_copy(arena, span_text(vault_get_string_from_array(all, out.n)));
+    vault_free_autoreleased_json(w);
+    return out;
+}
+
+/* The name under which a JWT or Kubernetes client logs in is not known beforehand. So a rule whose
+ * path is a template grants that token nothing. */
+static bool preview_login(struct vault_work *w, const char *mount, const char *name,
+                          struct bearer_token *out)
+{
+    *out = (struct bearer_token){ .chosen = false };
+    w->request.path = VAULT_TEXT(w, "auth/%s/login", mount);
+    if (!find_auth_method(w, VAULT_TEXT(w, "auth/%s", mount)))
+        return false;
+    if (w->mount.engine == VAULT_ENGINE_APPROLE)
+        return vault_preview_approle_token(w, name, out);
+    struct vault_login l = { .role_key = vault_build_record_key(w, "role", name),
+                             .meta = vault_copy_json(w, NULL),
+                             .alias = w->mount.engine == VAULT_ENGINE_USERPASS ? name : "" };
+    l.role = vault_read_record(w, l.role_key);
+    if (l.alias[0])
+        vault_set_string(l.meta, "username", name);
+    if (l.role)
+        vault_preview_login_token(w, &l, out);
+    return l.role != NULL;
+}
+
+bool vault_preview_login(struct node *n, struct span name, struct arena *arena,
+                         struct bearer_token *out)
+{
+    struct vault_work *w = open_work(n, arena);
+    char *mount = arena_text(arena, name), *slash = strrchr(mount, '/');
+    CHECK(slash);
+    *slash = 0;
+    bool exists = preview_login(w, mount, slash + 1, out);
+    /* An AppRole's alias points into its record, which is released below. */
+    out->alias = arena_copy(arena, out->alias);
+    vault_free_autoreleased_json(w);
+    return exists;
+}
+
+bool vault_preview_userpass(struct node *n, struct span user, struct arena *arena,
+                            struct bearer_token *out)
+{
+    return bearer_name_good(user) &&
+           vault_preview_login(
+               n, span_text(vault_lowercase(arena_format(arena, "userpass/%.*s", SPAN_ARG(user)))),
+               arena, out);
 }

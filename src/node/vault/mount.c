@@ -70,8 +70,8 @@ static const char *store_of(struct vault_work *w, const char *path)
     return store;
 }
 
-/* Returns the mounts that have records. Every request needs them, so they are cached. */
-static const struct mount_table *recorded_mounts(struct vault_work *w)
+/* Every request needs these, so they are cached. */
+const struct mount_table *vault_recorded_mounts(struct vault_work *w)
 {
     struct vault_state *s = vault_state(w->node);
     if (!s->mounts_valid) {
@@ -92,7 +92,7 @@ static const struct mount_table *all_mounts(struct vault_work *w)
 static bool built_in_is_hidden(struct vault_work *w, const char *path, const char *store)
 {
     return vault_cluster_version_supports_api(w) &&
-           mount_table_overrides_built_in_mount(recorded_mounts(w), w->node->machine.kv, path,
+           mount_table_overrides_built_in_mount(vault_recorded_mounts(w), w->node->machine.kv, path,
                                                 store, w->arena);
 }
 
@@ -137,9 +137,10 @@ const char *vault_mount_find(struct vault_work *w, const char *path, struct vaul
     json_t *record = NULL;
     size_t len = 0, end = strncmp(path, "sys/", 4) == 0 ? 0 : strlen(path);
     for (; !record && len <= end && len <= MOUNT_PATH_MAX; len++) {
-        const struct mount *m = path[len] && path[len] != '/'
-                                    ? NULL
-                                    : mount_find_by_path(recorded_mounts(w), span_of(path, len));
+        const struct mount *m =
+            path[len] && path[len] != '/'
+                ? NULL
+                : mount_find_by_path(vault_recorded_mounts(w), span_of(path, len));
         if (m && m->state == MOUNT_LIVE)
             record = vault_read_record(w, record_key(w, m->path));
     }
@@ -285,7 +286,7 @@ static void add_lost_paths(struct vault_work *w, const struct vault_mount *m, js
 {
     json_t *paths = vault_autorelease(w, json_array());
     for (const struct mount *x = NULL;
-         (x = mount_next_by_storage_name(recorded_mounts(w), m->store, x));)
+         (x = mount_next_by_storage_name(vault_recorded_mounts(w), m->store, x));)
         if (x->state != MOUNT_LIVE && strcmp(x->type, m->type) == 0)
             vault_list_insert_sorted(paths, span_text(VAULT_TEXT(w, "%s/", x->path)));
     if (json_array_size(paths))
@@ -419,7 +420,7 @@ static void remove_records(struct vault_work *w, const struct vault_mount *m, co
 {
     size_t duplicates = 0;
     for (const struct mount *x = NULL;
-         (x = mount_next_by_storage_name(recorded_mounts(w), m->store, x));)
+         (x = mount_next_by_storage_name(vault_recorded_mounts(w), m->store, x));)
         if (strcmp(x->type, m->type) == 0 && strcmp(x->path, kept) != 0 &&
             (x->state != MOUNT_DUPLICATE || duplicates++ < DUPLICATES_MAX))
             vault_txn_delete(w, record_key(w, x->path));
@@ -488,7 +489,7 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
     if (kind_of(m.type)->fixed || span_is(first, "identity") || !strcmp(path, "auth") ||
         is_displaced_name(path) || (!strcmp(m.path, "auth/userpass") && !same))
         return VAULT_BAD(w, "cannot mount \"%s/\"", path);
-    const struct mount *other = mount_find_overlapping_path(recorded_mounts(w), path);
+    const struct mount *other = mount_find_overlapping_path(vault_recorded_mounts(w), path);
     if (other && other->state == MOUNT_DISPLACED && !m.record)
         return VAULT_BAD(w, "path is already in use at %s/; move or disable %s/ first", other->path,
                          mount_name(other, w->arena));
@@ -723,7 +724,7 @@ bool vault_handle_mount_tune_request(struct vault_work *w)
     /* Tuning a built-in mount creates a record for it, which must not overlap the path of another
      * mount. */
     const struct mount *below =
-        m.record ? NULL : mount_find_overlapping_path(recorded_mounts(w), path);
+        m.record ? NULL : mount_find_overlapping_path(vault_recorded_mounts(w), path);
     if (w->request.method == VAULT_POST && below)
         return VAULT_BAD(w, "cannot tune \"%s/\": move the mount %s/ first", path,
                          mount_name(below, w->arena));

@@ -9,8 +9,6 @@
 
 struct call;
 struct bearer_token;
-struct can_i_query;
-struct can_i_result;
 struct http_request;
 struct node;
 struct subsystem;
@@ -26,10 +24,3 @@ void vault_handle_native_request(struct call *call, const struct http_request *r
 bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t);
 /* Adds the user's present roles to t->user_roles. Returns true if the token has changed. */
 bool vault_token_record_roles(struct node *n, struct bearer_token *t, struct arena *arena);
-
-/* Answers a `confman auth can-i` query about a Vault path. If is_user is set, the query is about a
- * confman user. Otherwise its user field must have the form "accessor:ID", "approle:NAME" or
- * "policy:NAME,...". Sets *detail for every error other than ERR_USER_NOT_FOUND. */
-enum err vault_explain_access(struct node *n, const struct can_i_query *q, bool is_user,
-                              struct arena *arena, struct can_i_result *out,
-                              const char **detail) MUST_CHECK;

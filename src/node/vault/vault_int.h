@@ -266,6 +266,7 @@ json_t *vault_split_commas(struct vault_work *w, struct span list);
 
 /* ---- mount.c ---- */
 
+const struct mount_table *vault_recorded_mounts(struct vault_work *w); /* those with a record */
 /* Finds the mount that contains path and returns the rest of the path. */
 const char *vault_mount_find(struct vault_work *w, const char *path, struct vault_mount *out);
 bool vault_mount_exists(struct vault_work *w, const struct vault_mount *m);

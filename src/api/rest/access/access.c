@@ -2,7 +2,9 @@
  * lies between: it has the passwords, and takes the steps to what users and roles shall be. */
 #include "api/rest/rest_int.h"
 #include "api/rest/access/access.h"
+#include "api/rest/access/summary.h"
 #include "base/check.h"
+#include "core/project/project.h"
 #include "wire/protobuf/protobuf.h"
 
 enum { VERB_SHOWN_MAX = 64 };
@@ -450,11 +452,15 @@ static enum err take_pair(void *context, struct span name, struct span value)
         r->action = value;
     else if (span_is(name, "key") && r->route == ROUTE_ACCOUNT)
         r->ask->key_id = arena_copy(r->arena, value);
+    else if (span_is(name, "summary") && r->route == ROUTE_ROLE &&
+             (span_is(value, "true") || span_is(value, "false")))
+        r->ask->summary = span_is(value, "true");
     else if (r->route == ROUTE_LOGIN_OIDC && span_is(name, "moved"))
         return ERR_OK; /* the node reads it */
     else
         return http_refuse(r->detail, ERR_BAD_REQUEST,
-                           "unknown query parameter; known are: action, and key of an account");
+                           "unknown query parameter; known are: action, key of an account, and "
+                           "summary=true of a role");
     return ERR_OK;
 }
 
@@ -645,9 +651,46 @@ static void role_write(struct jsonw *w, const struct auth *auth, struct span rol
     jsonw_object_end(w);
 }
 
-static void requested_role_write(struct jsonw *w, const struct auth *auth,
-                                 const struct access_request *a, struct arena *arena)
+static void summary_write(struct jsonw *w, const struct machine *m, struct span role,
+                          struct arena *arena)
 {
+    static const char *const descriptions[PROJECT_ROLE_KINDS] = {
+        [PROJECT_VIEWER] = "It reads the project's configs, flags and services.",
+        [PROJECT_DEVELOPER] = "It changes the project's data in environments without review, and "
+                              "reads and proposes in the others.",
+        [PROJECT_APPROVER] = "It changes all of the project's data, subject to review, and "
+                             "approves and publishes drafts.",
+        [PROJECT_OWNER] =
+            "It does all that an approver does, and manages members, keys and schemas.",
+        [PROJECT_CI] = "It changes configs and flags in environments without review, and proposes "
+                       "and publishes in the others. It never approves.",
+        [PROJECT_APP] = "In one environment, it reads configs, flags and secrets, and registers "
+                        "and looks up services.",
+    };
+    const struct auth *auth = m->auth;
+    struct project_role of;
+    if (project_owns_role(m->kv, role, arena) && project_role_parse(role, &of)) {
+        jsonw_put_text(w, "project", of.project);
+        jsonw_put_string(w, "description", descriptions[of.kind]);
+        return;
+    }
+    struct auth_permissions list = { NULL, 0 };
+    if (auth_role_permissions(auth, role, arena, &list) != ERR_OK)
+        list.n = 0;
+    jsonw_put_array(w, "summary");
+    const bool *explained = grants_summarize(w, list, arena);
+    jsonw_array_end(w);
+    jsonw_put_array(w, "other_permissions");
+    for (size_t i = 0; i < list.n; i++)
+        if (!explained[i])
+            permission_write(w, &list.items[i], arena);
+    jsonw_array_end(w);
+}
+
+static void requested_role_write(struct jsonw *w, const struct auth *auth,
+                                 const struct rest_call *call, struct arena *arena)
+{
+    const struct access_request *a = call->access;
     jsonw_object(w);
     jsonw_put_text(w, "name", a->name);
     jsonw_put_bool_if_set(w, "created", a->creates_role);
@@ -655,6 +698,8 @@ static void requested_role_write(struct jsonw *w, const struct auth *auth,
     if (warning)
         jsonw_put_string(w, "warning", warning);
     permissions_write(w, auth, a->name, arena);
+    if (a->summary)
+        summary_write(w, call->world->machine, a->name, arena);
     jsonw_object_end(w);
 }
 
@@ -858,7 +903,7 @@ void rest_respond_access(const struct rest_call *call, const struct access_facts
     case ACCESS_ROLE_SET:
     case ACCESS_ROLE_GRANT:
     case ACCESS_ROLE_REVOKE:
-        requested_role_write(&w, f->auth, a, arena);
+        requested_role_write(&w, f->auth, call, arena);
         break;
     }
     http_answer_set_body(out, 200, "application/json", &b, arena);

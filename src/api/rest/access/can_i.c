@@ -1,4 +1,4 @@
-/* Parses and answers GET /v1/can-i. */
+/* Parses and answers GET /v1/can-i and /v1/who-can. */
 #include "api/rest/access/can_i.h"
 #include "api/rest/rest_int.h"
 #include "base/format.h"
@@ -19,6 +19,7 @@ static const struct kind {
     [CAN_I_FLAG] = { "flag", CONFIG_VERBS, "environment", "default" },
     [CAN_I_SECRET] = { "secret", "reveal, write, admin", "namespace", "secret" },
     [CAN_I_SERVICE] = { "service", "read, write", "services", "default" },
+    [CAN_I_PROJECT] = { "project", "read, manage", NULL, NULL },
     [CAN_I_CONSUL] = { "consul", KEY_VERBS, NULL, NULL },
     [CAN_I_KEY] = { "key", KEY_VERBS, NULL, NULL },
     [CAN_I_VAULT] = { "vault", "read, list, write, patch, delete", NULL, NULL },
@@ -76,7 +77,7 @@ static const char *select_kind(struct parser *p)
                         : !p->scope_name.len || span_is(p->scope_name, k->scope))
             break;
     if (k == kinds + CAN_I_KINDS)
-        return "kind must be config, flag, secret, service, consul, key or vault";
+        return "kind must be config, flag, secret, service, project, consul, key or vault";
     q->kind = (enum can_i_kind)(k - kinds);
     if (p->scope_name.len && (!k->scope || !span_is(p->scope_name, k->scope)))
         return arena_format(p->arena, "%.*s does not apply to the kind %s", SPAN_ARG(p->scope_name),
@@ -121,7 +122,9 @@ enum err rest_parse_can_i_request(const struct http_request *http, struct arena 
     enum err e = http_query_each(http->query, arena, parse_parameter, &p);
     if (e != ERR_OK)
         return e;
-    *detail = select_kind(&p);
+    *detail = c->route == ROUTE_WHO_CAN && p.query->user.len
+                  ? "user does not apply to who-can; ask /v1/can-i about one user"
+                  : select_kind(&p);
     if (!*detail)
         *detail = validate(p.query, arena);
     return *detail ? ERR_BAD_REQUEST : ERR_OK;
@@ -168,21 +171,59 @@ const char *can_i_format_quoted_name_list(const struct span *names, size_t n, st
     return arena_text(arena, arena_take(arena, &b));
 }
 
+static void write_question(struct jsonw *w, const struct can_i_query *q)
+{
+    jsonw_put_text(w, "verb", q->verb);
+    jsonw_put_string(w, "kind", kinds[q->kind].name);
+    jsonw_put_text(w, "resource", q->resource);
+    if (kinds[q->kind].scope)
+        jsonw_put_text(w, kinds[q->kind].scope, q->scope);
+}
+
+static void write_reasons(struct jsonw *w, const struct can_i_result *r)
+{
+    jsonw_put_string(w, "decided_by", r->decided_by);
+    jsonw_put_texts(w, "names", r->names, r->n_names);
+    if (r->api)
+        jsonw_put_string(w, "api", r->api);
+    jsonw_put_string(w, "reason", r->reason);
+    if (r->remedy)
+        jsonw_put_string(w, "remedy", r->remedy);
+}
+
 void can_i_encode_response(const struct can_i_query *q, const struct can_i_result *r,
                            struct arena *arena, struct http_answer *out)
 {
     struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_bool(w, "allowed", r->allowed);
     jsonw_put_text(w, "user", q->user);
-    jsonw_put_text(w, "verb", q->verb);
-    jsonw_put_string(w, "kind", kinds[q->kind].name);
-    jsonw_put_text(w, "resource", q->resource);
-    if (kinds[q->kind].scope)
-        jsonw_put_text(w, kinds[q->kind].scope, q->scope);
-    jsonw_put_string(w, "decided_by", r->decided_by);
-    jsonw_put_texts(w, "names", r->names, r->n_names);
-    jsonw_put_string(w, "reason", r->reason);
-    if (r->remedy)
-        jsonw_put_string(w, "remedy", r->remedy);
+    write_question(w, q);
+    write_reasons(w, r);
+    http_finish_json_response(w, 200, arena, out);
+}
+
+void who_can_encode_response(const struct can_i_query *q, const struct who_can_result *r,
+                             struct arena *arena, struct http_answer *out)
+{
+    static const char *const types[WHO_CAN_TYPES] = { "user", "group",      "account",
+                                                      "key",  "login_role", "token" };
+    struct jsonw *w = http_begin_json_response(arena);
+    write_question(w, q);
+    jsonw_put_bool(w, "everyone", r->everyone);
+    jsonw_put_bool(w, "truncated", r->truncated);
+    jsonw_put_array(w, "subjects");
+    for (size_t type = 0; type < WHO_CAN_TYPES; type++) {
+        for (const struct who_can_subject *s = r->first[type]; s; s = s->next) {
+            jsonw_object(w);
+            jsonw_put_string(w, "type", types[type]);
+            jsonw_put_text(w, "name", s->name);
+            if (s->detail.len)
+                jsonw_put_text(w, "detail", s->detail);
+            jsonw_put_bool(w, "allowed", s->result->allowed);
+            write_reasons(w, s->result);
+            jsonw_object_end(w);
+        }
+    }
+    jsonw_array_end(w);
     http_finish_json_response(w, 200, arena, out);
 }

@@ -1,4 +1,4 @@
-/* can_i: GET /v1/can-i, which tells whether a user is allowed to do something, and why. */
+/* can_i: GET /v1/can-i and /v1/who-can, which tell who is allowed to do something, and why. */
 #pragma once
 #include "api/rest/rest.h"
 
@@ -7,6 +7,7 @@ enum can_i_kind {
     CAN_I_FLAG,
     CAN_I_SECRET,
     CAN_I_SERVICE,
+    CAN_I_PROJECT,
     CAN_I_CONSUL,
     CAN_I_KEY,
     CAN_I_VAULT,
@@ -30,6 +31,35 @@ struct can_i_result {
     size_t n_names;
     const char *reason;
     const char *remedy; /* NULL if allowed */
+    const char *api;    /* NULL unless the native API refuses the action and this one allows it */
+};
+
+static inline bool can_i_is_guarded(const struct can_i_result *r)
+{
+    return r->decided_by && strcmp(r->decided_by, "guard") == 0;
+}
+
+enum { WHO_CAN_SUBJECTS_MAX = 20000 };
+
+enum who_can_type {
+    WHO_CAN_USER,
+    WHO_CAN_GROUP,
+    WHO_CAN_ACCOUNT,
+    WHO_CAN_KEY,
+    WHO_CAN_LOGIN_ROLE,
+    WHO_CAN_TOKEN,
+    WHO_CAN_TYPES,
+};
+
+struct who_can_subject {
+    struct span name, detail;
+    const struct can_i_result *result;
+    struct who_can_subject *next;
+};
+
+struct who_can_result {
+    struct who_can_subject *first[WHO_CAN_TYPES]; /* a list for each type */
+    bool everyone, truncated;
 };
 
 /* Builds and parses a sample REST request for `verb`, so that its permissions can be checked. The
@@ -42,3 +72,5 @@ enum err can_i_build_sample_request(const struct can_i_query *q, const char *ver
 const char *can_i_format_quoted_name_list(const struct span *names, size_t n, struct arena *arena);
 void can_i_encode_response(const struct can_i_query *q, const struct can_i_result *r,
                            struct arena *arena, struct http_answer *out);
+void who_can_encode_response(const struct can_i_query *q, const struct who_can_result *r,
+                             struct arena *arena, struct http_answer *out);

@@ -2,6 +2,7 @@
  * verb stands for is a table; a permission that came by another way is shown as it is. */
 #include "api/rest/rest_int.h"
 #include "api/rest/access/access.h"
+#include "api/rest/access/summary.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
 
@@ -506,4 +507,126 @@ void grant_write(struct jsonw *w, const struct auth_permission *p, struct arena 
         jsonw_put_raw(w, "verbs", span_text(verbs));
         jsonw_object_end(w);
     }
+}
+
+/* ---- a whole role, as the grants that it was given ---- */
+
+enum { SUMMARY_RANGES_MAX = 512 }; /* A larger role is shown as ranges, which takes less time. */
+
+struct summary {
+    struct jsonw *w;
+    struct auth_permissions held;
+    bool *explained; /* for each permission: it belongs to a grant that has been written */
+    struct arena scratch;
+};
+
+/* Returns the role's permission that gives `p`. They are sorted by key and then by end. */
+static const struct auth_permission *find_held(const struct auth_permissions *held,
+                                               const struct auth_permission *p)
+{
+    size_t low = 0, high = held->n;
+    while (low < high) {
+        const struct auth_permission *at = &held->items[low + (high - low) / 2];
+        int order = span_compare(at->key, p->key);
+        order = order ? order : span_compare(at->range_end, p->range_end);
+        if (!order)
+            return at->right == p->right || at->right == AUTH_READ_WRITE ? at : NULL;
+        if (order < 0)
+            low = (size_t)(at - held->items) + 1;
+        else
+            high = (size_t)(at - held->items);
+    }
+    return NULL;
+}
+
+static bool holds_all(const struct auth_permissions *held, const struct grants *ranges)
+{
+    for (size_t i = 0; i < ranges->n; i++)
+        if (!find_held(held, &ranges->items[i]))
+            return false;
+    return true;
+}
+
+/* Writes the grant with all verbs that the role has on its prefix, unless that explains nothing. */
+static void summarize_grant(struct summary *s, struct grant g)
+{
+    static const char *const places_of[] = { [GRANT_CONFIGS] = "environment",
+                                             [GRANT_SECRETS] = "namespace",
+                                             [GRANT_SERVICES] = "services" };
+    struct grants *all = ARENA_NEW(&s->scratch, struct grants);
+    bool is_new = false;
+    for (size_t i = 0; i < WORDS; i++)
+        if (words[i].of >> g.of & 1 &&
+            holds_all(&s->held, own_ranges(g, words[i].bit, &s->scratch)))
+            g.verbs |= words[i].bit;
+    bool fits = grant_expand(&g, &s->scratch, all);
+    CHECK(fits);
+    for (size_t i = 0; i < all->n; i++) {
+        const struct auth_permission *p = find_held(&s->held, &all->items[i]);
+        if (!p || p->right != all->items[i].right)
+            continue;
+        is_new |= !s->explained[p - s->held.items];
+        s->explained[p - s->held.items] = true;
+    }
+    if (!is_new)
+        return;
+    enum keys_prefix_id keys = g.of == GRANT_SERVICES ? KEYS_SERVICE : KEYS_CONFIG;
+    jsonw_object(s->w);
+    jsonw_put_text(s->w, places_of[g.of], as_typed(keys, g.place, &s->scratch));
+    jsonw_put_text(s->w, "prefix", as_typed(keys, g.prefix, &s->scratch));
+    jsonw_put_array(s->w, "verbs");
+    for (size_t i = 0; i < WORDS; i++) {
+        size_t k =
+            g.of == GRANT_SECRETS ? (i + 3) % WORDS : i; /* reveal comes first, as read does */
+        if (g.verbs & words[k].bit)
+            jsonw_text(s->w, span_text(words[k].name));
+    }
+    jsonw_array_end(s->w);
+    jsonw_object_end(s->w);
+}
+
+/* Looks for a grant whose ranges include the permission. */
+static void summarize_permission(struct summary *s, const struct auth_permission *p)
+{
+    int row = keys_find_reserved_prefix(p->key);
+    const struct place *at = places;
+    while (at < places + PLACES && ((int)at->keys != row || !at->by_place))
+        at++;
+    if (at == places + PLACES)
+        return;
+    struct grant g = { .of = at->of, .prefix = span_from(p->key, keys_prefix(at->keys).len) };
+    if (row == KEYS_SEAL)
+        (void)span_cut(&g.prefix, '/');
+    g.place = span_cut(&g.prefix, '/');
+    if (row != KEYS_ENV && row != KEYS_FLAGSET && g.place.len)
+        summarize_grant(s, g);
+    /* The verb admin stores its prefix only in the permission on schemas. */
+    for (size_t i = 0; row == KEYS_ENV && g.place.len && i < s->held.n; i++) {
+        struct span key = s->held.items[i].key;
+        if (!span_starts(key, keys_prefix(KEYS_SCHEMA)) ||
+            (s->explained[i] && s->explained[p - s->held.items]))
+            continue;
+        g.prefix = span_from(key, keys_prefix(KEYS_SCHEMA).len);
+        if (s->held.items[i].right == AUTH_READ_WRITE)
+            summarize_grant(s, g);
+        arena_reset(&s->scratch);
+    }
+}
+
+const bool *grants_summarize(struct jsonw *w, struct auth_permissions held, struct arena *arena)
+{
+    struct summary s = { .w = w, .held = held, .explained = ARENA_ARRAY(arena, bool, held.n + 1) };
+    arena_open(&s.scratch, arena->alloc);
+    /* The keys of admin come last, because a grant with other verbs may explain them. */
+    for (int admin = 0; admin < 2 && held.n <= SUMMARY_RANGES_MAX; admin++) {
+        for (size_t i = 0; i < held.n; i++) {
+            int row = keys_find_reserved_prefix(held.items[i].key);
+            if ((row == KEYS_ENV || row == KEYS_SEAL) == admin &&
+                (!s.explained[i] || row == KEYS_ENV))
+                summarize_permission(&s, &held.items[i]);
+            arena_reset(&s.scratch);
+        }
+    }
+    arena_close(&s.scratch);
+    return s.explained;
 }

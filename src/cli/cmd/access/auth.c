@@ -35,7 +35,7 @@ static int auth_status(const struct options *o, struct arena *arena)
 /* ---- confman auth ---- */
 
 static const struct cli_option opt_kind = {
-    "kind", OPTION_TEXT, "config|flag|secret|service|consul|key|vault",
+    "kind", OPTION_TEXT, "config|flag|secret|service|project|consul|key|vault",
     .text = "the kind of RESOURCE. The default is secret with --namespace, service with "
             "--services, and config otherwise"
 };
@@ -71,4 +71,25 @@ const struct cli_command auth_command = {
             "it the role root",
     .example = "confman auth can-i ann put app/limit --environment prod",
     .verbs = auth_verbs,
+};
+
+/* ---- confman who-can ---- */
+
+static const struct cli_verb who_can_verbs[] = {
+    { "VERB RESOURCE", VERB_READS, .names = { NAMES_RESOURCE, 1 }, .method = "GET",
+      .path = "/v1/who-can?verb=$0&resource=$1&kind&environment&namespace&services",
+      .print = cli_print_who_can,
+      .options = { &opt_kind, &opt_environment, &opt_can_i_namespace, &opt_services } },
+    { 0 },
+};
+
+const struct cli_command who_can_command = {
+    .name = "who-can",
+    .group = GROUP_ACCESS,
+    .summary = "list who has access to something, and why",
+    .text = "list the users, groups, service accounts, keys, Vault login roles and Vault tokens "
+            "that may perform an action, each with the role or policy that allows it. Root may ask "
+            "about anything, and a project's owners and approvers about what the project owns",
+    .example = "confman who-can reveal db/password --namespace secret",
+    .verbs = who_can_verbs,
 };

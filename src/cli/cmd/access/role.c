@@ -1,10 +1,12 @@
 /* `confman role`: roles and their permissions. */
+#include <unistd.h>
 #include "cli/cmd/access/auth_rpc.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
 #include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 #include "cli/table.h"
 
 static const char *const permission_names[] = { "read", "write",
@@ -59,8 +61,79 @@ static void add_permission(struct table *t, const struct pb_permission *p, const
     table_end_row(t, NULL);
 }
 
+static void print_grant(const json_t *grant)
+{
+    const json_t *verbs = json_object_get(grant, "verbs");
+    bool all = !jsonr_get_text(grant, "prefix").len;
+    if (json_object_get(grant, "environment"))
+        print_template(all ? "all configs and flags in {environment}" : "{prefix} in {environment}",
+                       grant);
+    else if (json_object_get(grant, "namespace"))
+        print_template(all ? "all secrets in namespace {namespace}"
+                           : "secrets {prefix} in namespace {namespace}",
+                       grant);
+    else
+        print_template(all ? "all services in namespace {services}"
+                           : "services {prefix} in namespace {services}",
+                       grant);
+    for (size_t i = 0; i < json_array_size(verbs); i++) {
+        fputs(i ? ", " : ": ", stdout);
+        write_name(jsonr_string_to_span(json_array_get(verbs, i)));
+    }
+    putchar('\n');
+}
+
+/* A key that is not UTF-8 comes as an object. */
+static bool has_only_text(const json_t *permission)
+{
+    return !json_is_object(json_object_get(permission, "key")) &&
+           !json_is_object(json_object_get(permission, "prefix")) &&
+           !json_is_object(json_object_get(permission, "range_end"));
+}
+
+static void print_keys(const json_t *permission)
+{
+    const char *text = json_object_get(permission, "prefix")       ? "keys with the prefix {prefix}"
+                       : !json_object_get(permission, "range_end") ? "the key {key}"
+                       : jsonr_get_string(permission, "range_end")[0]
+                           ? "keys from {key} to before {range_end}"
+                           : "keys from {key} on";
+    print_template(text, permission);
+    print_template(": {right}\n", permission);
+}
+
+/* Returns false if the role must be shown as key ranges: the server is older or does not serve
+ * REST, or a key is not text. An error is then reported by the request for the ranges. */
+static bool print_summary(const struct options *o)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/roles/");
+    path_add(&path, o->args[1], "");
+    buf_text(&path, "?summary=true");
+    json_t *role = door_try(o, "GET", &path, SPAN_NONE);
+    buf_close(&path);
+    const json_t *grants = json_object_get(role, "summary"),
+                 *others = json_object_get(role, "other_permissions");
+    bool shown = json_array_size(grants) || json_object_get(role, "project");
+    for (size_t i = 0; i < json_array_size(others); i++)
+        shown = shown && has_only_text(json_array_get(others, i));
+    if (json_object_get(role, "project"))
+        print_template("{name} is a role of the project {project}, which derives its grants.\n"
+                       "{description}\n",
+                       role);
+    for (size_t i = 0; shown && i < json_array_size(grants); i++)
+        print_grant(json_array_get(grants, i));
+    for (size_t i = 0; shown && i < json_array_size(others); i++)
+        print_keys(json_array_get(others, i));
+    json_decref(role);
+    return shown;
+}
+
 static int role_get(const struct options *o, struct arena *arena)
 {
+    if (!o->json && isatty(STDOUT_FILENO) && print_summary(o))
+        return EXIT_DONE;
     struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_role_get_request m = { .role = c->name };
     struct pb_auth_role_get_response r;
@@ -153,7 +226,8 @@ static const struct cli_verb role_verbs[] = {
     { "add NAME", VERB_WRITES, role_add, .text = "create a role", .would = "add role $1" },
     { "delete NAME", VERB_DESTROYS, role_delete, .text = "delete a role",
       .would = "delete role $1 with its permissions, and revoke it from all users" },
-    { "get NAME", VERB_READS, role_get, .text = "show a role's permissions" },
+    { "get NAME", VERB_READS, role_get,
+      .text = "show a role's grants; in a pipe, its permissions on keys" },
     { "list", VERB_READS, role_list, .text = "list roles" },
     { "grant NAME [PREFIX]", VERB_WRITES, cli_grant,
       .text = "allow the actions in --verbs on configs and flags, on secrets, or on services",
