@@ -43,7 +43,7 @@ type Options struct {
 	Instance    string            // CONFMAN_INSTANCE; unique to this Client
 	Labels      map[string]string // select rollout waves; added to CONFMAN_LABELS
 	CacheFile   string            // CONFMAN_CACHE_FILE; the default of Spec.CacheFile
-	Namespace   string            // of services; "default"
+	Namespace   string            // of services; "default", or that of a project's key
 
 	// OnError receives background errors, possibly from several goroutines. The default logs them.
 	OnError func(error)
@@ -78,7 +78,6 @@ func (o *Options) setDefaults() (err error) {
 	o.Instance = first(o.Instance, os.Getenv("CONFMAN_INSTANCE"),
 		fmt.Sprintf("%.64s/%d/%08x", hostname(), os.Getpid(), random(1<<32)))
 	o.CacheFile = first(o.CacheFile, os.Getenv("CONFMAN_CACHE_FILE"))
-	o.Namespace = first(o.Namespace, "default")
 	if text := os.Getenv("CONFMAN_INSECURE_SKIP_TLS_VERIFY"); text != "" && !o.InsecureSkipVerify {
 		if o.InsecureSkipVerify, err = strconv.ParseBool(text); err != nil {
 			return errors.New("CONFMAN_INSECURE_SKIP_TLS_VERIFY must be true or false")

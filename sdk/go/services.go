@@ -69,9 +69,9 @@ func (c *Client) register(service string, instance Instance, ttl time.Duration,
 		return nil, fmt.Errorf("the TTL must be a positive whole number of seconds, not %v", ttl)
 	}
 	body := map[string]any{"service": service, "port": instance.Port,
-		"ns": c.options.Namespace, "ttl_s": int64(ttl / time.Second)}
+		"ttl_s": int64(ttl / time.Second)}
 	for name, value := range map[string]any{"id": instance.ID, "host": instance.Host,
-		"zone": instance.Zone, "tags": instance.Tags, "metadata": instance.Metadata} {
+		"ns": c.options.Namespace, "zone": instance.Zone, "tags": instance.Tags, "metadata": instance.Metadata} {
 		if reflect.ValueOf(value).Len() > 0 {
 			body[name] = value
 		}

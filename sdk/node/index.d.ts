@@ -35,7 +35,7 @@ export interface Options {
   labels?: Readonly<Record<string, string>>;
   /** CONFMAN_CACHE_FILE: the default of `LoadOptions.cacheFile`. */
   cacheFile?: string;
-  /** The namespace of services; "default". */
+  /** The namespace of services; "default", or that of a project's key. */
   namespace?: string;
 }
 

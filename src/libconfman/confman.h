@@ -591,7 +591,7 @@ struct confman_instance_options {
     const char *service;  /* "web" */
     int port;             /* 0: none */
     const char *host;     /* an address or name that others reach; NULL: where the server sees us */
-    const char *ns;       /* "default" */
+    const char *ns;       /* "default", or that of a project's application key */
     const char *id;       /* tells instances on one host apart; NULL: made of service, host, port */
     const char *zone;     /* where it runs */
     const char *tags;     /* "v2,blue" */
@@ -641,7 +641,7 @@ enum confman_way {
 struct confman_service_options {
     size_t size;         /* by CONFMAN_SERVICE_OPTIONS */
     const char *service; /* "payments" */
-    const char *ns;      /* "default" */
+    const char *ns;      /* "default", or that of a project's application key */
     const char *tag;     /* only instances that have it; NULL: all */
     const char *zone;    /* where this program runs: instances there come first, others as far as
                              * too few of them can be called; NULL: all are alike */

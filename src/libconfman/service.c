@@ -34,8 +34,10 @@ static void subscribe(struct confman_service *s)
     buf_format(&b, "{\"type\":\"subscribe\",\"id\":%lld,\"topic\":\"services\",\"service\":",
                (long long)id_of(s));
     jdoc_write_text(span_text(s->service), &b);
-    buf_text(&b, ",\"ns\":");
-    jdoc_write_text(span_text(s->ns), &b);
+    if (s->names_ns) {
+        buf_text(&b, ",\"ns\":");
+        jdoc_write_text(span_text(s->ns), &b);
+    }
     buf_text(&b, "}");
     s->watching = follow_say(c, id_of(s), buf_all(&b));
     buf_close(&b);
@@ -239,7 +241,8 @@ static bool copy_options(struct confman_service *s, const struct confman_service
 {
     bool ok = true;
     s->service = copy_of(o->service, &ok);
-    s->ns = copy_of(o->ns && o->ns[0] ? o->ns : "default", &ok);
+    s->names_ns = o->ns && o->ns[0];
+    s->ns = copy_of(s->names_ns ? o->ns : "default", &ok);
     s->tag = copy_of(o->tag && o->tag[0] ? o->tag : NULL, &ok);
     s->zone = copy_of(o->zone && o->zone[0] ? o->zone : NULL, &ok);
     s->cache_file = copy_of(o->cache_file, &ok);

@@ -100,6 +100,7 @@ struct confman_service {
     struct arena identities; /* holds the identity strings that targets point to */
     const char *identity;    /* expected TLS identity; NULL for plaintext */
     char *service, *ns, *tag, *zone, *cache_file;
+    bool names_ns; /* If false, the server chooses the namespace. */
     /* The following fields are protected by the client's lock. */
     bool closing, closed, live;
     bool resolving; /* no instance has an address yet, but a pending DNS lookup may give one */

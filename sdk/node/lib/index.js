@@ -71,7 +71,7 @@ class Client extends EventEmitter {
     if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1) {
       throw invalid("ttlSeconds must be a positive integer");
     }
-    const ns = this.#cluster.settings.namespace;
+    const ns = this.#cluster.settings.namespace || undefined;
     const body = { ...rest, service, host, port, ns, ttl_s: ttlSeconds };
     /** @type {Registration} */
     const entry = new Registration(this.#cluster, body, () => this.#registrations.delete(entry));

@@ -152,7 +152,7 @@ function resolveOptions(options, env) {
     instance: options.instance || env.CONFMAN_INSTANCE ||
       `${hostname().slice(0, 64)}/${process.pid}/${randomBytes(4).toString("hex")}`,
     cacheFile: options.cacheFile ?? env.CONFMAN_CACHE_FILE ?? "",
-    namespace: options.namespace || "default",
+    namespace: options.namespace || "",
   };
 }
 

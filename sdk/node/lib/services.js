@@ -137,7 +137,7 @@ class Service extends EventEmitter {
     this.#client = client;
     this.#stream = subscribe({
       kind: "services",
-      subject: `service ${name} in namespace ${ns}`,
+      subject: ns ? `service ${name} in namespace ${ns}` : `service ${name}`,
       query: () => ({ topic: "services", service: name, ns }),
       handle: (message) => this.#onServices(message),
       fallback: (cause) => Promise.reject(cause),

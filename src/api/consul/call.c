@@ -211,10 +211,11 @@ static bool read_scope(struct consul_request_parser *r)
 {
     struct consul_call *c = r->call;
     struct span header;
-    if (!c->name_space.len)
-        c->name_space = http_header_find(r->http, "x-consul-namespace", &header) && header.len
-                            ? header
-                            : SPAN("default");
+    if (!c->name_space.len && http_header_find(r->http, "x-consul-namespace", &header))
+        c->name_space = header;
+    c->names_namespace = c->name_space.len > 0;
+    if (!c->names_namespace)
+        c->name_space = SPAN("default");
     if (http_header_find(r->http, "x-consul-partition", &header) && !is_default(header))
         return consul_reject_request(
             r, 400, "Invalid header \"X-Consul-Partition\": partitions are not supported");

@@ -125,6 +125,7 @@ struct consul_call {
     enum consul_metering metering;
     struct span name;       /* from the path: a service, a node, an ID or a status */
     struct span name_space; /* "default" unless ?ns is given */
+    bool names_namespace;   /* If false, the node may choose another by the caller. */
     struct span datacenter; /* empty if not given */
     bool blocks;            /* true if a nonzero ?index was given */
     uint64_t index;

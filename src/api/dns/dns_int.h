@@ -46,6 +46,7 @@ struct dns_lookup {
     const struct domain *domain;   /* the domain that contains the name */
     size_t n;                      /* number of labels before the domain */
     const struct catalog *catalog; /* the named region's catalog, or the local catalog */
+    struct span ns;                /* the namespace in which services are looked up */
     bool pinned;     /* true if the queried name includes a region, which rules out failover */
     unsigned cnames; /* CNAMEs followed so far */
 };

@@ -432,13 +432,13 @@ static const struct catalog_service *find_service(const struct dns_lookup *l, st
                                                   struct span tag, enum catalog_status worst)
 {
     const struct catalog_regions *regions = l->pinned ? NULL : l->view->regions;
-    const struct catalog_service *here = catalog_find_service(l->catalog, SPAN(CATALOG_NS), name);
+    const struct catalog_service *here = catalog_find_service(l->catalog, l->ns, name);
     if (!regions || has_instance(here, tag, worst))
         return here;
     const struct catalog_service *fallback = here;
     for (size_t i = 0; i < regions->n; i++) {
         const struct catalog_service *s =
-            catalog_find_service(regions->items[i].catalog, SPAN(CATALOG_NS), name);
+            catalog_find_service(regions->items[i].catalog, l->ns, name);
         if (has_instance(s, tag, worst))
             return s;
         if (has_instance(s, tag, CATALOG_MAINTENANCE))

@@ -186,6 +186,24 @@ static bool lacks_catalog(const struct dns_lookup *l, size_t i, bool is_mirrored
     return l->view->regions_loading || (!is_mirrored && (alias || !kind_of(l, i)));
 }
 
+/* Looks up a name whose first `n` labels end in "NAMESPACE.ns", as "web.service.dev.ns" does. The
+ * names above the services get empty answers, or resolvers would not ask for those below. */
+static enum dns_code lookup_in_namespace(struct dns_lookup *l, size_t n)
+{
+    if (n == 1)
+        return DNS_OK;
+    bool labeled = n > 2 && label_is(l, n - 3, "service");
+    size_t service = n - 2 - labeled;
+    if (!service)
+        return DNS_OK;
+    if (!labeled && !l->domain->brief)
+        return DNS_NXDOMAIN;
+    l->ns = dns_name_label_at(&l->name, n - 2);
+    enum dns_code code = dns_zone_lookup_service(l, service);
+    l->ns = SPAN(CATALOG_NS);
+    return code;
+}
+
 /* Looks up the first `n` labels of the queried name, such as "web.service.dc1". The last of them
  * may name a datacenter, and must do so if `needs_datacenter` is set. */
 static enum dns_code below(struct dns_lookup *l, size_t n, bool needs_datacenter)
@@ -213,6 +231,8 @@ static enum dns_code below(struct dns_lookup *l, size_t n, bool needs_datacenter
     enum dns_code code = DNS_NXDOMAIN;
     if (l->domain->brief || is_srv_name(l, n))
         code = dns_zone_lookup_service(l, n);
+    if (code == DNS_NXDOMAIN && label_is(l, n - 1, "ns")) /* It can also be a service's name. */
+        return lookup_in_namespace(l, n);
     bool between = kind || (n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_');
     return code == DNS_NXDOMAIN && between ? DNS_OK : code;
 }
@@ -231,6 +251,7 @@ static enum dns_code lookup_apex(struct dns_lookup *l)
 enum dns_code dns_zone_lookup(struct dns_lookup *l)
 {
     size_t n = l->n;
+    l->ns = SPAN(CATALOG_NS);
     if (!n)
         return lookup_apex(l);
     /* A final label "dc" may be the keyword in NAME.DATACENTER.dc, or the name of a service or

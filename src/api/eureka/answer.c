@@ -294,7 +294,7 @@ static void find_owners(struct response_writer *t)
     struct arena scratch;
     t->owners_found = true;
     arena_open(&scratch, t->arena->alloc);
-    catalog_iterate_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
+    catalog_iterate_services(t->view->catalog, eureka_namespace(t->call), &walk);
     while ((s = catalog_next_service(&walk)) != NULL)
         for (uint32_t k = 0; k < s->instances.n; k++) {
             if (s->instances.items[k]->record)
@@ -320,7 +320,7 @@ static bool is_foreign_vip(struct response_writer *t, const struct catalog_insta
     struct span key = catalog_escape_name(vip, &t->scratch);
     if (!vip.len || span_equal(key, i->service->key) || view->may_join(view->context, i, key))
         return false;
-    if (catalog_find_service(view->catalog, SPAN(CATALOG_NS), vip))
+    if (catalog_find_service(view->catalog, eureka_namespace(t->call), vip))
         return true;
     if (!t->owners_found && t->call->op != EUREKA_APP)
         find_owners(t);
@@ -588,9 +588,9 @@ static void write_deleted(struct response_writer *t, struct eureka_info *info)
 {
     enum eureka_status status;
     struct catalog_record r;
-    const struct catalog_instance *i =
-        eureka_find_instance(t->view->catalog, info->texts[EUREKA_APP_NAME], info->texts[EUREKA_ID],
-                             SPAN_NONE, &t->scratch, &r);
+    const struct catalog_instance *i = eureka_find_instance(
+        t->view->catalog, eureka_namespace(t->call), info->texts[EUREKA_APP_NAME],
+        info->texts[EUREKA_ID], SPAN_NONE, &t->scratch, &r);
     if (i && eureka_get_effective_status(i, &t->scratch, &status))
         return; /* Report no deletion, because another host has registered the instance again. */
     uint64_t hash = deletion_hash(info);
@@ -656,6 +656,8 @@ static void visit_provisional(void *context, const struct catalog_key_parts *p,
     struct response_writer *t = context;
     struct catalog_record last;
     struct eureka_info info;
+    if (!span_equal(p->ns, eureka_namespace(t->call)))
+        return;
     map_set(&t->provisional, id_hash(p->agent, p->id), t);
     if (!record || !p->id.len || catalog_find_instance_by_key(t->view->catalog, p) ||
         !within_budget(t) ||
@@ -676,8 +678,7 @@ static void visit_provisional(void *context, const struct catalog_key_parts *p,
 static bool may_read(const struct response_writer *t, const struct catalog_service *s)
 {
     return !t->view->may_read ||
-           t->view->may_read(t->view->context, catalog_escape_name(SPAN(CATALOG_NS), t->arena),
-                             s->key);
+           t->view->may_read(t->view->context, eureka_namespace(t->call), s->key);
 }
 
 /* Writes Eureka's field versions__delta: 1 for a full list, and a hash of the content for a delta.
@@ -722,11 +723,11 @@ static void write_apps(struct response_writer *t)
     object(t, "applications");
     list(t, "application");
     if (t->call->op == EUREKA_DELTA) {
-        catalog_visit_deregistered_since(t->view->catalog, SPAN(CATALOG_NS), t->view->since,
-                                         visit_tombstone, t);
+        catalog_visit_deregistered_since(t->view->catalog, eureka_namespace(t->call),
+                                         t->view->since, visit_tombstone, t);
         catalog_visit_provisional_value_history(t->view->catalog, visit_provisional, t);
     }
-    catalog_iterate_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
+    catalog_iterate_services(t->view->catalog, eureka_namespace(t->call), &walk);
     while ((s = catalog_next_service_including_empty(&walk)) != NULL)
         if ((s->instances.n || (s->hidden.n && t->call->op == EUREKA_DELTA)) && may_read(t, s)) {
             write_service(t, s);
@@ -741,7 +742,7 @@ static void write_apps(struct response_writer *t)
 static bool write_app(struct response_writer *t)
 {
     const struct catalog_service *s =
-        catalog_find_service(t->view->catalog, SPAN(CATALOG_NS), t->call->app);
+        catalog_find_service(t->view->catalog, eureka_namespace(t->call), t->call->app);
     size_t n = 0;
     object(t, "application");
     if (s)
@@ -758,11 +759,12 @@ static const struct catalog_instance *find_anywhere(const struct response_writer
     const struct catalog_instance *i = NULL;
     struct catalog_record r;
     struct catalog_iterator walk;
-    catalog_iterate_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
+    catalog_iterate_services(t->view->catalog, eureka_namespace(t->call), &walk);
     while (!i && (s = catalog_next_service(&walk)) != NULL)
         if (may_read(t, s))
-            i = eureka_find_instance(t->view->catalog, catalog_service_name(s, t->arena),
-                                     t->call->id, SPAN_NONE, t->arena, &r);
+            i = eureka_find_instance(t->view->catalog, eureka_namespace(t->call),
+                                     catalog_service_name(s, t->arena), t->call->id, SPAN_NONE,
+                                     t->arena, &r);
     return i;
 }
 
@@ -771,9 +773,9 @@ static bool write_single_instance(struct response_writer *t)
     const struct eureka_call *c = t->call;
     struct catalog_record r;
     const struct catalog_instance *i =
-        c->op == EUREKA_ANY_APP
-            ? find_anywhere(t)
-            : eureka_find_instance(t->view->catalog, c->app, c->id, t->view->agent, t->arena, &r);
+        c->op == EUREKA_ANY_APP ? find_anywhere(t)
+                                : eureka_find_instance(t->view->catalog, eureka_namespace(t->call),
+                                                       c->app, c->id, t->view->agent, t->arena, &r);
     struct eureka_info info;
     enum eureka_status status;
     if (!i || !eureka_get_effective_status(i, t->arena, &status))

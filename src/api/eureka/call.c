@@ -157,10 +157,11 @@ static enum err read_parameter(void *context, struct span name, struct span valu
             return ERR_BAD_REQUEST;
         *q->detail = BAD_ESCAPE; /* restore the default error message */
         q->pairs[c->n_pairs++] = (struct catalog_pair){ name, value };
-    } else if (span_is(name, "ns") && value.len && !span_is(value, CATALOG_NS)) {
+    } else if (span_is(name, "ns") && value.len) {
         *q->detail =
             "Eureka's API serves only the namespace default; remove ns, or use the REST API";
-        return ERR_BAD_REQUEST;
+        c->ns = value;
+        return span_is(value, CATALOG_NS) ? ERR_OK : ERR_BAD_REQUEST;
     } else if (span_is(name, "lastDirtyTimestamp")) {
         *q->detail = "lastDirtyTimestamp must be a number of milliseconds";
         return read_number(value, &c->dirty_ms) ? ERR_OK : ERR_BAD_REQUEST;
@@ -223,6 +224,7 @@ void eureka_append_cache_key(const struct eureka_call *c, struct buf *out)
 {
     buf_u8(out, (uint8_t)c->op);
     buf_u8(out, (uint8_t)(c->json | c->compact << 1));
+    buf_sized(out, c->ns);
     buf_sized(out, c->app);
     buf_span(out, c->id);
 }

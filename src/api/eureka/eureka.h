@@ -106,6 +106,7 @@ struct eureka_info {
 /* A parsed request. The spans point into the HTTP request or the arena. */
 struct eureka_call {
     enum eureka_op op;
+    struct span ns;      /* in lower case; empty for the default, see eureka_namespace */
     struct span app, id; /* `id` is an instance ID or, in a lookup by VIP, the VIP address */
     bool json, compact;
     enum eureka_status status; /* for EUREKA_OVERRIDE: the status to set */
@@ -114,6 +115,11 @@ struct eureka_call {
     const struct catalog_pair *pairs; /* for EUREKA_METADATA: the pairs to add or update */
     size_t n_pairs;
 };
+
+static inline struct span eureka_namespace(const struct eureka_call *c)
+{
+    return c->ns.len ? c->ns : SPAN(CATALOG_NS);
+}
 
 /* True if the path is "/eureka" or below it. */
 bool eureka_handles_path(struct span path);
@@ -159,22 +165,23 @@ const char *eureka_merge_metadata(const struct catalog_instance *i, const struct
  * report DOWN. For example, two instances "web" and "web:2" may run on the same host (`agent`). The
  * status check of "web" and the heartbeat check of "web:2" would then both have the ID
  * "service:web:2". */
-void eureka_avoid_check_id_collision(const struct catalog *c, struct span agent, struct span id,
-                                     struct catalog_record *r, struct arena *arena);
+void eureka_avoid_check_id_collision(const struct catalog *c, struct span ns, struct span agent,
+                                     struct span id, struct catalog_record *r, struct arena *arena);
 /* Different Eureka instances on one host can map to the same catalog ID or check ID. Returns an
  * error message if registering `r` would therefore do one of the following, and otherwise NULL:
  * - replace another Eureka instance, unless that one is evicted;
  * - take a check away from another Eureka instance.
  *
  * `id` is the catalog ID of `r`, and `agent` is its host. */
-const char *eureka_find_id_conflict(const struct catalog *c, struct span agent, struct span id,
-                                    const struct catalog_record *r, struct arena *arena);
+const char *eureka_find_id_conflict(const struct catalog *c, struct span ns, struct span agent,
+                                    struct span id, const struct catalog_record *r,
+                                    struct arena *arena);
 /* Finds an instance, even a hidden one, by its Eureka ID and sets *record. The instances of the
  * requesting host, whose address is `agent`, are searched first. Returns NULL if there is no such
  * instance. */
-const struct catalog_instance *eureka_find_instance(const struct catalog *c, struct span app,
-                                                    struct span id, struct span agent,
-                                                    struct arena *arena,
+const struct catalog_instance *eureka_find_instance(const struct catalog *c, struct span ns,
+                                                    struct span app, struct span id,
+                                                    struct span agent, struct arena *arena,
                                                     struct catalog_record *record);
 
 /* ---- responses ---- */

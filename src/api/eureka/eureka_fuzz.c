@@ -82,7 +82,7 @@ static void check_registration(struct fixture *w, struct eureka_call *c)
     if (eureka_info_to_catalog_record(&c->info, &w->arena, &r, &id) || !add(w, id, &r))
         return;
     c->id = eureka_instance_id(&c->info);
-    CHECK(eureka_find_instance(w->c, c->app, c->id, SPAN_NONE, &w->arena, &r));
+    CHECK(eureka_find_instance(w->c, eureka_namespace(c), c->app, c->id, SPAN_NONE, &w->arena, &r));
     for (int json = 0; json < 2; json++) {
         check_response(w, c, EUREKA_APPS, json);
         check_response(w, c, EUREKA_DELTA, json);

@@ -495,10 +495,10 @@ static bool is_other_eureka_instance(const struct catalog_instance *i, struct sp
                         name_of(r, i->agent->text, id, arena)));
 }
 
-void eureka_avoid_check_id_collision(const struct catalog *c, struct span agent, struct span id,
-                                     struct catalog_record *r, struct arena *arena)
+void eureka_avoid_check_id_collision(const struct catalog *c, struct span ns, struct span agent,
+                                     struct span id, struct catalog_record *r, struct arena *arena)
 {
-    const struct catalog_agent *a = catalog_find_agent(c, SPAN(CATALOG_NS), agent);
+    const struct catalog_agent *a = catalog_find_agent(c, ns, agent);
     if (!a || r->n_checks < 2)
         return;
     const struct catalog_instance *other = catalog_find_instance(a, joined(id, SPAN("2"), arena));
@@ -506,10 +506,11 @@ void eureka_avoid_check_id_collision(const struct catalog *c, struct span agent,
         r->checks[1].id = joined(SPAN("status"), id, arena);
 }
 
-const char *eureka_find_id_conflict(const struct catalog *c, struct span agent, struct span id,
-                                    const struct catalog_record *r, struct arena *arena)
+const char *eureka_find_id_conflict(const struct catalog *c, struct span ns, struct span agent,
+                                    struct span id, const struct catalog_record *r,
+                                    struct arena *arena)
 {
-    const struct catalog_agent *a = catalog_find_agent(c, SPAN(CATALOG_NS), agent);
+    const struct catalog_agent *a = catalog_find_agent(c, ns, agent);
     if (!a)
         return NULL;
     const struct catalog_instance *i = catalog_find_instance(a, id);
@@ -564,12 +565,12 @@ static void find_in_list(struct catalog_list l, struct span id, struct arena *ar
     }
 }
 
-const struct catalog_instance *eureka_find_instance(const struct catalog *c, struct span app,
-                                                    struct span id, struct span agent,
-                                                    struct arena *arena,
+const struct catalog_instance *eureka_find_instance(const struct catalog *c, struct span ns,
+                                                    struct span app, struct span id,
+                                                    struct span agent, struct arena *arena,
                                                     struct catalog_record *record)
 {
-    struct span ns = SPAN(CATALOG_NS), key = catalog_escape_name(app, arena);
+    struct span key = catalog_escape_name(app, arena);
     const struct catalog_agent *a = agent.len ? catalog_find_agent(c, ns, agent) : NULL;
     const struct catalog_instance *i =
         a ? catalog_find_instance(a, catalog_id_of(app, id, arena)) : NULL;

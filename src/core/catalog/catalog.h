@@ -594,7 +594,7 @@ typedef void catalog_tombstone_visit(void *context, const struct catalog_key_par
 void catalog_visit_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,
                                       catalog_tombstone_visit *visit, void *context);
 
-/* catalog_visit_provisional_value_history calls `visit` for each provisional value in the default
+/* catalog_visit_provisional_value_history calls `visit` for each provisional value in any
  * namespace. Such values have no revision, so the store's history does not show them.
  *
  * Values that were recently replaced, merged or dropped are visited too, so an instance can appear

@@ -446,8 +446,7 @@ static void visit_value(const struct kv_version *v, catalog_uncommitted_visit *v
     struct catalog_key_parts p;
     enum catalog_key_kind kind = catalog_classify_key(kv_key(v), &p);
     CHECK(kind != CATALOG_KEY_KINDS);
-    if (span_is(p.ns, CATALOG_NS))
-        visit(context, &p, kind == CATALOG_KEY_RECORD ? v : NULL);
+    visit(context, &p, kind == CATALOG_KEY_RECORD ? v : NULL);
 }
 
 void catalog_visit_provisional_value_history(const struct catalog *c,

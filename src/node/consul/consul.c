@@ -709,6 +709,15 @@ static bool adopt_agent_node(struct consul_query *q)
     return false;
 }
 
+/* Keys, sessions and prepared queries have only the namespace "default". So has the node of a
+ * `confman agent`, which would not find a service again that was registered elsewhere. */
+static void choose_namespace(struct consul_query *q)
+{
+    if (!q->call.names_namespace && q->call.kind != CONSUL_KEYS &&
+        q->call.kind != CONSUL_PREPARED && !q->agent_node.len)
+        q->call.name_space = registry_default_namespace(q->owner);
+}
+
 static void decode(struct call *call)
 {
     struct consul_query *q = consul_of(call);
@@ -735,6 +744,7 @@ static void decode(struct call *call)
     if (q->agent.len && !adopt_agent_node(q))
         return;
     q->agent_is_tentative = q->agent.len && !registry_get_catalog_if_ready(call->node);
+    choose_namespace(q);
     if (passes_origin_check(call))
         submit(q);
     else

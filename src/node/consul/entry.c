@@ -162,6 +162,17 @@ static bool node_is_unchanged(struct call *call)
            has_pairs(old.more, old.n_more, r->more, r->n_more);
 }
 
+/* A node can be shared by several projects, so their roles have no permission on nodes. They can
+ * still name a node that has no record, if they give only its address, which the instance keeps. */
+static bool only_names_node(struct call *call)
+{
+    const struct consul_entry *entry = consul_of(call)->call.entry;
+    const struct catalog_record *r = &entry->facts;
+    const struct catalog_agent *a = agent_of(call);
+    return entry->has_service && !(a && a->itself) && !r->n_meta && !r->n_tagged && !r->n_more &&
+           registry_caller_is_in_project(call);
+}
+
 /* True if a catalog registration should skip writing its Consul node. As in Consul, the
  * registration then needs no permission on the node.
  * - With SkipNodeUpdate, skip if the node exists or the caller may not write it.
@@ -175,7 +186,8 @@ static bool skips_node(struct call *call)
      * nothing would change. Otherwise a caller without that permission could test guesses at the
      * node's address or metadata: the request would succeed only for a correct guess. */
     bool writes_more = entry->has_service || entry->n_checks;
-    return writes_more && !may_write_node(call) && node_is_unchanged(call);
+    return writes_more && !may_write_node(call) &&
+           (node_is_unchanged(call) || only_names_node(call));
 }
 
 /* True if the request writes the node's record or its checks. */
@@ -314,7 +326,7 @@ static bool put_follower(struct call *call)
     const struct catalog_agent *a = agent_of(call);
     struct span address = node_address(call);
     struct consul_registration *x = consul_of(call)->entering;
-    for (uint32_t looked = 0; a && a->named && looked < a->instances.n; looked++) {
+    for (uint32_t looked = 0; a && a->named && address.len && looked < a->instances.n; looked++) {
         const struct catalog_instance *i = a->instances.items[x->follower++ % a->instances.n];
         if (!needs_new_address(call, i, address) || !is_newest(a, i))
             continue;

@@ -12,8 +12,10 @@
 static bool may_show(void *context, const struct catalog_service *s)
 {
     struct node *n = context;
-    struct call_resource service = registry_service_acl_resource(CALL_READ, SPAN(CATALOG_NS),
-                                                                 s ? s->key : SPAN_NONE, &n->turn);
+    struct span ns =
+        s && s->by_id.n ? catalog_agent_namespace(s->by_id.items[0]->agent) : SPAN(CATALOG_NS);
+    struct call_resource service =
+        registry_service_acl_resource(CALL_READ, ns, s ? s->key : SPAN_NONE, &n->turn);
     return authorize_user_for_resource(n, span_text(n->params.dns_user), service) == ERR_OK;
 }
 

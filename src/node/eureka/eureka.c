@@ -48,8 +48,8 @@ bool eureka_owner_may_register(struct node *n, const struct catalog_instance *i,
 {
     struct span author = kv_author(n->machine.kv, i->record);
     struct span key =
-        catalog_build_instance_store_key(CATALOG_SERVICES, SPAN(CATALOG_NS), service,
-                                         i->agent->text, catalog_instance_id(i), &n->turn);
+        catalog_build_instance_store_key(CATALOG_SERVICES, catalog_agent_namespace(i->agent),
+                                         service, i->agent->text, catalog_instance_id(i), &n->turn);
     return author.len && authorize_user_for_resource(
                              n, author, call_acl_resource_for_key(CALL_PUT, key)) == ERR_OK;
 }
@@ -111,13 +111,15 @@ static void write_cache_key(const struct eureka_query *q, struct buf *out)
 }
 
 /* Returns the catalog revision under which the list of all services is cached. Normally this is the
- * current revision. In two cases, the function keeps returning the same revision as before:
+ * current revision. In two cases, the namespace "default" keeps the same revision as before:
  * - A large list was encoded recently, and is reused until `until_ms`.
  * - The worker thread is encoding a list. The waiting requests will look for it in the cache under
  *   the earlier revision. */
-static uint64_t list_revision(struct node *n, const struct catalog *c)
+static uint64_t list_revision(struct node *n, const struct catalog *c, struct span ns)
 {
     struct eureka_api *d = n->state.eureka;
+    if (!span_is(ns, CATALOG_NS))
+        return (uint64_t)catalog_node_list_revision(c, ns);
     if (loop_now_ms(n->loop) >= d->until_ms && !d->encoding) {
         d->revision = catalog_node_list_revision(c, SPAN(CATALOG_NS));
         d->revision_ms = loop_now_ms(n->loop);
@@ -264,9 +266,8 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
     struct node *n = q->owner->node;
     struct eureka_view view = view_of(q, c);
     bool app = q->call.op == EUREKA_APP, delta = q->call.op == EUREKA_DELTA, miss;
-    uint64_t state[2] = { (uint64_t)(app ? catalog_service_revision(c, SPAN(CATALOG_NS),
-                                                                    q->call.app)
-                                         : (int64_t)list_revision(n, c)),
+    uint64_t state[2] = { (uint64_t)(app ? catalog_service_revision(c, q->call.ns, q->call.app)
+                                         : (int64_t)list_revision(n, c, q->call.ns)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
     /* A provisional write creates no revision, but it must still invalidate the cached response. So
@@ -275,7 +276,7 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
      *
      * Dropping provisional writes does not take this number back to an earlier value. That happens
      * only after the namespace's revision has advanced. */
-    state[1] ^= catalog_blocking_query_index(c, SPAN(CATALOG_NS), SPAN_NONE, 0) << 16;
+    state[1] ^= catalog_blocking_query_index(c, q->call.ns, SPAN_NONE, 0) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
     struct response_cache_entry *s = response_cache_find_or_create_entry(
@@ -335,11 +336,11 @@ static void decode(struct call *call)
         return;
     }
     q->agent = registry_get_caller_host_ip(call, &call->http);
+    q->call.ns = c->ns.len ? c->ns : registry_default_namespace(call);
     if (writes)
-        q->resource =
-            registry_instance_acl_resource(SPAN(CATALOG_NS), c->app, q->agent, c->id, &call->arena);
+        q->resource = registry_instance_acl_resource(c->ns, c->app, q->agent, c->id, &call->arena);
     else
-        q->resource = registry_acl_resource_for_lookup(SPAN(CATALOG_NS), c->app, &call->arena);
+        q->resource = registry_acl_resource_for_lookup(c->ns, c->app, &call->arena);
     q->request = (struct call_request){
         .ops = &ops,
         .context = q,

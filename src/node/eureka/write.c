@@ -8,9 +8,9 @@
  * write. */
 static const struct catalog_instance *find_instance(struct eureka_query *q)
 {
-    return eureka_find_instance(registry_get_catalog_if_ready(q->owner->node), q->call.app,
-                                q->call.id, q->copy.len ? q->copy : q->agent, &q->owner->arena,
-                                &q->record);
+    return eureka_find_instance(registry_get_catalog_if_ready(q->owner->node), q->call.ns,
+                                q->call.app, q->call.id, q->copy.len ? q->copy : q->agent,
+                                &q->owner->arena, &q->record);
 }
 
 /* Finds other registrations of the request's instance: those with the catalog ID `id` on a host
@@ -23,7 +23,7 @@ static void find_copies(struct eureka_query *q, struct span id, struct span host
 {
     struct node *n = q->owner->node;
     const struct catalog *c = registry_get_catalog_if_ready(n);
-    const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
+    const struct catalog_service *s = catalog_find_service(c, q->call.ns, q->call.app);
     struct catalog_record r;
     q->n_copies = 0;
     /* A request ID of the form HOST:ID already names one host, so skip the search for copies on
@@ -35,8 +35,8 @@ static void find_copies(struct eureka_query *q, struct span id, struct span host
     q->copies = ARENA_ARRAY(&q->owner->arena, struct span, all.n + 1);
     for (uint32_t k = 0; k < all.n; k++) {
         struct span other = all.items[k]->agent->text;
-        if (!span_equal(other, host) &&
-            eureka_find_instance(c, q->call.app, q->call.id, other, &n->turn, &r) == all.items[k])
+        if (!span_equal(other, host) && eureka_find_instance(c, q->call.ns, q->call.app, q->call.id,
+                                                             other, &n->turn, &r) == all.items[k])
             q->copies[q->n_copies++] = arena_copy(&q->owner->arena, other);
     }
 }
@@ -44,7 +44,7 @@ static void find_copies(struct eureka_query *q, struct span id, struct span host
 static struct catalog_write make_write(struct eureka_query *q, const struct catalog_instance *i)
 {
     struct arena *arena = &q->owner->arena;
-    return (struct catalog_write){ .ns = SPAN(CATALOG_NS),
+    return (struct catalog_write){ .ns = q->call.ns,
                                    .agent = arena_copy(arena, i->agent->text),
                                    .id = arena_copy(arena, catalog_instance_id(i)),
                                    .service = q->call.app };
@@ -114,9 +114,8 @@ static void finish(struct call *call, enum err e)
 
 static bool may_register(struct eureka_query *q, struct span escaped_service)
 {
-    struct span key =
-        catalog_build_instance_store_key(CATALOG_SERVICES, SPAN(CATALOG_NS), escaped_service,
-                                         q->agent, q->call.id, &q->owner->node->turn);
+    struct span key = catalog_build_instance_store_key(
+        CATALOG_SERVICES, q->call.ns, escaped_service, q->agent, q->call.id, &q->owner->node->turn);
     return call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_PUT, key));
 }
 
@@ -144,11 +143,11 @@ static bool lost_claim(struct eureka_query *q)
     if (!c || !set.n)
         return false;
     int64_t own_since[EUREKA_VIP_SET_MAX], since[EUREKA_VIP_SET_MAX];
-    const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
+    const struct catalog_service *s = catalog_find_service(c, q->call.ns, q->call.app);
     uint64_t own = eureka_find_vips_of_service(s, &set, &n->alloc, own_since);
     size_t first_lost = set.n;
     struct catalog_iterator walk;
-    catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
+    catalog_iterate_services(c, q->call.ns, &walk);
     while (first_lost && (s = catalog_next_service(&walk)) != NULL) {
         uint64_t used = eureka_find_vips_of_service(s, &set, &n->alloc, since);
         if (!used || may_register(q, s->key))
@@ -171,7 +170,7 @@ static void on_registered(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);
     struct catalog_write request = { .op = CATALOG_DEREGISTER,
-                                     .ns = SPAN(CATALOG_NS),
+                                     .ns = q->call.ns,
                                      .agent = q->agent,
                                      .id = q->id,
                                      .service = q->call.app };
@@ -189,7 +188,7 @@ static void on_registered(struct call *call, enum err e)
 static void rewrite(struct eureka_query *q, struct span agent, bool anew, registry_revise *revise)
 {
     struct catalog_write request = { .op = CATALOG_REGISTER,
-                                     .ns = SPAN(CATALOG_NS),
+                                     .ns = q->call.ns,
                                      .agent = agent,
                                      .id = q->id,
                                      .service =
@@ -216,8 +215,9 @@ static enum err build_unique_record(struct eureka_query *q, const struct eureka_
     if (e != ERR_OK)
         return e;
     const struct catalog *catalog = registry_get_catalog_if_ready(q->owner->node);
-    eureka_avoid_check_id_collision(catalog, host, q->id, &q->record, &q->owner->arena);
-    q->why = eureka_find_id_conflict(catalog, host, q->id, &q->record, &q->owner->arena);
+    eureka_avoid_check_id_collision(catalog, q->call.ns, host, q->id, &q->record, &q->owner->arena);
+    q->why =
+        eureka_find_id_conflict(catalog, q->call.ns, host, q->id, &q->record, &q->owner->arena);
     return q->why ? ERR_CONFLICT : ERR_OK;
 }
 
@@ -257,7 +257,7 @@ static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set
     enum { FEW_VIPS = 8 };
     struct node *n = q->owner->node;
     const struct catalog *c = registry_get_catalog_if_ready(n);
-    const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
+    const struct catalog_service *s = catalog_find_service(c, q->call.ns, q->call.app);
     int64_t since[EUREKA_VIP_SET_MAX];
     struct span escaped[EUREKA_VIP_SET_MAX];
     uint64_t own = eureka_find_vips_of_service(s, set, &n->alloc, since);
@@ -271,7 +271,7 @@ static size_t find_taken_vip(struct eureka_query *q, const struct eureka_vip_set
             q->claimed = ARENA_JOIN(&q->owner->arena, q->claimed, set->names[k], SPAN(","));
     }
     arena_open(&scratch, &n->alloc);
-    catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
+    catalog_iterate_services(c, q->call.ns, &walk);
     /* The loop looks for other services that use the registration's VIP addresses. Searching each
      * service's records for them is slow, so skip that in the usual case: there are only a few
      * addresses, and the registering service already uses all of them. It is then enough to ask
@@ -309,7 +309,7 @@ static bool collect_vips(struct eureka_query *q, struct span list, struct eureka
         if (!vip.len || may_register(q, catalog_escape_name(vip, &n->turn)))
             continue;
         const struct catalog_service *s =
-            catalog_find_service(registry_get_catalog_if_ready(n), SPAN(CATALOG_NS), vip);
+            catalog_find_service(registry_get_catalog_if_ready(n), q->call.ns, vip);
         if (s && s->instances.n) {
             *taken = vip;
             return false;
@@ -352,9 +352,8 @@ static struct span previous_host(struct eureka_query *q, const struct catalog_in
     if (!previous || span_equal(previous->agent->text, q->agent))
         return SPAN_NONE;
     for (size_t k = 0; k < 2; k++) {
-        struct span key =
-            catalog_build_instance_store_key(compared[k], SPAN(CATALOG_NS), previous->service->key,
-                                             previous->agent->text, q->id, turn);
+        struct span key = catalog_build_instance_store_key(
+            compared[k], q->call.ns, previous->service->key, previous->agent->text, q->id, turn);
         if (!call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_READ, key)))
             return SPAN_NONE;
     }
@@ -542,8 +541,8 @@ static bool must_keep_copy(struct eureka_query *q)
 {
     if (q->call.op != EUREKA_REGISTER)
         return false;
-    struct call_resource copy = registry_instance_acl_resource(
-        SPAN(CATALOG_NS), q->call.app, q->copy, q->id, &q->owner->node->turn);
+    struct call_resource copy = registry_instance_acl_resource(q->call.ns, q->call.app, q->copy,
+                                                               q->id, &q->owner->node->turn);
     return !call_may_access_list_item(&q->request, copy);
 }
 

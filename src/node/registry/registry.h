@@ -50,6 +50,11 @@ void registry_resend_service_to_subscribers(struct node *n, struct span ns, stru
 
 /* ---- permissions ---- */
 
+/* Returns the namespace of a request that names none: that of its environment for a project's
+ * application key, and "default" for everyone else. It is valid as long as the call. */
+struct span registry_default_namespace(struct call *call);
+/* True if the caller has a role in some project. */
+bool registry_caller_is_in_project(struct call *call);
 /* Returns the key range of all instances of a service. ns and service must be escaped as in
  * keys. */
 struct call_resource registry_service_acl_resource(enum call_verb verb, struct span ns,

@@ -384,9 +384,11 @@ static bool permitted(struct push_stream *s, int64_t id, struct span ns, struct 
     return false;
 }
 
-static void subscribe(struct push_stream *s, const struct push_message *m)
+static void subscribe(struct push_stream *s, const struct push_message *message)
 {
     struct node *n = s->call->node;
+    struct push_message complete = *message, *m = &complete;
+    m->ns = m->ns.len ? m->ns : registry_default_namespace(s->call);
     if (!permitted(s, m->id, catalog_escape_name(m->ns, &n->turn),
                    catalog_escape_name(m->service, &n->turn)))
         return;

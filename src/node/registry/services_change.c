@@ -17,6 +17,7 @@ static const char *complete_registration(struct call *call, struct service_reque
 {
     const char *why = NULL;
     if (s->verb == SERVICE_REGISTER && !s->agent.len) {
+        s->ns = s->names_ns ? s->ns : registry_default_namespace(call);
         why = rest_fill_in_and_validate_registration(
             s, registry_get_caller_host_ip(call, &call->http), &call->arena);
         why = why ? why : registry_validate_health_checks(call->node, &s->record);

@@ -142,9 +142,11 @@ class BaseClient:
                   background: bool, on_error: ErrorListener | None) -> Registration:
         if ttl < 1:
             raise ValueError("the TTL must be at least 1 second")
-        instance = {"service": service, "host": host, "port": port, "ttl_s": ttl, "ns": namespace,
+        instance = {"service": service, "host": host, "port": port, "ttl_s": ttl,
                     "zone": zone or self._labels.get("zone", ""), "tags": list(tags),
                     "metadata": dict(metadata or {})}
+        if namespace:
+            instance["ns"] = namespace
         with self._lock:
             return self._add(Registration(self._transport, self._identity, instance, background,
                                           on_error))
@@ -212,7 +214,7 @@ class Client(BaseClient):
         _refuse_coroutines(on_change, on_error)
         return _start(self._config(prefix, schema, cache_file, on_change, on_error))
 
-    def service(self, name: str, *, namespace: str = "default",
+    def service(self, name: str, *, namespace: str = "",
                 on_change: Callable[[tuple[Instance, ...]], object] | None = None,
                 on_error: ErrorListener | None = None) -> Service:
         """Loads the healthy instances of a service, and follows their changes."""
@@ -220,7 +222,7 @@ class Client(BaseClient):
         return _start(self._service(name, namespace, on_change, on_error))
 
     def register(self, service: str, host: str, port: int, *, ttl: int = 30,
-                 namespace: str = "default", zone: str | None = None, tags: Sequence[str] = (),
+                 namespace: str = "", zone: str | None = None, tags: Sequence[str] = (),
                  metadata: Mapping[str, str] | None = None, background: bool = False,
                  on_error: ErrorListener | None = None) -> Registration:
         """Registers an instance until it or the client is closed. `ttl` is in seconds, and `zone`
@@ -265,14 +267,14 @@ class AsyncClient(BaseClient):
         listeners = _on_loop(on_change), _on_loop(on_error)
         return await _start_async(self._config(prefix, schema, cache_file, *listeners))
 
-    async def service(self, name: str, *, namespace: str = "default",
+    async def service(self, name: str, *, namespace: str = "",
                       on_change: Callable[[tuple[Instance, ...]], object] | None = None,
                       on_error: ErrorListener | None = None) -> Service:
         return await _start_async(self._service(name, namespace, _on_loop(on_change),
                                                 _on_loop(on_error)))
 
     async def register(self, service: str, host: str, port: int, *, ttl: int = 30,
-                       namespace: str = "default", zone: str | None = None,
+                       namespace: str = "", zone: str | None = None,
                        tags: Sequence[str] = (), metadata: Mapping[str, str] | None = None,
                        background: bool = False,
                        on_error: ErrorListener | None = None) -> Registration:

@@ -36,7 +36,8 @@ class Service(Subscription):
     def __init__(self, transport: Transport, name: str, namespace: str,
                  on_change: Callable[[tuple[Instance, ...]], object] | None,
                  on_error: ErrorListener | None, saw_secret: threading.Event) -> None:
-        super().__init__(transport, f"service {name} in namespace {namespace}", {}, on_error)
+        where = f" in namespace {namespace}" if namespace else ""
+        super().__init__(transport, f"service {name}{where}", {}, on_error)
         self._saw_secret = saw_secret
         self.instances = ()
         self._name, self._namespace, self._on_change = name, namespace, on_change

@@ -242,7 +242,6 @@ static const char *wants_drafts(struct push_message *m, size_t wants)
 
 static const char *wants_service(struct push_message *m, size_t wants)
 {
-    m->ns = m->ns.len ? m->ns : SPAN(CATALOG_NS);
     if (wants)
         return "topic services takes service and ns, and no keys or flags";
     return m->service.len > CATALOG_NAME_MAX || m->ns.len > CATALOG_NAME_MAX

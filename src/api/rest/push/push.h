@@ -57,7 +57,7 @@ struct push_message {
     struct span restart; /* in an ack message: what the client cannot apply without a restart */
     struct span region;  /* the region that issued `revision`; empty if not given */
     struct span service; /* the service to watch, for PUSH_OF_SERVICES; empty for all */
-    struct span ns;      /* the namespace of the watched service */
+    struct span ns;      /* the namespace of the watched service; empty if none is named */
 };
 
 /*

@@ -124,6 +124,7 @@ static bool parse_zone(struct request_parser *r, const struct jdoc *v)
 
 static bool parse_ns(struct request_parser *r, const struct jdoc *v)
 {
+    r->request->names_ns = true;
     return parse_text(v, &r->request->ns) && v->text.len > 0 && v->text.len <= CATALOG_NAME_MAX;
 }
 
@@ -173,6 +174,7 @@ static bool parse_instance_id(struct request_parser *r, const struct jdoc *v)
     struct span key = ARENA_JOIN(r->arena, span_text(CATALOG_SERVICES), v->text);
     if (!catalog_parse_key(key, CATALOG_SERVICES, &p) || !p.id.len)
         return false;
+    r->request->names_ns = true;
     r->request->agent = p.agent;
     r->request->id = p.id;
     return http_decode(p.ns, false, r->arena, &r->request->ns) == ERR_OK &&
@@ -365,6 +367,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     struct span *text = string_param(a, name);
     if (text && value.len) {
         *text = value;
+        a->names_ns |= text == &a->ns;
     } else if (span_is(name, "tag")) {
         *r->detail = "a query names at most 16 tags";
         if (a->n_tags == SERVICE_TAGS_MAX)

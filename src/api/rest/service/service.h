@@ -28,6 +28,7 @@ struct registry_writer;
 /* A parsed request to the service registry. */
 struct service_request {
     enum service_verb verb;
+    bool names_ns;    /* If false, the node chooses the namespace by the caller. */
     struct span ns;   /* the namespace, unescaped */
     struct span name; /* the service name, unescaped; empty for all services */
     /* The following fields describe one service instance. */
