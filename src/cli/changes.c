@@ -239,7 +239,7 @@ int cli_check_environment_typo(const struct options *o)
         status = confirmed(option_text(o, "environment"), suggestion) ? EXIT_DONE : EXIT_USAGE;
     else if (suggestion)
         cli_error(EXIT_DONE,
-                  "this creates the environment \"%s\", but there is a \"%s\"; check the spelling",
+                  "there is no environment \"%s\" yet, but there is a \"%s\"; check the spelling",
                   option_text(o, "environment"), suggestion);
     json_decref(list);
     buf_close(&path);

@@ -140,7 +140,7 @@ class WhoCan(VaultTest):
         self.assertEqual(members("put", **config), dict(approver=False, owner=False))
         self.assertEqual(members("approve", **config), dict(approver=True, owner=True))
         self.assertEqual(members("approve", resource="shop/a", environment="dev"),
-                         dict(developer=True, approver=True, owner=True, ci=True))
+                         dict(developer=True, approver=True, owner=True))
         self.assertEqual(members("manage", kind="project", resource="shop"), dict(owner=True))
         self.assertEqual(self.who("put", **config)["group", "groups=leads"]["names"],
                          ["project:shop"])

@@ -7,6 +7,7 @@
 #include "core/config/guard/links.h"
 #include "core/config/prerequisites.h"
 #include "core/config/change/rollout.h"
+#include "core/config/project.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
@@ -104,11 +105,16 @@ static bool check_references(struct validator *c, struct config *config)
     r->pointer = SPAN_NONE;
     if (!resolve_has_references(config->value))
         return true;
+    struct change written = { .key = config->full, .value = config->value, .type = config->type };
+    const char *unreadable = strict_reference_error(c->callbacks, c->kv, &written, c->scratch);
     enum err e =
         resolve(r, config->full, config->environment, config->value, config->type, &config->value);
     if (e == ERR_OK) {
         config_check_secret_refs(c, config->full, false);
-        return check_cycles(c, config);
+        if (!unreadable)
+            return check_cycles(c, config);
+        e = ERR_REFERENCE_INVALID;
+        r->detail = unreadable;
     }
     struct config_error f = { .environment = config->environment,
                               .key = config->key,
@@ -407,7 +413,8 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
         const struct kv_version *rule =
             config_find_schema_or_guard(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         impact_analysis_consume_cpu_budget(&c->impact, IMPACT_LOOKUP_COST);
-        if (!rule || batch_has_checked(c, rule, v))
+        if (!rule || batch_has_checked(c, rule, v) ||
+            schema_is_foreign_to(c->kv, walk.name, v->cause))
             continue;
         if (schema_could_leak_values_to_caller(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))

@@ -2,7 +2,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/check_int.h"
-#include "core/project/project.h"
+#include "core/config/project.h"
 
 static void check_count(struct validator *c, enum keys_prefix_id rules, struct span key)
 {
@@ -17,6 +17,12 @@ void config_validate_schema_definition(struct validator *c, const struct kv_put 
     struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
     report->arena = c->arena;
     check_count(c, KEYS_SCHEMA, put->key);
+    if (strict_schemas_are_used_up(c->kv, put->key, c->scratch))
+        add_error(c, ERR_RULES_TOO_MANY,
+                  &(struct config_error){
+                      .message = SPAN(
+                          "the remaining room for schemas is kept for other projects: delete some "
+                          "of this project's schemas, or cover several configs with one") });
     enum err e = schemas_validate_definition(c->callbacks->schemas, put->value, report);
     for (size_t i = 0; i < report->n; i++) {
         struct config_error f = { .pointer = report->items[i].pointer,

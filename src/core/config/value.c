@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
+#include "core/config/project.h"
 #include "wire/protobuf/protobuf.h"
 
 static const char *const type_names[KV_TYPE_COUNT] = { [KV_BYTES] = "bytes",
@@ -162,11 +163,53 @@ static const char *warn_of_lost_type(const struct config_callbacks *world, const
                         config_label(x->key, arena), type_names[was->type], type_names[was->type]);
 }
 
+static const struct kv_version *effective_config(const struct kv *kv, struct span key,
+                                                 struct arena *arena)
+{
+    const struct kv_version *own = kv_get(kv, key, 0);
+    return own ? own : inherited_config(kv, key, arena);
+}
+
+/* Gives a string the type if it fits. Without `any_type`, only booleans are converted. */
+static bool convert_text(struct change *x, uint8_t type, bool any_type, struct arena *arena)
+{
+    bool yes = is_word(x->value, "true"), no = is_word(x->value, "false");
+    if (type == KV_BOOLEAN && (yes || no))
+        x->value = yes ? SPAN("true") : SPAN("false");
+    else if (!any_type || !text_fits(x->value, type, arena))
+        return false;
+    x->type = type;
+    return true;
+}
+
+const char *strict_keep_type(const struct config_callbacks *world, const struct kv *kv,
+                             struct change *x, struct arena *arena)
+{
+    struct span environment, name;
+    struct project p;
+    config_split_key(x->key, &environment, &name);
+    if (!strict_project_of(kv, name, arena, &p))
+        return NULL;
+    const struct kv_version *now = effective_config(kv, x->key, arena);
+    uint8_t type = shown_type(x->value, x->type);
+    uint8_t before = now ? shown_type(kv_value(now), now->type) : type;
+    if (type == before || !config_caller_may_read(world, kv_key(now)) ||
+        (type == KV_STRING && convert_text(x, before, true, arena)))
+        return NULL;
+    if (before == KV_JSON && type != KV_STRING) { /* Numbers and booleans are JSON too. */
+        x->type = KV_JSON;
+        return NULL;
+    }
+    return arena_format(arena,
+                        "%s has the type %s, which the new value does not fit; correct the value, "
+                        "or change the type with confman config set --type %s (\"type\" over REST)",
+                        config_label(x->key, arena), type_names[before], type_names[type]);
+}
+
 const char *config_keep_type(const struct config_callbacks *world, const struct kv *kv,
                              struct change *x, bool from_text, struct arena *arena)
 {
-    const struct kv_version *now = kv_get(kv, x->key, 0);
-    now = now ? now : inherited_config(kv, x->key, arena);
+    const struct kv_version *now = effective_config(kv, x->key, arena);
     if (!now)
         return NULL;
     uint8_t type = shown_type(x->value, x->type), before = shown_type(kv_value(now), now->type);
@@ -174,16 +217,8 @@ const char *config_keep_type(const struct config_callbacks *world, const struct 
         return type == KV_STRING ? warn_of_lost_type(world, kv, x, now, arena) : NULL;
     if (!config_caller_may_read(world, kv_key(now)))
         return NULL;
-    bool yes = is_word(x->value, "true"), no = is_word(x->value, "false");
-    if (type == KV_STRING && before == KV_BOOLEAN && (yes || no)) {
-        x->value = yes ? SPAN("true") : SPAN("false");
-        x->type = KV_BOOLEAN;
+    if (type == KV_STRING && convert_text(x, before, from_text, arena))
         return NULL;
-    }
-    if (type == KV_STRING && from_text && text_fits(x->value, before, arena)) {
-        x->type = before;
-        return NULL;
-    }
     return arena_format(arena, "the type of %s changes from %s to %s; " GO_BACK,
                         config_label(x->key, arena), type_names[before], type_names[type],
                         type_names[before]);

@@ -31,9 +31,10 @@ static bool is_own_service(struct span name)
 
 const char *project_name_error(struct span name)
 {
-    /* Spring's shared configs, the default namespace of secrets, and Vault's own paths. */
-    static const char *const reserved[] = { "application", "secret",   "sys",    "auth",
-                                            "cubbyhole",   "identity", "transit" };
+    /* Spring's shared configs, the default namespace of secrets, Vault's own paths, and the configs
+     * of the service mesh. */
+    static const char *const reserved[] = { "application", "secret",   "sys",     "auth",
+                                            "cubbyhole",   "identity", "transit", "mesh" };
     if (name.len > PROJECT_NAME_MAX || !is_made_of(name, "-") || name.data[0] == '-' ||
         name.data[name.len - 1] == '-' || span_contains(name, SPAN(PROJECT_KEY_SEPARATOR)))
         return "a project's name has 1 to 32 lower-case letters and digits, with single hyphens "

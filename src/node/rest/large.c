@@ -15,6 +15,7 @@
 #include "base/format.h"
 #include "api/rest/change/transaction.h"
 #include "core/config/change/share.h"
+#include "core/project/project.h"
 #include "node/rest/rest_int.h"
 
 enum {
@@ -296,7 +297,11 @@ static void arrange_done(struct job *job)
     if (!finish_job(x))
         return;
     x->batch.validated_revision = kv_revision(x->node->machine.kv);
-    if (is_outdated(x->call, x->plan))
+    const char *refusal =
+        rest_check_planned_environments(x->call->rest, x->node->machine.kv, &x->node->turn);
+    if (refusal)
+        refuse(x, ERR_ENVIRONMENT_MISSING, refusal);
+    else if (is_outdated(x->call, x->plan))
         start_over(x);
     else if (!change_set_exceeds_one_txn(x->call->rest->change))
         write_as_one_txn(x);
@@ -788,16 +793,30 @@ static void tick(struct node *n)
 
 /* ---- GET /v1/batches ---- */
 
-/* True if the caller may access the batch. The batch's author always may. Other users need
- * permission on the batch's header record: write permission to resume the batch, and read
- * permission for anything else. */
+/* True if the batch changes only configs of one project, and the caller may read them. */
+static bool is_of_own_project(const struct call_request *request, const struct batch *b)
+{
+    struct node *n = request->call->node;
+    struct span environment, prefix;
+    if (!span_starts(b->scope, keys_prefix(KEYS_CONFIG)))
+        return false;
+    config_split_key(b->scope, &environment, &prefix);
+    return project_exists(n->machine.kv, project_name_of(prefix)) &&
+           call_may_access_list_item(request,
+                                     call_acl_resource_for_prefix(CALL_READ, b->scope, &n->turn));
+}
+
+/* True if the caller may access the batch. The batch's author always may, and its project's members
+ * may read it. Other users need permission on the batch's header record: write permission to resume
+ * the batch, and read permission for anything else. */
 static bool may_see(const struct call_request *request, const struct batch *b)
 {
     struct call *call = request->call;
     enum call_verb verb = call->rest->batch->verb == BATCHES_RESUME ? CALL_PUT : CALL_READ;
     return (request->user.len &&
             span_equal(request->user, kv_author(call->node->machine.kv, b->head))) ||
-           call_may_access_list_item(request, call_acl_resource_for_key(verb, kv_key(b->head)));
+           call_may_access_list_item(request, call_acl_resource_for_key(verb, kv_key(b->head))) ||
+           (verb == CALL_READ && is_of_own_project(request, b));
 }
 
 /* Returns the error for a missing or hidden batch. A caller who may not read batch keys gets a

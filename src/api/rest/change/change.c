@@ -225,6 +225,11 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
     c->large = o.kind == OUTCOME_LARGE;
     if (c->large)
         return;
+    const char *refusal = c->gathers ? rest_check_planned_environments(call, kv, arena) : NULL;
+    if (refusal) {
+        http_build_error(ERR_ENVIRONMENT_MISSING, refusal, arena, out);
+        return;
+    }
     if (call->route == ROUTE_TXN && !c->n_faults)
         warn_of_flag_that_is_still_on(c, arena);
     *writes = o.kind == OUTCOME_WRITES;

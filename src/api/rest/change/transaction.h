@@ -26,6 +26,14 @@ void rest_respond_unwritten_change(const struct rest_call *call, const struct ch
                                    const struct kv *kv, struct arena *arena,
                                    struct http_answer *out);
 
+/* These return why a strict project refuses a write with ERR_ENVIRONMENT_MISSING, or NULL. The
+ * first takes any request, and checks the names that it gives. The second checks the changes of an
+ * import or rollback once they are planned. */
+const char *rest_check_named_environments(const struct rest_call *call, const struct kv *kv,
+                                          struct arena *arena);
+const char *rest_check_planned_environments(const struct rest_call *call, const struct kv *kv,
+                                            struct arena *arena);
+
 /* The progress of listing drafts. It must start zeroed. */
 struct draft_listing {
     /* The next step continues with the drafts whose IDs are below this one. If it is 0, the next

@@ -4,6 +4,7 @@
 #include "api/rest/change/change.h"
 #include "base/check.h"
 #include "base/hash.h"
+#include "core/config/project.h"
 
 /* ---- requests ---- */
 
@@ -73,16 +74,21 @@ size_t rest_load_environment_chain(struct rest_call *c, const struct kv *kv, str
     return c->own ? 1 : environment_load_ancestry(kv, c->environment, c->revision, arena, c->chain);
 }
 
-static void keep_type(struct rest_call *c, const struct kv *kv, struct arena *arena)
+/* Returns why the write is refused, or NULL. */
+static const char *keep_type(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     struct kv_txn *t = &c->request.txn;
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, t->n_success);
     memcpy(ops, t->success, t->n_success * sizeof(*ops));
     struct change x = { .key = ops->put.key, .value = ops->put.value, .type = ops->put.type };
+    const char *refusal = strict_keep_type(c->world, kv, &x, arena);
+    if (refusal)
+        return refusal;
     c->warning = config_keep_type(c->world, kv, &x, false, arena);
     ops->put.value = x.value;
     ops->put.type = x.type;
     t->success = ops;
+    return NULL;
 }
 
 /* Plans the read of a config from the first environment in the inheritance chain that has it. If
@@ -91,9 +97,8 @@ static void keep_type(struct rest_call *c, const struct kv *kv, struct arena *ar
 enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena *arena,
                           const char **detail)
 {
-    (void)detail;
-    if (c->untyped)
-        keep_type(c, kv, arena);
+    if (c->untyped && (*detail = keep_type(c, kv, arena)) != NULL)
+        return ERR_TYPE_CHANGE;
     if (c->writes || c->deletes)
         return ERR_OK;
     struct span own = config_build_store_key(arena, c->environment, c->key), key = own;

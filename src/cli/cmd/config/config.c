@@ -362,7 +362,8 @@ static const struct cli_option opt_type = {
     "type", OPTION_TEXT, "string|number|boolean|json|bytes",
     .text =
         "the type of the value. By default, the config keeps its type if the value is valid for "
-        "that type, and otherwise becomes a string. Write number, boolean and json values as JSON. "
+        "that type, and otherwise becomes a string, which a strict project refuses. Write number, "
+        "boolean and json values as JSON. "
         "The type bytes is never kept by default"
 };
 static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",

@@ -6,6 +6,7 @@
 #include "core/config/guard/impact.h"
 #include "core/config/guard/legacy.h"
 #include "core/config/change/share.h"
+#include "core/config/project.h"
 #include "core/rollout/rollout.h"
 #include "core/flagset/flagset.h"
 
@@ -366,6 +367,8 @@ static void require_reviewer(struct change_set *c, const struct kv *kv, struct a
     }
     struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
     const char *why = draft_explain_missing_admin_permission(c, &demands.keys, "reviewing", arena);
+    if (c->n && config_user_is_ci_of(c->world, SPAN_NONE, c->items->key))
+        why = CI_NEVER_REVIEWS;
     if (!why)
         why = "permission denied: a reviewer needs read on all keys of the draft, approve on "
               "the values that it changes under a guard with \"approvals\", and approve on "

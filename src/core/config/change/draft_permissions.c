@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/guard/impact.h"
+#include "core/config/project.h"
 
 /* Authorizes r for user `as`, or for the caller if `as` is empty. */
 static enum err permits(const struct config_callbacks *w, struct span as, struct request *r)
@@ -46,7 +47,9 @@ static bool has_permission(const struct change_set *c, struct span as, struct sp
 bool draft_caller_may_approve_changes_to_key(const struct config_callbacks *callbacks,
                                              struct span key)
 {
-    return has_permission(&(struct change_set){ .world = callbacks }, SPAN_NONE, key, KEYS_APPROVE);
+    return has_permission(&(struct change_set){ .world = callbacks }, SPAN_NONE, key,
+                          KEYS_APPROVE) &&
+           !config_user_is_ci_of(callbacks, SPAN_NONE, key);
 }
 
 static enum err authorize_all_keys(const struct change_set *c, struct span as,
@@ -62,6 +65,10 @@ static enum err authorize_all_keys(const struct change_set *c, struct span as,
 
 enum err draft_authorize_review_of_all_keys(const struct change_set *c, struct span as)
 {
+    /* Write permission makes a reviewer, but a pipeline has it only to apply a directory. */
+    for (size_t i = 0; i < c->n; i++)
+        if (config_user_is_ci_of(c->world, as, c->items[i].key))
+            return ERR_PERMISSION_DENIED;
     return authorize_all_keys(c, as, KEYS_APPROVE);
 }
 

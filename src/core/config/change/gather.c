@@ -98,7 +98,10 @@ static bool compare_file_step(struct batch_planner *g, size_t budget)
             g->err = pin_hash(g, x);
         if (g->err != ERR_OK)
             return false;
+        size_t known = c->n_faults;
         import_keep_type(c, g->kv, x, &g->scratch);
+        if (c->n_faults > known) /* The message is in the scratch arena. */
+            c->faults[known].detail = arena_text(g->arena, span_text(c->faults[known].detail));
         const struct kv_version *now = kv_get(g->kv, x->key, 0);
         x->there = now != NULL;
         x->same = now && now->type == x->type && span_equal(kv_value(now), x->value);

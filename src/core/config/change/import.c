@@ -6,6 +6,7 @@
 #include "core/config/config_int.h"
 #include "core/config/file_value.h"
 #include "core/config/guard/impact.h"
+#include "core/config/project.h"
 
 struct importer {
     struct change_set *c;
@@ -83,7 +84,12 @@ void import_keep_type(struct change_set *c, const struct kv *kv, struct change *
                       struct arena *arena)
 {
     keep_format(c->import, kv, change, arena);
-    if (!c->import->flags && change->type != KV_BYTES)
+    if (c->import->flags || change->type == KV_BYTES)
+        return;
+    const char *refusal = strict_keep_type(c->world, kv, change, arena);
+    if (refusal)
+        change_set_add_error(c, ERR_TYPE_CHANGE, change->pointer, refusal);
+    else
         change_set_warn(c, config_keep_type(c->world, kv, change, c->import->texts, arena));
 }
 

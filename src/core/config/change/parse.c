@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "core/config/change/flag_hash.h"
 #include "core/config/config_int.h"
+#include "core/config/project.h"
 #include "core/flag/flag.h"
 #include "core/secret/secret.h"
 
@@ -32,8 +33,42 @@ static struct span string_field(struct change_parser *r, const char *name, struc
     return v && v->type == JDOC_STRING ? v->text : otherwise;
 }
 
+/* Replaces the request's item by one that names the change's type, because a draft stores it. */
+static void name_type_in_item(struct change_parser *r)
+{
+    struct jdoc *item = &r->c->list->items[r->at], *typed;
+    struct jdoc_fault fault;
+    struct jsonw w;
+    struct buf b;
+    buf_open(&b, r->arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    for (const struct jdoc *field = item->items; field < item->items + item->n; field++)
+        if (!span_is(field->name, "value")) {
+            jsonw_key(&w, field->name);
+            config_write_jdoc_as_json(&w, field);
+        }
+    config_write_value_and_type_json(&w, r->x->value, r->x->type);
+    jsonw_object_end(&w);
+    if (jdoc_read(arena_take(r->arena, &b), r->arena, &typed, &fault) != ERR_OK) {
+        add_field_error(r, "value", "is too large or too deeply nested");
+        return;
+    }
+    typed->parent = item->parent;
+    typed->place = item->place;
+    *item = *typed;
+}
+
 static void keep_type(struct change_parser *r, const struct jdoc *value)
 {
+    uint8_t given_type = r->x->type;
+    const char *refusal = strict_keep_type(r->c->world, r->kv, r->x, r->arena);
+    if (refusal)
+        change_set_add_error(r->c, ERR_TYPE_CHANGE, SPAN_NONE, refusal);
+    else if (r->x->type != given_type)
+        name_type_in_item(r);
+    if (refusal || r->x->type != given_type)
+        return;
     change_set_warn(r->c, config_keep_type(r->c->world, r->kv, r->x, false, r->arena));
     if (r->x->type != KV_BOOLEAN)
         return;

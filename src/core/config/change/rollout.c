@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/guard/impact.h"
+#include "core/config/project.h"
 #include "core/config/reference_filter.h"
 #include "core/config/change/share.h"
 #include "core/flagset/flagset.h"
@@ -132,7 +133,8 @@ bool rollout_may_write_directly(const struct rollout *r, struct span key,
     c->items += rollout_plan_find_change(&r->plan, key) - r->plan.changes;
     c->n = c->cap = 1;
     struct guard_requirements demands = find_rollout_demands(r, c, kv, GUARD_ROLLOUT, arena);
-    return !demands.guarded || may_skip_stages(callbacks, &demands);
+    return demands.guarded ? may_skip_stages(callbacks, &demands)
+                           : !config_user_is_ci_of(callbacks, SPAN_NONE, key);
 }
 
 const struct rollout *rollout_drop_unauthorized_approvals(const struct rollout *r,
@@ -180,6 +182,8 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
                                     "keys, the verb approve or a verb that allows the change: "
                                     "write, put, delete, or publish for a draft",
                                     detail);
+    if (verb != ROLLOUT_RESUME && config_user_is_ci_of(callbacks, SPAN_NONE, c->items->key))
+        return explain_denial(ERR_PERMISSION_DENIED, CI_NEVER_REVIEWS, detail);
     if (demands.over && (verb == ROLLOUT_APPROVE || verb == ROLLOUT_NEXT))
         return ERR_REFERENCE_LIMIT;
     if (verb == ROLLOUT_APPROVE)

@@ -6,8 +6,8 @@
 #include "core/config/guard/impact.h"
 #include "core/config/guard/legacy.h"
 #include "core/config/guard/links.h"
+#include "core/config/project.h"
 #include "core/flagset/flagset.h"
-#include "core/project/project.h"
 #include "core/rollout/rollout.h"
 
 struct guard_parser {
@@ -640,7 +640,8 @@ bool guard_forbids_schema_change(const struct config_callbacks *world, const str
     for (size_t i = 0; i < all.n && !environment.len; i++) {
         struct span name = span_from(kv_key(all.items[i]), keys_prefix(KEYS_GUARD).len);
         struct guard g;
-        if ((!name_covers(name, schema) && !name_covers(schema, name)) ||
+        if ((!name_covers(name, schema) && !name_covers(schema, name) &&
+             !project_guard_covers_schema(world, name, schema)) ||
             !guard_read(kv_value(all.items[i]), arena, &g, ignore_error, NULL) ||
             (!g.approvals && !g.rollout) || (everywhere && !g.environments))
             continue;

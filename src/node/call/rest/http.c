@@ -3,6 +3,7 @@
 #include "api/http/dry_run.h"
 #include "api/http/request_id.h"
 #include "api/rest/admin/region.h"
+#include "api/rest/change/transaction.h"
 #include "api/rest/push/watch.h"
 #include "api/rest/flag/values.h"
 #include "node/call/call_int.h"
@@ -527,7 +528,7 @@ static void plan_rest_caught_up(struct call *call)
     plan_rest(call);
 }
 
-static void rest_parsed(struct call *call)
+static void start_rest(struct call *call)
 {
     if (is_store_write(call))
         call_submit_rest_write(call);
@@ -535,6 +536,31 @@ static void rest_parsed(struct call *call)
         call_await_read_index_unauthenticated(call, plan_rest_caught_up);
     else
         plan_rest(call);
+}
+
+static const char *environment_error(struct call *call)
+{
+    return rest_check_named_environments(call->rest, call->node->machine.kv, &call->arena);
+}
+
+static void refuse_environment(struct call *call)
+{
+    call_prepare_rest(call);
+    const char *why = environment_error(call);
+    if (why)
+        refuse_rest(call, ERR_ENVIRONMENT_MISSING, why);
+    else
+        start_rest(call);
+}
+
+/* A write in a wrong environment is refused before it is authorized, because a denial would hide
+ * the mistake. It first waits for a read index, because its project may just have changed. */
+static void rest_parsed(struct call *call)
+{
+    if (environment_error(call))
+        call_await_read_index_unauthenticated(call, refuse_environment);
+    else
+        start_rest(call);
 }
 
 void call_end_download(struct call *call, enum err e)

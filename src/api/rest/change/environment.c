@@ -1,0 +1,103 @@
+/* Finds the configs and flags that a write names, and checks their environments against the strict
+ * projects that own them. */
+#include "api/rest/change/change.h"
+#include "api/rest/change/rollout.h"
+#include "api/rest/change/transaction.h"
+#include "core/config/project.h"
+
+/* True if `a` and `b` are store keys in one environment whose names belong to one project. */
+static bool same_owner(struct span a, struct span b)
+{
+    struct span name = a;
+    for (int i = 0; i < 3; i++) /* "confman/KIND/ENVIRONMENT/" */
+        span_cut(&name, '/');
+    size_t len = a.len - name.len + project_name_of(name).len + 1;
+    return project_name_of(name).len && span_starts(b, span_of(a.data, len));
+}
+
+const char *rest_check_planned_environments(const struct rest_call *call, const struct kv *kv,
+                                            struct arena *arena)
+{
+    const struct change_set *c = call->change;
+    const struct change *last = NULL;
+    const char *error = NULL;
+    struct arena scratch;
+    /* An undo and a rollback of everything take the environments from the history. */
+    if (c->undoes || call->consent.restores_all)
+        return NULL;
+    arena_open(&scratch, arena->alloc);
+    for (const struct change *x = c->items; x < c->items + c->n && !error; x++) {
+        if (last && last->deletes == x->deletes && same_owner(last->key, x->key))
+            continue;
+        last = x;
+        arena_reset(&scratch);
+        error = strict_environment_error(call->world, kv, x, call->names_environment, &scratch);
+    }
+    error = error ? arena_text(arena, span_text(error)) : NULL;
+    arena_close(&scratch);
+    return error;
+}
+
+/* Each item of a transaction, draft or rollout can name an environment of its own. */
+static const char *check_list(const struct rest_call *call, const struct change_set *c,
+                              const struct kv *kv, struct arena *arena)
+{
+    struct span fallback = c->environment;
+    bool named = call->names_environment;
+    const char *error = NULL;
+    struct draft edited;
+    if (!c->environment.len) { /* An edit keeps the environment of its draft. */
+        if (!draft_find(kv, c->draft->id, arena, &edited))
+            return NULL;
+        fallback = edited.environment;
+        named = !span_is(edited.environment, "default");
+    }
+    for (uint32_t i = 0; i < c->list->n && !error; i++) {
+        const struct jdoc *item = &c->list->items[i];
+        struct span kind = jdoc_get_text(item, "kind"), own = jdoc_get_text(item, "environment");
+        struct span environment = own.len ? own : fallback;
+        struct span name = jdoc_get_text(item, "key");
+        if (span_is(kind, "environment") || span_is(kind, "flagset") ||
+            !environment_name_is_valid(environment))
+            continue;
+        struct change x = { .key = span_is(kind, "flag")
+                                       ? flagset_key(arena, environment, name)
+                                       : config_build_store_key(arena, environment, name),
+                            .deletes = span_is(jdoc_get_text(item, "op"), "delete") };
+        error = strict_environment_error(call->world, kv, &x, named || own.len, arena);
+    }
+    return error;
+}
+
+/* The prefix of an import or rollback is checked like the name of a config. */
+static const char *check_scope(const struct rest_call *call, const struct kv *kv,
+                               struct arena *arena)
+{
+    const struct change_set *c = call->change;
+    struct change x = { .key = SPAN_NONE };
+    const char *error = NULL;
+    for (size_t i = 0; i < c->n_keys && !error; i++) {
+        x.key = c->keys[i];
+        error = strict_environment_error(call->world, kv, &x, call->names_environment, arena);
+    }
+    x.key = c->import ? import_get_target_key_prefix(c, arena) : c->scopes[0];
+    return error ? error
+                 : strict_environment_error(call->world, kv, &x, call->names_environment, arena);
+}
+
+const char *rest_check_named_environments(const struct rest_call *call, const struct kv *kv,
+                                          struct arena *arena)
+{
+    const struct change_set *c = call->rollout ? call->rollout->start.set : call->change;
+    if (c && c->list)
+        return check_list(call, c, kv, arena);
+    if (call->route == ROUTE_IMPORT || call->route == ROUTE_ROLLBACK)
+        return check_scope(call, kv, arena);
+    if ((call->route != ROUTE_CONFIG && call->route != ROUTE_FLAG) ||
+        !(call->writes || call->deletes))
+        return NULL;
+    const struct kv_op *op = call->request.txn.success;
+    struct change x = { .key = call->deletes ? op->del.key : op->put.key,
+                        .deletes = call->deletes };
+    return strict_environment_error(call->world, kv, &x, call->names_environment, arena);
+}

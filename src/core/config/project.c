@@ -1,0 +1,172 @@
+/* The rules for a project's configs and flags. The one about types is in value.c. */
+#include "core/config/project.h"
+#include "base/format.h"
+#include "core/config/change/share.h"
+#include "core/config/config_int.h"
+
+/* True if `kind` is the strongest role in the project that the user has. */
+static bool has_role(const struct config_callbacks *world, struct span user, struct span project,
+                     enum project_role_kind kind)
+{
+    struct request who = { .type = REQUEST_TXN, .author = user };
+    struct project_role role;
+    const struct machine *m = world->machine;
+    if (!world->permits || !m || !auth_enabled(m->auth) || !project_exists(m->kv, project))
+        return false;
+    /* Authorizing an empty transaction sets its author to the caller. */
+    return (user.len || config_authorize(world, &who) == ERR_OK) &&
+           project_role_of(m->auth, who.author, project, &role) && role.kind == kind;
+}
+
+bool config_user_is_ci_of(const struct config_callbacks *world, struct span user, struct span key)
+{
+    enum reference_kind kind;
+    struct span environment, name;
+    return link_parse_store_key(key, &kind, &environment, &name) &&
+           has_role(world, user, project_name_of(name), PROJECT_CI);
+}
+
+bool project_guard_covers_schema(const struct config_callbacks *world, struct span guard,
+                                 struct span schema)
+{
+    struct span prefix = SPAN(PROJECT_GUARD_PREFIX), project = project_name_of(schema);
+    return project.len && span_starts(guard, prefix) &&
+           span_equal(span_from(guard, prefix.len), project) &&
+           !has_role(world, SPAN_NONE, project, PROJECT_OWNER);
+}
+
+bool schema_is_foreign_to(const struct kv *kv, struct span schema, struct span cause)
+{
+    struct span project = project_name_of(schema), environment, name;
+    if (!span_starts(cause, keys_prefix(KEYS_CONFIG)))
+        return false;
+    config_split_key(cause, &environment, &name);
+    return !span_equal(project_name_of(name), project) && project_exists(kv, project);
+}
+
+bool strict_project_of(const struct kv *kv, struct span name, struct arena *arena,
+                       struct project *out)
+{
+    return project_of(kv, name, arena, out) && out->strict;
+}
+
+/* ---- the environment of a write ---- */
+
+static bool reaches(const struct kv *kv, const struct project *p, struct span environment,
+                    struct arena *arena)
+{
+    if (project_has(p->environments, environment))
+        return true;
+    struct project_scope scope = project_scope(kv, p, arena);
+    for (size_t i = 0; i < scope.n; i++)
+        if (span_equal(scope.items[i].name, environment))
+            return true;
+    return false;
+}
+
+/* True for a member, who can read the name in "default" even if the environment is mistyped, and
+ * for anyone else whose write could succeed. */
+static bool concerns_caller(const struct config_callbacks *world, const struct change *x,
+                            struct span name, struct arena *arena)
+{
+    struct request put = { .type = REQUEST_PUT, .put = { .key = x->key } };
+    return config_caller_may_read(world, config_build_store_key(arena, SPAN(PROJECT_BASE), name)) ||
+           config_caller_may_read(world, x->key) || config_authorize(world, &put) == ERR_OK;
+}
+
+const char *strict_environment_error(const struct config_callbacks *world, const struct kv *kv,
+                                     const struct change *x, bool named, struct arena *arena)
+{
+    enum reference_kind kind;
+    struct span environment, name;
+    struct project p;
+    struct buf b;
+    if (!link_parse_store_key(x->key, &kind, &environment, &name) || kind == LINK_RULE ||
+        !strict_project_of(kv, name, arena, &p))
+        return NULL;
+    /* What is left in an environment that the project no longer lists can still be deleted. */
+    bool cleans_up = x->deletes && kv_get(kv, x->key, 0);
+    if ((named && (cleans_up || reaches(kv, &p, environment, arena))) ||
+        !concerns_caller(world, x, name, arena))
+        return NULL;
+    buf_open(&b, arena->alloc);
+    if (named)
+        buf_format(&b, "project %.*s has no environment %.*s; use one of", SPAN_ARG(p.name),
+                   SPAN_ARG(environment));
+    else
+        buf_format(&b,
+                   "a write to project %.*s must name its environment; give -e, or "
+                   "environment= over REST, with one of",
+                   SPAN_ARG(p.name));
+    for (size_t i = 0; i < p.environments.n; i++)
+        buf_format(&b, "%s %.*s", i ? "," : "", SPAN_ARG(p.environments.items[i]));
+    if (!project_has(p.environments, SPAN(PROJECT_BASE)))
+        buf_text(&b, ", " PROJECT_BASE);
+    return arena_take_text(arena, &b);
+}
+
+/* ---- references to other environments ---- */
+
+struct reference_check {
+    const struct config_callbacks *world;
+    const struct kv *kv;
+    struct arena *arena;
+    struct span environment, name; /* of the written config */
+    const char *error;
+};
+
+static bool inherits(const struct reference_check *c, struct span heir, struct span ancestor)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    size_t levels = environment_load_current_ancestry(c->kv, heir, c->arena, chain);
+    return project_has((struct project_names){ chain, levels }, ancestor);
+}
+
+/* Root can give a key further roles, so a reference to another team's config is not judged. */
+static void check_reference(void *context, const struct reference *r)
+{
+    struct reference_check *c = context;
+    struct project p;
+    bool is_own = span_equal(project_name_of(r->key), project_name_of(c->name)) ||
+                  span_starts(r->key, SPAN(PROJECT_SHARED_PREFIX));
+    if (c->error || r->secret || !r->environment.len || !is_own ||
+        span_is(r->environment, PROJECT_BASE) ||
+        (c->world->provides && c->world->provides(c->world->context, r->environment)) ||
+        !strict_project_of(c->kv, c->name, c->arena, &p))
+        return;
+    for (size_t i = 0; i < p.environments.n && !c->error; i++) {
+        struct span reader = p.environments.items[i];
+        if (inherits(c, reader, c->environment) && !inherits(c, reader, r->environment))
+            c->error = arena_format(c->arena,
+                                    "${%.*s} names an environment that the application in %.*s "
+                                    "cannot read; write ${%.*s}, or copy the value",
+                                    SPAN_ARG(r->text), SPAN_ARG(reader), SPAN_ARG(r->key));
+    }
+}
+
+const char *strict_reference_error(const struct config_callbacks *world, const struct kv *kv,
+                                   const struct change *x, struct arena *arena)
+{
+    struct reference_check c = { .world = world, .kv = kv, .arena = arena };
+    config_split_key(x->key, &c.environment, &c.name);
+    config_for_each_reference(x->value, x->type, arena, check_reference, &c);
+    return c.error;
+}
+
+/* ---- the number of schemas ---- */
+
+static size_t count_below(const struct kv *kv, struct span prefix, struct arena *arena)
+{
+    return (size_t)kv_count(kv, prefix, kv_prefix_end(prefix, arena));
+}
+
+bool strict_schemas_are_used_up(const struct kv *kv, struct span key, struct arena *arena)
+{
+    struct span root = keys_prefix(KEYS_SCHEMA);
+    struct project p;
+    if (kv_get(kv, key, 0) || !strict_project_of(kv, span_from(key, root.len), arena, &p))
+        return false;
+    size_t own = count_below(kv, ARENA_JOIN(arena, root, p.name, SPAN("/")), arena) +
+                 count_below(kv, ARENA_JOIN(arena, root, p.name, SPAN(".")), arena);
+    return user_has_reached_fair_share(own, count_below(kv, root, arena), RULES_MAX);
+}

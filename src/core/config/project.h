@@ -1,0 +1,48 @@
+/* project: the rules for a project's configs and flags that permissions cannot express. */
+#pragma once
+#include "core/config/config.h"
+#include "core/project/project.h"
+
+#define CI_NEVER_REVIEWS                                                                           \
+    "permission denied: a project's CI key cannot review a draft, nor approve or skip a wave; "    \
+    "ask an approver"
+/* True if the user, or the caller if `user` is empty, has the role "ci" and no other in the project
+ * that owns this store key. */
+bool config_user_is_ci_of(const struct config_callbacks *world, struct span user, struct span key);
+
+/* True if `guard` is the name of a project's guard, `schema` that of one of the project's schemas,
+ * and the caller is not an owner, whom the guard lets change them. */
+bool project_guard_covers_schema(const struct config_callbacks *world, struct span guard,
+                                 struct span schema);
+
+/* True if `schema` names a schema of a project, and the store key `cause` is a config outside that
+ * project. Such a schema does not apply to the write of `cause`. Otherwise an owner could freeze a
+ * shared config by referring to it. */
+bool schema_is_foreign_to(const struct kv *kv, struct span schema, struct span cause);
+
+/* ---- mistakes that only a strict project refuses ----
+ *
+ * Elsewhere they get at most a warning, because existing clients may rely on that. A caller who has
+ * no access to the key learns nothing about the project from these checks. */
+
+/* Loads the project that owns this config or flag. Returns false unless it is strict. */
+bool strict_project_of(const struct kv *kv, struct span name, struct arena *arena,
+                       struct project *out);
+
+/* Returns why the config or flag with this store key cannot be changed in its environment, or NULL.
+ * `named` is false if the request has left the environment to the server. */
+const char *strict_environment_error(const struct config_callbacks *world, const struct kv *kv,
+                                     const struct change *x, bool named, struct arena *arena);
+
+/* Gives a write that names no type the type that the config has or inherits. Returns why the value
+ * does not fit that type, or NULL. Call it before config_keep_type. */
+const char *strict_keep_type(const struct config_callbacks *world, const struct kv *kv,
+                             struct change *x, struct arena *arena);
+
+/* Returns why the application of one of the project's environments could not resolve the references
+ * in this value of a config, or NULL. */
+const char *strict_reference_error(const struct config_callbacks *world, const struct kv *kv,
+                                   const struct change *x, struct arena *arena);
+
+/* True if `key` is a new schema, and its project has reached its fair share of RULES_MAX. */
+bool strict_schemas_are_used_up(const struct kv *kv, struct span key, struct arena *arena);
