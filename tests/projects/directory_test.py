@@ -43,7 +43,10 @@ class WholeCluster(DirectoryTest):
     def test_an_export_reproduces_the_projects_in_an_empty_cluster(self):
         self.put("old/a", 1, "undeclared")
         self.root.put("projects/old", dict(environments=["undeclared"], services=[]))
-        self.shop.publish(dict(key="shop/workers", environment="prod", value=8),
+        self.node.cli.must("secret", "put", "db", "word=x", "-e", "prod", "--project", "shop",
+                           token=self.token)
+        reference = "${secret:shop/@env/db#word}"
+        self.shop.publish(dict(key="shop/db", environment="prod", value=reference),
                           dict(key="shop.new", kind="flag", environment="prod", value=FLAG))
         self.cli("export")
         files = self.files()
@@ -190,6 +193,17 @@ class OneProject(DirectoryTest):
         self.assertNotIn("arning", self.cli("apply"))
         self.assertEqual(self.configs("big/"), {})
         self.assertEqual(self.root.metric("confman_requests_denied_total"), denied)
+
+    def test_a_ci_key_refers_to_secrets_and_shared_configs(self):
+        ci = Team(self.root, "ref").tokens["ci"]
+        self.put("application/zone", "eu", "staging")
+        self.write(environment="staging", configs={"ref/db": "${secret:ref/@env/db#word}",
+                                                   "ref/zone": "${application/zone}"})
+        self.assertIn("write the secret first", self.cli("apply", status=1, token=ci))
+        self.node.cli.must("secret", "put", "db", "word=x", "-e", "staging", "--project", "ref",
+                           token=self.token)
+        self.cli("apply", token=ci)
+        self.cli("plan", token=ci)
 
     def test_a_flag_whose_file_names_no_hash_has_no_drift(self):
         flag = dict(percentage=10)
