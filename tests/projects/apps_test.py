@@ -228,6 +228,28 @@ class FlagTest(AppTest):
         with self.assertRaises(grpc.RpcError):
             next(sync)
 
+    def test_a_rollout_reaches_only_its_project(self):
+        self.temporary_flag("web.wave", dict(percentage=0))
+        own, other = self.sync(), self.sync(token=self.pay.tokens["staging"])
+        before = next(own)["flags"]["web.wave"]
+        next(other)
+        rollout = self.root.post("rollouts?environment=staging", dict(
+            changes=[dict(kind="flag", key="web.wave", value=dict(percentage=50))],
+            waves=[dict(percent=50), dict(percent=100)], bake_s=600))
+        self.addCleanup(self.root.post, "rollouts/%d:abort" % rollout["id"], {})
+        self.assertTrue(any(document["flags"]["web.wave"] != before for document in own))
+        self.temporary_flag("pay.next", FLAG)
+        self.assertIn("pay.next", next(other)["flags"])
+
+    def test_other_teams_flags_do_not_count_against_the_limit(self):
+        self.root.post("import?format=flags&environment=dev",
+                       dict(flags={"many%d" % i: dict(enabled=True) for i in range(10001)}))
+        self.assertNotEqual(self.root.ask("POST", BULK + "?environment=dev", {}).status, 200)
+        key, own = self.web.tokens["dev"], {"web.on", "web.inherited"}
+        self.assertEqual(set(next(self.sync(token=key))["flags"]), own)
+        self.assertEqual(set(self.flagd("ResolveAll", pb.ResolveAllResponse, token=key).flags), own)
+        self.assertEqual({f["key"] for f in self.app.post(BULK, {}, token=key)["flags"]}, own)
+
 
 class HashTest(ProjectTest):
     def hash_of(self, name, environment="dev"):

@@ -453,9 +453,9 @@ def project_key(app):
                  CONFMAN_CACHE_FILE=str(cache))
     driver = app.start(**alone)
     driver.expect("config", timeout=2)
-    app.write({("prod", project + "/timeout"): 3})
+    app.write({("prod", project + "/timeout"): 3, ("prod", project + "/name"): "changed"})
     driver.expect("config", timeout=3)
-    poll(lambda: cache.exists() and cache.read_text(), lambda text: '"value":3' in str(text),
+    poll(lambda: cache.exists() and cache.read_text(), lambda text: "changed" in str(text),
          "the cache file has the change")
     assert driver.finish() == 0
     offline = dict(alone, CONFMAN_TIMEOUT="1",
