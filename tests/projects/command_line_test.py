@@ -122,7 +122,7 @@ class ShortNames(CliTest):
         self.assertEqual(self.root.get("config/shop/workers?environment=dev")["value"], 8)
         self.assertEqual(self.root.get("config/shop/zone?environment=dev")["value"], "a")
         self.assertEqual(self.root.get("flags/shop.new?environment=dev")["version"], 3)
-        self.assertEqual(self.type("dev", "config get workers -e dev"), "8\n")
+        self.assertEqual(self.type("dev", "config get workers"), "8\n")
         self.assertEqual(self.type("viewer", "__complete config get -e dev wo"), "workers\n")
         self.assertIn("shop/workers", self.type("viewer", "diff workers --to-environment dev"))
         self.assertIn("shop.new", self.type("developer", "rollout start new '{\"percentage\": 5}' "
@@ -180,7 +180,7 @@ class ShortNames(CliTest):
         for words, expected in (("read a", ("config", "shop/a")),
                                 ("read a --kind flag", ("flag", "shop.a")),
                                 ("reveal a", ("secret", "dev/a"))):
-            for command in ("auth can-i shop-developer",):
+            for command in "auth can-i shop-developer", "who-can":
                 answer = self.json("root", "%s %s -e dev" % (command, words))
                 self.assertEqual((answer["kind"], answer["resource"]), expected)
 
