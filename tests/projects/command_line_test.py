@@ -5,7 +5,7 @@ import pty
 import shlex
 import subprocess
 
-from lib.node import confman_bin, free_port
+from lib.node import Node, confman_bin, free_port
 from lib.projects import ProjectTest, Team, add_user
 
 
@@ -229,3 +229,11 @@ class ShortNames(CliTest):
         self.type("root", "service-account set old--job --roles root")
         key = self.type("root", "service-account key add old--job").strip()
         self.assertEqual(self.type(key, "run -- sh -c 'echo $PLAIN'", project=""), "1\n")
+
+
+def test_a_key_selects_its_project_without_authentication():
+    with Node() as node:
+        node.cli.must("project", "create", "shop")
+        node.cli.must("config", "set", "shop/workers", "3", "-e", "dev")
+        key = node.cli.must("project", "key", "add", "shop", "-e", "dev").strip()
+        assert node.cli.must("run", "--", "sh", "-c", "echo $WORKERS", token=key) == "3\n"

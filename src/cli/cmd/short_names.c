@@ -156,8 +156,7 @@ static int load_record_for_run(struct options *o, struct arena *arena)
         return !o->project_record
                    ? EXIT_DONE
                    : cli_error(EXIT_DONE, "warning: only an application's key supplies a project "
-                                          "and an environment, and only while authentication is "
-                                          "enabled; give --project and -e");
+                                          "and an environment; give --project and -e");
     o->project = name;
     return o->project_record ? EXIT_DONE : find_latest(o, arena);
 }

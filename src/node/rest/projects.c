@@ -2,6 +2,7 @@
 #include "api/rest/access/project.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "node/call/rest/project_key.h"
 #include "node/rest/rest_int.h"
 
 struct project_call {
@@ -17,8 +18,11 @@ struct project_call {
 static struct project_view view_of(const struct project_call *c)
 {
     struct call_resource admin = { .verb = CALL_ADMIN };
+    struct project_role key;
+    if (!call_application_key(c->request.call, &key))
+        key = (struct project_role){ 0 };
     return (struct project_view){ c->machine->kv, c->machine->auth, c->request.user,
-                                  call_may_access_list_item(&c->request, admin) };
+                                  call_may_access_list_item(&c->request, admin), key };
 }
 
 static enum err fail(struct project_call *c, enum err e, const char *detail)

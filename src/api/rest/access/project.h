@@ -31,6 +31,8 @@ struct project_view {
     const struct auth *auth;
     struct span caller;
     bool sees_all; /* The caller is root, or authentication is off. */
+    /* The role of the caller's application key, which is known without authentication too. */
+    struct project_role key;
 };
 
 /* The result of a PUT. */

@@ -36,7 +36,9 @@ static void write_project(struct jsonw *w, const struct project_view *view, cons
         jsonw_text(w, name_space);
     }
     jsonw_object_end(w);
-    if (project_role_of(view->auth, view->caller, p->name, &role))
+    if (span_equal(view->key.project, p->name))
+        write_role(w, &view->key);
+    else if (project_role_of(view->auth, view->caller, p->name, &role))
         write_role(w, &role);
 }
 
