@@ -68,10 +68,10 @@ func (c *Client) register(service string, instance Instance, ttl time.Duration,
 	if ttl < 0 || ttl%time.Second != 0 {
 		return nil, fmt.Errorf("the TTL must be a positive whole number of seconds, not %v", ttl)
 	}
-	body := map[string]any{"service": service, "port": instance.Port,
-		"ttl_s": int64(ttl / time.Second)}
+	body := map[string]any{"service": service, "port": instance.Port, "ttl_s": int64(ttl / time.Second)}
 	for name, value := range map[string]any{"id": instance.ID, "host": instance.Host,
-		"ns": c.options.Namespace, "zone": instance.Zone, "tags": instance.Tags, "metadata": instance.Metadata} {
+		"ns": c.options.Namespace, "zone": instance.Zone, "tags": instance.Tags,
+		"metadata": instance.Metadata} {
 		if reflect.ValueOf(value).Len() > 0 {
 			body[name] = value
 		}

@@ -9,6 +9,7 @@ import pytest
 from lib.consul_servers import CONSUL
 from lib.dns_client import free_both
 from lib.events import Events
+from lib.libconfman import Driver
 from lib.node import ROOT, free_port
 from lib.projects import ProjectTest, Team, add_user
 
@@ -116,7 +117,9 @@ class ServicesTest(ProjectTest):
         self.assertEqual(self.consul("prod").get("health/service/shop"), before)
 
     def test_eureka(self):
-        clients = {e: self.node.eureka.using(token=self.shop.tokens[e]) for e in NAMESPACES}
+        clients = {e: self.node.eureka.using(user="any:" + self.shop.tokens[e]) for e in NAMESPACES}
+        wrong = self.shop.tokens["dev"][:-8] + "A" * 8
+        self.node.eureka.expect(401, "GET", "apps", user="any:" + wrong)
         paths = {e: client.register("shop", e) for e, client in clients.items()}
         for environment, client in clients.items():
             client.put(paths[environment])
@@ -142,6 +145,17 @@ class ServicesTest(ProjectTest):
         for name, code in (("pay.service.dev.ns.consul", 3), ("shop.service.qa.ns.consul", 3),
                            ("service.dev.ns.consul", 0), ("dev.ns.consul", 0), ("ns.consul", 0)):
             self.assertEqual(resolver.ask(name).rcode(), code, name)
+
+    def test_libconfman(self):
+        driver = Driver(self.node.endpoint, DRIVER_TOKEN=self.shop.tokens["dev"])
+        self.addCleanup(driver.close)
+        driver.ask("serve", "shop", 7, 30000, "127.0.0.7")
+        driver.ask("service", "shop", 0)
+        driver.ask("swait", 60000)
+        self.assertIn("127.0.0.7", driver.ask("pick"))
+        self.assertEqual(self.pools(), dict(dev=1, default=0))
+        driver.ask("unserve")
+        driver.ask("unservice")
 
     @pytest.mark.check
     @pytest.mark.skipif(not os.path.exists(CONSUL), reason="Consul is not installed")

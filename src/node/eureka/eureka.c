@@ -2,6 +2,9 @@
  * cache. */
 #include "node/eureka/eureka.h"
 #include "base/check.h"
+#include "base/format.h"
+#include "base/text.h"
+#include "core/account/account.h"
 #include "core/auth/auth.h"
 #include "node/call/encode.h"
 #include "node/call/gzip.h"
@@ -357,6 +360,31 @@ static void decode(struct call *call)
     call_submit(call, &q->request);
 }
 
+/* Eureka's clients can only send a user's name and password. If the password is the key of a
+ * service account, this passes it on as a token, and the name is ignored. */
+static void adopt_key(struct call *call, struct http_request *r)
+{
+    const struct span scheme = SPAN("basic ");
+    struct span header, account, id, secret;
+    struct buf plain;
+    if (!http_header_find(r, "authorization", &header) || header.len <= scheme.len ||
+        !http_is_word(span_of(header.data, scheme.len), "basic "))
+        return;
+    buf_open(&plain, &call->node->alloc);
+    bool decoded = base64_decode(http_trim(span_from(header, scheme.len)), false, &plain);
+    struct span password = buf_all(&plain);
+    span_cut(&password, ':');
+    if (decoded && account_token_split(password, &account, &id, &secret)) {
+        struct http_header *headers =
+            ARENA_ARRAY(&call->arena, struct http_header, r->header_count + 1);
+        headers[0] = (struct http_header){ SPAN("authorization"),
+                                           ARENA_JOIN(&call->arena, SPAN("Bearer "), password) };
+        memcpy(headers + 1, r->headers, r->header_count++ * sizeof(*headers));
+        r->headers = headers;
+    }
+    buf_close_wiped(&plain);
+}
+
 void eureka_handle_request(struct call *call, const struct http_request *r)
 {
     static const struct work_ops protocol = { .protocol = "eureka",
@@ -370,7 +398,9 @@ void eureka_handle_request(struct call *call, const struct http_request *r)
     /* Guess from the HTTP method whether this is a write, so that it is audited even if it is
      * refused before being decoded. */
     call->writes = http_method_in_list("PUT, POST, DELETE", r->method);
-    call_authenticate_and_decode_http(call, r, &protocol);
+    struct http_request http = *r;
+    adopt_key(call, &http);
+    call_authenticate_and_decode_http(call, &http, &protocol);
 }
 
 /* ---- lifecycle ---- */

@@ -2,21 +2,16 @@
 #include "node/registry/registry.h"
 #include "base/format.h"
 #include "core/project/project.h"
+#include "node/call/rest/project_key.h"
 #include "node/host/host.h"
-
-static struct span user_of(const struct call *call)
-{
-    return call->caller.who ? principal_name(call->caller.who) : SPAN_NONE;
-}
 
 struct span registry_default_namespace(struct call *call)
 {
-    const struct machine *m = &call->node->machine;
     struct arena *turn = &call->node->turn;
     struct project_role key;
     struct project p;
-    if (!project_key_of(m->auth, user_of(call), &key) || key.kind != PROJECT_APP ||
-        !project_load(m->kv, key.project, turn, &p))
+    if (!call_application_key(call, &key) ||
+        !project_load(call->node->machine.kv, key.project, turn, &p))
         return SPAN(CATALOG_NS);
     struct span ns = project_service_namespace(&p, key.environment, turn);
     return ns.len ? arena_copy(&call->arena, ns) : SPAN(CATALOG_NS);
@@ -25,7 +20,7 @@ struct span registry_default_namespace(struct call *call)
 bool registry_caller_is_in_project(struct call *call)
 {
     const struct machine *m = &call->node->machine;
-    struct auth_names held = auth_roles_of(m->auth, user_of(call));
+    struct auth_names held = auth_roles_of(m->auth, call_user_name(call));
     for (size_t i = 0; i < held.n; i++)
         if (project_owns_role(m->kv, held.items[i], &call->node->turn))
             return true;
