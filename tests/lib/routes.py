@@ -754,7 +754,7 @@ NOT_RATE_LIMITED = Selection(
 # Reads that count against no limit on confman/: those of plain keys, and those that quotas.md
 # limits only by user.
 NO_PREFIX = Selection(
-    etcd=".*", xds=".*", rest="KEYS? REGIONS_ACTION FIGURES CAN_I WHO_CAN",
+    etcd=".*", xds=".*", rest="KEYS? REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS",
     vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
           "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
           "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE")

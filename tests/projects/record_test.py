@@ -23,6 +23,8 @@ class Record(ProjectTest):
         self.assertEqual(made["service_namespaces"],
                          dict(dev="dev", staging="staging", prod="default"))
         self.root.expect(404, "GET", "guards/project:plain")
+        self.assertEqual(self.root.metric("confman_projects"),
+                         len(self.root.get("projects")["projects"]))
         self.assertEqual(self.shop.record["created_environments"], ["dev", "staging", "prod"])
         self.assertEqual(self.root.get("environments/prod")["parent"], "default")
 
@@ -127,9 +129,8 @@ class Review(ProjectTest):
             self.shop.rest["developer"].expect(403, "PUT", path, body)
             self.refused(409, "guard_approvals", self.shop.rest["approver"], "PUT", path, body)
             self.shop.rest["developer"].put(path.split("?")[0] + "?environment=dev", body)
-        self.refused(409, "guard_approvals", self.root, "PUT", config("application/a", "prod"),
-                     VALUE)
-        self.root.put(config("shop-eu/a", "prod"), VALUE)
+        for name in "shop-eu/a", "application/a":
+            self.root.put(config(name, "prod"), VALUE)
         self.shop.publish(dict(key="shop/a", environment="prod", value="y"),
                           dict(kind="flag", key="shop.a", environment="prod", value=FLAG))
         self.assertEqual(self.shop.rest["prod"].get(config("shop/a", "prod"))["value"], "y")

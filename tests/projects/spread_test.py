@@ -36,11 +36,15 @@ def test_a_group_of_single_sign_on_can_have_a_projects_role():
     with contextlib.closing(Issuer()) as issuer:
         node = oidc.start(issuer, "--oidc-map", "groups=shoppers:developer@shop")
         with contextlib.closing(node):
-            node.rest.put("projects/shop", dict(review=["prod"]), user="root:root")
+            root = node.rest.using(user="root:root")
+            made = root.put("projects/shop", dict(review=["prod"]))
+            assert made["gains_access"] == [dict(rule="groups=shoppers", role="developer")]
             member = node.rest.using(token=issuer.token(groups=["shoppers"]))
             assert member.get("projects/shop")["role"] == "developer"
             member.set_config("shop/a", 1, "dev")
             member.expect(403, *WRITE)
+            user = root.get("projects/shop")["members"][0]["user"]
+            assert "issuer" in root.expect(409, "DELETE", "projects/shop/members?user=" + user).text
 
 
 def join(federation):

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "node/call/rest/project_key.h"
+#include "node/identity/holders.h"
 #include "node/rest/rest_int.h"
 
 struct project_call {
@@ -93,6 +94,20 @@ static struct auth_goal *member_goal(struct project_call *c, const struct projec
     return goal;
 }
 
+static void find_rules(struct project_call *c)
+{
+    struct oidc_mappings all = oidc_list_mappings(c->request.call->node, c->arena);
+    struct project_change *change = &c->change;
+    change->rules = ARENA_ARRAY(c->arena, struct project_rule, all.n + 1);
+    change->n_rules = 0;
+    for (size_t i = 0; i < all.n; i++) {
+        struct project_rule *rule = &change->rules[change->n_rules];
+        rule->condition = all.items[i].condition;
+        change->n_rules += project_role_parse(all.items[i].role, &rule->role) &&
+                           span_equal(rule->role.project, c->asked->name);
+    }
+}
+
 /* Applies the request's fields to the stored project, or to the defaults. */
 static enum err merge_fields(struct project_call *c)
 {
@@ -114,6 +129,7 @@ static enum err merge_fields(struct project_call *c)
         return ERR_OK;
     struct project_adoption *a = &c->change.adopted;
     *a = project_find_adopted(c->machine->kv, c->machine->auth, p, c->arena);
+    find_rules(c);
     if (!jdoc_get(fields, "strict"))
         p->strict = !a->configs && !a->flags && !a->secrets;
     return ERR_OK;
@@ -200,6 +216,26 @@ static enum err delete_project(struct project_call *c)
 
 /* ---- members and keys ---- */
 
+/* Each login gives or takes the roles that a rule names, which would undo the change. */
+static enum err check_not_mapped(struct project_call *c, const struct auth_goal *goal)
+{
+    if (!span_starts(goal->user, SPAN("oidc:")))
+        return ERR_OK;
+    find_rules(c);
+    for (size_t i = 0; i < c->change.n_rules; i++) {
+        struct span role = project_role_name(c->change.rules[i].role, c->arena);
+        bool wanted = goal->n_roles && span_equal(goal->roles[0], role);
+        if (wanted != auth_has_role(c->machine->auth, goal->user, role))
+            return fail(
+                c, ERR_PROJECT_CONFLICT,
+                arena_format(c->arena,
+                             "single sign-on gives the role %.*s to those with %.*s; change "
+                             "that at the issuer",
+                             SPAN_ARG(role), SPAN_ARG(c->change.rules[i].condition)));
+    }
+    return ERR_OK;
+}
+
 static enum err change_member(struct project_call *c)
 {
     const struct project_request *asked = c->asked;
@@ -209,13 +245,14 @@ static enum err change_member(struct project_call *c)
         return fail(
             c, ERR_NOT_FOUND,
             arena_format(c->arena, "%.*s is not a member of the project", SPAN_ARG(asked->user)));
-    enum err e = check_user(c, asked->user);
-    if (e != ERR_OK)
-        return e;
     struct request r = { .type = REQUEST_AUTH_UPDATE,
                          .goal = member_goal(c, removes ? NULL : &asked->role) };
-    call_commit(&c->request, &r);
-    return ERR_OK;
+    enum err e = check_user(c, asked->user);
+    if (e == ERR_OK)
+        e = check_not_mapped(c, r.goal);
+    if (e == ERR_OK)
+        call_commit(&c->request, &r);
+    return e;
 }
 
 static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, bool has_account)

@@ -143,9 +143,10 @@ static const char *parse_fields(struct project_request *r, struct arena *arena)
 enum err rest_parse_project_request(const struct http_request *http, struct arena *arena,
                                     struct rest_call *c, const char **detail)
 {
+    static const char record[] =
+        "environments, review, approvals, services, service_environment, strict, owner";
     static const char *const bodies[PROJECT_KEY_REMOVE + 1] = {
-        [PROJECT_PUT] = "environments, review, approvals, services, service_environment, strict, "
-                        "owner",
+        [PROJECT_PUT] = record,
         [PROJECT_MEMBER_SET] = "user, role",
         [PROJECT_KEY_ADD] = "name, role, environment, ttl_s",
         [PROJECT_KEY_ROTATE] = "ttl_s, grace_s",

@@ -40,6 +40,12 @@ struct project_change {
     struct project project;
     bool creates;
     struct project_adoption adopted; /* only if it creates the project */
+    /* The rules of single sign-on that name one of its roles, as "claim=value". */
+    struct project_rule {
+        struct span condition;
+        struct project_role role;
+    } * rules;
+    size_t n_rules;
     struct project_plan plan;
 };
 

@@ -126,8 +126,9 @@ void project_answer_one(const struct project_view *view, const struct project *p
                            version_tag(version_of(view, p->name, arena), SPAN_NONE, arena));
 }
 
-static void write_adoption(struct jsonw *w, const struct project_adoption *a, struct span owner)
+static void write_adoption(struct jsonw *w, const struct project_change *change, struct span owner)
 {
+    const struct project_adoption *a = &change->adopted;
     jsonw_put_object(w, "adopted");
     jsonw_put_number(w, "configs", a->configs);
     jsonw_put_number(w, "flags", a->flags);
@@ -139,6 +140,12 @@ static void write_adoption(struct jsonw *w, const struct project_adoption *a, st
         jsonw_object(w);
         jsonw_put_text(w, "user", owner);
         jsonw_put_string(w, "role", project_role_words[PROJECT_OWNER]);
+        jsonw_object_end(w);
+    }
+    for (size_t i = 0; i < change->n_rules; i++) {
+        jsonw_object(w);
+        jsonw_put_text(w, "rule", change->rules[i].condition);
+        write_role(w, &change->rules[i].role);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -155,7 +162,7 @@ void project_answer_put(const struct rest_call *call, const struct project_view 
     write_project(w, view, &change->project, arena);
     jsonw_put_texts(w, "created_environments", created->items, created->n);
     if (change->creates)
-        write_adoption(w, &change->adopted, call->project->user);
+        write_adoption(w, change, call->project->user);
     http_finish_json_response(w, change->creates && !call->dry_run ? 201 : 200, arena, out);
 }
 

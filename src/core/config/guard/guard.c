@@ -333,8 +333,6 @@ static void add_overlapping(struct impact *m, struct span config, struct arena *
         struct span name = span_from(kv_key(found.items[i]), keys_prefix(KEYS_GUARD).len);
         if (!span_starts(config, name) && find_overlap(name, config))
             add_candidate(m, name, scratch);
-        else if (!below.len && span_starts(name, SPAN(PROJECT_GUARD_PREFIX)))
-            add_project_guard(m, span_from(name, sizeof(PROJECT_GUARD_PREFIX) - 1), scratch);
     }
 }
 
@@ -398,8 +396,6 @@ bool guard_covers(struct impact *m, const struct guard *g, struct span name,
         return v->kind == LINK_CONFIG || (v->kind == LINK_FLAG && g->flags);
     if (v->kind != LINK_CONFIG || !guard_restricts_changes(g))
         return false;
-    if (g->project.len)
-        return span_starts(v->name, SPRING_SHARED);
     enum overlap overlap = find_overlap(name, v->name);
     /* The guard "pay" of flags usually stands beside a different guard of the configs "pay/". */
     if (overlap == OVERLAP_FIELD && g->flags)
