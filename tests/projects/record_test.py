@@ -127,7 +127,8 @@ class Review(ProjectTest):
                            ("flags/shop.a?environment=prod", FLAG),
                            (config("shop/a", "default"), VALUE)]:
             self.shop.rest["developer"].expect(403, "PUT", path, body)
-            self.refused(409, "guard_approvals", self.shop.rest["approver"], "PUT", path, body)
+            problem = self.shop.rest["approver"].expect(409, "PUT", path, body).json
+            self.assertEqual(problem["errors"][0]["guard"], "project:shop")
             self.shop.rest["developer"].put(path.split("?")[0] + "?environment=dev", body)
         for name in "shop-eu/a", "application/a":
             self.root.put(config(name, "prod"), VALUE)

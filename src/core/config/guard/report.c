@@ -1,5 +1,6 @@
 /* Reports the environments and guards that a change affects, for dry runs and error responses.
  * Names of configs and flags appear only if the caller can read them. */
+#include "base/format.h"
 #include "base/check.h"
 #include "core/config/guard/impact.h"
 
@@ -31,15 +32,18 @@ bool guard_is_visible_to_caller(const struct impact *m, const struct guard_itera
 {
     enum reference_kind kind;
     struct span environment, written = SPAN_NONE;
+    struct span name = iterator->guard.project.len
+                           ? ARENA_JOIN(iterator->arena, iterator->guard.project, SPAN("/"))
+                           : iterator->name;
     (void)link_parse_store_key(iterator->value->cause, &kind, &environment, &written);
-    if (span_starts(written, iterator->name))
+    if (span_starts(written, name))
         return true;
-    return span_starts(iterator->value->name, iterator->name)
+    return span_starts(iterator->value->name, name)
                ? impact_caller_may_read_key(
                      m, impact_get_store_key_of_affected_value(iterator->value, iterator->arena))
                : impact_caller_may_read_key(
                      m, config_build_store_key(iterator->arena, iterator->value->environment->name,
-                                               iterator->name));
+                                               name));
 }
 
 static void add_guard(struct reached_environment *e, const struct guard_iterator *w, bool visible,
