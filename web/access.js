@@ -1,5 +1,5 @@
 // Users, roles, and what each may do.
-import { accountsCard, roleChooser } from "./accounts.js";
+import { accountsCard, projectLink, roleChooser } from "./accounts.js";
 import { canICard } from "./can_i.js";
 import { h, button, complain, dialog, field, note, sentence } from "./dom.js";
 import { createUser, giveAccess, passwordInput, rolePath, userPath } from "./grant.js";
@@ -28,6 +28,7 @@ import {
   table,
 } from "./parts.js";
 import { mayAll } from "./rights.js";
+import { projectOfRole, readProjects } from "./scope.js";
 import { same } from "./value.js";
 
 const RIGHTS = { read: "read", write: "write", readwrite: "read, write" };
@@ -275,12 +276,29 @@ export function access(view) {
       remove(`role ${r.name}`, "Its users lose these permissions.", rolePath(r.name)),
     ],
   ];
+  // A project has six roles or more, so they share one row.
+  const projectRow = ([project, all]) => [
+    h("span", { class: "line" }, h("b", {}, `…@${project}`), chip("project roles", "accent")),
+    hint(all.map((r) => r.name.slice(0, r.name.lastIndexOf("@"))).join(", ")),
+    projectLink(project),
+  ];
+  const roleRows = () => [
+    ...roles.filter((r) => !r.project).map(roleRow),
+    ...[...Map.groupBy(roles, (r) => r.project)].filter(([project]) => project).map(projectRow),
+  ];
+  async function readRoles() {
+    const [answer, projects] = await Promise.all([get("/v1/roles"), readProjects()]);
+    const names = new Set(projects?.map((p) => p.name));
+    for (const r of answer.roles)
+      if (names.has(projectOfRole(r.name))) r.project = projectOfRole(r.name);
+    return answer;
+  }
 
   async function read() {
     const on = who().authentication;
     try {
       if (mayAll())
-        [{ users }, { roles }] = await Promise.all([get("/v1/users"), get("/v1/roles")]);
+        [{ users }, { roles }] = await Promise.all([get("/v1/users"), readRoles()]);
       users = users.filter((x) => !x.name.startsWith(PROGRAMS));
       await accounts.read(roles);
       redraw(
@@ -310,7 +328,7 @@ export function access(view) {
               card(
                 "Roles",
                 roles.length
-                  ? table("Roles", ["Name", "Permissions", ">"], roles.map(roleRow))
+                  ? table("Roles", ["Name", "Permissions", ">"], roleRows())
                   : padded(hint("No roles yet. A role is a set of permissions that users share.")),
                 addButton("New role", addRole, "small"),
               ),

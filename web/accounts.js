@@ -10,6 +10,7 @@ import {
   iconButton,
   input,
   line,
+  link,
   padded,
   redraw,
   rowButton,
@@ -17,15 +18,16 @@ import {
   table,
 } from "./parts.js";
 import { mayAll } from "./rights.js";
+import { address } from "./view.js";
 
 const DAY_S = 86400;
-const LASTS = [
+export const LASTS = [
   [30 * DAY_S, "30 days"],
   [90 * DAY_S, "90 days"],
   [365 * DAY_S, "a year"],
   [0, "until it is revoked"],
 ];
-const GRACE = [
+export const GRACE = [
   ["", "as planned"],
   [0, "at once"],
   [3600, "in an hour"],
@@ -36,13 +38,19 @@ const GRACE = [
 const pathOf = (name, query = "") =>
   `/v1/service-accounts/${encodeURIComponent(name)}${query && `?${query}`}`;
 
+/** The link that a project's roles, keys and guard have in place of buttons. */
+export const projectLink = (project) =>
+  link(`Project ${project}`, address("project", { project }), "button quiet small");
+
 /**
- * Checkboxes of roles. changes() returns only what the user has changed, because
- * `has` may be out of date.
+ * Checkboxes of roles, except those of projects. changes() returns only what the user has changed,
+ * because `has` may be out of date.
  */
 export function roleChooser(roles, has) {
   const chosen = new Set(has);
-  const boxes = [...new Set([...roles.map((r) => r.name), ...has])].map((x) =>
+  const names = new Set([...roles.map((r) => r.name), ...has]);
+  for (const r of roles) if (r.project) names.delete(r.name);
+  const boxes = [...names].map((x) =>
     checkbox(x, chosen.has(x), (on) => (on ? chosen.add(x) : chosen.delete(x))),
   );
   const node = h(
@@ -59,7 +67,7 @@ export function roleChooser(roles, has) {
 }
 
 const iso = (ms) => new Date(ms).toISOString();
-function ends(ms) {
+export function ends(ms) {
   if (!ms) return "never expires";
   const days = Math.ceil((ms - Date.now()) / (DAY_S * 1000));
   const words =
@@ -67,7 +75,7 @@ function ends(ms) {
   return h("time", { datetime: iso(ms), title: new Date(ms).toLocaleString() }, words);
 }
 
-const told = (name, key) =>
+export const told = (name, key) =>
   dialog({
     title: `The new key of ${name}`,
     wide: true,
@@ -166,32 +174,43 @@ export function accountsCard(changed) {
     }
     changed();
   }
-  const keyChip = (a, k) =>
+  const keyChip = (a, k, fixed) =>
     chip([
       h("code", {}, k.id),
       ends(k.expires_at_ms),
-      mayAll() && iconButton("close", `Revoke key ${k.id} of ${a.name}`, () => revoke(a, k.id)),
+      !fixed && iconButton("close", `Revoke key ${k.id} of ${a.name}`, () => revoke(a, k.id)),
     ]);
-  const row = (a, roles) => [
-    line(h("b", {}, a.name), a.disabled && chip("disabled", "warn")),
+  const row = (a, roles, project) => [
+    line(
+      h("b", {}, a.name),
+      project && chip("project key", "accent"),
+      a.disabled && chip("disabled", "warn"),
+    ),
     a.roles.join(", ") || hint("No role"),
     a.keys.length
       ? h(
           "span",
           { class: "chips" },
-          a.keys.map((k) => keyChip(a, k)),
+          a.keys.map((k) => keyChip(a, k, project || !mayAll())),
         )
       : hint("No key"),
     mayAll() && [
-      rowButton("New key…", () => key(a), `New key for ${a.name}`),
+      !project && rowButton("New key…", () => key(a), `New key for ${a.name}`),
       rowButton("Roles…", () => setRoles(a, roles), `Roles of ${a.name}`),
-      rowButton(a.disabled ? "Enable" : "Disable", () => turn(a)),
-      rowButton("Delete…", () => remove(a), `Delete service account ${a.name}`),
+      project
+        ? projectLink(project)
+        : [
+            rowButton(a.disabled ? "Enable" : "Disable", () => turn(a)),
+            rowButton("Delete…", () => remove(a), `Delete service account ${a.name}`),
+          ],
     ],
   ];
 
   node.read = async (roles) => {
     const { service_accounts: all } = await get("/v1/service-accounts");
+    const owners = new Map(roles.map((r) => [r.name, r.project]));
+    const projectOf = (a) =>
+      a.roles.map((x) => owners.get(x)).find((x) => x && a.name.startsWith(`${x}--`));
     redraw(
       node,
       card(
@@ -200,7 +219,7 @@ export function accountsCard(changed) {
           ? table(
               "Service accounts",
               ["Name", "Roles", "Keys", ">"],
-              all.map((a) => row(a, roles)),
+              all.map((a) => row(a, roles, projectOf(a))),
             )
           : padded(hint("No service accounts yet. Applications use them to sign in.")),
         mayAll() && addButton("New service account", () => make(roles), "small"),

@@ -1,8 +1,10 @@
 // The form that shows whether a user is allowed to do something, and what decides.
-import { h, field, refill, sentence } from "./dom.js";
+import { h, button, field, refill, sentence } from "./dom.js";
 import { get, queryOf, who } from "./http.js";
 import { banner, card, input, select } from "./parts.js";
 import { mayAll } from "./rights.js";
+import { mayAskWhoCan } from "./scope.js";
+import { whoCan } from "./who_can.js";
 
 const CONFIG = {
   verbs: ["read", "propose", "approve", "put", "delete", "publish", "write", "admin", "override"],
@@ -84,23 +86,23 @@ export function canICard() {
     );
     if (focused) kind.focus();
   }
-  /** @param {Event} event */
-  async function check(event) {
-    event.preventDefault();
+  /** @param {(question: Record<string, string>) => Promise<HTMLElement>} ask */
+  async function answer(ask) {
     clear();
     const mine = latest,
       k = KINDS[kind.value];
-    const query = queryOf({
-      user: user.value,
+    const shown = await ask({
       verb: verb.value,
       kind: kind.value,
       resource: resource.value,
       ...(k.scope && { [k.scope[0]]: scope.value }),
-    });
-    const shown = await get(`/v1/can-i?${query}`).then(outcome, (e) =>
-      banner("bad", e.message),
-    );
+    }).catch((e) => banner("bad", e.message));
     if (mine === latest) refill(result, shown);
+  }
+  /** @param {Event} event */
+  function check(event) {
+    event.preventDefault();
+    answer((x) => get(`/v1/can-i?${queryOf({ user: user.value, ...x })}`).then(outcome));
   }
 
   arrange();
@@ -110,7 +112,12 @@ export function canICard() {
       "form",
       { class: "padded stack", onsubmit: check, oninput: clear },
       fields,
-      h("div", { class: "line" }, h("button", { type: "submit" }, "Check")),
+      h(
+        "div",
+        { class: "line" },
+        h("button", { type: "submit" }, "Check"),
+        mayAskWhoCan() && button("Who can…", () => resource.reportValidity() && answer(whoCan)),
+      ),
       result,
     ),
   );

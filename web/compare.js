@@ -6,6 +6,7 @@ import { environmentPicker, readable, shownEnvironments } from "./environments.j
 import { List } from "./list.js";
 import { banner, bar, chip, empty, failure, hint, search, segments, update } from "./parts.js";
 import { followRollouts } from "./rollout_marks.js";
+import { prefixesOf } from "./scope.js";
 import { LIST_MAX, Store } from "./store.js";
 import { unsaved } from "./unsaved.js";
 import { flatText } from "./value.js";
@@ -29,7 +30,7 @@ export class Comparison {
     this.view = view;
     this.options = options;
     this.unlisted = /** @type {any} */ (known).more;
-    this.names = readable(known, kind, view.get("environment"));
+    this.names = readable(known, kind, view);
     this.shown = shownEnvironments(view, this.names);
     /**
      * Open drafts, by environment and key.
@@ -42,10 +43,11 @@ export class Comparison {
       options.columns,
       options.open,
     );
-    this.store = new Store(view, kind, known, (/** @type {string[]} */ keys) => {
+    const changed = (/** @type {string[]} */ keys) => {
       keys.forEach((key) => this.list.touch(key));
       this.draw();
-    });
+    };
+    this.store = new Store(view, kind, known, changed, prefixesOf(view.project, kind));
     this.rolloutOf = followRollouts(view, this.store, () => this.draw());
     this.filters = h("div", { class: "contents" });
     this.notice = h("div", { class: "group" });
@@ -71,16 +73,17 @@ export class Comparison {
       () => this.draw(),
     );
     this.view.listen({ topic: "drafts" }, async () => {
-      this.drafts = await openDrafts(this.options.kind);
+      this.drafts = await openDrafts(this.options.kind, this.view.project?.name);
       this.draw();
     });
   }
   /**
-   * Returns the first of these environments that is a column.
+   * Returns the first of these environments that is a column. A project's own ones are preferred.
    * @param {string[]} names
    */
   firstShown(names) {
-    return names.find((x) => this.shown.includes(x)) || names[0];
+    const shown = names.filter((x) => this.shown.includes(x));
+    return shown.find((x) => this.view.project?.environments.includes(x)) || shown[0] || names[0];
   }
 
   find() {
@@ -130,6 +133,7 @@ export class Comparison {
     const partly = sources.some((x) => x.more || x.error || x.prefixes);
     if (!text && !narrowed && !elsewhere) return options.none(partly);
     const where = [
+      view.project && `the project ${view.project.name}`,
       view.get("prefix") && `below ${view.get("prefix")}`,
       elsewhere
         ? `in ${this.shown.join(", ")}`

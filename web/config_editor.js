@@ -22,6 +22,7 @@ import {
 import { objections, publishNow, review } from "./publish.js";
 import { canConfig } from "./rights.js";
 import { rolloutBanner } from "./rollout_marks.js";
+import { fullName, labelled, shortName } from "./scope.js";
 import { urlOf } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 import {
@@ -43,15 +44,25 @@ const CHECK_MS = 300;
  * @param {string} environment is selected at first
  */
 export async function createConfig(view, store, names, environment) {
-  const id = ["new config"],
-    kept = unsaved(id) || { key: view.get("prefix"), type: "string", text: "" };
+  const { project } = view,
+    id = project ? ["new config", project.name] : ["new config"],
+    folder = shortName(project, "config", view.get("prefix")),
+    kept = unsaved(id) || { key: folder, type: "string", text: "" };
   const keep = () =>
     keepUnsaved(id, { key: key.value, where: where.value, type: type.value, text: editor.text() });
   const key = input(kept.key, { autofocus: true, oninput: keep }),
-    keyField = field("Key", key, "Slashes group keys, as in shop/checkout/timeout.");
+    full = () => fullName(project, "config", key.value);
+  const keyField = field(
+    "Key",
+    key,
+    project
+      ? `Such as db/pool, which is stored as ${project.name}/db/pool.`
+      : "Slashes group keys, as in shop/checkout/timeout.",
+  );
   let editor = valueEditor(kept.type, kept.text, keep);
   const place = h("div", {}, editor.node),
-    where = select("", names, names.includes(kept.where) ? kept.where : environment, keep);
+    first = names.includes(kept.where) ? kept.where : environment,
+    where = select("", labelled(project, names), first, keep);
   const type = select("", TYPES, kept.type, (to) => {
     refill(place, (editor = valueEditor(to, editor.text(), keep)).node);
     keep();
@@ -66,23 +77,23 @@ export async function createConfig(view, store, names, environment) {
     ],
     async submit() {
       if (!key.value) keyField.refuse("A config needs a key.");
-      const exists = await find(urlOf("config", key.value, where.value, { own: true })).catch((e) =>
+      const exists = await find(urlOf("config", full(), where.value, { own: true })).catch((e) =>
         keyField.refuse(e.message),
       );
-      if (exists) keyField.refuse(`${key.value} exists in ${where.value} already.`);
-      const item = () => store.item(key.value, where.value, valueOf(type.value, editor.text()));
+      if (exists) keyField.refuse(`${full()} exists in ${where.value} already.`);
+      const item = () => store.item(full(), where.value, valueOf(type.value, editor.text()));
       const faults = syntaxFaults(type.value, editor.text());
       if (!faults.length) faults.push(...(await objections(item())));
       editor.faults(faults);
       if (faults.length) return orStay(null);
       const items = await withInherited([item()]),
-        said = `${key.value} is created in ${where.value}.`;
+        said = `${full()} is created in ${where.value}.`;
       return orStay(items[0].inherited ? review({ items, said }) : publishNow(items, said));
     },
   });
   if (!done) return;
   keepUnsaved(id, null);
-  view.go({ key: key.value, environment: where.value });
+  view.go({ key: full(), environment: where.value });
 }
 
 /**

@@ -8,6 +8,7 @@ import { addButton, cut, empty, head, hint, phone, toggle, update } from "./part
 import { publishNow } from "./publish.js";
 import { canConfig, canConfigs } from "./rights.js";
 import { rollback } from "./rollback.js";
+import { labelOf, prefixesOf, titleIn } from "./scope.js";
 import { downloadDocument, exportFile, importFile } from "./transfer.js";
 import { previewOf } from "./value.js";
 
@@ -59,13 +60,19 @@ export async function configs(view) {
   if (view.closed) return;
   const tree = h("nav", { class: "tree wide-only", "aria-label": "Prefixes" });
   const current = () => currentEnvironment(view, grid.shown);
+  const [root] = prefixesOf(view.project, "config"),
+    prefix = () => view.get("prefix") || root;
   let drawer = null;
   const grid = new Comparison(view, known, {
     kind: "config",
     filters: [],
     columns: () => [
       { title: view.get("prefix") || "Key", width: view.aside ? "2fr" : "1.6fr", cell: name },
-      ...grid.shown.map((x) => ({ title: cut(x), name: x, cell: (key) => value(key, x) })),
+      ...grid.shown.map((x) => ({
+        title: cut(labelOf(view.project, x)),
+        name: x,
+        cell: (key) => value(key, x),
+      })),
     ],
     open: (key, environment) =>
       view.go({ key, environment: environment || grid.environmentFor(key, current()), tab: "" }),
@@ -84,20 +91,22 @@ export async function configs(view) {
         () => (location.hash = `#/timeline?find=${encodeURIComponent(key)}`),
       ),
     drawn(keys) {
-      const all = folders(view, keys, "");
+      const inside = keys.filter((key) => key.startsWith(root)),
+        all = folders(view, inside, root);
       tree.hidden = !all && !view.get("prefix");
       update(tree, folderButton(view, "", "All configs", keys.length), all);
       drawer?.changed();
     },
   });
   const { store, list, names } = grid;
-  const writable = names.filter((x) => canConfigs("propose", x));
+  const writable = names.filter((x) => canConfigs("propose", x, root));
 
   function name(key) {
-    const item = store.at(key, grid.environmentFor(key, grid.shown[0]));
+    const item = store.at(key, grid.environmentFor(key, grid.shown[0])),
+      short = key.startsWith(prefix()) && key.slice(prefix().length);
     return [
       h("span", { class: "hint type-icon" }, icon(item?.type)),
-      (phone.matches ? wrapped : marked)(key.slice(view.get("prefix").length) || key, grid.find()),
+      (phone.matches ? wrapped : marked)(short || key, grid.find()),
     ];
   }
   function value(key, environment) {
@@ -125,20 +134,20 @@ export async function configs(view) {
     ];
   }
   const create = () => createConfig(view, store, writable, grid.firstShown(writable));
-  const bring = () => importFile("config", writable, current(), view.get("prefix"));
-  const back = () => rollback("config", writable, current(), view.get("prefix"));
+  const bring = () => importFile("config", writable, current(), prefix());
+  const back = () => rollback("config", writable, current(), prefix(), view.project);
   const writes = writable.length > 0;
   list.grid.classList.toggle("ruled", !phone.matches);
   list.node.classList.add("tall");
   view.root.append(
     head(
-      "Configs",
+      titleIn(view, "Configs"),
       "",
       menu("More", [
         writes && phone.matches && ["Roll back…", back],
         writes && ["Import…", bring],
-        ["Export…", () => exportFile(names, current(), view.get("prefix"))],
-        ["Download document…", () => downloadDocument(names, current(), view.get("prefix"))],
+        ["Export…", () => exportFile(names, current(), prefix())],
+        ["Download document…", () => downloadDocument(names, current(), prefix())],
         manageEntry(),
       ]),
       writes && [

@@ -34,7 +34,9 @@ import {
 import { demanding, reachVerdicts } from "./reach.js";
 import { can, canConfigs, canFlags } from "./rights.js";
 import { startRollout } from "./rollout_start.js";
+import { titleIn } from "./scope.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
+import { address } from "./view.js";
 
 const PAGE = 100;
 const DETAILED_MAX = 25; // rows whose keys and approvals are read
@@ -55,7 +57,14 @@ const FILTERS = [
   ["failed", "Failed"],
 ];
 
-const inState = async (state) => (await peek(`/v1/drafts?state=${state}&limit=1000`))?.items || [];
+const inState = async (state, project) =>
+  (await peek(`/v1/drafts?${queryOf({ state, project, limit: 1000 })}`))?.items || [];
+/**
+ * The open and scheduled drafts, of one project if it is named.
+ * @type {(project?: string) => Promise<any[]>}
+ */
+export const pendingDrafts = async (project) =>
+  (await Promise.all(["open", "scheduled"].map((x) => inState(x, project)))).flat();
 export const draftsWaiting = async () => (await inState("open")).length;
 
 let changesSeen = new Map(); // by the revision of a draft's text
@@ -63,8 +72,8 @@ let changesSeen = new Map(); // by the revision of a draft's text
  * Open and scheduled drafts by "environment/key".
  * @returns {Promise<Map<string, any[]>>}
  */
-export async function openDrafts(kind) {
-  const all = (await Promise.all(["open", "scheduled"].map(inState))).flat();
+export async function openDrafts(kind, project) {
+  const all = await pendingDrafts(project);
   const changes = await Promise.all(
     all.map(
       async (d) => changesSeen.get(d.revision) || (await peek(`/v1/drafts/${d.id}`))?.changes,
@@ -178,6 +187,17 @@ const nameOf = (d, x) =>
 const changesOf = (d) =>
   d.changes?.map((x) => nameOf(d, x)).join(", ") ?? plural(d.change_count, "change");
 
+// A new reference hands a secret to the applications that read the config.
+const newReferences = (d) =>
+  (d.items || [])
+    .filter((x) => x.new_secret_references?.length)
+    .map((x) =>
+      banner("warn", [
+        h("b", {}, `${nameOf(d, x)} gets a new reference to a secret`),
+        x.new_secret_references.map((text) => h("p", { class: "mono" }, `\${${text}}`)),
+      ]),
+    );
+
 function drawDraft(view, d, changed) {
   const id = ["comment", String(d.id)],
     close = () => view.set({ id: "" });
@@ -276,6 +296,7 @@ function drawDraft(view, d, changed) {
     body: [
       standing(d, owns && action("Propose again", renew, "is proposed again", "small"), mustRoll),
       d.change_log && d.change_log !== d.title ? h("p", {}, `“${d.change_log}”`) : null,
+      newReferences(d),
       d.items?.length
         ? d.items.map(plannedChange)
         : d.changes.map((x) =>
@@ -333,6 +354,7 @@ function drawDraft(view, d, changed) {
 
 /** @param {import("./view.js").View} view */
 export function drafts(view) {
+  const project = view.project?.name;
   let all = new Map(),
     limit = PAGE,
     seen = "";
@@ -357,7 +379,7 @@ export function drafts(view) {
   const older = button("Older drafts", () => ((limit += PAGE), read()), { hidden: true }),
     filters = bar();
   view.root.append(
-    head("Drafts", "Changes that await approval or are scheduled", older),
+    head(titleIn(view, "Drafts"), "Changes that await approval or are scheduled", older),
     filters,
     list.node,
   );
@@ -372,7 +394,7 @@ export function drafts(view) {
     try {
       let before = "";
       do {
-        const page = await get(`/v1/drafts?${queryOf({ limit: PAGE, state, before })}`);
+        const page = await get(`/v1/drafts?${queryOf({ limit: PAGE, state, project, before })}`);
         found.push(...page.items);
         before = page.next_before || "";
       } while (before && found.length < limit);
@@ -390,7 +412,7 @@ export function drafts(view) {
           `No ${state} drafts`,
           "A draft is a change that others review first. " +
             "Edit a config or flag, and save it as a draft.",
-          link("Go to configs", "#/configs", "button"),
+          link("Go to configs", address("configs", { project }), "button"),
         ),
       );
     } catch (e) {

@@ -34,11 +34,18 @@ export async function environments(linked) {
 }
 
 /**
- * The names of those that this user can read something of, and the linked one.
+ * The names of those that this user can read something of, and the linked one. In a project, they
+ * are the project's environments, after those that they inherit from.
  * @returns {string[]}
  */
-export function readable(known, kind, linked) {
-  const names = known.map((x) => x.name),
+export function readable(known, kind, view) {
+  const linked = view.get("environment"),
+    listed = view.project?.environments;
+  const others = listed && [linked, ...listed.flatMap((x) => chainOf(known, x))];
+  const names = known
+      .map((x) => x.name)
+      .filter((x) => !listed || (others.includes(x) && !listed.includes(x)))
+      .concat(listed ?? []),
     mine = names.filter((x) => x === linked || mayBelow("read", `confman/${kind}/${x}/`));
   return mine.length ? mine : names;
 }

@@ -5,14 +5,16 @@ import { health } from "./health.js";
 import { peek, who } from "./http.js";
 import { card, chip, hint, line, link, rowButton, segments, state, update } from "./parts.js";
 import { mayAll } from "./rights.js";
+import { readProjects } from "./scope.js";
+import { address } from "./view.js";
 
 const KEPT = "confman.guide"; // holds "shown" once this browser has seen the empty server
 const EVERY_MS = 3000;
 const STARTS = [
-  ["configs", "Config", "A setting that updates live", "#/configs?do=new"],
-  ["flags", "Flag", "A feature for some or all users", "#/flags?do=new"],
-  ["services", "Service", "Find its healthy instances", "#/services?do=new"],
-  ["import", "Import", "A YAML, JSON or .env file", "#/configs?do=import"],
+  ["configs", "Config", "A setting that updates live", "configs", "new"],
+  ["flags", "Flag", "A feature for some or all users", "flags", "new"],
+  ["services", "Service", "Find its healthy instances", "services", "new"],
+  ["import", "Import", "A YAML, JSON or .env file", "configs", "import"],
 ];
 /** @type {Record<string, string>} */
 const COMMANDS = {
@@ -24,7 +26,8 @@ const COMMANDS = {
 
 /** @param {import("./view.js").View} view @param {() => any} changed */
 export function firstSteps(view, changed) {
-  const signs = [0, 1, 2].map(() => h("span", { class: "sign" })),
+  const signs = [0, 1, 2, 3].map(() => h("span", { class: "sign" })),
+    starts = h("div", { class: "fields" }),
     command = h("div", { class: "with" });
   /** @type {(i: number, title: string, ...body: any[]) => HTMLElement} */
   const step = (i, title, ...body) =>
@@ -41,23 +44,34 @@ export function firstSteps(view, changed) {
       copyButton(COMMANDS[name], "The command"),
     );
   const hide = () => (localStorage.setItem(KEPT, "hidden"), (node.hidden = true), changed());
-  /** @type {HTMLElement} */
-  const node = card(
-    "Three steps to start",
-    [
-      step(
-        0,
-        "Create something, or import what you have",
-        h(
-          "div",
-          { class: "fields" },
-          STARTS.map(([sign, name, text, href]) =>
-            link([icon(sign), h("b", {}, name), hint(text)], href, "card start"),
-          ),
+  const projectStep = step(
+    0,
+    "Create a project",
+    line(
+      hint("A project holds a team's configs, flags, secrets and services."),
+      link("New project", address("projects", { do: "new" }), "button end"),
+    ),
+  );
+  /** @param {string} [project] */
+  const drawStarts = (project) =>
+    update(
+      starts,
+      STARTS.map(([sign, name, text, to, act]) =>
+        link(
+          [icon(sign), h("b", {}, name), hint(text)],
+          address(to, { project, do: act }),
+          "card start",
         ),
       ),
+    );
+  /** @type {HTMLElement} */
+  const node = card(
+    "First steps",
+    [
+      projectStep,
+      step(1, "Create something, or import what you have", starts),
       step(
-        1,
+        2,
         "Read it from an application",
         hint("This step is done when a client subscribes with a name, as confman run does."),
         segments(
@@ -70,7 +84,7 @@ export function firstSteps(view, changed) {
         command,
       ),
       step(
-        2,
+        3,
         "Turn on sign-in",
         line(
           hint("Until then, anyone who can reach this address can change everything."),
@@ -86,16 +100,22 @@ export function firstSteps(view, changed) {
     const status =
       mayAll() && localStorage.getItem(KEPT) !== "hidden" && (await peek("/v1/status"));
     if (!status) return;
-    const filled = status.revision > 1;
+    if (status.revision <= 1) localStorage.setItem(KEPT, "shown");
+    if (localStorage.getItem(KEPT) !== "shown") return;
+    const [projects, found] = await Promise.all([readProjects(), peek("/v1/search?limit=1")]);
+    projectStep.hidden = !projects; // an older cluster has none
+    drawStarts(projects?.[0]?.name);
     const done = [
-      filled,
+      !projects || projects.length > 0,
+      found?.items.length > 0,
       health.clients && health.clients.clients.length > 0,
       who().authentication,
     ];
-    if (!filled) localStorage.setItem(KEPT, "shown");
     if (done.every(Boolean)) localStorage.removeItem(KEPT);
     node.hidden = localStorage.getItem(KEPT) !== "shown";
-    done.forEach((is, i) => update(signs[i], is ? state("good", "Done") : chip(i + 1, "accent")));
+    done.forEach((is, i) =>
+      update(signs[i], is ? state("good", "Done") : chip(projects ? i + 1 : i, "accent")),
+    );
     changed();
   });
   return node;

@@ -66,7 +66,7 @@ const isFormable = (d) =>
 /** @param {import("./view.js").View} view */
 export async function flag(view) {
   const known = await environments(view.get("environment")),
-    names = readable(known, "flag", view.get("environment"));
+    names = readable(known, "flag", view);
   const name = view.get("name"),
     environment = currentEnvironment(view, names),
     id = ["flag", environment, name];
@@ -206,7 +206,7 @@ export async function flag(view) {
       blocker = isFlag(d) && blockerIn(d, store, environment);
     update(
       top,
-      link("Flags /", "#/flags", "crumb"),
+      link("Flags /", address("flags", { project: view.project?.name }), "crumb"),
       h("h1", {}, name),
       names.length > 1 &&
         environmentSwitch(

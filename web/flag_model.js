@@ -464,8 +464,10 @@ export const blockerIn = (d, store, environment) => {
   const sources = store.follow([environment]);
   const complete = sources.every((x) => !x.loading && !x.more && !x.error && !x.prefixes);
   let steps = STEPS_MAX;
+  /** @type {(name: string) => null | undefined} */
+  const absent = (name) => (complete && store.covers(name) ? null : undefined);
   return blockerOf(d, (name) =>
-    steps-- > 0 ? (store.at(name, environment)?.value ?? (complete ? null : undefined)) : undefined,
+    steps-- > 0 ? (store.at(name, environment)?.value ?? absent(name)) : undefined,
   );
 };
 

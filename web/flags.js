@@ -50,6 +50,7 @@ import { publishNow, switchOrReview, switched } from "./publish.js";
 import { canFlag, canFlags, may } from "./rights.js";
 import { rollback } from "./rollback.js";
 import { activeRollouts } from "./rollout_marks.js";
+import { fullName, labelOf, labelled, prefixesOf, shortName, titleIn } from "./scope.js";
 import { urlOf } from "./store.js";
 import { importFile } from "./transfer.js";
 import { address } from "./view.js";
@@ -94,10 +95,17 @@ export async function switchFlag(store, name, environment) {
     .catch(complain);
 }
 
-async function create(store, names, environment) {
+async function create(project, store, names, environment) {
   const name = input("", { autofocus: true }),
-    nameField = field("Name", name, "The name that your code uses, such as new-checkout");
-  const where = select("", names, environment),
+    full = () => fullName(project, "flag", name.value);
+  const nameField = field(
+    "Name",
+    name,
+    project
+      ? `Such as new-checkout, which your code calls ${project.name}.new-checkout`
+      : "The name that your code uses, such as new-checkout",
+  );
+  const where = select("", labelled(project, names), environment),
     kind = select("", Object.keys(KINDS), "");
   let about = {};
   const done = await dialog({
@@ -115,29 +123,30 @@ async function create(store, names, environment) {
     async submit() {
       if (!name.value) nameField.refuse("A flag needs a name.");
       if (/[\s/]/.test(name.value)) nameField.refuse("A name cannot contain a space or a slash.");
-      const exists = await find(urlOf("flag", name.value, where.value)).catch((e) =>
+      const exists = await find(urlOf("flag", full(), where.value)).catch((e) =>
         nameField.refuse(e.message),
       );
-      if (exists) nameField.refuse(`${name.value} exists in ${where.value} already.`);
+      if (exists) nameField.refuse(`${full()} exists in ${where.value} already.`);
       const variants = KINDS[kind.value],
         value = { state: "ENABLED", variants, defaultVariant: Object.keys(variants)[1], ...about };
       return orStay(
         publishNow(
-          [store.item(name.value, where.value, { type: "json", value })],
-          `${name.value} is created in ${where.value}.`,
+          [store.item(full(), where.value, { type: "json", value })],
+          `${full()} is created in ${where.value}.`,
         ),
       );
     },
   });
-  if (done) location.hash = address("flag", { name: name.value, environment: where.value });
+  const created = { project: project?.name, name: full(), environment: where.value };
+  if (done) location.hash = address("flag", created);
 }
 
 // By flag, over all environments: evaluations an hour, and since when there has been none.
-async function readUsage(names) {
+async function readUsage(names, prefix) {
   const all = new Map();
   for (const environment of names)
     for (let after = ""; after !== undefined;) {
-      const query = queryOf({ environment, after, usage: true });
+      const query = queryOf({ environment, prefix, after, usage: true });
       const page = await probe(`/v1/flags?${query}`).catch(() => undefined);
       if (page === undefined) return new Map(); // a partial sum would mark used flags as unused
       for (const { name, usage, updated_at } of page?.flags.filter((x) => x.usage) || []) {
@@ -160,6 +169,8 @@ export async function flags(view) {
     );
   const known = await environments(view.get("environment"));
   if (view.closed) return;
+  const { project } = view,
+    [prefix] = prefixesOf(project, "flag");
   let usage = new Map();
   const current = () => currentEnvironment(view, grid.shown);
   const across = (name) => grid.shown.map((x) => store.at(name, x)).filter(Boolean);
@@ -192,7 +203,7 @@ export async function flags(view) {
     columns: () => [
       { title: "Flag", width: phone.matches ? "1.6fr" : "1.8fr", cell: named },
       ...grid.shown.map((x) => ({
-        title: cut(x),
+        title: cut(labelOf(project, x)),
         name: x,
         width: x === grid.shown.at(-1) ? "1.4fr" : "",
         cell: (name) => standing(name, x),
@@ -214,6 +225,7 @@ export async function flags(view) {
     open(name, environment) {
       view.set({ row: name });
       location.hash = address("flag", {
+        project: project?.name,
         name,
         environment: environment || grid.environmentFor(name, current()),
       });
@@ -230,13 +242,14 @@ export async function flags(view) {
     },
   });
   const { store, list, names } = grid;
-  const writable = names.filter((x) => canFlags("propose", x)),
+  const writable = names.filter((x) => canFlags("propose", x, prefix)),
     writes = writable.length > 0;
 
   function named(name) {
     const about = abouts(name).find((x) => x.description || x.owner);
     const title = [name, about?.description, about?.owner && `Owner: ${about.owner}`];
-    return wrapped(name, grid.find(), title.filter(Boolean).join("\n"));
+    const short = shortName(project, "flag", name);
+    return wrapped(short, grid.find(), title.filter(Boolean).join("\n"));
   }
   function picker(found, parameter, label) {
     const chosen = view.get(parameter),
@@ -308,18 +321,18 @@ export async function flags(view) {
         ? [sparkline(hours), count(sum)]
         : h("span", { class: "hint", title: `None in the last ${ago(quiet)}` }, "None yet");
   }
-  const make = () => create(store, writable, grid.firstShown(writable)),
+  const make = () => create(project, store, writable, grid.firstShown(writable)),
     bring = () => importFile("flag", writable, current());
   grid.filters.after(pickers);
   list.node.classList.add("tall");
   view.root.append(
     head(
-      "Flags",
+      titleIn(view, "Flags"),
       "",
       menu("More", [
         ["Segments…", () => manageSegments(names, current())],
         writes && ["Import…", bring],
-        writes && ["Roll back…", () => rollback("flag", writable, current())],
+        writes && ["Roll back…", () => rollback("flag", writable, current(), prefix, project)],
         manageEntry(),
       ]),
       writes && addButton("New flag", make),
@@ -332,6 +345,6 @@ export async function flags(view) {
   if (writes) view.keys.n = make;
   list.choose(view.get("row"));
   grid.start();
-  view.every(USAGE_MS, async () => ((usage = await readUsage(names)), grid.draw()));
+  view.every(USAGE_MS, async () => ((usage = await readUsage(names, prefix)), grid.draw()));
   if (view.get("do")) (view.set({ do: "" }), make());
 }

@@ -3,6 +3,7 @@
 /** @type {Record<string, string>} */
 export const ICONS = {
   overview: "M3 12h4l3 8 4-16 3 8h4",
+  projects: "M3 6h7l2 2h9v11H3Z",
   configs: "M4 6h16M4 12h16M4 18h10",
   flags: "M5 21V4M5 4h12l-2 4 2 4H5",
   secrets: "M7 11V8a5 5 0 0 1 10 0v3M5 11h14v9H5ZM12 15v2",

@@ -2,14 +2,17 @@
 import { h, ago, clock, complain, dialog } from "./dom.js";
 import { health, onHealth, recheck, signedInUser, watchHealth } from "./health.js";
 import { comeBack, login, logout, onAge, onSession, refresh, renew, who } from "./http.js";
-import { drawNavigation, side, tabbar } from "./navigation.js";
+import { drawNavigation, findUsedViews, side, tabbar } from "./navigation.js";
 import { empty, facts, phone } from "./parts.js";
+import { enterProject } from "./project.js";
+import { startAddress } from "./projects.js";
 import { reconnect } from "./stream.js";
 import { discardAllUnsaved } from "./unsaved.js";
 import { View } from "./view.js";
 import { VIEWS } from "./views.js";
 
 const OLD_MS = 5000;
+const USED_MS = 60000;
 const RENEW_MS = 30000,
   IDLE_MS = 3600e3; // a session is renewed until an hour after the last key or click
 const DIGITS = "access overview configs flags secrets drafts deliveries rules quotas audit";
@@ -30,22 +33,42 @@ document.body.prepend(
 );
 
 let view = null;
-const navigation = () =>
-  view && drawNavigation(VIEWS[view.name].under || view.name, { session, help });
+const projectOf = (name, parameters) => (VIEWS[name].narrows && parameters.get("project")) || "";
+function navigation() {
+  if (!view) return;
+  const current = projectOf(view.name, view.parameters) ? "projects" : VIEWS[view.name].under;
+  drawNavigation(current || view.name, { session, help });
+}
+const findUsed = () => findUsedViews().then(navigation);
+
+async function open(opened) {
+  if (projectOf(opened.name, opened.parameters) && !(await enterProject(opened))) return;
+  await VIEWS[opened.name].open(opened);
+}
 
 function show(anew = false) {
   const [, asked, query] = location.hash.match(/^#?\/?([^?]*)\??(.*)/);
   const name = Object.hasOwn(VIEWS, asked) ? asked : "overview";
   if (!history.state) history.replaceState({ first: !view }, "");
-  if (!anew && view?.name === name && view.watchers.length && !VIEWS[name].under)
-    return view.moved(query);
+  const stays =
+    view?.name === name && view.get("project") === projectOf(name, new URLSearchParams(query));
+  if (!anew && stays && view.watchers.length && !VIEWS[name].under) return view.moved(query);
+  if (view && VIEWS[view.name].used) findUsed(); // the user may have set up the feature
   view?.close();
   view = new View(name, main, query);
   document.title = `${VIEWS[name].title} · confman`;
   main.append(old, copy);
   navigation();
   const opened = view;
-  Promise.resolve(VIEWS[name].open(view)).catch((e) => opened.closed || complain(e));
+  open(view).catch((e) => opened.closed || complain(e));
+}
+
+// An address without a view leads to the user's projects, if there are any.
+async function route(anew = false) {
+  const isStart = () => /^#?\/?$/.test(location.hash);
+  const start = isStart() && (await startAddress());
+  if (start && isStart()) history.replaceState(history.state, "", start);
+  show(anew);
 }
 
 // Back closes the top dialog and stays in the view. Only entries that were visited have a state;
@@ -58,7 +81,7 @@ function navigated(e) {
     return;
   }
   for (const x of open) x.close();
-  show();
+  route();
 }
 // From the first entry Back would leave the page.
 addEventListener(
@@ -81,9 +104,10 @@ async function session() {
 onSession((now, before) => {
   navigation();
   recheck();
+  findUsed();
   if (now.user === before.user || !view) return;
   reconnect();
-  show(true);
+  route(true);
 });
 
 let usedAt = Date.now();
@@ -117,7 +141,7 @@ const HELP = [
   ["g, then a letter", "Go to a view; the side bar shows the letters"],
   ["Ctrl+K", "Search configs, flags, secrets and services"],
   ["/", "Search in this view"],
-  ["n", "New config, flag, secret, schema or quota"],
+  ["n", "New project, config, flag, secret, schema or quota"],
   ["j k or ↓ ↑", "Next and previous row"],
   ["h l or ← →", "Previous and next environment"],
   ["Enter", "Open the row"],
@@ -166,11 +190,12 @@ addEventListener("keydown", (e) => {
 async function start() {
   comeBack();
   const failed = await refresh().catch((e) => e);
-  show();
+  await route();
   if (failed) complain(failed);
   addEventListener("popstate", navigated);
   phone.addEventListener("change", () => show(true));
   addEventListener("viewstale", () => show(true));
+  setInterval(() => document.hidden || findUsed(), USED_MS);
   watchHealth(VIEWS);
 }
 

@@ -83,6 +83,12 @@ const faultsOf = (m) => [
 const faultBanner = (x, ...actions) =>
   banner("bad", [h("b", {}, x.title), h("div", {}, x.more)], actions);
 
+export async function isMeshUsed() {
+  /** @type {Mesh | null} */
+  const m = await probe("/v1/mesh");
+  return Boolean(m && (m.authority || m.configs.length || m.dependencies.length));
+}
+
 /** @returns {Promise<import("./health.js").Problem[]>} */
 export async function meshProblems() {
   const m = await probe("/v1/mesh");

@@ -3,11 +3,13 @@ import { h, button, count, icon } from "./dom.js";
 import { countProblems, health, recheck, signedInUser } from "./health.js";
 import { who } from "./http.js";
 import { chip, cut, segments, update } from "./parts.js";
+import { isInProject } from "./scope.js";
 import { MANUAL, VIEWS } from "./views.js";
 
 const THEME = "confman.theme";
 const BADGE_MAX = 99; // a phone's tab bar has no room for more digits
 const ON_PHONE = ["overview", "configs", "flags", "services"];
+const MEMBER_ON_PHONE = ["projects", "overview", "configs", "flags"];
 
 export const side = h("nav", { class: "side", "aria-label": "Views" });
 export const tabbar = h("nav", { class: "tabbar", "aria-label": "Main views" });
@@ -19,6 +21,23 @@ function setTheme(theme) {
   recheck(); // redraws the charts in the new colours
 }
 setTheme(localStorage.getItem(THEME) || "system");
+
+/**
+ * The views whose optional feature is in use.
+ * @type {Set<string>}
+ */
+const used = new Set();
+let showsMore = false;
+
+export const findUsedViews = () =>
+  Promise.all(
+    Object.entries(VIEWS).map(async ([name, v]) => {
+      // After a failed read, the view stays where it is.
+      const is = v.used && (v.may?.() ?? true) && (await v.used().catch(() => used.has(name)));
+      if (is) used.add(name);
+      else used.delete(name);
+    }),
+  );
 
 /** @param {string} name */
 function badge(name) {
@@ -48,21 +67,34 @@ export function drawNavigation(current, actions) {
     );
   /** @type {(name: string, label: string) => any} */
   const pictured = (name, label) => [icon(name), h("span", { class: "unseen" }, label)];
-  const shown = Object.entries(VIEWS).filter(([, v]) => !v.under && (!v.may || v.may()));
+  const all = Object.entries(VIEWS).filter(([, v]) => !v.under);
+  const shown = all.filter(
+    ([name, v]) => (v.may?.() ?? true) && (!v.used || used.has(name) || badge(name)),
+  );
+  const others = all.filter((x) => !shown.includes(x));
+  /** @type {(view: [string, import("./views.js").Entry]) => HTMLElement} */
+  const lettered = ([name, v]) => entry(name, v.letter && h("kbd", {}, v.letter));
   const user = signedInUser();
   const session = user ? `${user}: sign out` : who().authentication ? "Sign in" : "No sign-in yet";
   update(
     side,
     h(
       "a",
-      { class: "brand", href: "#/overview" },
+      { class: "brand", href: "#/" },
       h("img", { src: "icon.svg", alt: "", width: 22, height: 22 }),
       "confman",
     ),
     shown.map(([name, v], i) => [
       v.group && v.group !== shown[i - 1][1].group && h("p", { class: "label" }, v.group),
-      entry(name, v.letter && h("kbd", {}, v.letter)),
+      lettered([name, v]),
     ]),
+    others.length > 0 &&
+      button(
+        [icon(showsMore ? "down" : "right"), "More views"],
+        () => ((showsMore = !showsMore), drawNavigation(current, actions)),
+        { class: "quiet", "aria-expanded": String(showsMore), "data-view": current },
+      ),
+    others.filter(([name]) => showsMore || name === current).map(lettered),
     h(
       "footer",
       {},
@@ -99,7 +131,7 @@ export function drawNavigation(current, actions) {
   const open = side.classList.contains("open");
   update(
     tabbar,
-    ON_PHONE.map((name) => entry(name)),
+    (isInProject() ? MEMBER_ON_PHONE : ON_PHONE).map((name) => entry(name)),
     button(
       [icon("more"), "More", badge("drafts")],
       () => unfold(!side.classList.contains("open")),

@@ -38,6 +38,11 @@ export const mayAllBelow = (right, prefix) =>
 
 export const mayAll = all;
 
+/** Whether the user can read any key outside those that confman keeps for itself. */
+export const mayReadPlainKeys = () =>
+  all() ||
+  ranges("read").some(([from, to]) => from < "confman/" || to === undefined || to > "confman0");
+
 // The verbs of an environment (docs/operate/login.md), and which others lend each.
 const LENT = {
   put: [["put"]],
@@ -57,8 +62,10 @@ const CONFIGS = "confman/config/",
 export const canConfig = (verb, environment, key) => lent(may, CONFIGS, verb, environment, key);
 export const canFlag = (verb, environment, name) => lent(may, FLAGS, verb, environment, name);
 // Whether there is any config, or flag, in the environment for which that holds.
-export const canConfigs = (verb, environment) => lent(mayBelow, CONFIGS, verb, environment, "");
-export const canFlags = (verb, environment) => lent(mayBelow, FLAGS, verb, environment, "");
+export const canConfigs = (verb, environment, prefix = "") =>
+  lent(mayBelow, CONFIGS, verb, environment, prefix);
+export const canFlags = (verb, environment, prefix = "") =>
+  lent(mayBelow, FLAGS, verb, environment, prefix);
 
 export const secretKey = (namespace, path) => `confman/secret/${namespace}/${path}`;
 

@@ -4,6 +4,7 @@ import { call, peek, queryOf } from "./http.js";
 import { checkbox, input, select } from "./parts.js";
 import { DRAFT_MAX, review, warningOf, withFaults } from "./publish.js";
 import { withInherited } from "./environments.js";
+import { prefixesOf } from "./scope.js";
 
 const HOUR_MS = 3600e3;
 const TARGETS = [
@@ -65,13 +66,15 @@ export async function undo(event) {
   });
 }
 
-export async function rollback(kind, names, environment, below = "") {
-  const where = select("", [...names, ["", "All, with configs and flags"]], environment, arrange);
+export async function rollback(kind, names, environment, below = "", project = null) {
+  const choices = project ? names : [...names, ["", "All, with configs and flags"]];
+  const where = select("", choices, environment, arrange);
   const target = select("", TARGETS, "24", arrange);
   const prefix = input(below),
     time = input(localTime(Date.now() - HOUR_MS), { type: "datetime-local", step: 1 }),
     revision = input("", { inputmode: "numeric" });
-  const prefixField = field("Prefix", prefix, `Leave it empty for the whole environment.`),
+  const advice = project ? "" : "Leave it empty for the whole environment.";
+  const prefixField = field("Prefix", prefix, advice),
     targetField = field("Back to", target);
   const timeField = field("Time", time),
     revisionField = field("Revision", revision);
@@ -81,7 +84,10 @@ export async function rollback(kind, names, environment, below = "") {
   // Adds the other kind to the plan, or says why it is left out.
   async function addOther(plan, body) {
     if (!where.value) return "";
-    const more = both && (await planOf({ ...body, kind: other }).catch((e) => e));
+    // A project's flags and configs have different prefixes.
+    const isWhole = project && body.prefix === prefixesOf(project, kind)[0],
+      scope = { kind: other, prefix: isWhole ? prefixesOf(project, other)[0] : body.prefix };
+    const more = both && (await planOf({ ...body, ...scope }).catch((e) => e));
     plan.warning ||= more.warning;
     if (more.changed === 0) return "";
     if (!more.items || more.truncated || plan.truncated || plan.changed + more.changed > DRAFT_MAX)
@@ -118,6 +124,8 @@ export async function rollback(kind, names, environment, below = "") {
       also,
     ],
     async submit() {
+      if (project && !prefixesOf(project, kind).some((x) => prefix.value.startsWith(x)))
+        prefixField.refuse(`Enter a prefix that starts with ${prefixesOf(project, kind)[0]}.`);
       const body = {
         ...moment(),
         ...(where.value

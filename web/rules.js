@@ -1,4 +1,5 @@
 // Schemas say what configs must look like; guards say how they may be changed.
+import { projectLink } from "./accounts.js";
 import { diffView } from "./diff.js";
 import {
   h,
@@ -18,6 +19,7 @@ import { call, get } from "./http.js";
 import { List, marked } from "./list.js";
 import {
   addButton,
+  banner,
   bar,
   checkbox,
   chip,
@@ -65,6 +67,7 @@ const summary = (g) =>
   !g
     ? "Values must match a JSON Schema"
     : [
+        g.project && `set by the project ${g.project}`,
         g.approvals && plural(g.approvals, "approval"),
         g.rollout && "only in waves",
         g.flags && "also flags",
@@ -221,7 +224,8 @@ function drawRule(view, kind, rule, names, changed) {
     before = rule && pretty(rule[kind]);
   const kept = unsaved(id) || { key: rule?.key, text: before || pretty(NEW[kind]) };
   const version = kept.version ?? rule?.version; // that the edit is based on
-  const writes = !rule || may("write", `confman/${kind}/${rule.key}`),
+  const project = rule?.guard?.project,
+    writes = !rule || (!project && may("write", `confman/${kind}/${rule.key}`)),
     close = () => view.set({ kind: "", key: "", new: "" });
   const name = input(kept.key, { oninput: () => (edited(), form.check?.()) }),
     key = () => (rule ? rule.key : name.value.trim());
@@ -292,6 +296,8 @@ function drawRule(view, kind, rule, names, changed) {
     body: [
       !rule &&
         field("Applies to", name, "A key, or a prefix like app/, with no *. Empty: all configs"),
+      project &&
+        banner("idle", "This guard follows the settings of its project.", projectLink(project)),
       form.node,
     ],
     footer: writes && [rule && button("Delete…", remove, { class: "quiet" }), discarder, go],

@@ -10,11 +10,11 @@ const ENVIRONMENTS_MAX = 16;
 const SHOWN_MAX = 50;
 const REFERENCE = /\$\$\{|\$\{secret:([^#}]*)[^}]*\}/g; // "$${" is an escape, not a reference
 
-/** @type {(value: any, secret: string) => boolean} */
-const refersTo = (value, secret) =>
+/** @type {(value: any, name: string) => boolean} */
+const refersTo = (value, name) =>
   typeof value === "string"
-    ? [...value.matchAll(REFERENCE)].some((x) => x[1] === secret)
-    : Object.values(value ?? {}).some((x) => refersTo(x, secret));
+    ? [...value.matchAll(REFERENCE)].some((x) => x[1] === name)
+    : Object.values(value ?? {}).some((x) => refersTo(x, name));
 
 /** @type {(config: any) => HTMLElement} */
 const row = ({ key, environment }) =>
@@ -31,18 +31,25 @@ const row = ({ key, environment }) =>
  */
 export function secretUsers(view) {
   const node = h("div", { class: "group" });
-  /** @type {(() => any[]) | undefined} */
-  let sources;
+  /** @type {Store | undefined} */
+  let store;
+  /** @type {string[]} */
+  let names = [];
   let secret = "",
     started = false,
     skipped = false;
 
   function draw() {
-    const all = sources?.();
+    /** @type {any[] | undefined} */
+    const all = store?.follow(names);
     if (!all || all.some((x) => x.loading)) return update(node, hint("Searching the configs…"));
-    const found = all.flatMap((x) =>
-      [...x.items.values()].filter((c) => refersTo(c.value, secret)),
-    );
+    // A reference with @env leads here only from the value that the folder's environment reads.
+    const [namespace, folder, ...rest] = secret.split("/"),
+      relative = [namespace, "@env", ...rest].join("/");
+    /** @type {(config: any) => boolean} */
+    const uses = (c) =>
+      refersTo(c.value, secret) || (refersTo(c.value, relative) && store?.at(c.key, folder) === c);
+    const found = all.flatMap((x) => [...x.items.values()].filter(uses));
     const partial = skipped || all.some((x) => x.more || (x.error && x.error.status !== 403));
     update(
       node,
@@ -61,10 +68,9 @@ export function secretUsers(view) {
     /** @type {any[]} */
     const known = await environments().catch(() => []);
     if (view.closed) return;
-    const store = new Store(view, "config", known, draw),
-      names = known.slice(0, ENVIRONMENTS_MAX).map((x) => x.name);
+    store = new Store(view, "config", known, draw);
+    names = known.slice(0, ENVIRONMENTS_MAX).map((x) => x.name);
     skipped = !known.length || known.length > names.length;
-    sources = () => store.follow(names);
     draw();
   }
   return (/** @type {string} */ name) => {

@@ -35,15 +35,18 @@ import {
   phone,
   rowButton,
   search,
+  select,
   update,
 } from "./parts.js";
 import { may, mayAllBelow, mayBelow, secretKey } from "./rights.js";
+import { labelled, mayAskWhoCan, secretEnvironments, titleIn } from "./scope.js";
 import { sealBanner, sealStatus } from "./seal.js";
 import { TYPING_MS, searchServer } from "./search.js";
 import { secretUsers } from "./secret_users.js";
 import { escapePath } from "./store.js";
 import { parse, syntaxFaults } from "./value.js";
 import { address } from "./view.js";
+import { whoCanReveal } from "./who_can.js";
 
 const SHOWN_MS = 30000;
 const LIST_MAX = 10000;
@@ -98,8 +101,10 @@ function fieldRow(oldName, oldValue) {
   });
 }
 
-async function write(namespace, path, version, old) {
+// `folder` selects the environment of a project's new secret.
+async function write(namespace, path, version, old, folder) {
   const name = input(path, { autofocus: true }),
+    full = () => (folder ? `${folder.value}/` : "") + name.value,
     nameField = field("Path", name, "Slashes group secrets, as in db/main.");
   const rows = h(
     "div",
@@ -119,7 +124,9 @@ async function write(namespace, path, version, old) {
     action: "Store",
     wide: true,
     body: [
-      version ? hint(advice) : nameField,
+      version
+        ? hint(advice)
+        : h("div", { class: "fields" }, nameField, folder && field("Environment", folder)),
       rows,
       addButton("Field", add, "small"),
     ],
@@ -138,10 +145,10 @@ async function write(namespace, path, version, old) {
         if (key) data.set(key, value);
       }
       if (!data.size) throw new Error("A secret needs at least one field.");
-      return call("PUT", urlOf(name.value, { namespace, version }), {
+      return call("PUT", urlOf(full(), { namespace, version }), {
         data: Object.fromEntries(data),
       }).catch((e) => {
-        if (e.status === 412 && !version) nameField.refuse(`${name.value} exists already.`);
+        if (e.status === 412 && !version) nameField.refuse(`${full()} exists already.`);
         throw e.status === 412
           ? new Error(
               "Somebody stored a newer version meanwhile. " +
@@ -277,9 +284,15 @@ function drawSecret(view, namespace, path, secret, usersOf, changed) {
       : {};
     if (await write(namespace, path, version, old.data)) changed();
   }
+  // In a project, a reference names the folder of whichever environment is being read.
+  const environment = view.project?.environments.find((x) => path.startsWith(`${x}/`)),
+    referred = environment ? `@env${path.slice(environment.length)}` : path;
   view.drawer({
     title: path,
     close,
+    tools:
+      mayAskWhoCan(namespace) &&
+      rowButton("Who can…", () => whoCanReveal(namespace, path).catch(complain)),
     summary: `in namespace ${namespace}, version ${secret.current_version}`,
     body: [
       shown,
@@ -287,7 +300,7 @@ function drawSecret(view, namespace, path, secret, usersOf, changed) {
       group("Versions", h("ul", { class: "card rows" }, versions.map(row))),
       writes && hint("A deleted version can be restored. A destroyed one cannot."),
       secret.max_versions > 0 && hint(`It keeps up to ${plural(secret.max_versions, "version")}.`),
-      group("Use it in a config", h("pre", {}, `\${secret:${namespace}/${path}#FIELD}`)),
+      group("Use it in a config", h("pre", {}, `\${secret:${namespace}/${referred}#FIELD}`)),
     ],
     footer: writes && [
       button(
@@ -333,8 +346,10 @@ export function secrets(view) {
   const granted = who()
     .roles.flatMap((r) => r.grants)
     .find((g) => g.namespace);
-  if (granted && !view.get("namespace")) view.set({ namespace: granted.namespace });
-  const namespace = () => view.get("namespace") || "secret",
+  const { project } = view;
+  if (granted && !project && !view.get("namespace")) view.set({ namespace: granted.namespace });
+  const namespace = () => project?.name || view.get("namespace") || "secret",
+    folder = () => (project && view.get("environment") ? `${view.get("environment")}/` : ""),
     find = () => view.get("find").trim().toLowerCase();
   const seal = sealBanner(read),
     summary = h("span"),
@@ -368,7 +383,7 @@ export function secrets(view) {
   list.node.classList.add("tall");
   view.root.append(
     head(
-      "Secrets",
+      titleIn(view, "Secrets"),
       summary,
       button("Refresh", () => (read(), open())),
       menu("More", [
@@ -382,7 +397,17 @@ export function secrets(view) {
       maker,
     ),
     seal,
-    bar(search(view, "Search paths"), h("label", { class: "with end" }, hint("Namespace"), space)),
+    bar(
+      search(view, "Search paths"),
+      project
+        ? select(
+            "Show environment",
+            [["", "All environments"], ...labelled(project, secretEnvironments(project, "read"))],
+            view.get("environment"),
+            (environment) => view.set({ environment }),
+          )
+        : h("label", { class: "with end" }, hint("Namespace"), space),
+    ),
     notice,
     list.node,
   );
@@ -392,7 +417,9 @@ export function secrets(view) {
     return x.deleted ? chip("deleted") : x.version || "–";
   }
   async function create() {
-    const done = !maker.hidden && (await write(namespace(), "", 0));
+    const choices = project && labelled(project, secretEnvironments(project, "write")),
+      where = project && select("", choices, view.get("environment"));
+    const done = !maker.hidden && (await write(namespace(), "", 0, undefined, where));
     if (done) (view.go({ path: done.path }), read());
   }
   async function rekey() {
@@ -409,14 +436,15 @@ export function secrets(view) {
     });
     if (done) note(`Key ${done.key_version} is in use.`);
   }
-  function draw({ items, more }) {
-    const root = secretKey(namespace(), "");
+  function draw({ items: all, more }) {
+    const root = secretKey(namespace(), ""),
+      items = all.filter((x) => x.name.startsWith(folder()));
     byPath = new Map(items.map((x) => [x.name, x]));
     update(
       notice,
       more && `Only the first ${count(LIST_MAX)} are listed. A search finds the others. `,
       items.length > 0 &&
-        !mayAllBelow("read", root) &&
+        !mayAllBelow("read", root + folder()) &&
         `This list is partial: you can read only part of ${namespace()}.`,
     );
     notice.hidden = !notice.firstChild;
@@ -448,6 +476,7 @@ export function secrets(view) {
     try {
       await seal.read();
       maker.hidden = !seal.hidden || !mayBelow("write", secretKey(namespace(), ""));
+      if (view.get("do")) (view.set({ do: "" }), create());
       const query = { kind: "secret", namespace: namespace(), q: view.get("find").trim() };
       const found = await searchServer(query, LIST_MAX);
       if (mine === asked) draw(found);
@@ -478,6 +507,6 @@ export function secrets(view) {
   view.keys.n = create;
   const soon = debounced(TYPING_MS, read);
   view.watch(["namespace"], () => (space.value = namespace()));
-  view.watch(["namespace", "find"], () => (asked ? soon() : read()));
+  view.watch(["namespace", "find", "environment"], () => (asked ? soon() : read()));
   view.watch(["path", "namespace"], open);
 }

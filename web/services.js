@@ -44,6 +44,7 @@ import {
 } from "./parts.js";
 import { may, mayAllBelow, mayBelow } from "./rights.js";
 import { undo } from "./rollback.js";
+import { titleIn } from "./scope.js";
 import { TYPING_MS, searchServer } from "./search.js";
 import { addValues, eventAddress, eventLine, subjectOf } from "./timeline.js";
 import { address } from "./view.js";
@@ -98,6 +99,22 @@ const explainPath = (s) =>
   `/v1/services/${encodeURIComponent(s.name)}:explain?${queryOf({ ns: s.namespace })}`;
 /** @type {(all: Instance[]) => Instance[]} */
 const worstFirst = (all) => all.sort((a, b) => rank(TONES[a.health]) - rank(TONES[b.health]));
+
+/** @type {(s: Service) => HTMLElement} */
+export const serviceState = (s) => stated(toneOf(s), `${count(up(s))} of ${count(s.instances)} up`);
+
+/**
+ * Searches the services of a project, or all services.
+ * @param {import("./scope.js").Project | null} project @param {string} text
+ * @returns {Promise<Service[]>}
+ */
+export async function findServices(project, text) {
+  const q = text || (project?.services.length === 1 ? project.services[0] : "");
+  const { items } = await searchServer({ kind: "service", q });
+  if (!project) return items;
+  const namespaces = Object.values(project.service_namespaces);
+  return items.filter((s) => project.services.includes(s.name) && namespaces.includes(s.namespace));
+}
 
 /** @type {(x: Instance) => string} */
 const reasonOf = (x) => x.why.replace(/^(in|out): (the check \S+ is \w+: )?/, "");
@@ -443,7 +460,8 @@ export function services(view) {
   const summary = h("span"),
     filters = h("div", { class: "contents" }),
     notice = h("div", { class: "stack" });
-  const writes = mayBelow("write", "confman/service/"),
+  // A project's instances register themselves, with the key of their environment.
+  const writes = !view.project && mayBelow("write", "confman/service/"),
     followed = new Set();
   /** @type {Map<string, Service> | undefined} */
   let all;
@@ -536,7 +554,7 @@ export function services(view) {
   );
   list.node.classList.add("tall");
   view.root.append(
-    head("Services", summary, writes && addButton("Register", register)),
+    head(titleIn(view, "Services"), summary, writes && addButton("Register", register)),
     notice,
     bar(search(view, "Search names, tags, addresses"), filters),
     list.node,
@@ -549,7 +567,7 @@ export function services(view) {
           button("Show all", () => view.set({ find: "", state: "", namespace: "" })),
         )
       : empty(
-          mayAllBelow("read", "confman/service/")
+          view.project || mayAllBelow("read", "confman/service/")
             ? "No services yet"
             : "No services that you can read",
           "Applications register their addresses here, so that clients can find healthy instances.",
@@ -591,8 +609,7 @@ export function services(view) {
     list.show(found.filter((s) => !wanted || toneOf(s) === wanted).map(idOf), nothing);
   }
   async function readAll() {
-    const { items } = await searchServer({ kind: "service", q: find() }),
-      found = worstServicesFirst(items);
+    const found = worstServicesFirst(await findServices(view.project, find()));
     const explained = found.filter((s) => toneOf(s) !== "good").slice(0, EXPLAINED_MAX);
     const answers = await Promise.all(explained.map((s) => peek(explainPath(s))));
     reasons = new Map(explained.map((s, i) => [idOf(s), diagnose(answers[i])]));

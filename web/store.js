@@ -34,8 +34,12 @@ export function chainOf(known, name) {
 }
 
 export class Store {
-  /** changed(keys) is called after changes; the keys are those that others have just changed. */
-  constructor(view, kind, known, changed) {
+  /**
+   * changed(keys) is called after changes; the keys are those that others have just changed. Only
+   * the names with one of the prefixes are read.
+   */
+  constructor(view, kind, known, changed, prefixes = [""]) {
+    this.prefixes = prefixes;
     Object.assign(this, { view, kind, known, changed, touched: [] });
     this.limit = LIST_MAX;
     this.chains = new Map();
@@ -68,6 +72,9 @@ export class Store {
     this.limit = Infinity;
     for (const [name, x] of this.sources) if (x.more || x.error) this.load(name);
     this.notify();
+  }
+  covers(key) {
+    return this.prefixes.some((x) => key.startsWith(x));
   }
   own(key, environment) {
     return this.sources.get(environment)?.items.get(key);
@@ -102,7 +109,8 @@ export class Store {
       if (!this.view.closed) this.changed(this.touched.splice(0));
     }, 50);
   }
-  async read(source, items) {
+  // Returns the revision of the first page.
+  async readPrefix(source, items, prefix) {
     const { kind } = this,
       environment = source.name;
     let next = "",
@@ -110,9 +118,9 @@ export class Store {
     do {
       const page = await get(
         kind === "flag"
-          ? `/v1/flags?${queryOf({ environment, own: true, stable: true, after: next })}`
+          ? `/v1/flags?${queryOf({ environment, prefix, own: true, stable: true, after: next })}`
           : `/v1/config?stable=true&` +
-              `${queryOf({ environment, own: true, limit: PAGE, page_token: next })}`,
+              `${queryOf({ environment, prefix, own: true, limit: PAGE, page_token: next })}`,
       );
       for (const x of page.items || page.flags)
         items.set(x.key ?? x.name, normalized(kind, x, environment));
@@ -121,10 +129,17 @@ export class Store {
       next = page.next_page_token || page.next || "";
     } while (next && items.size < this.limit && !this.view.closed);
     source.more ||= Boolean(next);
+    return revision;
+  }
+  async read(source, items) {
+    const { kind } = this,
+      environment = source.name;
+    const revisions = this.prefixes.map((x) => this.readPrefix(source, items, x));
+    const revision = Math.min(...(await Promise.all(revisions)));
     if (this.view.closed || this.sources.get(environment) !== source) return;
     // A subscription needs permission on its whole prefix.
     if (source.prefixes?.length === 0) this.connection(source, false);
-    for (const prefix of source.prefixes || [""])
+    for (const prefix of source.prefixes || this.prefixes)
       source.ends.push(
         subscribe(
           { [kind === "flag" ? "flags" : "prefix"]: prefix, environment, own: true },
@@ -172,6 +187,7 @@ export class Store {
     this.notify();
   }
   apply(items, item) {
+    if (!this.covers(item.key)) return;
     if (item.staged) return; // editors work on stored values, not on what a rollout serves
     const known = items.get(item.key);
     if (known?.revision > item.revision || (this.kind === "flag" && item.key === "$evaluators"))

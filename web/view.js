@@ -20,6 +20,11 @@ export class View {
     this.parameters = new URLSearchParams(query);
     this.closed = false;
     /**
+     * The project to which the view is narrowed.
+     * @type {import("./scope.js").Project | null}
+     */
+    this.project = null;
+    /**
      * Keyboard shortcuts, such as "n" or "Ctrl+s".
      * @type {Record<string, () => any>}
      */

@@ -1,5 +1,9 @@
 // The table of views, in the order of the side bar.
-import { mayAll, mayBelow } from "./rights.js";
+import { probe } from "./http.js";
+import { mayAll, mayBelow, mayReadPlainKeys } from "./rights.js";
+import { isInProject } from "./scope.js";
+import { projects } from "./projects.js";
+import { project } from "./project.js";
 import { overview } from "./overview.js";
 import { timeline } from "./timeline.js";
 import { searchView } from "./search.js";
@@ -12,7 +16,7 @@ import { drafts, draftsWaiting } from "./drafts.js";
 import { rollouts, rolloutProblems } from "./rollouts.js";
 import { services, serviceProblems } from "./services.js";
 import { regions, regionProblems } from "./regions.js";
-import { mesh, meshProblems } from "./mesh.js";
+import { mesh, meshProblems, isMeshUsed } from "./mesh.js";
 import { deliveries } from "./deliveries.js";
 import { sinks, maySeeSinks } from "./sinks.js";
 import { keys } from "./keys.js";
@@ -28,7 +32,9 @@ import { access } from "./access.js";
  * @property {string} [group] the heading under which the view appears in the side bar
  * @property {string} [letter] pressing g and then this letter opens the view
  * @property {string} [under] the parent view, if this view has no link of its own
- * @property {() => boolean} [may] the link is hidden if this returns false
+ * @property {boolean} [narrows] the URL parameter "project" narrows the view to that project
+ * @property {() => boolean} [may] the link is under "More views" if this returns false
+ * @property {() => Promise<boolean>} [used] the same, for a feature that may not be in use
  * @property {() => Promise<import("./health.js").Problem[]>} [problems] shown in the overview
  * @property {() => Promise<number>} [waiting] the count to show beside the link
  */
@@ -38,19 +44,34 @@ import { access } from "./access.js";
  * @type {Record<string, Entry>}
  */
 export const VIEWS = {
+  projects: {
+    title: "Projects",
+    letter: "p",
+    open: projects,
+    may: () => mayAll() || isInProject(),
+  },
+  project: { title: "Project", under: "projects", open: project, narrows: true },
   overview: { title: "Overview", letter: "o", open: overview },
   search: { title: "Search", letter: "/", open: searchView },
   timeline: { title: "Timeline", letter: "t", open: timeline },
-  configs: { title: "Configs", group: "Configure", letter: "c", open: configs },
-  flags: { title: "Flags", group: "Configure", letter: "f", open: flags },
-  flag: { title: "Flag", under: "flags", open: flag },
-  secrets: { title: "Secrets", group: "Configure", letter: "x", open: secrets },
+  configs: { title: "Configs", group: "Configure", letter: "c", open: configs, narrows: true },
+  flags: { title: "Flags", group: "Configure", letter: "f", open: flags, narrows: true },
+  flag: { title: "Flag", under: "flags", open: flag, narrows: true },
+  secrets: {
+    title: "Secrets",
+    group: "Configure",
+    letter: "x",
+    open: secrets,
+    narrows: true,
+    may: () => mayBelow("read", "confman/secret/"),
+  },
   vault: { title: "Vault policies and mounts", under: "secrets", open: vault },
   drafts: {
     title: "Drafts",
     group: "Configure",
     letter: "d",
     open: drafts,
+    narrows: true,
     waiting: draftsWaiting,
   },
   rollouts: {
@@ -65,6 +86,7 @@ export const VIEWS = {
     group: "Operate",
     letter: "s",
     open: services,
+    narrows: true,
     problems: serviceProblems,
   },
   regions: {
@@ -73,11 +95,26 @@ export const VIEWS = {
     letter: "e",
     open: regions,
     problems: regionProblems,
+    used: async () => Boolean((await probe("/v1/regions"))?.epoch),
   },
-  mesh: { title: "Mesh", group: "Operate", letter: "m", open: mesh, problems: meshProblems },
+  mesh: {
+    title: "Mesh",
+    group: "Operate",
+    letter: "m",
+    open: mesh,
+    problems: meshProblems,
+    used: isMeshUsed,
+  },
   deliveries: { title: "Who runs what", group: "Operate", letter: "w", open: deliveries },
-  keys: { title: "Keys", group: "Operate", letter: "k", open: keys },
-  sinks: { title: "Sinks", group: "Operate", letter: "i", open: sinks, may: maySeeSinks },
+  keys: { title: "Keys", group: "Operate", letter: "k", open: keys, may: mayReadPlainKeys },
+  sinks: {
+    title: "Sinks",
+    group: "Operate",
+    letter: "i",
+    open: sinks,
+    may: maySeeSinks,
+    used: async () => (await probe("/v1/sinks"))?.items.length > 0,
+  },
   rules: {
     title: "Schemas and guards",
     group: "Govern",
@@ -106,6 +143,7 @@ export const VIEWS = {
  * @type {Record<string, string>}
  */
 export const MANUAL = {
+  projects: "start/ui.md#projects",
   overview: "start/ui.md#overview",
   timeline: "start/ui.md#timeline",
   configs: "start/ui.md#configs",

@@ -157,7 +157,7 @@ module.exports = {
   },
 
   async views_show_no_false_problem_after_signing_in() {
-    const page = await openShop("root");
+    const page = await openShop("root", "#/overview");
     await page.see("Reads and writes work.");
     await page.evaluate(() => {
       window.shown = "";

@@ -46,7 +46,7 @@ def test_web_ui():
         environment.update(PAGE=node.url, PAGE_CONSUL=node.consul)
         if wanted("signing_in"):
             environment["PAGE_OIDC"] = servers.enter_context(closing(oidc.start(issuer))).url
-        if wanted("job_", "views_"):
+        if wanted("job_", "views_", "project_"):
             environment["PAGE_SHOP"] = servers.enter_context(shop()).url
         if wanted("regions_"):
             environment["PAGE_REGIONS"] = servers.enter_context(three_regions())

@@ -2,8 +2,9 @@
 
     tests/py tests/web/demo.py [PORT]
 
-It listens on 127.0.0.1. The users root, developer and reviewer have the password "demo". With
-libfaketime installed, its history reaches three days back.
+It listens on 127.0.0.1. The users root, owner, reviewer, developer and viewer have the password
+"demo". All but root are members of the project checkout. With libfaketime installed, its history
+reaches three days back.
 """
 import asyncio
 import base64
@@ -24,6 +25,8 @@ import websockets
 from lib.node import Node
 
 PASSWORD = "demo"
+PROJECTS = {"checkout": ["checkout", "basket"], "payment": ["payment"], "search": ["search"]}
+MEMBERS = {"owner": "owner", "reviewer": "approver", "developer": "developer", "viewer": "viewer"}
 RETRY: dict = {"attempts": 5, "backoff": "double", "timeout_ms": 2500}
 CONFIGS: dict[str, dict] = {
     "default": {
@@ -55,11 +58,13 @@ def new_checkout(percent):
 
 FLAGS: dict[str, dict] = {
     "default": {"payment-v2": ON, "gift-cards": OFF, "new-checkout": OFF, "free-returns": OFF,
+                "checkout.one-click": OFF, "checkout.vouchers": ON,
                 "winter-sale": OFF, "old-invoice-layout": {**ON, "kill": True},
                 "ranking": {"variants": {"classic": "v1", "learned": "v2", "popular": "v3"},
                             "defaultVariant": "classic"}},
-    "dev": {"gift-cards": ON, "new-checkout": ON, "free-returns": ON},
-    "staging": {"new-checkout": ON, "free-returns": {"percentage": 50}},
+    "dev": {"gift-cards": ON, "new-checkout": ON, "free-returns": ON, "checkout.one-click": ON},
+    "staging": {"new-checkout": ON, "free-returns": {"percentage": 50},
+                "checkout.one-click": {"percentage": 50}},
     "prod": {"new-checkout": new_checkout(5), "free-returns": {"percentage": 25},
              "winter-sale": {**ON, "schedule": {"until": "2040-01-06T00:00:00Z"}}},
 }
@@ -100,27 +105,38 @@ def set_up_access(anyone):
     anyone.ask("PUT", "roles/developers", grants=grants("write", ["dev", "staging"]) +
                grants("propose", ["default", "prod"]))
     anyone.ask("PUT", "roles/release", grants=grants("write", CONFIGS))
-    for name, role in (("root", "root"), ("developer", "developers"), ("reviewer", "release")):
-        anyone.ask("PUT", "users/" + name, roles=[role])
+    for name, roles in {"root": ["root"], "developer": ["developers"], "reviewer": ["release"],
+                        "owner": [], "viewer": []}.items():
+        anyone.ask("PUT", "users/" + name, roles=roles)
         anyone.ask("POST", "users/%s?action=password" % name, password=PASSWORD)
     anyone.ask("PUT", "service-accounts/ci", roles=["release"])
     anyone.ask("POST", "service-accounts/ci?action=key", ttl_s=90 * 86400)
     anyone.ask("POST", "/v3/auth/enable")
 
 
+def set_up_projects(root):
+    for name, services in PROJECTS.items():
+        root.ask("PUT", "projects/" + name, services=services)
+    for user, role in MEMBERS.items():
+        root.ask("POST", "projects/checkout/members", user=user, role=role)
+    root.ask("POST", "projects/checkout/keys", environment="prod")
+    root.ask("POST", "projects/checkout/keys", role="ci", ttl_s=90 * 86400)
+    for path in ("dev/db", "staging/db", "prod/db", "prod/tax-api"):
+        root.ask("PUT", "secrets/%s?namespace=checkout" % path, data={"password": "not a real one"})
+
+
 def three_days_ago(node):
     set_up_access(User(node))
     root = User(node, "root")
+    set_up_projects(root)
     root.ask("POST", "txn", changes=[{"kind": "flagset", "value": {"$evaluators": {
         "staff": {"ends_with": [{"var": "email"}, "@shop.example"]}}}}])
     for name in CONFIGS:
-        if name != "default":
-            root.ask("PUT", "environments/" + name, parent="default")
         root.publish(name, CONFIGS[name], "First import")
         root.publish(name, FLAGS[name], "First import", "flag")
     root.ask("PUT", "schemas/checkout/retry", type="object", required=["attempts"],
              properties={"timeout_ms": {"type": "integer", "maximum": 10000}})
-    root.ask("PUT", "guards/checkout/", approvals=1, environments=["prod"])
+    root.ask("PUT", "projects/checkout", review=["prod"])
     root.ask("PUT", "quotas/prefix/confman/config/", max_keys=200, max_bytes=4 << 20)
     root.ask("PUT", "quotas/user/service:ci", rate=20, burst=40)
     for path in ("db/main", "mail/smtp", "payment/provider", "db/main"):
@@ -231,6 +247,6 @@ if __name__ == "__main__":
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: ended.set())
     with shop(int(sys.argv[1]) if sys.argv[1:] else None) as running:
-        print("%s/ui/  Sign in as root, developer or reviewer with the password %s."
-              % (running.url, PASSWORD), flush=True)
+        print("%s/ui/  Sign in as root, %s with the password %s."
+              % (running.url, ", ".join(MEMBERS), PASSWORD), flush=True)
         ended.wait()

@@ -1,4 +1,4 @@
-// Ten everyday jobs in the demo shop, each from the overview. A step is a click, or one field
+// Ten everyday jobs in the demo shop, each from the start page. A step is a click, or one field
 // filled in. With KEYBOARD=1 every control is reached by Tab and arrows instead.
 const assert = require("node:assert");
 const { api, cell, close, open, openShop, row, rows, becomes } = require("./browser.js");

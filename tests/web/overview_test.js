@@ -6,7 +6,7 @@ module.exports = {
   async first_visit() {
     const page = await open("");
     await page.see("confman is running");
-    await inspectEveryLook(page, "first-visit", "Three steps to start");
+    await inspectEveryLook(page, "first-visit", "Create a project");
     await page.hit(/^Config A setting/, "link");
     await page.enter("Key", "first/config");
     await page.hit("Create");

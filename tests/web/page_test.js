@@ -2,7 +2,8 @@
 // nothing), CHROMIUM. Waits for what is seen, never for time. Prints "N passed, M failed".
 const { openedSince, picture, start, stop } = require("./browser.js");
 
-// In this order: the first needs an empty server, and the last turns sign-in on.
+// In this order: the first needs an empty server, access_test.js turns sign-in on, and the last
+// adds hundreds of projects to the shop.
 const tests = {
   ...require("./overview_test.js"),
   ...require("./configs_test.js"),
@@ -30,6 +31,7 @@ const tests = {
   ...require("./many_test.js"),
   ...require("./can_i_test.js"),
   ...require("./access_test.js"),
+  ...require("./projects_test.js"),
 };
 
 // A deadline for each test, because the time of the whole suite depends on the machine's load. It

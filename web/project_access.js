@@ -1,0 +1,167 @@
+// The cards of a project's members and keys, and the dialogs in which an owner changes them.
+import { GRACE, LASTS, ends, told } from "./accounts.js";
+import { h, dialog, field, note } from "./dom.js";
+import { call, queryOf } from "./http.js";
+import { addButton, card, chip, cut, hint, input, padded, rowButton, select } from "./parts.js";
+import { labelled, mayManage, projectPath } from "./scope.js";
+
+/** @typedef {import("./scope.js").Project} Project */
+
+const HOUR_S = "3600";
+/** @type {Record<string, string>} */
+const ROLES = {
+  viewer: "Reads configs, flags, services and history.",
+  developer: "Also changes environments without review, and proposes changes in the others.",
+  approver: "Also approves and publishes drafts, and reads and writes all secrets.",
+  owner: "Also manages members, keys and schemas.",
+};
+
+/** @type {(choices: any[][], value: string) => HTMLSelectElement} */
+const durations = (choices, value) =>
+  select(
+    "",
+    choices.map(([seconds, text]) => [String(seconds), text]),
+    value,
+  );
+
+/** @type {(what: string, text: string, path: string) => Promise<any>} */
+const confirmRemoval = (what, text, path) =>
+  dialog({
+    title: `Remove ${what}?`,
+    action: "Remove",
+    danger: true,
+    body: h("p", {}, text),
+    submit: () => call("DELETE", path),
+  });
+
+/** @type {(title: string, rows: HTMLElement[], none: string, add: any) => HTMLElement} */
+const listCard = (title, rows, none, add) =>
+  card(title, rows.length ? h("ul", { class: "rows people" }, rows) : padded(hint(none)), add);
+
+/** @param {Project} project @param {() => any} changed */
+export function membersCard(project, changed) {
+  const { name, members = [] } = project,
+    path = `${projectPath(name)}/members`;
+  /** @param {import("./scope.js").Member} [member] */
+  async function setRole(member) {
+    const user = input(member?.user),
+      userField = field("User", user, "The name of an existing user"),
+      about = hint(ROLES[member?.role ?? "developer"]);
+    const role = select("", Object.keys(ROLES), member?.role ?? "developer", (to) => {
+      about.textContent = ROLES[to];
+    });
+    const done = await dialog({
+      title: member ? `Role of ${member.user}` : `New member of ${name}`,
+      action: member ? "Save" : "Add",
+      body: [!member && userField, field("Role", role), about],
+      submit() {
+        if (!user.value) userField.refuse("Enter the name of a user.");
+        if (!member && members.some((x) => x.user === user.value))
+          userField.refuse(`${user.value} is a member already.`);
+        return call("POST", path, { user: user.value, role: role.value });
+      },
+    });
+    if (done) (note(`${done.user} has the role ${done.role} in ${name}.`), changed());
+  }
+  /** @param {string} user */
+  async function remove(user) {
+    const text = "They lose the access that the project gives them at once.";
+    if (await confirmRemoval(`${user} from ${name}`, text, `${path}?${queryOf({ user })}`))
+      (note(`${user} is removed from ${name}.`), changed());
+  }
+  const owners = members.filter((x) => x.role === "owner");
+  const rows = members.map((x) =>
+    h(
+      "li",
+      {},
+      h("span", { class: "with grow" }, cut(x.user, "name"), chip(x.role)),
+      mayManage(project) &&
+        (owners.length === 1 && owners[0] === x
+          ? hint("the only owner")
+          : [
+              rowButton("Role…", () => setRole(x), `Role of ${x.user}`),
+              rowButton("Remove…", () => remove(x.user), `Remove ${x.user}`),
+            ]),
+    ),
+  );
+  return listCard(
+    "Members",
+    rows,
+    "No members yet. Begin with an owner, who can add the others.",
+    mayManage(project) && addButton("Add member", setRole, "small"),
+  );
+}
+
+/** @param {Project} project @param {() => any} changed */
+export function keysCard(project, changed) {
+  const path = `${projectPath(project.name)}/keys`;
+  /** @type {(of: {title: string, action: string}, body: any[], query: string,
+   *   fields: () => object) => Promise<void>} */
+  async function issue(of, body, query, fields) {
+    const ttl = durations(LASTS, "0");
+    const made = await dialog({
+      ...of,
+      body: [body, field("Valid for", ttl)],
+      submit: () =>
+        call("POST", path + query, { ...fields(), ttl_s: Number(ttl.value) || undefined }),
+    });
+    if (!made) return;
+    changed();
+    await told(made.name, made.key);
+  }
+  function add() {
+    const use = select("", [...labelled(project, project.environments), ["", "CI"]], "?"),
+      name = input();
+    return issue(
+      { title: `New key of ${project.name}`, action: "Create key" },
+      [
+        field("For", use, "An application reads one environment. CI plans and applies changes."),
+        field("Name", name, "Empty: the name of the environment, or ci"),
+      ],
+      "",
+      () => ({
+        ...(use.value ? { environment: use.value } : { role: "ci" }),
+        name: name.value || undefined,
+      }),
+    );
+  }
+  /** @param {string} key */
+  function rotate(key) {
+    const grace = durations(GRACE.slice(1), HOUR_S);
+    return issue(
+      { title: `Rotate the key ${key}?`, action: "Rotate" },
+      [field("The old key expires", grace)],
+      `?${queryOf({ key, action: "rotate" })}`,
+      () => ({ grace_s: Number(grace.value) }),
+    );
+  }
+  /** @param {string} key */
+  async function remove(key) {
+    const text = "Clients that use it are refused within a second.";
+    if (await confirmRemoval(`the key ${key}`, text, `${path}?${queryOf({ key })}`))
+      (note(`The key ${key} is removed.`), changed());
+  }
+  const rows = (project.keys ?? []).map(({ name, environment, expires_at_ms }) =>
+    h(
+      "li",
+      {},
+      h(
+        "span",
+        { class: "with grow" },
+        cut(name, "name"),
+        chip(environment ? `app in ${environment}` : "CI"),
+        expires_at_ms && hint(ends(expires_at_ms)),
+      ),
+      mayManage(project) && [
+        rowButton("Rotate…", () => rotate(name), `Rotate the key ${name}`),
+        rowButton("Remove…", () => remove(name), `Remove the key ${name}`),
+      ],
+    ),
+  );
+  return listCard(
+    "Keys",
+    rows,
+    "No keys yet. A key is all that an application or a CI job needs.",
+    mayManage(project) && addButton("New key", add, "small"),
+  );
+}

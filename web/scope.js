@@ -1,0 +1,75 @@
+// What belongs to a project. A view whose URL has the parameter "project" shows only that.
+import { peek, who } from "./http.js";
+import { mayAll, mayBelow, secretKey } from "./rights.js";
+
+/**
+ * The response of /v1/projects/NAME. The list of projects has no members and keys.
+ * @typedef {{name: string, environments: string[], review: string[], reviewed: string[],
+ *   approvals: number, services: string[], service_environment: string, strict: boolean,
+ *   service_namespaces: Record<string, string>, version: number, role?: string,
+ *   members?: Member[], keys?: Key[]}} Project
+ * @typedef {{user: string, role: string, environment?: string}} Member
+ * @typedef {{name: string, role: string, environment?: string, expires_at_ms?: number}} Key
+ */
+
+/** @type {(name: string) => string} */
+export const projectPath = (name) => `/v1/projects/${encodeURIComponent(name)}`;
+
+/**
+ * Returns the user's projects, or null if they cannot be read, as in an older cluster.
+ * @returns {Promise<Project[] | null>}
+ */
+export const readProjects = async () => (await peek("/v1/projects"))?.projects ?? null;
+
+/**
+ * Returns the project that a role of this name belongs to, if that project exists.
+ * @type {(role: string) => string | undefined}
+ */
+export const projectOfRole = (role) =>
+  role.match(/^(?:viewer|developer|approver|owner|ci|app-.+)@([a-z0-9-]+)$/)?.[1];
+
+export const isInProject = () => who().roles.some((r) => projectOfRole(r.name));
+
+/** @type {(project: Project) => boolean} */
+export const mayManage = (project) => mayAll() || project.role === "owner";
+
+/**
+ * Whether the user can ask who has access to what this project owns, or else any project.
+ * @type {(project?: string) => boolean}
+ */
+export const mayAskWhoCan = (project) =>
+  mayAll() ||
+  who().roles.some(
+    ({ name }) => /^(owner|approver)@/.test(name) && (!project || projectOfRole(name) === project),
+  );
+
+/** @type {(project: Project, right: string) => string[]} */
+export const secretEnvironments = (project, right) =>
+  project.environments.filter((x) => mayBelow(right, secretKey(project.name, `${x}/`)));
+
+/**
+ * The prefixes of a project's configs or flags. Short names are relative to the first.
+ * @type {(project: Project | null, kind: string) => string[]}
+ */
+export const prefixesOf = (project, kind) =>
+  project ? (kind === "flag" ? ["."] : ["/", "."]).map((x) => project.name + x) : [""];
+
+/** @type {(project: Project | null, kind: string, key: string) => string} */
+export const shortName = (project, kind, key) => {
+  const [prefix] = prefixesOf(project, kind);
+  return key.startsWith(prefix) ? key.slice(prefix.length) : key;
+};
+
+/** @type {(project: Project | null, kind: string, name: string) => string} */
+export const fullName = (project, kind, name) =>
+  prefixesOf(project, kind)[0] + shortName(project, kind, name);
+
+/** @type {(project: Project | null, environment: string) => string} */
+export const labelOf = (project, environment) =>
+  project?.reviewed.includes(environment) ? `${environment} (reviewed)` : environment;
+
+/** @type {(project: Project | null, names: string[]) => import("./parts.js").Choice[]} */
+export const labelled = (project, names) => names.map((x) => [x, labelOf(project, x)]);
+
+/** @type {(view: import("./view.js").View, title: string) => string} */
+export const titleIn = (view, title) => (view.project ? `${title} of ${view.project.name}` : title);
