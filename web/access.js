@@ -278,8 +278,13 @@ export function access(view) {
   ];
   // A project has six roles or more, so they share one row.
   const projectRow = ([project, all]) => [
-    h("span", { class: "line" }, h("b", {}, `…@${project}`), chip("project roles", "accent")),
-    hint(all.map((r) => r.name.slice(0, r.name.lastIndexOf("@"))).join(", ")),
+    h("b", {}, `…@${project}`),
+    h(
+      "span",
+      { class: "line" },
+      chip("project roles", "accent"),
+      hint(all.map((r) => r.name.slice(0, r.name.lastIndexOf("@"))).join(", ")),
+    ),
     projectLink(project),
   ];
   const roleRows = () => [

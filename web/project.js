@@ -249,7 +249,7 @@ export async function project(view) {
   const known = await environments();
   if (view.closed) return;
   const page = { view, project, shown: () => shownEnvironments(view, project.environments) },
-    access = h("div", { class: "pair" });
+    access = h("div", { class: "stack" });
   let latest = project;
   const drawAccess = () => update(access, membersCard(latest, changed), keysCard(latest, changed));
   async function read() {
@@ -268,6 +268,15 @@ export async function project(view) {
     if (mayAll() || isMember) read();
     else location.hash = address("projects");
   }
+  const cards = [
+    draftsCard(page),
+    page.shown().length < project.environments.length &&
+      bar(h("span", { class: "end wide-only" }), environmentPicker(view, project.environments)),
+    valuesCard(page, "config", known),
+    valuesCard(page, "flag", known),
+    secretsCard(page),
+    servicesCard(page),
+  ];
   document.title = `${project.name} · confman`;
   view.root.append(
     pageHead(
@@ -288,18 +297,7 @@ export async function project(view) {
         ),
     ),
     problemBanner(view),
-    draftsCard(page),
-    h(
-      "div",
-      { class: "stack" },
-      page.shown().length < project.environments.length &&
-        bar(h("span", { class: "end wide-only" }), environmentPicker(view, project.environments)),
-      valuesCard(page, "config", known),
-      valuesCard(page, "flag", known),
-      secretsCard(page),
-      servicesCard(page),
-      access,
-    ),
+    h("div", { class: "railed project" }, h("div", { class: "stack" }, cards), access),
   );
   drawAccess();
   view.every(EVERY_MS, read);

@@ -2,7 +2,7 @@
 import { GRACE, LASTS, ends, told } from "./accounts.js";
 import { h, dialog, field, note } from "./dom.js";
 import { call, queryOf } from "./http.js";
-import { addButton, card, chip, cut, hint, input, padded, rowButton, select } from "./parts.js";
+import { addButton, card, cut, hint, input, padded, rowButton, select } from "./parts.js";
 import { labelled, mayManage, projectPath } from "./scope.js";
 
 /** @typedef {import("./scope.js").Project} Project */
@@ -33,6 +33,10 @@ const confirmRemoval = (what, text, path) =>
     body: h("p", {}, text),
     submit: () => call("DELETE", path),
   });
+
+/** @type {(name: string, ...details: any[]) => HTMLElement} */
+const described = (name, ...details) =>
+  h("span", { class: "subtitled grow" }, cut(name, "name"), hint(details));
 
 /** @type {(title: string, rows: HTMLElement[], none: string, add: any) => HTMLElement} */
 const listCard = (title, rows, none, add) =>
@@ -69,19 +73,18 @@ export function membersCard(project, changed) {
     if (await confirmRemoval(`${user} from ${name}`, text, `${path}?${queryOf({ user })}`))
       (note(`${user} is removed from ${name}.`), changed());
   }
-  const owners = members.filter((x) => x.role === "owner");
+  const owners = members.filter((x) => x.role === "owner"),
+    onlyOwner = owners.length === 1 && owners[0]; // the server refuses to remove the last one
   const rows = members.map((x) =>
     h(
       "li",
       {},
-      h("span", { class: "with grow" }, cut(x.user, "name"), chip(x.role)),
+      described(x.user, x === onlyOwner ? "the only owner" : x.role),
       mayManage(project) &&
-        (owners.length === 1 && owners[0] === x
-          ? hint("the only owner")
-          : [
-              rowButton("Role…", () => setRole(x), `Role of ${x.user}`),
-              rowButton("Remove…", () => remove(x.user), `Remove ${x.user}`),
-            ]),
+        x !== onlyOwner && [
+          rowButton("Role…", () => setRole(x), `Role of ${x.user}`),
+          rowButton("Remove…", () => remove(x.user), `Remove ${x.user}`),
+        ],
     ),
   );
   return listCard(
@@ -145,12 +148,10 @@ export function keysCard(project, changed) {
     h(
       "li",
       {},
-      h(
-        "span",
-        { class: "with grow" },
-        cut(name, "name"),
-        chip(environment ? `app in ${environment}` : "CI"),
-        expires_at_ms && hint(ends(expires_at_ms)),
+      described(
+        name,
+        environment ? `application in ${environment}` : "CI",
+        expires_at_ms && [", ", ends(expires_at_ms)],
       ),
       mayManage(project) && [
         rowButton("Rotate…", () => rotate(name), `Rotate the key ${name}`),

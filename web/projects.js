@@ -1,7 +1,7 @@
 // The list of the user's projects, which is where the web UI opens.
 import { h, button, complain, plural } from "./dom.js";
 import { countProblems, health, onHealth } from "./health.js";
-import { get, peek } from "./http.js";
+import { get, peek, who } from "./http.js";
 import { List, wrapped } from "./list.js";
 import {
   addButton,
@@ -47,7 +47,11 @@ export function problemBanner(view) {
       all.length > 0 &&
         banner(
           all[0].tone,
-          [h("b", {}, all[0].title), others > 0 && `, and ${plural(others, "more problem")}`],
+          [
+            "In the cluster: ",
+            h("b", {}, all[0].title),
+            others > 0 && `, and ${plural(others, "more problem")}`,
+          ],
           link("See the overview", "#/overview", "button small"),
         ),
     );
@@ -68,7 +72,7 @@ export function projects(view) {
   /** @param {string} name */
   function role(name) {
     const { role } = at(name);
-    return role ? chip(role, "accent") : hint("not a member");
+    return role ? chip(role, "accent") : hint(who().authentication ? "root" : "–");
   }
   /** @type {(name: string) => string[]} */
   const environmentsOf = (name) => at(name).environments.map((x) => labelOf(at(name), x));

@@ -33,7 +33,7 @@ async function showsNoError(page) {
 const tour = (role, secrets) => async () => {
   const root = await openShop("root"),
     user = `only-${role}`;
-  await write(root, "PUT", `users/${user}`, {});
+  await write(root, "PUT", `users/${user}`, { roles: [] });
   await write(root, "POST", `users/${user}?action=password`, { password: "demo" });
   await write(root, "POST", "projects/checkout/members", { user, role });
   const page = await openShop(user),

@@ -8,7 +8,7 @@ const retry = (page, timeout_ms) =>
 
 // The address, a text that shows when it is complete, and what is done before.
 const VIEWS = {
-  projects: ["projects", "not a member"],
+  projects: ["projects", "3 projects"],
   project: ["project?project=checkout", "3 of 3 up", (page) => page.see("limits/daily")],
   configs: ["configs", "40000"],
   history: [
