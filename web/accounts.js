@@ -207,7 +207,10 @@ export function accountsCard(changed) {
   ];
 
   node.read = async (roles) => {
-    const { service_accounts: all } = await get("/v1/service-accounts");
+    const { service_accounts: all } = await get("/v1/service-accounts").catch((e) =>
+      e.status === 403 ? {} : Promise.reject(e),
+    );
+    if (!all) return redraw(node);
     const owners = new Map(roles.map((r) => [r.name, r.project]));
     const projectOf = (a) =>
       a.roles.map((x) => owners.get(x)).find((x) => x && a.name.startsWith(`${x}--`));

@@ -2,7 +2,7 @@
 import { findings, gaps } from "./findings.js";
 import { isSignedOut, onSession, peek, queryOf, who } from "./http.js";
 import { sample } from "./metrics.js";
-import { mayAll } from "./rights.js";
+import { grantedPrefixes, mayAll } from "./rights.js";
 
 const EVERY_MS = 4000;
 
@@ -58,8 +58,9 @@ export const onHealth = (f) => (listeners.add(f), () => listeners.delete(f));
 function askClients() {
   const grants = who().roles.flatMap((/** @type {any} */ r) => r.grants);
   const own = !mayAll() && grants.find((/** @type {any} */ g) => g.environment);
+  const prefix = own && (grantedPrefixes(own.environment)[0] ?? own.prefix);
   const scope = own
-    ? `&${queryOf({ environment: own.environment })}&prefix=${encodeURIComponent(own.prefix)}`
+    ? `&${queryOf({ environment: own.environment })}&prefix=${encodeURIComponent(prefix)}`
     : "";
   return peek(`/v1/deliveries?limit=1${scope}`);
 }

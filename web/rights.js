@@ -77,13 +77,20 @@ export const can = (verb, { kind, environment, key }) =>
       ? may("write", `confman/env/${key}`)
       : (kind === "flag" ? canFlag : canConfig)(verb, environment, key);
 
-/** The prefixes that this user's grants allow to read in an environment. */
-export const grantedPrefixes = (environment) => [
-  ...new Set(
-    who()
-      .roles.flatMap((r) => r.grants)
-      .filter((g) => g.environment === environment)
-      .filter((g) => may("read", `${CONFIGS}${environment}/${g.prefix}`))
-      .map((g) => g.prefix),
-  ),
-];
+// Every project's roles read "application/" and "NAME.", but a team's configs are below "NAME/".
+const isMinor = (prefix) => prefix === "application/" || prefix.endsWith(".");
+
+/**
+ * The prefixes that this user's grants allow to read in an environment. None includes another, and
+ * the first suits a view that can show only one.
+ */
+export function grantedPrefixes(environment) {
+  const all = who()
+    .roles.flatMap((r) => r.grants)
+    .filter((g) => g.environment === environment)
+    .filter((g) => may("read", `${CONFIGS}${environment}/${g.prefix}`))
+    .map((g) => g.prefix);
+  return [...new Set(all)]
+    .filter((x) => !all.some((wider) => wider !== x && x.startsWith(wider)))
+    .sort((a, b) => isMinor(a) - isMinor(b));
+}

@@ -159,7 +159,8 @@ async function write(namespace, path, version, old, folder) {
     },
   });
   removeEventListener("beforeunload", warn);
-  if (done) note(`${done.path} is stored as version ${done.version}.`);
+  const warning = done?.warning ? ` Warning: ${done.warning}.` : "";
+  if (done) note(`${done.path} is stored as version ${done.version}.${warning}`);
   return done;
 }
 

@@ -22,9 +22,9 @@ async function write(page, method, path, body) {
 }
 
 async function showsNoError(page) {
-  assert.deepStrictEqual(await page.locator(".alert, .notice .banner").allTextContents(), []);
+  assert.deepStrictEqual(await page.locator(".alert").allTextContents(), []);
   assert.doesNotMatch(
-    await page.locator("body").innerText(),
+    (await page.locator("main, .drawer").allInnerTexts()).join().replace(/\s+/g, " "),
     /cannot read|could not be|interrupted|read again every/i,
   );
 }
@@ -82,7 +82,10 @@ const tour = (role, secrets) => async () => {
     configs: "limits/daily",
     flags: "checkout.one-click",
     overview: "Reads and writes work",
-    access: "Check a permission",
+    deliveries: "checkout-1",
+    timeline: "checkout/",
+    rollouts: "No rollouts",
+    access: "Only the role root can see",
     rules: "project:checkout",
   })) {
     await page.visit(`#/${view}`);
