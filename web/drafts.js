@@ -322,6 +322,7 @@ function drawDraft(view, d, changed) {
           ),
         ),
       d.state !== "published" &&
+        (reviews || able("propose")) &&
         h(
           "div",
           { class: "group" },

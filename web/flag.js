@@ -41,6 +41,7 @@ import {
 import { objections, review, switched } from "./publish.js";
 import { canFlag } from "./rights.js";
 import { followRollouts } from "./rollout_marks.js";
+import { titleIn } from "./scope.js";
 import { Store } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 import { codeEditor, parse, pretty, same, syntaxFaults } from "./value.js";
@@ -68,6 +69,7 @@ export async function flag(view) {
   const known = await environments(view.get("environment")),
     names = readable(known, "flag", view);
   const name = view.get("name"),
+    project = view.project?.name,
     environment = currentEnvironment(view, names),
     id = ["flag", environment, name];
   const shared = ((await peek(`/v1/flags?${queryOf({ environment })}`)) || {}).$evaluators || {};
@@ -206,7 +208,7 @@ export async function flag(view) {
       blocker = isFlag(d) && blockerIn(d, store, environment);
     update(
       top,
-      link("Flags /", address("flags", { project: view.project?.name }), "crumb"),
+      link(`${titleIn(view, "Flags")} /`, address("flags", { project }), "crumb"),
       h("h1", {}, name),
       names.length > 1 &&
         environmentSwitch(
@@ -252,7 +254,7 @@ export async function flag(view) {
           "warn",
           `Nobody meets the prerequisite ${blocker} in ${environment}, so everyone gets ` +
             `${defaultOf(d) || "the default in their code"}.`,
-          link(`Open ${blocker}`, address("flag", { name: blocker, environment })),
+          link(`Open ${blocker}`, address("flag", { project, name: blocker, environment })),
         ),
       isFlag(d) &&
         !isOn(d) &&

@@ -58,12 +58,12 @@ export async function enterProject(view) {
   }
   if (view.closed) return false;
   view.project = project;
-  const current = view.name === "flag" ? "flags" : view.name;
+  if (!Object.keys(TABS).includes(view.name)) return true; // a flag has tabs of its own
   const tabs = Object.entries(TABS)
     .filter(([x]) => x !== "secrets" || secretEnvironments(project, "read").length)
     .map(([x, title]) => {
       const href = address(x, { project: name });
-      return h("a", { href, "aria-current": x === current && "page" }, title);
+      return h("a", { href, "aria-current": x === view.name && "page" }, title);
     });
   view.root.append(h("nav", { class: "tabs project-tabs", "aria-label": name }, tabs));
   return true;
@@ -84,6 +84,7 @@ function matrix({ project, shown }, { kind, names, more, none, creates, label, c
   const view = `${kind}s`,
     title = view[0].toUpperCase() + view.slice(1),
     to = (/** @type {object} */ query) => address(view, { project: project.name, ...query });
+  const all = more || names.length <= ROWS ? view : count(names.length);
   const rows = names
     .slice(0, ROWS)
     .map((name) => [cut(label?.(name) ?? name, "name"), ...shown().map((x) => cell(name, x))]);
@@ -92,7 +93,7 @@ function matrix({ project, shown }, { kind, names, more, none, creates, label, c
     rows.length
       ? table(`${title} by environment`, ["Name", ...shown().map((x) => labelOf(project, x))], rows)
       : padded(none),
-    rows.length > 0 && link(more ? `All ${view}` : `All ${count(names.length)}`, to({})),
+    rows.length > 0 && link(`All ${all}`, to({})),
     creates && link(`New ${kind}`, to({ do: "new" }), "button small"),
   );
 }
@@ -233,11 +234,8 @@ function draftsCard({ view, project }) {
           h("span", { class: "hint wide-only" }, since(d.updated_at, "")),
         ),
       );
-    update(
-      node,
-      rows.length > 0 &&
-        card("Open drafts", h("ul", { class: "rows" }, rows), link(`All ${all.length}`, to(""))),
-    );
+    const more = link(all.length > ROWS ? `All ${count(all.length)}` : "All drafts", to(""));
+    update(node, rows.length > 0 && card("Open drafts", h("ul", { class: "rows" }, rows), more));
   });
   return node;
 }

@@ -50,7 +50,7 @@ export async function editProject(project) {
   /** @type {string[]} */
   const users = project ? [] : (await get("/v1/users")).users.map((/** @type {any} */ u) => u.name);
   const name = input(project?.name, { autofocus: true }),
-    nameField = field("Name", name, "Lower-case letters, digits and hyphens");
+    nameField = field("Name", name, "a to z, digits and hyphens");
   const owner = select("", [["", "Nobody yet"], ...users.filter((x) => !x.includes(":"))], "");
   const environments = input(project?.environments.join(", ") ?? "dev, staging, prod"),
     services = input(project?.services.join(", ")),

@@ -58,7 +58,9 @@ const tour = (role, secrets) => async () => {
   await becomes(() => names(page), ["one-click", "vouchers"]);
   await cell(page, "one-click", 2).click();
   await page.see("Recent changes");
+  await page.see("Result: on");
   await showsNoError(page);
+  await page.hit("Flags of checkout /", "link");
   await tab(page, "Services");
   await becomes(() => names(page), ["basket", "checkout"]);
   await row(page, "basket").click();
@@ -67,6 +69,7 @@ const tour = (role, secrets) => async () => {
   await tab(page, "Drafts");
   await row(page, "Raise the daily").click();
   await page.see("It needs 1 approval");
+  assert.strictEqual(await offered(page, "Add comment"), writes);
   assert.strictEqual(await offered(page, "Approve"), Number(/approver|owner/.test(role)));
   await showsNoError(page);
   assert.strictEqual(await offered(page, "Secrets", "link"), 2 * writes);
@@ -151,7 +154,7 @@ module.exports = {
     await page.hit("Create");
     await page.see("checkout.wallet is created in dev.");
 
-    await tab(page, "Summary");
+    await page.visit(CHECKOUT);
     await page.hit("New config", "link");
     await page.enter("Key", "mail/password");
     await page.choose("Environment", "prod (reviewed)");
