@@ -134,7 +134,8 @@ const diagnose = (instances) => {
  * @type {(name: string, time?: string) => Promise<any[]>}
  */
 const suspects = async (name, time) => {
-  const until = Date.parse(time || "");
+  // The bound is exclusive, and a change in the millisecond of the failure counts.
+  const until = Date.parse(time || "") + 1;
   if (!until) return [];
   const query = queryOf({ prefix: `${name}/`, since: until - CAUSE_MS, until, limit: 3 });
   // This query makes the server scan all its keys, so the response is cached for a while.
