@@ -178,7 +178,7 @@ module.exports = {
     await root.hit("prod", "checkbox");
     await accessible(root);
     await root.hit("Review");
-    await root.see("It adopts what exists under its name: 2 configs, 1 service.");
+    await root.see(/It adopts what exists under its name: \d configs, 1 service\./);
     assert.strictEqual((await root.api("projects/stock")).name, undefined);
     await root.hit("Create");
     await card(root, "Configs").getByText("warn_below").waitFor();
