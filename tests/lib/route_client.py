@@ -105,10 +105,9 @@ class HttpCall:
 class GrpcCall:
     """As HttpCall. The server ends an xDS stream whose client has no more to send."""
 
-    def __init__(self, channel, path, message, key, freshness=()):
-        options = dict(timeout=SECONDS, metadata=[("x-confman-environment", "prod"),
-                                                  *freshness,
-                                                  *([("token", key)] if key else [])])
+    def __init__(self, channel, path, message, key, freshness=(), environment="prod"):
+        metadata = [("x-confman-environment", environment), *freshness, ("token", key)]
+        options = dict(timeout=SECONDS, metadata=[pair for pair in metadata if pair[1]])
         self.requests = queue.Queue()
         if path.startswith(routes.ADS):
             self.requests.put(message)

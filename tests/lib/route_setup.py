@@ -1,5 +1,8 @@
 """Creates the users and resources that the rows of lib.routes refer to."""
+import base64
+import contextlib
 import itertools
+import json
 import re
 
 from lib.http_client import b64
@@ -10,6 +13,8 @@ from lib.routes import E, FLAG, VERBS
 OWN, FOREIGN, ABSENT = "app.k", "hid.k", "hid.none"     # only root has a permission on "hid."
 HIDDEN = "not-for-you"      # the value of every foreign resource
 DNS_OWN, DNS_FOREIGN = dict(t="app-dns", a=7), dict(t="hid-dns", a=8)
+# What the leader writes by itself, and the keys of locks, whose leases expire after a minute.
+LEADER_KEYS = re.compile(r"confman/(services/|probes|mesh/)|.*[./]\d+/[0-9a-f]+$")
 
 
 def key_range(prefix):
@@ -77,6 +82,14 @@ REFUSAL_FORMATS = dict(rest='"code":', eureka='"detail":', gateway='"message":',
 REFUSAL_FORMATS.update(etcd="", grpc="", flagd="", xds="")  # gRPC clients use the status
 
 
+def placeholders_in(result):
+    """The values that the answer to one of a row's `first` requests gives to placeholders."""
+    result = result if isinstance(result, dict) else {}
+    fields = ("id", "id"), ("id", "ID"), ("held", "key"), ("lease", "ID"), ("leader", "leader")
+    return dict({word: result[field] for word, field in fields if field in result},
+                token=(result.get("auth") or {}).get("client_token"))
+
+
 class RowSender:
     client: Client
     numbers = itertools.count(100)
@@ -95,11 +108,7 @@ class RowSender:
         for method, path, body in one.first:
             result = self.client.root(method, substitute(path, words), substitute(body, words),
                                       one.protocol)
-            result = result if isinstance(result, dict) else {}
-            words.update({word: result[field] for word, field in (
-                ("id", "id"), ("id", "ID"), ("held", "key"), ("lease", "ID"), ("leader", "leader"))
-                if field in result})
-            words["token"] = (result.get("auth") or {}).get("client_token")
+            words.update(placeholders_in(result))
         return words
 
     def request(self, one, user, words):
@@ -116,3 +125,22 @@ class RowSender:
             wait_until(lambda: self.client.root("GET", "/v1/seal")["root_keys"] == 1, SECONDS,
                        "the leader has rewrapped all keys and deleted the old root key")
         return answer
+
+    def revisions(self):
+        status = self.client.root("POST", "/v3/auth/status", {})
+        return int(status["header"]["revision"]), status["authRevision"]
+
+    def changed_keys(self, after, until):
+        """The keys that changed between two revisions, without those that the leader maintains."""
+        if after == until:
+            return []
+        request = dict(create_request=dict(key="AA==", range_end="AA==", start_revision=after + 1))
+        with contextlib.closing(self.client.http("root", "POST", "/v3/watch", request)) as call:
+            keys = []
+            for line in call.connection.getresponse():
+                for event in json.loads(line)["result"].get("events", []):
+                    keys.append(base64.b64decode(event["kv"]["key"]).decode())
+                    after = int(event["kv"]["mod_revision"])
+                if after >= until:
+                    return [key for key in keys if not LEADER_KEYS.match(key)]
+        raise AssertionError("the watch ended")

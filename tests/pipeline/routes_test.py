@@ -3,7 +3,6 @@
 The requests and what is expected of each are in lib/routes.py. They go to a follower of one
 cluster. checkpoint_load_test.py sends them while a member loads a checkpoint.
 """
-import base64
 import collections
 import concurrent.futures
 import contextlib
@@ -12,8 +11,6 @@ import json
 import os
 import pathlib
 import re
-import subprocess
-import sys
 import tempfile
 import time
 import unittest
@@ -30,13 +27,12 @@ from lib.route_client import (DENIED, LIMITED, SECONDS, SERVED, UNAVAILABLE, UNK
                               substitute)
 from lib.route_setup import (ABSENT, DNS_FOREIGN, DNS_OWN, FOREIGN, HIDDEN, OWN, RowSender,
                              create_account, create_resources, create_users)
+from lib.route_tables import declared_routes, routes_of
 from lib.routes import ANY, ROWS, VERBS, Selection, label
 from lib.seal import make_key
 
 pytestmark = pytest.mark.cluster
 
-# What the leader writes by itself, and the keys of locks, whose leases expire after a minute.
-LEADER_KEYS = re.compile(r"confman/(services/|probes|mesh/)|.*\.\d+/[0-9a-f]+$")
 HAS_LEVELS = Selection(rest="(?!SAY).*", grpc=".*", flagd=".*", xds=".*",
                        etcd="/watch /maintenance/snapshot")
 LEVEL_READS = [one for one in ROWS
@@ -167,25 +163,6 @@ class Routes(RowSender, unittest.TestCase):
             self.client.root("POST", mount, dict(type="kv-v2"), "vault")
             answer = self.client.http("root", "GET", metadata, None, "vault").read()
             self.assertEqual(answer.status, 404)
-
-    def revisions(self):
-        status = self.client.root("POST", "/v3/auth/status", {})
-        return int(status["header"]["revision"]), status["authRevision"]
-
-    def changed_keys(self, after, until):
-        """The keys that changed between two revisions, without those that the leader maintains."""
-        if after == until:
-            return []
-        request = dict(create_request=dict(key="AA==", range_end="AA==", start_revision=after + 1))
-        with contextlib.closing(self.client.http("root", "POST", "/v3/watch", request)) as call:
-            keys = []
-            for line in call.connection.getresponse():
-                for event in json.loads(line)["result"].get("events", []):
-                    keys.append(base64.b64decode(event["kv"]["key"]).decode())
-                    after = int(event["kv"]["mod_revision"])
-                if after >= until:
-                    return [key for key in keys if not LEADER_KEYS.match(key)]
-        raise AssertionError("the watch ended")
 
     def mark_audit_log(self, number):
         """Ends a section of the audit log, which records a refused read of a secret."""
@@ -526,9 +503,6 @@ class Defaults(unittest.TestCase):
 class Tables(unittest.TestCase):
     """Every route and method in the server's tables has a row."""
 
-    def rows(self, protocol):
-        return {(one.route, one.method) for one in ROWS if one.protocol == protocol}
-
     def test_every_protocol_has_rows(self):
         sources = pathlib.Path(ROOT, "src", "node").rglob("*.c")
         names = {name for path in sources
@@ -536,29 +510,5 @@ class Tables(unittest.TestCase):
         self.assertIn("consul", names)
         self.assertEqual(names - {one.protocol for one in ROWS}, set())
 
-    def test_http_protocols(self):
-        for protocol, path in (("rest", "rest/route.def"), ("vault", "vault/path.def"),
-                               ("consul", "consul/route.def"), ("eureka", "eureka/route.def")):
-            with self.subTest(protocol):
-                found = routes.table("src/api/" + path, r'^[A-Z]+\((\w+), "([^"]+)"')
-                self.assertEqual({(name, method) for name, methods in found
-                                  for method in re.split(",? ", methods)}, self.rows(protocol))
-
-    def test_mcp(self):
-        self.assertEqual({(tool, "POST") for tool in
-                          routes.table("src/api/mcp/tool.def", r"^TOOL\((\w+)")}, self.rows("mcp"))
-
-    def test_gateway(self):
-        self.assertEqual({(path, "POST") for path in routes.GRPC_OF_PATH}, self.rows("gateway"))
-
-    def test_grpc(self):
-        methods = set()
-        for name in ("etcd", "confman", "flagd"):
-            with tempfile.TemporaryDirectory() as made:
-                subprocess.run([sys.executable, os.path.join(ROOT, "tools", "protogen.py"),
-                                os.path.join(ROOT, "proto", name + ".proto"), made], check=True)
-                methods |= set(routes.table(os.path.join(made, name + "_methods.def"),
-                                            r'^PB_METHOD\("([^"]*)"'))
-        methods |= {routes.ADS + name for name in
-                    routes.table("src/api/grpc/method.c", r'ADS_METHOD\("(\w+)"')}
-        self.assertEqual(methods, {one.path for one in (*routes.ETCD, *routes.GRPC)})
+    def test_every_route_has_a_row(self):
+        self.assertEqual(declared_routes(), routes_of(ROWS))

@@ -1,0 +1,185 @@
+"""What the roles of a project may do, and what each row of lib.routes asks for.
+
+This restates the manual's table of roles, and shares nothing with the server. Every caller belongs
+to the project A, whose name is a prefix of B's. Both review prod and leave dev open.
+"""
+import re
+from typing import NamedTuple
+
+from lib import routes
+from lib.projects import MEMBERS
+from lib.routes import E, Row, Selection, row
+
+A, B = "shop", "shop-eu"
+OPEN, REVIEWED = "dev", "prod"
+PARENT, UNLISTED = "default", "qa"      # All inherit from PARENT. No project lists UNLISTED.
+APPS = {"app-" + environment: environment for environment in (OPEN, REVIEWED)}
+CALLERS = (*MEMBERS, "ci", *APPS, "stranger")     # The stranger has no role.
+
+
+class Place(NamedTuple):
+    project: str
+    environment: str
+
+    @property
+    def service_namespace(self) -> str:
+        return "default" if self.environment == REVIEWED else self.environment
+
+
+PLACES = [Place(project, environment) for project in (A, B) for environment in (OPEN, REVIEWED)]
+CONFIG_KINDS = ("config", "flag", "raw")    # "raw" is a config through etcd's API
+CONFIG_PLACES = [*PLACES, Place(A, PARENT), Place(B, PARENT), Place(A, UNLISTED)]
+
+# Who may, in A's open environment and in its reviewed one. Their parent counts as reviewed. "app"
+# is an application key that reads the environment. Nobody has a verb that is missing here.
+READERS = "viewer developer approver owner"
+WRITERS, REVIEWERS = "developer approver owner", "approver owner"
+ON_CONFIGS = dict(
+    read=(READERS + " ci app",) * 2,
+    propose=(WRITERS + " ci",) * 2,
+    approve=(WRITERS, REVIEWERS),               # or reject or edit another user's draft
+    steer=(WRITERS + " ci", REVIEWERS),         # pause, resume or abort another user's rollout
+    publish=(WRITERS + " ci", REVIEWERS + " ci"),
+    write=(WRITERS + " ci", ""),                # without an approval
+    deploy=(WRITERS, ""),                       # write and register an instance, atomically
+    audit=(REVIEWERS,) * 2,                     # ask who can
+    switch_off=(WRITERS + " ci", REVIEWERS))
+TABLE = dict(
+    config=ON_CONFIGS, flag=ON_CONFIGS, raw=ON_CONFIGS,
+    secret=dict(read=(WRITERS + " app", REVIEWERS + " app"), write=(WRITERS, REVIEWERS),
+                find_mount=(" ".join((WRITERS, *APPS)),) * 2),
+    service=dict(read=(READERS + " app",) * 2, write=(WRITERS + " app", REVIEWERS + " app")),
+    review=dict(read=(READERS + " ci",) * 2),   # the project's guard
+    schema=dict(write=("owner",) * 2),
+    project=dict(read=(" ".join((READERS, "ci", *APPS)),) * 2, manage=("owner",) * 2))
+
+
+def may(caller: str, verb: str, kind: str, place: Place) -> bool:
+    if (kind, verb) == ("schema", "read"):      # Schemas and environments are not private.
+        return caller != "stranger"
+    is_its_app = caller in APPS and place.environment in (APPS[caller], PARENT)
+    if (kind, verb) == ("service", "read") and is_its_app:
+        return True
+    allowed = TABLE.get(kind, {}).get(verb, ("", ""))[place.environment != OPEN].split()
+    # A project owns its names in every environment, so it may ask who can use them anywhere.
+    is_in_reach = place.project == A and (place.environment != UNLISTED or verb == "audit")
+    return is_in_reach and (caller in allowed or is_its_app and "app" in allowed)
+
+
+# The kind of data that a row is about; the first match counts. Projects own no plain keys, and no
+# keys or events of Consul.
+KINDS = dict(
+    review=Selection(rest="GUARDS"),
+    schema=Selection(rest="SCHEMAS? ENVIRONMENTS ENVIRONMENT:GET", mcp="list_environments"),
+    flag=Selection(rest="FLAG.* OFREP_.* ROLLOUT.*", flagd=".*", mcp=".*_flags?"),
+    config=Selection(
+        rest="CONFIG.* SINK_FEED HISTORY DIFF TXN ROLLBACK IMPORT EXPORT DOCUMENT SPRING DRAFTS? "
+             "WATCH SUBSCRIBE DELIVERIES", grpc="Configs/.*",
+        mcp=".*config.* who_runs .*_drafts? propose_change"),
+    raw=Selection(etcd="/kv/(range.*|put|deleterange|txn) /watch /lock/.* /election/.* "
+                       ".*/lease/(revoke|keepalive|timetolive)"),
+    secret=Selection(rest="SECRETS?", grpc="Secrets/.*", mcp="list_secrets",
+                     vault="UI_MOUNT DATA METADATA (UN)?DELETE DESTROY SUBKEYS"),
+    service=Selection(
+        rest="(DE)?REGISTER HEARTBEAT MAINTENANCE SERVICE.* SD_PROMETHEUS", mcp=".*_services?",
+        consul="(AGENT_)?(SERVICE|CHECK|HEALTH).* CATALOG_.*", eureka=".*"),
+    key=Selection(rest="KEYS?"),
+    consul=Selection(consul="KV TXN"),
+    event=Selection(consul="EVENT_.*"))
+
+# These answer with what the caller may read, so an item is refused if the answer leaves it out.
+FILTERED = Selection(
+    rest="CONFIG_LIST FLAGS OFREP_ALL DRAFTS:GET SERVICES", grpc="Configs/List",
+    flagd=".*/(ResolveAll|SyncFlags|FetchAllFlags)", mcp="find_.* list_(drafts|services)",
+    consul="AGENT_(SERVICES|HEALTH_.*) CATALOG_(SERVICES?|NODE|NODE_SERVICES) HEALTH_SERVICE",
+    eureka="APPS ANY_APP")
+# The prefixes of lib.routes' users are too narrow for these, but a project's are not.
+READS_OF_A_WHOLE = Selection(rest="SPRING OFREP_EVENTS GUARDS", flagd=".*", vault="METADATA:LIST")
+# These name an environment and no project.
+ENVIRONMENT_WIDE = Selection(rest="OFREP_EVENTS", flagd=".*/(EventStream|GetMetadata)")
+
+# A row's verb follows from the users that lib.routes allows, except for the rows below.
+VERB_OF_USERS = {routes.READ: "read", routes.SHOW: "read", routes.WRITE: "write",
+                 routes.DRAFT: "propose", routes.REVIEW: "approve"}
+VERBS = (
+    ("approve", lambda one: one.path.endswith((":approve", ":next"))),
+    ("publish", lambda one: one.route == "publish_draft" or
+     one.path.endswith((":publish", ":schedule"))),
+    ("steer", lambda one: one.route == "ROLLOUT" and one.method == "POST"),
+    ("deploy", lambda one: one.route == "TXN" and "register" in repr(one.body)),
+    ("find_mount", lambda one: one.route == "UI_MOUNT"),
+    ("write", Selection(rest="SCHEMA:(PUT|DELETE)").__contains__),
+    ("read", lambda one: one in FILTERED or one in READS_OF_A_WHOLE))
+
+
+class Action(NamedTuple):
+    """Without a verb, the row gives a project's roles what it gives a user without roles."""
+    row: Row
+    kind: str
+    verb: str
+
+
+def action_of(one: Row) -> Action:
+    kind = next((kind for kind, rows in KINDS.items() if one in rows), "")
+    if kind == "config" and "format=flags" in one.path:
+        kind = "flag"
+    if one.route == "DRAFT" and not one.first:      # whether a draft exists
+        return Action(one, "review", "read")
+    verb = next((verb for verb, matches in VERBS if matches(one)), VERB_OF_USERS.get(one.may, ""))
+    assert kind or not verb, "add %s to KINDS in lib/project_model.py" % routes.label(one)
+    return Action(one, kind, verb)
+
+
+def variant(kind: str, verb: str, route: str, method: str, path: str, body: object,
+            *first: tuple) -> Action:
+    return Action(row("rest", route, method, path, body, (), *first), kind, verb)
+
+
+def on_the_project(one: Row) -> Action:
+    """lib.routes has a third project in its paths. Only root changes or deletes a record."""
+    def aimed(path: str) -> str:
+        return re.sub(r"^/v1/projects/\w+", "/v1/projects/{t}", path)
+    first = tuple((method, aimed(path), body) for method, path, body in one.first
+                  if method != "PUT")
+    verb = "manage" if one.route != "PROJECT" else "" if routes.writes(one) else "read"
+    return Action(one._replace(path=aimed(one.path), first=first), "project", verb)
+
+
+ACTIONS = [
+    *map(action_of, routes.ROWS),
+    *(on_the_project(one) for one in routes.REST if one.path.startswith("/v1/projects/")),
+    variant("review", "read", "GUARD", "GET", "/v1/guards/project:{project}", None),
+    variant("config", "audit", "WHO_CAN", "GET", "/v1/who-can?verb=read&resource={t}&" + E, None),
+    # The table of roles tells these apart from other requests to the same routes.
+    variant("flag", "switch_off", "TXN", "POST", "/v1/txn?" + E,
+            dict(changes=[dict(op="switch_off", kind="flag", key="{t}")]), routes.FLAG_PUT),
+    variant("config", "write", "DRAFT", "POST", routes.ONE + ":publish", {}, routes.PROPOSE),
+    variant("secret", "read", "CONFIG", "GET", "/v1/config/{project}.link?resolve=true&" + E, None),
+    # No role reaches beyond its project through what is shared, a parent or a reference.
+    variant("", "", "CONFIG", "PUT", "/v1/config/application/a?" + E, dict(value=1)),
+    variant("", "", "TXN", "POST", "/v1/txn?" + E,
+            dict(changes=[dict(kind="flagset", value={"$evaluators": {}})])),
+    variant("", "", "ENVIRONMENT", "PUT", "/v1/environments/prod", dict(parent=UNLISTED)),
+    *(variant("", "", "CONFIG", "PUT", f"/v1/config/{A}/borrowed?{E}", dict(value="${%s}" % target))
+      for target in (f"{B}.link", f"secret:{B}/@env/linked#a", f"secret:{B}/{OPEN}/linked#a")),
+]
+
+
+def places_of(action: Action) -> list[Place]:
+    one, kind = action.row, action.kind
+    if kind in ("", "review") and not re.search(r"{(t|p|project)}|\bteam\b", repr(one[:5])):
+        return PLACES[:1]
+    places = CONFIG_PLACES if kind in CONFIG_KINDS else PLACES
+    if one in ENVIRONMENT_WIDE:
+        return [place for place in places if place.project == A]
+    if kind == "raw" and one.first not in ((), (routes.CONFIG,)):   # A guarded key has no lease.
+        return [place for place in places if place.environment in (OPEN, UNLISTED)]
+    if kind in ("project", "review"):
+        return [place for place in places if place.environment == REVIEWED]
+    return places
+
+
+def callers_of(action: Action, place: Place) -> list[str]:
+    """A request of Eureka cannot name a namespace, so a caller reaches only its own."""
+    return [caller for caller in CALLERS if action.row.protocol != "eureka" or
+            APPS.get(caller, REVIEWED) == place.environment]
