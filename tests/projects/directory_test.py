@@ -148,12 +148,12 @@ class OneProject(DirectoryTest):
         self.assertEqual(self.files(), {
             "confman": dict(project="bar", owns=dict(configs=["*"], flags=["*"], schemas=["*"])),
             "configs/dev": dict(environment="dev", configs={"bar/a": 1, "bar/old": 1})})
-        self.write("configs/dev", environment="dev", configs={"bar/a": "one"},
+        self.write("configs/dev", environment="dev", configs={"bar/a": "1"},
                    flags={"bar.new": dict(percentage=10)})
         self.cli("validate")
         self.assertNotIn("arning", self.cli("apply"))
         self.cli("plan")
-        self.assertEqual(self.configs("bar"), {"bar/a": "one", "barn/a": 1})
+        self.assertEqual(self.configs("bar"), {"bar/a": "1", "barn/a": 1})
         for value in (2, 3):
             self.write("staging", environment="staging", configs={"bar/a": value})
             self.write("prod", environment="prod", configs={"bar/a": value},
@@ -204,6 +204,17 @@ class OneProject(DirectoryTest):
                            token=self.token)
         self.cli("apply", token=ci)
         self.cli("plan", token=ci)
+
+    def test_a_typo_does_not_change_a_type(self):
+        self.token = Team(self.root, "zoo", review=[]).tokens["ci"]
+        self.put("zoo/workers", 3, "default")
+        self.put("zoo/limits", dict(a=1))
+        for environment in ("default", "dev"):
+            self.write(environment=environment, configs={"zoo/workers": "3O"})
+            self.assertIn("has the type number", self.cli("apply", status=1))
+        self.write(environment="dev", configs={"zoo/workers": {"$json": "3O"}, "zoo/limits": 5})
+        self.cli("apply")
+        self.cli("plan")
 
     def test_a_flag_whose_file_names_no_hash_has_no_drift(self):
         flag = dict(percentage=10)

@@ -9,6 +9,7 @@
 #include "cli/door.h"
 #include "cli/user_file.h"
 #include "core/config/config.h"
+#include "wire/http/http.h"
 
 /* ---- changes ---- */
 
@@ -175,6 +176,20 @@ const char *directory_add_cli_options_to_url_query(struct directory_command *r, 
     return arena_take_text(&r->scratch, &b);
 }
 
+/* A strict project refuses a value of another type unless the write names that type, so a typo such
+ * as 3O is sent without one. It is named where the server would convert the value instead, because
+ * the cluster would then never agree with the file. */
+static bool needs_type(struct directory_command *r, const struct planned_change *c)
+{
+    struct span text;
+    if (c->kind != KIND(CONFIG) || !c->after)
+        return false;
+    if (jdoc_decode_string(c->after->value, &r->scratch, &text))
+        return directory_parse_json(text, &r->scratch) || http_is_word(text, "true") ||
+               http_is_word(text, "false");
+    return c->before && strchr("n[{", c->before->value.data[0]); /* It has the type json. */
+}
+
 static struct span encode_changes(struct directory_command *r, struct plan_step step, bool undo,
                                   struct span title)
 {
@@ -192,11 +207,11 @@ static struct span encode_changes(struct directory_command *r, struct plan_step 
         const struct planned_change *c = step.changes[i];
         const struct managed_object *to = undo ? c->before : c->after;
         int64_t version = undo ? c->written_version : c->before ? c->before->version : 0;
-        /* A file gives each config its type. A strict project accepts a new type only if the
-         * write names it. */
+        bool names_type =
+            directory_is_project_data(r, c->kind, c->name) && (undo || needs_type(r, c));
         if (!undo || c->written)
             directory_write_txn_item_json(&w, c->kind, c->name, to ? to->value : SPAN_NONE, version,
-                                          directory_is_project_data(r, c->kind, c->name));
+                                          names_type);
     }
     jsonw_array_end(&w);
     jsonw_object_end(&w);
