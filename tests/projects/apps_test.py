@@ -2,14 +2,17 @@
 import asyncio
 import json
 import os
+import subprocess
 
 import grpc
+import pytest
 import websockets
 
 from lib.etcd_api import load
 from lib.events import Events
 from lib.libconfman import OK, Driver
 from lib.node import ROOT, Node
+from lib.npm import install
 from lib.projects import FLAG, ProjectTest, Team
 
 pb = load(os.path.join(ROOT, "proto", "flagd.proto"))
@@ -182,6 +185,21 @@ class FlagTest(AppTest):
         with self.assertRaises(grpc.RpcError) as caught:
             next(self.sync(selector="prod"))
         self.assertEqual(caught.exception.code().name, "PERMISSION_DENIED")
+
+    @pytest.mark.check
+    def test_the_providers_of_flagd(self):
+        folder = os.path.join(ROOT, "tests", "flags", "openfeature")
+        install(folder, "OpenFeature's providers")
+        self.temporary_flag("web.half", dict(percentage=50, bucketing="flagd2"))
+        done = subprocess.run(["node", "project_key.js"], cwd=folder, timeout=120, text=True,
+                              capture_output=True,
+                              env=dict(os.environ, PORT=str(self.node.port), KEY=self.key))
+        self.assertEqual(done.returncode, 0, done.stderr)
+        remote, local, with_hash = json.loads(done.stdout)
+        self.assertEqual(remote[:3], [True, True, False])
+        self.assertEqual(set(remote[3:]), {True, False})
+        self.assertEqual(local[:3], remote[:3])
+        self.assertEqual(with_hash, remote)
 
     def test_streams_report_only_the_projects_changes(self):
         def names():
