@@ -94,7 +94,9 @@ func (f cacheFile) read() (items []item, secrets []string, revision int64, err e
 		content.Revision < 0 || (content.SHA256 != nil && !checksumMatches(data)) {
 		return nil, nil, 0, damaged
 	}
-	if content.Environment != f.environment || content.Prefix != f.prefix {
+	// Earlier releases wrote "default" for an account whose name looks like that of a project's key.
+	older := content.Environment == "default" && strings.HasPrefix(f.environment, "key:")
+	if (content.Environment != f.environment && !older) || content.Prefix != f.prefix {
 		return nil, nil, 0, fmt.Errorf("it is for prefix %q in environment %q",
 			content.Prefix, content.Environment)
 	}

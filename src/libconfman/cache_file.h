@@ -8,6 +8,6 @@
  * free *out with confman_list_free. `environment` may be NULL, as for a copy. */
 bool cache_file_list(struct confman *client, const char *path, const char *environment,
                      const char *prefix, struct confman_list **out);
-/* Returns the file's environment. Returns NULL unless the file is intact, names one, and has a
- * prefix that starts with `stem`. */
+/* Returns the environment of an intact file whose prefix starts with `stem`, "" if the file has no
+ * prefix or names no environment, and otherwise NULL. */
 const char *cache_file_environment(const char *path, const char *stem, struct arena *arena);

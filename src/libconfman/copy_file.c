@@ -156,10 +156,17 @@ enum confman_code confman_copy_snapshot(struct confman_copy *copy, struct confma
     return work_run(&s.work, copy->client, error, take_snapshot);
 }
 
+/* Earlier releases wrote "default" for an account whose name looks like that of a project's key. */
+static bool has_label(const struct cached *c, const char *label)
+{
+    return span_is(c->environment, label) ||
+           (span_is(c->environment, "default") && span_starts(span_text(label), SPAN(KEY_LABEL)));
+}
+
 static bool take_cached(struct confman_copy *copy, const struct cached *c,
                         struct confman_error *error)
 {
-    if (!span_is(c->environment, copy->environment) || !span_is(c->prefix, copy->prefix)) {
+    if (!has_label(c, copy->environment) || !span_is(c->prefix, copy->prefix)) {
         error_set(error, CONFMAN_FILE, "%.150s: it is of another environment or prefix",
                   copy->cache_file);
         return false;
@@ -185,7 +192,7 @@ bool cache_file_list(struct confman *client, const char *path, const char *envir
     arena_open(&arena, &heap);
     char *label = environment_label(client, environment);
     bool ok = label && kept_read(path, &arena, &text, why) && text.data &&
-              cache_read(text, &arena, &c, why) && span_is(c.environment, label) &&
+              cache_read(text, &arena, &c, why) && has_label(&c, label) &&
               span_is(c.prefix, prefix) && config_list(c.items, c.n_items, c.revision, out);
     free(label);
     arena_close(&arena);
@@ -200,9 +207,12 @@ const char *cache_file_environment(const char *path, const char *stem, struct ar
     char why[CONFMAN_TEXT_MAX];
     arena_open(&scratch, arena->alloc);
     bool ok = kept_read(path, &scratch, &text, why) && text.data &&
-              cache_read(text, &scratch, &c, why) && span_starts(c.prefix, span_text(stem)) &&
-              !span_starts(c.environment, SPAN(KEY_LABEL));
-    const char *environment = ok ? arena_text(arena, c.environment) : NULL;
+              cache_read(text, &scratch, &c, why);
+    const char *environment = NULL;
+    if (ok && (!c.prefix.len || span_starts(c.environment, SPAN(KEY_LABEL))))
+        environment = "";
+    else if (ok && span_starts(c.prefix, span_text(stem)))
+        environment = arena_text(arena, c.environment);
     arena_close(&scratch);
     return environment;
 }

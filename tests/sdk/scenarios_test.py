@@ -463,6 +463,13 @@ def project_key(app):
     app.start(**offline).expect("config", timeout=3)
     app.fails_to_start("another", "key:%s--prod" % project,
                        **dict(offline, CONFMAN_TOKEN=dev["key"]))
+    # Earlier releases wrote "default" for any account, even one with the name of a key.
+    cache.unlink()
+    driver = app.start(**dict(alone, CONFMAN_ENVIRONMENT="default"))
+    driver.expect("config", timeout=1)
+    poll(cache.exists, bool, "the cache file is written")
+    assert driver.finish() == 0
+    app.start(**offline).expect("config", timeout=1)
     # The example's flag is outside the project, so only a provider that asks the server gets it.
     if app.language != "c" and os.path.exists(os.path.join(BUILD, app.language, "flags_example")):
         app.call("PUT", "/v1/flags/new-checkout?environment=prod", dict(enabled=True))

@@ -52,7 +52,9 @@ async function readCache({ path, environment, prefix }) {
   if (!Array.isArray(configs) || content.format !== 1) throw damaged;
   // Earlier releases wrote no checksum.
   if ("sha256" in content && !text.startsWith(checksumHead(text.slice(HEAD_SIZE)))) throw damaged;
-  if (content.environment !== environment || content.prefix !== prefix) {
+  // Earlier releases wrote "default" for an account whose name looks like that of a project's key.
+  const older = content.environment === "default" && environment.startsWith("key:");
+  if ((content.environment !== environment && !older) || content.prefix !== prefix) {
     throw new Error(`it is for prefix "${content.prefix}" in environment "${content.environment}"`);
   }
   const isValid = (/** @type {Item} */ item) => typeof item?.key === "string" &&

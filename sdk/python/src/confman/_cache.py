@@ -33,6 +33,7 @@ class CacheFile:
     def __init__(self, path: Path, environment: str, prefix: str) -> None:
         self.path = os.path.abspath(path)
         self._prefix = prefix
+        self._is_for_key = environment.startswith("key:")
         self._head = {"format": _FORMAT, "environment": environment, "prefix": prefix}
 
     def write(self, revision: int, items: Mapping[str, Item]) -> None:
@@ -59,6 +60,9 @@ class CacheFile:
         try:
             with open(self.path, "rb") as file:
                 content = _parse(file.read())
+            # Earlier releases wrote "default" for an account whose name looks like a project's key.
+            if content["environment"] == "default" and self._is_for_key:
+                content["environment"] = self._head["environment"]
             if any(content[name] != value for name, value in self._head.items()):
                 raise CacheError(f"the cache file {self.path} is of another environment, prefix or "
                                  "format; give each its own file")

@@ -56,7 +56,10 @@ record CacheFile(Path path, String environment, String prefix) {
                 || file.path("revision").asLong() < 0 || !file.path("configs").isArray()) {
             throw error("is damaged");
         }
-        if (!environment.equals(file.path("environment").textValue())
+        String written = file.path("environment").textValue();
+        // Earlier releases wrote "default" for an account whose name looks like a project's key.
+        boolean older = "default".equals(written) && environment.startsWith("key:");
+        if (!(environment.equals(written) || older)
                 || !prefix.equals(file.path("prefix").textValue())) {
             throw error("is for another environment or prefix than " + environment + ", " + prefix);
         }
