@@ -112,8 +112,7 @@ static int identify_caller(struct directory_command *r)
         r->sees_own_projects &= !span_is(name, "root");
         if (!r->project.len && project_role_parse(name, &role) && role.kind == PROJECT_CI &&
             directory_objects_find(&r->projects, KIND(PROJECT), role.project) &&
-            span_starts(r->user, ARENA_JOIN(r->arena, SPAN("service:"), role.project,
-                                            SPAN(PROJECT_KEY_SEPARATOR))))
+            project_is_key_role(r->user, &role))
             r->project = arena_copy(r->arena, role.project);
     }
     return directory_print_server_error(r, status);

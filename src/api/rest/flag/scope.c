@@ -17,9 +17,7 @@ bool flag_scope_has_key(const struct flag_reader *r, struct span key)
 
 static bool has_project_role(const struct flag_reader *r, struct arena *arena)
 {
-    struct auth_names roles;
-    if (auth_user_roles(r->auth, r->user, arena, &roles) != ERR_OK)
-        return false;
+    struct auth_names roles = auth_roles_of(r->auth, r->user);
     for (size_t i = 0; i < roles.n; i++)
         if (project_owns_role(r->kv, roles.items[i], arena))
             return true;
