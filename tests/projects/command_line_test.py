@@ -113,6 +113,26 @@ class ShortNames(CliTest):
         cls.root.post("drafts?environment=prod", dict(changes=[dict(key="shop-2/hidden", value=2)]))
         cls.root.post("register", dict(service="shop-2", host="127.0.0.1", port=1, ns="dev"))
 
+    def test_the_file_of_a_draft(self):
+        changes = [dict(key="retries", value=2), dict(key="shop/full", value=10**30),
+                   dict(kind="flag", key="proposed", value=dict(enabled=True))]
+        draft = self.json("developer", "draft propose - -e prod",
+                          stdin=json.dumps(dict(changes=changes)))
+        self.assertEqual({item["key"] for item in draft["items"]},
+                         {"shop/retries", "shop/full", "shop.proposed"})
+        text = self.type("developer", "draft edit %d -" % draft["id"],
+                         stdin=json.dumps(dict(changes=changes[:2])))
+        self.assertRegex(text, r"(?s)(?=.*prod/shop/retries).*%d" % 10**30)
+        self.root.delete("drafts/%d" % draft["id"])
+
+    def test_a_switch_asks_for_the_environment(self):
+        for verb in ("disable", "enable", "enable --draft"):
+            self.assertIn("must name its environment", self.type("owner", "flag %s any" % verb, 1))
+
+    def test_who_can_change_a_number(self):
+        self.type("developer", "config set count 8 --type number -e dev")
+        self.assertIn("shop-developer", self.type("owner", "who-can put count -e dev"))
+
     def test_configs_and_flags(self):
         for line in ("config set workers 8 --type number", "config set shop/workers 9",
                      "rollback v1 workers", "flag set new '{\"percentage\": 100}'",
@@ -228,7 +248,11 @@ class ShortNames(CliTest):
         self.type("root", "config set plain 1", project="")
         self.type("root", "service-account set old--job --roles root")
         key = self.type("root", "service-account key add old--job").strip()
-        self.assertEqual(self.type(key, "run -- sh -c 'echo $PLAIN'", project=""), "1\n")
+        line = "run --cache-file c %s -- sh -c 'echo $PLAIN; until [ -s c ]; do sleep 0.1; done'"
+        down = "--timeout 200ms --endpoint 127.0.0.1:%d" % free_port()
+        # With -e default, the file is like that of an earlier release.
+        for options in ("-e default", down, "", down):
+            self.assertEqual(self.type(key, line % options, project=""), "1\n", options)
 
 
 def test_a_key_selects_its_project_without_authentication():

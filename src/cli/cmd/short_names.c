@@ -10,6 +10,7 @@
 #include "cli/message.h"
 #include "cli/output.h"
 #include "io/loop/loop.h"
+#include "wire/jdoc/jdoc.h"
 
 enum { RETRY_MS = 200 };
 
@@ -148,7 +149,9 @@ static int load_record_for_run(struct options *o, struct arena *arena)
     bool failed = status != EXIT_DONE && jsonr_get_integer(list, "status") != 404;
     bool is_key = span_is(credentials_key_project(o), name);
     json_decref(list);
-    if (failed && cached)
+    if (failed && cached && !cached[0] && !o->project)
+        return EXIT_DONE;
+    if (failed && cached && cached[0])
         o->project_record = json_pack("{s:s*}", "environment", is_key ? cached : NULL);
     /* A service account that is older than projects may have a name like that of a key. */
     if (!o->project && status != EXIT_UNREACHABLE &&
@@ -425,6 +428,36 @@ int short_names_expand(struct options *o, struct arena *arena)
 void short_names_close(struct options *o)
 {
     json_decref(o->project_record);
+}
+
+/* ---- files of changes ---- */
+
+static void expand_change(const struct options *o, struct jdoc *change, struct arena *arena)
+{
+    struct span kind = jdoc_get_text(change, "kind"), project = span_text(o->project);
+    struct jdoc *key = jdoc_at(change, SPAN("/key"), arena);
+    bool is_flag = span_is(kind, "flag");
+    if (jdoc_is(key, JDOC_STRING) && key->text.len &&
+        !is_full_name(o, arena_text(arena, key->text)) &&
+        (is_flag || !kind.len || span_is(kind, "config")))
+        key->text = ARENA_JOIN(arena, project, span_text(is_flag ? "." : "/"), key->text);
+}
+
+void short_names_expand_changes(const struct options *o, struct buf *json)
+{
+    struct arena arena;
+    struct jdoc *root = NULL;
+    struct jdoc_fault fault;
+    arena_open(&arena, &cli_heap);
+    if (o->project &&
+        jdoc_read(arena_copy(&arena, buf_all(json)), &arena, &root, &fault) == ERR_OK) {
+        const struct jdoc *list = jdoc_get_typed(root, "changes", JDOC_ARRAY);
+        for (uint32_t i = 0; list && i < list->n; i++)
+            expand_change(o, &list->items[i], &arena);
+        json->len = 0;
+        jdoc_write(root, json);
+    }
+    arena_close(&arena);
 }
 
 /* ---- lists ---- */

@@ -11,6 +11,8 @@
  * an exit status, after printing any error. Call short_names_close even after a failure. */
 int short_names_expand(struct options *o, struct arena *arena);
 void short_names_close(struct options *o);
+/* Completes the names of configs and flags in a list of changes. Leaves invalid JSON as it is. */
+void short_names_expand_changes(const struct options *o, struct buf *json);
 
 /* Values for verb_names.keeps: true if an item of a list belongs to the selected project. */
 bool project_has_rule(const struct options *o, const json_t *schema_or_guard);

@@ -37,6 +37,7 @@ static enum err plan_rest(struct can_i_evaluation *x, const char *verb, struct r
     struct rest_call *c = ARENA_NEW(x->arena, struct rest_call);
     enum err e = can_i_build_sample_request(x->query, verb, x->arena, c, detail);
     c->world = x->caller;
+    c->untyped = false; /* The sample value need not fit the type of the config. */
     c->flags = config_get_flag_cache(x->node);
     if (e == ERR_OK)
         e = rest_plan_store_request(c, x->node->machine.kv, x->arena, detail);

@@ -2,6 +2,7 @@
 #include <string.h>
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
+#include "cli/cmd/short_names.h"
 #include "cli/document.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -100,7 +101,10 @@ static void print_with_warning(const json_t *d)
 
 static int read_proposal(const struct options *o, struct cli_request *r)
 {
-    return cli_read_file_and_convert_to_json(o->args[1], &r->body);
+    int status = cli_read_file_and_convert_to_json(o->args[o->n_args - 1], &r->body);
+    if (status == EXIT_DONE)
+        short_names_expand_changes(o, &r->body);
+    return status;
 }
 
 /* An edit without an environment repeats the stored one, because older servers use `default`. */
@@ -108,7 +112,7 @@ static int read_edit(const struct options *o, struct cli_request *r)
 {
     struct buf stored;
     json_t *draft;
-    int status = cli_read_file_and_convert_to_json(o->args[2], &r->body);
+    int status = read_proposal(o, r);
     if (status != EXIT_DONE || option_given(o, "environment"))
         return status;
     struct span target = buf_all(&r->path);
@@ -180,8 +184,9 @@ static const struct cli_option opt_show_revision = {
 static const struct cli_verb draft_verbs[] = {
     { "list", VERB_READS, run_list, .names = { NAMES_FULL }, .text = "list drafts",
       .options = { &opt_state } },
-    { "propose FILE", VERB_WRITES, .method = "POST", .path = "/v1/drafts?confirm&force&environment",
-      .prepare = read_proposal, .print = print_with_warning,
+    { "propose FILE", VERB_WRITES, .names = { NAMES_FULL }, .method = "POST",
+      .path = "/v1/drafts?confirm&force&environment", .prepare = read_proposal,
+      .print = print_with_warning,
       .text = "create a draft from {\"title\", \"change_log\", \"changes\"}; - is standard input",
       .options = { &opt_environment, &opt_confirm, &opt_force, &opt_now },
       .would = "propose the changes in $1 as a draft" },
@@ -190,7 +195,7 @@ static const struct cli_verb draft_verbs[] = {
       .text = "print a draft, and what publishing it now would "
               "change",
       .options = { &opt_show_revision }, .ignores = "environment" },
-    { "edit ID FILE", VERB_WRITES, .method = "PUT",
+    { "edit ID FILE", VERB_WRITES, .names = { NAMES_FULL }, .method = "PUT",
       .path = "/v1/drafts/#1?confirm&force&revision&environment", .prepare = read_edit,
       .print = print_with_warning,
       .text =

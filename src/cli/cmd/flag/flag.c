@@ -563,12 +563,19 @@ static int disable_on_older_server(const struct options *o, json_t **flag, struc
     return status;
 }
 
+/* A strict project refuses such a change and lists its environments. To read the flag first would
+ * only find that "default" lacks it. */
+static bool lacks_environment(const struct options *o)
+{
+    return jsonr_get_bool(o->project_record, "strict") && !option_given(o, "environment");
+}
+
 /* The flag is read first for --own, and for the message that explains a missing flag. */
 static int run_disable(const struct options *o, struct arena *arena)
 {
-    json_t *flag;
+    json_t *flag = NULL;
     bool older = false;
-    int status = read_stored(o, true, arena, &flag);
+    int status = lacks_environment(o) ? EXIT_DONE : read_stored(o, true, arena, &flag);
     if (status == EXIT_DONE)
         status = send_change(o, operation(o, "switch_off"), UNKNOWN_OP, &older);
     if (older)
@@ -611,9 +618,9 @@ static int propose_switch(const struct options *o, json_t *change, bool *older)
 /* Fails after a concurrent change, because that change may be a kill. */
 static int run_enable(const struct options *o, struct arena *arena)
 {
-    json_t *flag;
+    json_t *flag = NULL;
     bool older = false, conflict;
-    int status = read_stored(o, true, arena, &flag);
+    int status = lacks_environment(o) ? EXIT_DONE : read_stored(o, true, arena, &flag);
     if (status == EXIT_DONE &&
         cli_flag_is_overridden_in_region(o, option_text(o, "environment"), o->args[1]))
         status = cli_error(EXIT_REFUSED,
