@@ -1,6 +1,7 @@
 """A project's record, its derived roles and guard, its members and its keys."""
 import concurrent.futures
 
+from lib.events import Events
 from lib.http_client import b64
 from lib.projects import FLAG, ProjectTest, Team, add_user
 
@@ -164,6 +165,21 @@ class Review(ProjectTest):
         self.root.put(team.path, dict(review=[]))
         developer.put(config("tree/a", "live"), VALUE)
 
+    def test_a_stream_ends_when_its_access_does(self):
+        team = Team(self.root, "flow", environments=["near", "far"], review=[])
+        self.root.put("environments/near", dict(parent="far"))
+        self.root.delete(team.path + "/keys?key=far")
+        for who, change in (("near", ("environments/near", dict(parent="default"))),
+                            ("viewer", (team.path, dict(environments=["near"],
+                                                        service_environment="near")))):
+            stream = Events(self.node.port, "/v1/watch?prefix=flow/&environment=far",
+                            dict(Authorization="Bearer " + team.tokens[who]))
+            self.addCleanup(stream.close)
+            self.assertEqual(stream.answer.status, 200)
+            self.root.put(*change)
+            self.root.post("/v3/kv/put", dict(key=b64("confman/config/far/flow/a"), value=b64(who)))
+            self.assertEqual(stream.next()["event"], "denied")
+
     def test_a_restart_derives_the_same(self):
         before = self.root.get("roles/developer@shop")
         self.node.stop()
@@ -204,6 +220,15 @@ class People(ProjectTest):
         for who in "approver", "ci", "prod":
             self.shop.rest[who].expect(403, "POST", self.members, dict(user="root", role="viewer"))
             self.shop.rest[who].expect(403, "POST", self.keys, dict(role="ci", name="more"))
+
+    def test_another_projects_key_is_no_member(self):
+        Team(self.root, "pay")
+        owner, user = self.shop.rest["owner"], "service:pay--ci"
+        self.refused(409, "project_conflict", owner, "POST", self.members,
+                     dict(user=user, role="approver"))
+        self.root.post("/v3/auth/user/grant", dict(user=user, role="viewer@shop"))
+        owner.delete(self.members + "?user=" + user)
+        self.assertEqual(self.root.get("users/" + user)["roles"], ["ci@pay"])
 
     def test_the_last_owner_stays(self):
         for client in self.root, self.shop.rest["owner"]:

@@ -6,6 +6,7 @@ import pytest
 
 from lib import oidc
 from lib.backups import confman, save
+from lib.events import Events
 from lib.issuer import Issuer
 from lib.node import wait_until
 from lib.projects import Team, enable_auth
@@ -80,8 +81,12 @@ def test_every_region_derives_the_same_access():
         us.expect(403, "GET", LIST + "prod", user="shop-viewer:pw")
         us.get("projects/pay", user="shop-viewer:pw")
         us.expect(409, *WRITE, user="shop-approver:pw")
+        stream = Events(us.connect().port, "/v1/watch?prefix=pay/&environment=prod",
+                        us.using(user="shop-viewer:pw").headers)
         us.delete("projects/pay")
         f.settle()
+        assert stream.next()["event"] == "denied"
+        stream.close()
         assert us.get("users/shop-viewer")["roles"] == []
         assert us.get("roles") == eu.get("roles")
 

@@ -66,8 +66,12 @@ static void publish_auth_changes(struct node *n, struct auth_changes changes)
 }
 
 /* Publishes the effects of an applied command. This runs before the next entry is applied, and the
- * waiter is notified last so that its next request sees all the effects. */
-static void publish_applied(struct node *n, const struct proposal *p, const struct machine_done *d)
+ * waiter is notified last so that its next request sees all the effects.
+ *
+ * `auth_before` is the auth revision before the command. Other commands than those about users and
+ * roles raise it too: a change of a project or of a parent, and a change from another region. */
+static void publish_applied(struct node *n, const struct proposal *p, const struct machine_done *d,
+                            uint64_t auth_before)
 {
     const struct reply *reply = d->reply;
     count_applied(&n->metrics, reply);
@@ -77,6 +81,8 @@ static void publish_applied(struct node *n, const struct proposal *p, const stru
         publish_auth_changes(n, reply->auth_changes);
     else if (request_of_auth(reply->type) && reply->err == ERR_OK)
         subsystems_on_auth_command_applied(n, reply);
+    else if (auth_revision(n->machine.auth) != auth_before)
+        publish_auth_changes(n, (struct auth_changes){ NULL, 0 });
     count_changes(&n->metrics, d->puts, d->n_puts);
     if (p->note)
         p->note->end(n, p->note, reply->err, reply, d);
@@ -105,6 +111,7 @@ static void apply_command(struct node *n, const struct raft_entry *e, struct pro
 {
     struct reply reply;
     struct machine_done d = { .reply = &reply };
+    uint64_t auth_before = auth_revision(n->machine.auth);
     enum err err = machine_apply(&n->machine, e->index, e->term, e->data, loop_now_ms(n->loop),
                                  &n->apply, &reply, &d.changes, &d.n_changes);
     if (err != ERR_OK) {
@@ -121,7 +128,7 @@ static void apply_command(struct node *n, const struct raft_entry *e, struct pro
     d.puts = d.own = d.changes;
     d.n_puts = d.n_changes;
     d.n_own = any_reserved_key(d.changes, d.n_changes) ? d.n_changes : 0;
-    publish_applied(n, &p, &d);
+    publish_applied(n, &p, &d, auth_before);
 }
 
 static void apply_members(struct node *n, const struct raft_entry *e, struct proposal p)
@@ -175,12 +182,13 @@ static bool step_long_entry(struct node *n)
 {
     if (n->state.replica->long_done)
         return machine_bulk_delete_cleanup_step(&n->machine, n->state.replica->long_step);
+    uint64_t auth_before = auth_revision(n->machine.auth);
     n->state.replica->long_done =
         machine_bulk_delete_step(&n->machine, n->state.replica->long_step);
     if (n->state.replica->long_done) {
         struct proposal p = n->state.replica->long_proposal;
         n->state.replica->long_proposal = (struct proposal){ .waiter = NULL };
-        publish_applied(n, &p, n->state.replica->long_done);
+        publish_applied(n, &p, n->state.replica->long_done, auth_before);
         digest_on_entry_applied(n);
     }
     return true;

@@ -290,7 +290,7 @@ static void clock_request(struct node *n, struct request *out)
     };
 }
 
-/* When another region changes a user or role, logins here are invalidated as for a local change. */
+/* When another region changes a user, logins here are invalidated as for a local change. */
 static void follow_users(struct replication *r)
 {
     size_t count;
@@ -302,9 +302,6 @@ static void follow_users(struct replication *r)
     if (deleted.len)
         subsystems_on_auth_command_applied(
             r->n, &(struct reply){ .type = REQUEST_USER_DELETE, .login.user = deleted });
-    if (!count && r->auth_revision != auth_revision(r->n->machine.auth))
-        subsystems_on_auth_command_applied(r->n, &(struct reply){ .type = REQUEST_ROLE_ADD });
-    r->auth_revision = auth_revision(r->n->machine.auth);
 }
 
 static void follow_state(struct replication *r)

@@ -329,9 +329,8 @@ struct replication {
     /* The last seen values of these counters, kept to detect changes:
      * - `version`: changes of the region table;
      * - `jumps`: resets of version vectors;
-     * - `auth_revision`: changes of users and roles;
      * - `repaired`: entries that anti-entropy has repaired. */
-    uint64_t version, jumps, auth_revision, repaired;
+    uint64_t version, jumps, repaired;
     uint8_t state; /* enum region_reported_state */
     bool running, working, sync_due, advanced, vectors_due;
     struct buf frame, scratch;

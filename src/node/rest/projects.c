@@ -61,6 +61,8 @@ static enum err get_project(struct project_call *c)
     return ERR_OK;
 }
 
+/* Another project's key cannot be added either. That would change what its application gets, and
+ * give a role to whoever can rotate the key. It can be removed if root has given it a role. */
 static enum err check_user(struct project_call *c, struct span user)
 {
     struct project_role role;
@@ -70,9 +72,13 @@ static enum err check_user(struct project_call *c, struct span user)
                                  "there is no user %.*s; root adds one with confman user add, and "
                                  "a user of single sign-on exists after the first login",
                                  SPAN_ARG(user)));
-    if (project_key_of(c->machine->auth, user, &role) && span_equal(role.project, c->asked->name))
+    if (project_key_of(c->machine->auth, user, &role) &&
+        (c->asked->verb != PROJECT_MEMBER_REMOVE || span_equal(role.project, c->asked->name)))
         return fail(c, ERR_PROJECT_CONFLICT,
-                    "this is a key of the project, not a member; see confman help project");
+                    arena_format(c->arena,
+                                 "%.*s is a key of the project %.*s, not a member; only root can "
+                                 "change its roles, with confman user grant-role",
+                                 SPAN_ARG(user), SPAN_ARG(role.project)));
     return ERR_OK;
 }
 
