@@ -1,21 +1,22 @@
 /* The rules for a project's configs and flags. The one about types is in value.c. */
 #include "core/config/project.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "core/config/change/share.h"
 #include "core/config/config_int.h"
 
-/* True if `kind` is the strongest role in the project that the user has. */
-static bool has_role(const struct config_callbacks *world, struct span user, struct span project,
-                     enum project_role_kind kind)
+enum project_role_kind config_project_role(const struct config_callbacks *world, struct span user,
+                                           struct span project)
 {
     struct request who = { .type = REQUEST_TXN, .author = user };
     struct project_role role;
     const struct machine *m = world->machine;
     if (!world->permits || !m || !auth_enabled(m->auth) || !project_exists(m->kv, project))
-        return false;
-    /* Authorizing an empty transaction sets its author to the caller. */
-    return (user.len || config_authorize(world, &who) == ERR_OK) &&
-           project_role_of(m->auth, who.author, project, &role) && role.kind == kind;
+        return PROJECT_ROLE_KINDS;
+    if (!user.len) /* Authorizing a request names its author, whatever the result is. */
+        (void)!config_authorize(world, &who);
+    bool found = project_role_of(m->auth, who.author, project, &role);
+    return found ? role.kind : PROJECT_ROLE_KINDS;
 }
 
 bool config_user_is_ci_of(const struct config_callbacks *world, struct span user, struct span key)
@@ -23,7 +24,7 @@ bool config_user_is_ci_of(const struct config_callbacks *world, struct span user
     enum reference_kind kind;
     struct span environment, name;
     return link_parse_store_key(key, &kind, &environment, &name) &&
-           has_role(world, user, project_name_of(name), PROJECT_CI);
+           config_project_role(world, user, project_name_of(name)) == PROJECT_CI;
 }
 
 bool project_guard_covers_schema(const struct config_callbacks *world, struct span guard,
@@ -32,7 +33,7 @@ bool project_guard_covers_schema(const struct config_callbacks *world, struct sp
     struct span prefix = SPAN(PROJECT_GUARD_PREFIX), project = project_name_of(schema);
     return project.len && span_starts(guard, prefix) &&
            span_equal(span_from(guard, prefix.len), project) &&
-           !has_role(world, SPAN_NONE, project, PROJECT_OWNER);
+           config_project_role(world, SPAN_NONE, project) != PROJECT_OWNER;
 }
 
 bool schema_is_foreign_to(const struct kv *kv, struct span schema, struct span cause)
@@ -119,7 +120,7 @@ static bool inherits(const struct reference_check *c, struct span heir, struct s
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     size_t levels = environment_load_current_ancestry(c->kv, heir, c->arena, chain);
-    return project_has((struct project_names){ chain, levels }, ancestor);
+    return span_list_contains(chain, levels, ancestor);
 }
 
 /* Root can give a key further roles, so a reference to another team's config is not judged. */

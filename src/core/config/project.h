@@ -3,6 +3,11 @@
 #include "core/config/config.h"
 #include "core/project/project.h"
 
+/* Returns the strongest role that the user, or the caller if `user` is empty, has in the project.
+ * Returns PROJECT_ROLE_KINDS if there is none, or if authentication is off. */
+enum project_role_kind config_project_role(const struct config_callbacks *world, struct span user,
+                                           struct span project);
+
 #define CI_NEVER_REVIEWS                                                                           \
     "permission denied: a project's CI key cannot review a draft, nor approve or skip a wave; "    \
     "ask an approver"

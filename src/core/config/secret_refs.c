@@ -9,7 +9,7 @@
 #include "base/text.h"
 #include "core/config/check_int.h"
 #include "core/config/guard/links.h"
-#include "core/project/project.h"
+#include "core/config/project.h"
 
 enum { NAME_SHOWN_MAX = 80 };
 
@@ -186,15 +186,9 @@ struct written_config {
     struct span reader;     /* the environment that is being checked */
 };
 
-static bool caller_is_member(const struct config_callbacks *world, struct span key,
-                             struct span project)
+static bool caller_is_member(const struct config_callbacks *world, struct span project)
 {
-    /* Authorizing a request names its author, whatever the result is. */
-    struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
-    struct project_role role;
-    (void)!config_authorize(world, &r);
-    return world->machine && r.author.len &&
-           project_role_of(world->machine->auth, r.author, project, &role);
+    return config_project_role(world, SPAN_NONE, project) != PROJECT_ROLE_KINDS;
 }
 
 static const char *shown(const struct written_config *k, struct span name)
@@ -369,7 +363,7 @@ void config_check_secret_refs(struct validator *c, struct span key, bool deletes
         return;
     config_split_key(key, &k.environment, &k.name);
     if (project_of(c->kv, k.name, c->scratch, &k.project))
-        k.confined = k.project.strict || caller_is_member(c->callbacks, key, k.project.name);
+        k.confined = k.project.strict || caller_is_member(c->callbacks, k.project.name);
     else if (deletes)
         return;
     else
@@ -395,8 +389,8 @@ static void visit_raw_reference(void *context, const struct reference *r)
                            : !stays_inside(r, p->project, SPAN_NONE);
 }
 
-static bool raw_put_leaves(const struct config_callbacks *world, const struct kv *kv,
-                           const struct kv_put *put, struct alloc *alloc)
+static bool raw_put_leaves(const struct config_callbacks *world, const struct kv_put *put,
+                           struct alloc *alloc)
 {
     struct span environment, name;
     struct arena scratch;
@@ -404,7 +398,7 @@ static bool raw_put_leaves(const struct config_callbacks *world, const struct kv
         return false;
     config_split_key(put->key, &environment, &name);
     struct raw_put p = { .project = project_name_of(name) };
-    if (!project_exists(kv, p.project) || !caller_is_member(world, put->key, p.project))
+    if (!caller_is_member(world, p.project))
         return false;
     arena_open(&scratch, alloc);
     config_for_each_reference(put->value, put->type, &scratch, visit_raw_reference, &p);
@@ -412,22 +406,22 @@ static bool raw_put_leaves(const struct config_callbacks *world, const struct kv
     return p.leaves;
 }
 
-static bool raw_txn_leaves(const struct config_callbacks *world, const struct kv *kv,
-                           const struct kv_txn *t, struct alloc *alloc)
+static bool raw_txn_leaves(const struct config_callbacks *world, const struct kv_txn *t,
+                           struct alloc *alloc)
 {
     for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
         const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
-        if ((op->type == KV_OP_PUT && raw_put_leaves(world, kv, &op->put, alloc)) ||
-            (op->type == KV_OP_TXN && raw_txn_leaves(world, kv, op->txn, alloc)))
+        if ((op->type == KV_OP_PUT && raw_put_leaves(world, &op->put, alloc)) ||
+            (op->type == KV_OP_TXN && raw_txn_leaves(world, op->txn, alloc)))
             return true;
     }
     return false;
 }
 
-enum err secret_refs_authorize_raw(const struct config_callbacks *world, const struct kv *kv,
-                                   const struct request *r, struct alloc *alloc)
+enum err secret_refs_authorize_raw(const struct config_callbacks *world, const struct request *r,
+                                   struct alloc *alloc)
 {
-    bool leaves = (r->type == REQUEST_PUT && raw_put_leaves(world, kv, &r->put, alloc)) ||
-                  (r->type == REQUEST_TXN && raw_txn_leaves(world, kv, &r->txn, alloc));
+    bool leaves = (r->type == REQUEST_PUT && raw_put_leaves(world, &r->put, alloc)) ||
+                  (r->type == REQUEST_TXN && raw_txn_leaves(world, &r->txn, alloc));
     return leaves ? ERR_PERMISSION_DENIED : ERR_OK;
 }

@@ -35,5 +35,5 @@ void secret_refs_write_new(struct jsonw *w, const struct config_callbacks *world
 
 /* Raw (key-value API) writes are not validated. So a project's member may put only references that
  * cannot leave the project and the environment. Returns ERR_PERMISSION_DENIED for any other. */
-enum err secret_refs_authorize_raw(const struct config_callbacks *world, const struct kv *kv,
-                                   const struct request *r, struct alloc *alloc) MUST_CHECK;
+enum err secret_refs_authorize_raw(const struct config_callbacks *world, const struct request *r,
+                                   struct alloc *alloc) MUST_CHECK;

@@ -129,7 +129,7 @@ static enum err authorize_raw_write(struct call *call, const struct request *r)
                                       .context = call };
     enum err e = machine_authorize_raw_request(&n->machine, r);
     if (e == ERR_OK)
-        e = secret_refs_authorize_raw(&world, n->machine.kv, r, &n->alloc);
+        e = secret_refs_authorize_raw(&world, r, &n->alloc);
     return e == ERR_OK ? flag_authorize_raw_write(&world, n->machine.kv, r, &n->alloc) : e;
 }
 
