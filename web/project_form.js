@@ -27,6 +27,7 @@ function consequences(plan) {
       (adopted.length
         ? verdict("warn", `It adopts what exists under its name: ${adopted.join(", ")}.`)
         : verdict("good", "It starts empty.")),
+    plan.warning && verdict("warn", `${plan.warning}.`),
     gains.map((x) => verdict("idle", `${x.user ?? x.rule} gains access as ${x.role}.`)),
     plan.other_roles?.length > 0 &&
       verdict("idle", `These roles keep their access: ${plan.other_roles.join(", ")}.`),
@@ -113,9 +114,8 @@ export async function editProject(project) {
     async submit() {
       if (!name.value) nameField.refuse("A project needs a name.");
       const body = consequences(await send("?dry_run=true"));
-      return orStay(
-        dialog({ title: `${action} ${name.value}?`, action, body, submit: () => send("") }),
-      );
+      const submit = () => send("?force=true");
+      return orStay(dialog({ title: `${action} ${name.value}?`, action, body, submit }));
     },
   });
   if (!done) return;

@@ -63,6 +63,7 @@ struct verb_names {
     enum name_kind kind;
     int arg;     /* the position of the name in options.args; if it repeats, of the first */
     bool or_all; /* without the name, the verb covers the whole project */
+    bool spans_environments; /* without -e, the verb covers all environments */
     /* If set, the verb's names are in its options, and this one holds a prefix. */
     const char *option;
     /* For a list that the server cannot limit to a project: true if the item is the project's. */

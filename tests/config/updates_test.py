@@ -42,8 +42,10 @@ ROUTES = {
 }
 # A plain key has no fields, and the GET of a region returns the state of all regions.
 EXEMPT = {"/v1/keys/{key}", "/v1/regions/{name}"}
-# These fields are writable or refused on purpose, or appear only in the response to a write.
-NOT_READ_ONLY = {"change_log", "secret", "template_hash", "created", "warning"}
+# These fields are writable or refused on purpose, or appear only in the response to a write or
+# to ?summary=true.
+NOT_READ_ONLY = {"change_log", "secret", "template_hash", "created", "warning", "summary",
+                 "other_permissions", "project", "description"}
 HEADER = ("-H", "X-Confman-Environment: prod")
 
 

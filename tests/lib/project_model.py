@@ -49,13 +49,13 @@ TABLE = dict(
     secret=dict(read=(WRITERS + " app", REVIEWERS + " app"), write=(WRITERS, REVIEWERS),
                 find_mount=(" ".join((WRITERS, *APPS)),) * 2),
     service=dict(read=(READERS + " app",) * 2, write=(WRITERS + " app", REVIEWERS + " app")),
-    review=dict(read=(READERS + " ci",) * 2),   # the project's guard
+    review=dict(read=(READERS + " ci",) * 2),   # the project's guard and schemas
     schema=dict(write=("owner",) * 2),
     project=dict(read=(" ".join((READERS, "ci", *APPS)),) * 2, manage=("owner",) * 2))
 
 
 def may(caller: str, verb: str, kind: str, place: Place) -> bool:
-    if (kind, verb) == ("schema", "read"):      # Schemas and environments are not private.
+    if (kind, verb) == ("environment", "read"):
         return caller != "stranger"
     is_its_app = caller in APPS and place.environment in (APPS[caller], PARENT)
     if (kind, verb) == ("service", "read") and is_its_app:
@@ -69,8 +69,9 @@ def may(caller: str, verb: str, kind: str, place: Place) -> bool:
 # The kind of data that a row is about; the first match counts. Projects own no plain keys, and no
 # keys or events of Consul.
 KINDS = dict(
-    review=Selection(rest="GUARDS"),
-    schema=Selection(rest="SCHEMAS? ENVIRONMENTS ENVIRONMENT:GET", mcp="list_environments"),
+    review=Selection(rest="GUARDS SCHEMAS"),
+    schema=Selection(rest="SCHEMA"),
+    environment=Selection(rest="ENVIRONMENTS ENVIRONMENT:GET", mcp="list_environments"),
     flag=Selection(rest="FLAG.* OFREP_.* ROLLOUT.*", flagd=".*", mcp=".*_flags?"),
     config=Selection(
         rest="CONFIG.* SINK_FEED HISTORY DIFF TXN ROLLBACK IMPORT EXPORT DOCUMENT SPRING DRAFTS? "
@@ -125,6 +126,8 @@ def action_of(one: Row) -> Action:
         kind = "flag"
     if one.route == "DRAFT" and not one.first:      # whether a draft exists
         return Action(one, "review", "read")
+    if one.path == "/v1/schemas/s":                 # a schema of no project
+        return Action(one, "", "")
     verb = next((verb for verb, matches in VERBS if matches(one)), VERB_OF_USERS.get(one.may, ""))
     assert kind or not verb, "add %s to KINDS in lib/project_model.py" % routes.label(one)
     return Action(one, kind, verb)

@@ -111,7 +111,7 @@ class World:
     def without_rules(self, place: Place) -> Iterator[None]:
         """The guard and the strict rules bind root too."""
         path = "/v1/projects/" + place.project
-        self.root("PUT", path, dict(review=[], strict=False))
+        self.root("PUT", path + "?force=true", dict(review=[], strict=False))
         yield
         self.root("PUT", path, dict(review=[REVIEWED], strict=True))
 

@@ -62,7 +62,7 @@ class Projects(CliTest):
         self.type("root", "project set mail --no-strict")
         after = self.json("root", "project show mail")
         self.assertEqual(after, dict(before, strict=False, version=after["version"]))
-        after = self.json("root", "project set mail --review '' --strict")
+        after = self.json("root", "project set mail --review '' --strict --force")
         self.assertEqual([after[name] for name in ("review", "strict", "approvals", "services")],
                          [[], True, 2, ["a", "b"]])
 
@@ -144,7 +144,7 @@ class ShortNames(CliTest):
         self.assertEqual(self.root.get("flags/shop.new?environment=dev")["version"], 3)
         self.assertEqual(self.type("dev", "config get workers"), "8\n")
         self.assertEqual(self.type("viewer", "__complete config get -e dev wo"), "workers\n")
-        self.assertIn("shop/workers", self.type("viewer", "diff workers --to-environment dev"))
+        self.assertIn("shop/workers", self.type("viewer", "diff workers -e prod --to-environment dev"))
         self.assertIn("shop.new", self.type("developer", "rollout start new '{\"percentage\": 5}' "
                                                          "--flag -e dev --dry-run"))
 
@@ -155,9 +155,9 @@ class ShortNames(CliTest):
         self.root.post("drafts?environment=prod",
                        dict(title="listed", changes=[dict(key="shop/listed", value="2")]))
         for line in ("config list -e dev", "config document -e dev", "export -e dev", "timeline",
-                     "flag list -e dev", "flag export -e dev", "flag diff --to-environment dev",
-                     "diff --prefix --to-environment dev", "schema list", "schema list --json",
-                     "secret list -e dev"):
+                     "flag list -e dev", "flag export -e dev", "secret list -e dev", "schema list",
+                     "schema list --json", "flag diff -e prod --to-environment dev",
+                     "diff --prefix -e prod --to-environment dev"):
             with self.subTest(line):
                 output = self.type("root", line)
                 self.assertIn("listed", output)
@@ -261,3 +261,26 @@ def test_a_key_selects_its_project_without_authentication():
         node.cli.must("config", "set", "shop/workers", "3", "-e", "dev")
         key = node.cli.must("project", "key", "add", "shop", "-e", "dev").strip()
         assert node.cli.must("run", "--", "sh", "-c", "echo $WORKERS", token=key) == "3\n"
+
+
+class Mistakes(CliTest):
+    def test_a_read_asks_for_the_environment(self):
+        for line in "config list", "config get a", "flag list", "export", "run -- true":
+            self.assertIn("give -e with one of dev, staging, prod", self.type("viewer", line, 2))
+        self.type("viewer", "deliveries")
+        self.assertIn("has no environment prdo", self.type("viewer", "config get a -e prdo", 1))
+
+    def test_an_application_key_selects_its_project(self):
+        self.root.set_config("application/zone", "eu", "default")
+        self.type("developer", "config set workers 3 -e dev")
+        self.type("developer", "secret put db password=x -e dev")
+        for line, output in [("config get workers", "3"), ("config get application/zone", "eu"),
+                             ("secret get db --field password", "x")]:
+            self.assertEqual(self.type("dev", line, project="").strip(), output)
+
+    def test_a_name_that_starts_with_another_project_gets_a_warning(self):
+        self.root.put("projects/pay", {})
+        env = dict(CONFMAN_TOKEN=self.tokens["developer"], CONFMAN_PROJECT="shop")
+        for words in ("config", "set", "pay/a", "1"), ("flag", "set", "pay.a", '{"enabled":true}'):
+            done = self.node.cli.expect(0, *words, "-e", "dev", env=env)
+            self.assertIn("in project shop, not in project pay", done.stderr)

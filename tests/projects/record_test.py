@@ -47,6 +47,7 @@ class Record(ProjectTest):
                 ("new", dict(services=["web-*"]), 400, "wildcards"),
                 ("new", dict(environments=["qa"], owner="nobody"), 400, "no user nobody"),
                 ("new", dict(services=["shop"]), 409, "belongs to the project shop"),
+                ("shop", dict(review=["staging"]), 409, "prod loses its review"),
                 ("taken", {}, 409, "owner@taken"),
                 ("shop", dict(environments=["staging", "prod"]), 409, "key dev")]:
             with self.subTest(name=name, body=body):
@@ -75,6 +76,13 @@ class Record(ProjectTest):
             self.shop.rest[who].expect(403, "GET", "projects/other")
         self.assertNotIn("members", self.shop.rest["prod"].get("projects/shop"))
 
+    def test_a_member_sees_only_the_projects_schemas(self):
+        for name in "shop/private", "shop-eu/private":
+            self.root.put("schemas/" + name, {})
+        viewer = self.shop.rest["viewer"]
+        self.assertEqual([s["key"] for s in viewer.get("schemas")["items"]], ["shop/private"])
+        viewer.expect(403, "GET", "schemas/shop-eu/private")
+
     def test_derived_objects_change_only_through_the_project(self):
         grant = dict(environment="prod", prefix="pay/", verbs=["read"])
         for method, path, body in [
@@ -93,6 +101,7 @@ class Record(ProjectTest):
         self.root.put("flags/old.on?environment=dev", FLAG)
         self.root.put("secrets/db?namespace=old", dict(data=dict(password="x")))
         self.root.register("old", port=80)
+        self.root.set_config("old/b", "${secret:secret/db}", "legacy")
         for name in ("old", "older"):
             self.root.put("roles/%s-app" % name, dict(grants=[
                 dict(environment="legacy", prefix=name + "/", verbs=["read"])]))
@@ -102,7 +111,8 @@ class Record(ProjectTest):
         dry = self.root.put("projects/old?dry_run=true", body)
         self.assertEqual(self.state(), before)
         for answer in dry, self.root.put("projects/old", body):
-            self.assertEqual(answer["adopted"], dict(configs=1, flags=1, secrets=1, services=1))
+            self.assertEqual(answer["adopted"], dict(configs=2, flags=1, secrets=1, services=1))
+            self.assertRegex(answer["warning"], "data in dev.*folder.*legacy/old/b refers")
             self.assertEqual(answer["other_roles"], ["old-app"])
             self.assertEqual(answer["gains_access"], [dict(user="shop-viewer", role="owner")])
             self.assertEqual((answer["strict"], answer["created_environments"]), (False, ["fresh"]))
@@ -162,7 +172,8 @@ class Review(ProjectTest):
                          VALUE)
         team.publish(dict(key="tree/a", environment="hidden", value="inherited"))
         self.assertEqual(team.rest["live"].get(config("tree/a", "live"))["value"], "inherited")
-        self.root.put(team.path, dict(review=[]))
+        changed = self.root.put(team.path + "?force=true", dict(review=[]))
+        self.assertIn("live loses its review", changed["warning"])
         developer.put(config("tree/a", "live"), VALUE)
 
     def test_a_stream_ends_when_its_access_does(self):
@@ -170,8 +181,8 @@ class Review(ProjectTest):
         self.root.put("environments/near", dict(parent="far"))
         self.root.delete(team.path + "/keys?key=far")
         for who, change in (("near", ("environments/near", dict(parent="default"))),
-                            ("viewer", (team.path, dict(environments=["near"],
-                                                        service_environment="near")))):
+                            ("viewer", (team.path + "?force=true",
+                                        dict(environments=["near"], service_environment="near")))):
             stream = Events(self.node.port, "/v1/watch?prefix=flow/&environment=far",
                             dict(Authorization="Bearer " + team.tokens[who]))
             self.addCleanup(stream.close)
@@ -235,6 +246,9 @@ class People(ProjectTest):
             self.refused(409, "last_owner", client, "DELETE", self.members + "?user=shop-owner")
             self.refused(409, "last_owner", client, "POST", self.members,
                          dict(user="shop-owner", role="viewer"))
+        answer = self.root.ask("POST", "/v3/auth/user/revoke",
+                               dict(name="shop-owner", role="owner@shop"))
+        self.assertIn("last owner", answer.text)
 
     def test_two_owners_cannot_both_leave(self):
         team = Team(self.root, "pair")

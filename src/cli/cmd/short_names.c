@@ -112,6 +112,22 @@ static int load_record(struct options *o, struct arena *arena)
     return answered && !o->project_record ? find_latest(o, arena) : status;
 }
 
+/* An application's key selects its project. A service account that is older than projects may have
+ * a name like that of a key, so the server decides, and an error is left for the verb to meet. */
+static void load_record_of_key(struct options *o, struct arena *arena)
+{
+    const char *name = arena_text(arena, credentials_key_project(o));
+    json_t *list;
+    if (!name[0] || o->verb->names.kind < NAMES_CONFIG)
+        return;
+    bool muted = cli_mute_errors(true);
+    (void)list_quietly(o, &list);
+    cli_mute_errors(muted);
+    o->project_record = find_project(list, name);
+    o->project = json_object_get(o->project_record, "environment") ? name : NULL;
+    json_decref(list);
+}
+
 /* ---- the record for confman run, which also starts during an outage ---- */
 
 /* Returns the project of the caller's key, unless --prefix asks for the configs of another. */
@@ -268,7 +284,7 @@ static int expand_name(struct options *o, enum name_kind kind, const char **name
     if (kind == NAMES_SECRET)
         return expand_secret(o, name, arena);
     if (*name && !starts_with(*name, o->project, separator) &&
-        !(kind == NAMES_ANY && is_full_name(o, *name)))
+        !starts_with(*name, "application", '/') && !(kind == NAMES_ANY && is_full_name(o, *name)))
         *name = arena_format(arena, "%s%c%s", o->project, separator, *name);
     return EXIT_DONE;
 }
@@ -355,12 +371,25 @@ static int expand_options(struct options *o, struct arena *arena)
     return status;
 }
 
+/* A read without an environment would show "default", which looks like an empty project. The server
+ * refuses such a write itself. */
+static bool reads_no_environment(const struct options *o, enum name_kind kind)
+{
+    const json_t *all = json_object_get(o->project_record, "environments");
+    return (kind == NAMES_CONFIG || kind == NAMES_FLAG) && o->verb->effect == VERB_READS &&
+           !o->verb->names.spans_environments && verb_find_option(o->verb, "environment") >= 0 &&
+           !option_given(o, "environment") && !key_environment(o) && all &&
+           !contains(all, SPAN("default"));
+}
+
 static int expand(struct options *o, struct arena *arena)
 {
     enum name_kind kind = kind_of_verb(o);
     int status = EXIT_DONE;
     if (kind == NAMES_FULL)
         return EXIT_DONE;
+    if (reads_no_environment(o, kind))
+        return refuse_environment(o, kind == NAMES_FLAG ? "flags" : "configs", NULL);
     if (o->verb->names.option)
         return expand_options(o, arena);
     if (option_flag_if_declared(o, "everything"))
@@ -419,6 +448,8 @@ int short_names_expand(struct options *o, struct arena *arena)
         status = load_record_for_run(o, arena);
     else if (o->project)
         status = load_record(o, arena);
+    else if (!unselected)
+        load_record_of_key(o, arena);
     if (!o->project)
         return check_without_project(o);
     cli_clear_session_token_unless_user_set(o);

@@ -87,6 +87,8 @@ static enum outcome_of_write write_object(struct directory_command *r, struct pl
     struct write_request w = directory_write_request(c->kind, c->name, to, &r->scratch);
     if (c->kind->versioned)
         w.path = arena_format(&r->scratch, "%s?version=%lld", w.path, (long long)version);
+    if (c->kind == KIND(PROJECT) && to.len) /* The plan has shown what the project loses. */
+        w.path = arena_format(&r->scratch, "%s?force=true", w.path);
     int status = directory_send_request(r, w.method, w.path, w.body, &answer);
     enum outcome_of_write outcome = outcome_of(r, status);
     if (status == EXIT_DONE) {

@@ -35,8 +35,14 @@ void directory_fetch_schemas(struct directory_command *r)
 {
     /* Print no errors, because the caller may lack permission to read schemas. */
     bool hushed = cli_mute_errors(true);
-    (void)directory_fetch_objects_from_raw_keys(
-        r, (struct object_selector){ KIND(SCHEMA), SPAN_NONE, true }, &r->schemas);
+    /* A project's roles read only the schema of all configs, and the project's own. */
+    struct object_selector all = { KIND(SCHEMA), SPAN_NONE, !r->project.len };
+    (void)directory_fetch_objects_from_raw_keys(r, all, &r->schemas);
+    for (const char *end = "./"; r->project.len && *end; end++) {
+        struct span prefix = ARENA_JOIN(r->arena, r->project, span_of(end, 1));
+        (void)directory_fetch_objects_from_raw_keys(
+            r, (struct object_selector){ KIND(SCHEMA), prefix, true }, &r->schemas);
+    }
     cli_mute_errors(hushed);
     directory_objects_sort(&r->schemas);
 }

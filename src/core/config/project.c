@@ -51,18 +51,29 @@ bool strict_project_of(const struct kv *kv, struct span name, struct arena *aren
     return project_of(kv, name, arena, out) && out->strict;
 }
 
+void project_warn_of_nested_name(const struct config_callbacks *world, const struct kv *kv,
+                                 struct span key, struct arena *arena)
+{
+    enum reference_kind kind;
+    struct span environment, name;
+    if (!world->warn || !link_parse_store_key(key, &kind, &environment, &name))
+        return;
+    struct span outer = project_name_of(name);
+    struct span inner = outer.len ? project_name_of(span_from(name, outer.len + 1)) : SPAN_NONE;
+    if (project_exists(kv, inner) && project_exists(kv, outer) && !kv_get(kv, key, 0))
+        world->warn(world->context,
+                    arena_format(arena, "this creates %.*s in project %.*s, not in project %.*s",
+                                 SPAN_ARG(utf8_truncate(name, 128)), SPAN_ARG(outer),
+                                 SPAN_ARG(inner)));
+}
+
 /* ---- the environment of a write ---- */
 
 static bool reaches(const struct kv *kv, const struct project *p, struct span environment,
                     struct arena *arena)
 {
-    if (project_has(p->environments, environment))
-        return true;
-    struct project_scope scope = project_scope(kv, p, arena);
-    for (size_t i = 0; i < scope.n; i++)
-        if (span_equal(scope.items[i].name, environment))
-            return true;
-    return false;
+    return project_has(p->environments, environment) ||
+           project_scope_find(project_scope(kv, p, arena), environment);
 }
 
 /* True for a member, who can read the name in "default" even if the environment is mistyped, and

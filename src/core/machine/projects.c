@@ -59,17 +59,17 @@ bool machine_owner_may(const struct machine *m, const struct request *r)
 
 /* ---- what nobody may do ---- */
 
-static bool takes_last_owner(const struct machine *m, const struct auth_goal *g, struct span name,
+static bool takes_last_owner(const struct machine *m, struct span user, struct span name,
                              struct arena *arena)
 {
     struct project_role role;
     struct auth_names users;
     if (!project_role_parse(name, &role) || role.kind != PROJECT_OWNER ||
-        !auth_has_role(m->auth, g->user, name) || !project_exists(m->kv, role.project))
+        !auth_has_role(m->auth, user, name) || !project_exists(m->kv, role.project))
         return false;
     auth_users(m->auth, arena, &users);
     for (size_t i = 0; i < users.n; i++)
-        if (auth_has_role(m->auth, users.items[i], name) && !span_equal(users.items[i], g->user))
+        if (auth_has_role(m->auth, users.items[i], name) && !span_equal(users.items[i], user))
             return false;
     return true;
 }
@@ -83,12 +83,16 @@ enum err machine_check_projects(const struct machine *m, const struct request *r
     if (r->type >= REQUEST_ROLE_ADD && r->type <= REQUEST_ROLE_REVOKE)
         return project_owns_role(m->kv, r->auth.role, arena) ? ERR_PROJECT_OBJECT : ERR_OK;
     /* A login through single sign-on must be able to take any role away. */
-    if (r->type != REQUEST_AUTH_UPDATE || r->auth_revision == REQUEST_BY_NODE)
+    if (r->auth_revision == REQUEST_BY_NODE)
+        return ERR_OK;
+    if (r->type == REQUEST_USER_REVOKE && takes_last_owner(m, r->auth.user, r->auth.role, arena))
+        return ERR_LAST_OWNER;
+    if (r->type != REQUEST_AUTH_UPDATE)
         return ERR_OK;
     if (project_owns_role(m->kv, g->role, arena))
         return ERR_PROJECT_OBJECT;
     for (size_t i = 0; i < g->n_roles_taken; i++)
-        if (takes_last_owner(m, g, g->roles_taken[i], arena))
+        if (takes_last_owner(m, g->user, g->roles_taken[i], arena))
             return ERR_LAST_OWNER;
     return ERR_OK;
 }

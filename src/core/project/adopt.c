@@ -9,7 +9,10 @@
 struct search {
     const struct kv *kv;
     struct arena *arena;
+    const struct project *project;
+    struct project_scope scope;
     VEC(struct auth_permission) ranges; /* those that hold some of the data */
+    struct span unlisted;               /* an environment with data that the roles do not reach */
 };
 
 static int64_t count_range(struct search *s, struct span key, struct span end)
@@ -40,8 +43,11 @@ static int64_t count_values(struct search *s, enum keys_prefix_id kind, struct s
         struct span rest = span_from(kv_key(found.items[0]), root.len);
         struct span environment = span_cut(&rest, '/');
         struct span folder = ARENA_JOIN(s->arena, root, environment, SPAN("/"));
-        n += count_prefix(s, ARENA_JOIN(s->arena, folder, project, SPAN(".")));
-        n += count_prefix(s, ARENA_JOIN(s->arena, folder, project, SPAN("/")));
+        int64_t here = count_prefix(s, ARENA_JOIN(s->arena, folder, project, SPAN("."))) +
+                       count_prefix(s, ARENA_JOIN(s->arena, folder, project, SPAN("/")));
+        if (here && !project_scope_find(s->scope, environment))
+            s->unlisted = environment;
+        n += here;
         /* A raw write can have made a key without that slash, which sorts before other names. */
         r.key = span_starts(kv_key(found.items[0]), folder)
                     ? kv_prefix_end(folder, s->arena)
@@ -89,10 +95,60 @@ static bool reaches(const struct search *s, const struct auth *auth, struct span
     return false;
 }
 
+/* Finds a config that refers to a secret of another namespace. Looks at the first configs of each
+ * range only, so that the time is bounded. */
+static struct span find_outside_reference(const struct search *s)
+{
+    struct span any = SPAN("${secret:"),
+                own = ARENA_JOIN(s->arena, any, s->project->name, SPAN("/"));
+    for (const struct auth_permission *p = s->ranges.items; p < s->ranges.items + s->ranges.n;
+         p++) {
+        struct kv_range r = { .key = p->key, .range_end = p->range_end, .limit = 10000 };
+        struct kv_range_result found = { 0 };
+        if (span_starts(p->key, keys_prefix(KEYS_CONFIG)))
+            CHECK(kv_range(s->kv, &r, s->arena, &found) == ERR_OK);
+        for (size_t i = 0; i < found.n; i++)
+            if (span_contains(kv_value(found.items[i]), any) &&
+                !span_contains(kv_value(found.items[i]), own))
+                return span_from(kv_key(found.items[i]), keys_prefix(KEYS_CONFIG).len);
+    }
+    return SPAN_NONE;
+}
+
+static const char *describe_unreached(const struct search *s, int64_t secrets)
+{
+    const struct project *p = s->project;
+    struct span config = find_outside_reference(s);
+    struct buf b;
+    for (size_t i = 0; i < p->environments.n; i++) {
+        struct span folder = ARENA_JOIN(s->arena, keys_prefix(KEYS_SECRET), p->name, SPAN("/"),
+                                        p->environments.items[i], SPAN("/"));
+        secrets -= kv_count(s->kv, folder, kv_prefix_end(folder, s->arena));
+    }
+    buf_open(&b, s->arena->alloc);
+    if (s->unlisted.len)
+        buf_format(&b,
+                   "; members cannot read the data in %.*s, which is not one of the project's "
+                   "environments",
+                   SPAN_ARG(s->unlisted));
+    if (secrets)
+        buf_format(&b,
+                   "; keys and developers cannot read the secrets outside an environment's "
+                   "folder (%lld)",
+                   (long long)secrets);
+    if (config.len)
+        buf_format(&b,
+                   "; %.*s refers to a secret outside the project, which a key can read only "
+                   "with a further role",
+                   SPAN_ARG(config));
+    const char *text = arena_take_text(s->arena, &b);
+    return text[0] ? text + 2 : NULL;
+}
+
 struct project_adoption project_find_adopted(const struct kv *kv, const struct auth *auth,
                                              const struct project *p, struct arena *arena)
 {
-    struct search s = { .kv = kv, .arena = arena };
+    struct search s = { kv, arena, p, project_scope(kv, p, arena), { 0 }, SPAN_NONE };
     struct project_adoption out;
     struct auth_names roles;
     size_t n = 0;
@@ -100,6 +156,7 @@ struct project_adoption project_find_adopted(const struct kv *kv, const struct a
     out.flags = count_values(&s, KEYS_FLAG, p->name);
     out.secrets = count_prefix(&s, ARENA_JOIN(arena, keys_prefix(KEYS_SECRET), p->name, SPAN("/")));
     out.services = count_services(&s, p);
+    out.warning = describe_unreached(&s, out.secrets);
     auth_roles(auth, arena, &roles);
     for (size_t i = 0; i < roles.n; i++)
         if (reaches(&s, auth, roles.items[i]))

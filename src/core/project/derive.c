@@ -113,8 +113,9 @@ static void derive_team(struct deriver *d, const struct kv *kv, enum project_rol
     allow_owned(d, AUTH_READ, keys_prefix(KEYS_GUARD));
     if (kind == PROJECT_APPROVER || kind == PROJECT_OWNER)
         allow_prefix(d, AUTH_READ_WRITE, folder(d, KEYS_SECRET, d->project->name));
-    if (kind == PROJECT_OWNER || (kind == PROJECT_CI && !d->project->review.n))
-        allow_owned(d, AUTH_READ_WRITE, keys_prefix(KEYS_SCHEMA));
+    bool sets_schemas = kind == PROJECT_OWNER || (kind == PROJECT_CI && !d->project->review.n);
+    allow_owned(d, sets_schemas ? AUTH_READ_WRITE : AUTH_READ, keys_prefix(KEYS_SCHEMA));
+    allow_key(d, AUTH_READ, keys_prefix(KEYS_SCHEMA)); /* the schema of all configs */
 }
 
 struct auth_permissions project_derive(const void *kv, struct span name, struct arena *arena)
@@ -131,7 +132,6 @@ struct auth_permissions project_derive(const void *kv, struct span name, struct 
         derive_team(&d, kv, role.kind);
     allow_key(&d, AUTH_READ, project_record_key(p.name, arena));
     allow_prefix(&d, AUTH_READ, keys_prefix(KEYS_ENV));
-    allow_prefix(&d, AUTH_READ, keys_prefix(KEYS_SCHEMA));
     struct auth_permission *items = ARENA_ARRAY(arena, struct auth_permission, d.list.n);
     struct auth_permissions out = { items, d.list.n };
     memcpy(items, d.list.items, d.list.n * sizeof(*items));

@@ -111,6 +111,35 @@ static const char *find_taken_role(const struct kv *kv, const struct auth *auth,
     return NULL;
 }
 
+static bool is_reviewed(struct project_scope scope, struct span environment)
+{
+    const struct project_environment *e = project_scope_find(scope, environment);
+    return e && e->reviewed;
+}
+
+const char *project_describe_loss(const struct kv *kv, const struct project *after,
+                                  struct arena *arena)
+{
+    struct project before;
+    struct buf b;
+    if (!project_load(kv, after->name, arena, &before))
+        return NULL;
+    struct project_scope was = project_scope(kv, &before, arena);
+    struct project_scope is = project_scope(kv, after, arena);
+    buf_open(&b, arena->alloc);
+    for (const struct project_environment *e = was.items; e < was.items + was.n; e++) {
+        const char *loss = NULL;
+        if (e->listed && !project_has(after->environments, e->name))
+            loss = "leaves the project, so its members lose access there";
+        else if (e->listed && e->reviewed && !is_reviewed(is, e->name))
+            loss = "loses its review, so developers can change it and reveal its secrets";
+        if (loss)
+            buf_format(&b, "%s%.*s %s", b.len ? "; " : "", SPAN_ARG(e->name), loss);
+    }
+    const char *text = arena_take_text(arena, &b);
+    return text[0] ? text : NULL;
+}
+
 /* ---- transactions ---- */
 
 /* The record, the guard, the namespace and the environments. */

@@ -6,6 +6,7 @@
 struct project_adoption {
     int64_t configs, flags, secrets, services;
     struct project_names roles; /* the existing roles with a permission on some of it */
+    const char *warning;        /* names what members or keys cannot use yet; may be NULL */
 };
 struct project_adoption project_find_adopted(const struct kv *kv, const struct auth *auth,
                                              const struct project *p, struct arena *arena);
@@ -19,6 +20,10 @@ struct project_plan {
  * environments. Returns ERR_PROJECT_CONFLICT if something that it needs is taken. */
 enum err project_plan_put(const struct kv *kv, const struct auth *auth, const struct project *p,
                           struct arena *arena, struct project_plan *out) MUST_CHECK;
+/* Says what a change of the stored project takes away: the review of an environment, or an
+ * environment. Returns NULL if it takes nothing. */
+const char *project_describe_loss(const struct kv *kv, const struct project *after,
+                                  struct arena *arena);
 /* Returns ERR_PROJECT_CONFLICT while the project has keys. */
 enum err project_plan_delete(const struct kv *kv, const struct auth *auth, struct span name,
                              struct arena *arena, struct project_plan *out) MUST_CHECK;

@@ -96,6 +96,8 @@ struct project_scope {
 /* Returns the environments that the project's roles reach. */
 struct project_scope project_scope(const struct kv *kv, const struct project *p,
                                    struct arena *arena);
+/* Returns NULL if the project's roles do not reach the environment. */
+const struct project_environment *project_scope_find(struct project_scope scope, struct span name);
 /* Fills `out` with the environment and its ancestors, and then "default" unless that is among
  * them. Returns their number. */
 size_t project_sources(const struct kv *kv, struct span environment, struct arena *arena,

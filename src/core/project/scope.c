@@ -56,6 +56,14 @@ struct project_scope project_scope(const struct kv *kv, const struct project *p,
     return (struct project_scope){ items, n };
 }
 
+const struct project_environment *project_scope_find(struct project_scope scope, struct span name)
+{
+    for (size_t i = 0; i < scope.n; i++)
+        if (span_equal(scope.items[i].name, name))
+            return &scope.items[i];
+    return NULL;
+}
+
 struct span project_service_namespace(const struct project *p, struct span environment,
                                       struct arena *arena)
 {

@@ -177,9 +177,15 @@ static const char *advise_member(const struct denial *d, const struct target *t,
     const char *is = arena_format(d->arena, "; %.*s is %s of %.*s%s%.*s", SPAN_ARG(d->user),
                                   role_nouns[role.kind], SPAN_ARG(role.project),
                                   role.environment.len ? " for " : "", SPAN_ARG(role.environment));
+    struct project p;
+    if (is_config_or_flag(t) && project_load(d->machine->kv, role.project, d->arena, &p) &&
+        !project_scope_find(project_scope(d->machine->kv, &p, d->arena), t->place))
+        return arena_format(d->arena, "%s, which has no environment %.*s", is, SPAN_ARG(t->place));
     if (may_propose(d, d->machine, t, need))
-        return arena_format(d->arena, "%s, so changing %.*s in %.*s needs a draft", is,
-                            SPAN_ARG(t->name), SPAN_ARG(t->place));
+        return arena_format(
+            d->arena, "%s, so changing %.*s in %.*s needs a draft (confman draft propose)%s", is,
+            SPAN_ARG(t->name), SPAN_ARG(t->place),
+            t->keys == KEYS_FLAG ? "; an approver can switch it off without one" : "");
     if (role.kind > PROJECT_OWNER)
         return is;
     return arena_format(d->arena, "%s, and %s", is, advise_role(d, role.project, t, need));

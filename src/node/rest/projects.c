@@ -193,6 +193,14 @@ static enum err put_project(struct project_call *c)
                          &change->plan);
     if (e != ERR_OK)
         return fail(c, e, change->plan.detail);
+    const char *loss = project_describe_loss(c->machine->kv, &change->project, c->arena);
+    change->warning = change->creates ? change->adopted.warning : loss;
+    if (loss && !c->asked->forced && !c->request.call->rest->dry_run)
+        return fail(c, ERR_PROJECT_CONFLICT,
+                    arena_format(c->arena,
+                                 "%s. A list replaces the old one; if you mean this, "
+                                 "give --force or ?force=true",
+                                 loss));
     struct request r = { .type = REQUEST_TXN, .txn = change->plan.txn };
     if (!passes_config_rules(c, &r))
         return ERR_OK;

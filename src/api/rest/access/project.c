@@ -19,6 +19,10 @@ static enum err parse_parameter(void *context, struct span name, struct span val
         *p->detail = "dry_run must be true or false";
         return query_parse_bool(value, &c->dry_run);
     }
+    if (c->route == ROUTE_PROJECT && c->writes && span_is(name, "force")) {
+        *p->detail = "force must be true or false";
+        return query_parse_bool(value, &p->request->forced);
+    }
     if (c->route == ROUTE_PROJECT_MEMBERS && c->deletes && span_is(name, "user"))
         p->request->user = arena_copy(p->arena, value);
     else if (c->route == ROUTE_PROJECT_KEYS && span_is(name, "key"))

@@ -19,6 +19,7 @@ struct project_request {
     enum project_verb verb;
     struct span name;
     const struct jdoc *fields;     /* the body of a PUT */
+    bool forced;                   /* A PUT may end a review, or remove an environment. */
     struct span user;              /* the member, or the owner that a PUT names */
     struct span key;               /* the name of the key within the project */
     struct project_role role;      /* of the member or of the new key */
@@ -39,6 +40,7 @@ struct project_view {
 struct project_change {
     struct project project;
     bool creates;
+    const char *warning;
     struct project_adoption adopted; /* only if it creates the project */
     /* The rules of single sign-on that name one of its roles, as "claim=value". */
     struct project_rule {

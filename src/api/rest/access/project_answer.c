@@ -161,6 +161,7 @@ void project_answer_put(const struct rest_call *call, const struct project_view 
     jsonw_put_bool_if_set(w, "dry_run", call->dry_run);
     write_project(w, view, &change->project, arena);
     jsonw_put_texts(w, "created_environments", created->items, created->n);
+    jsonw_put_string_if_set(w, "warning", change->warning);
     if (change->creates)
         write_adoption(w, change, call->project->user);
     http_finish_json_response(w, change->creates && !call->dry_run ? 201 : 200, arena, out);

@@ -704,8 +704,8 @@ static void item(struct answering *a, const struct kv_version *v, int status,
 {
     struct jsonw *w = http_begin_json_response(a->arena);
     definition_write(a, w, v);
-    if (a->flag->ask == FLAG_PUT && flagset_is_killed_but_on(kv_value(v), a->arena))
-        jsonw_put_string(w, "warning", FLAG_STILL_ON_WARNING);
+    bool still_on = a->flag->ask == FLAG_PUT && flagset_is_killed_but_on(kv_value(v), a->arena);
+    jsonw_put_string_if_set(w, "warning", still_on ? FLAG_STILL_ON_WARNING : a->call->warning);
     http_finish_json_response(w, status, a->arena, out);
     struct rollout_version_info mark =
         rollout_get_served_version_info(a->view, served_version(a, v));

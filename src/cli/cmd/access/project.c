@@ -165,7 +165,7 @@ static void print_outcome(const json_t *project, bool creates)
 static bool names_a_setting(const struct options *o)
 {
     for (int i = 0; o->verb->options[i]; i++)
-        if (o->values[i].given.n && o->verb->options[i] != &opt_dry_run)
+        if (o->values[i].given.n && !strstr("dry-run force", o->verb->options[i]->name))
             return true;
     return false;
 }
@@ -268,6 +268,9 @@ static const struct cli_option opt_strict = {
 static const struct cli_option opt_no_strict = { "no-strict", OPTION_FLAG,
                                                  .text = "only warn of such mistakes",
                                                  .excludes = "strict" };
+static const struct cli_option opt_narrow = {
+    "force", OPTION_FLAG, .text = "allow ending the review of an environment, or removing one"
+};
 static const struct cli_option opt_owner = { "owner", OPTION_TEXT, "USER",
                                              .text = "the first owner" };
 static const struct cli_option opt_as = {
@@ -306,9 +309,10 @@ static const struct cli_verb project_verbs[] = {
     { "show [PROJECT]", VERB_READS, .method = "GET", .path = "/v1/projects/$1",
       .names = { NAMES_PROJECT, 1 }, .print = print_project,
       .text = "show a project's settings, members and keys" },
-    { "set [PROJECT]", VERB_WRITES, run_put, .method = "PUT", .path = "/v1/projects/$1?dry_run",
-      .body = "{" SETTINGS "}", .names = { NAMES_PROJECT, 1 },
-      .text = "change the settings that you give; only root may", .options = { SETTING_OPTIONS } },
+    { "set [PROJECT]", VERB_WRITES, run_put, .method = "PUT",
+      .path = "/v1/projects/$1?dry_run&force", .body = "{" SETTINGS "}",
+      .names = { NAMES_PROJECT, 1 }, .text = "change the settings that you give; only root may",
+      .options = { SETTING_OPTIONS, &opt_narrow } },
     { "delete NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/projects/$1", .says = "OK",
       .text = "delete a project with its roles and its review rule; its data stays",
       .would = "delete project $1 with its roles and its review rule, and keep its data" },

@@ -524,6 +524,12 @@ static const struct cli_option opt_import_overwrite = {
     "overwrite", OPTION_FLAG, .text = "also replace data that was written directly in confman"
 };
 
+static void print_written(const json_t *answer)
+{
+    cli_print_warning(answer);
+    print_template("version {version}\n", answer);
+}
+
 static const struct cli_verb secret_verbs[] = {
     { "get PATH", VERB_READS, run_get, .names = { NAMES_SECRET, 1 }, .method = "GET",
       .path = "/v1/secrets/$1*?namespace&version&reason", .print = print_data,
@@ -532,15 +538,14 @@ static const struct cli_verb secret_verbs[] = {
       .ignores = "dry-run" },
     { "put PATH NAME=VALUE...", VERB_WRITES, .names = { NAMES_SECRET, 1 }, .method = "PUT",
       .path = "/v1/secrets/$1*?namespace&version&force", .prepare = put_body,
-      .print = cli_print_warning, .says = "version {version}",
+      .print = print_written,
       .text = "write a new version. NAME=- reads one value from standard input; a single - reads a "
               "JSON object",
       .options = { &opt_folder, &opt_namespace, &opt_put_version, &opt_put_force },
       .would = "write a new version of secret $1" },
     { "patch PATH NAME=VALUE...", VERB_WRITES, .names = { NAMES_SECRET, 1 }, .method = "POST",
       .path = "/v1/secrets/$1*?action=patch&namespace&version&force", .prepare = put_body,
-      .print = cli_print_warning, .says = "version {version}",
-      .would = "write a new version of secret $1",
+      .print = print_written, .would = "write a new version of secret $1",
       .text = "write a new version that changes only the given fields",
       .options = { &opt_folder, &opt_namespace, &opt_put_version, &opt_put_force } },
     { "list [PATH]", VERB_READS, run_list, .names = { NAMES_SECRET, 1, .or_all = true },
