@@ -144,7 +144,8 @@ class ShortNames(CliTest):
         self.assertEqual(self.root.get("flags/shop.new?environment=dev")["version"], 3)
         self.assertEqual(self.type("dev", "config get workers"), "8\n")
         self.assertEqual(self.type("viewer", "__complete config get -e dev wo"), "workers\n")
-        self.assertIn("shop/workers", self.type("viewer", "diff workers -e prod --to-environment dev"))
+        self.assertIn("shop/workers",
+                      self.type("viewer", "diff workers -e prod --to-environment dev"))
         self.assertIn("shop.new", self.type("developer", "rollout start new '{\"percentage\": 5}' "
                                                          "--flag -e dev --dry-run"))
 

@@ -815,8 +815,7 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
      * them. */
     if (!deletes && check_prerequisites(c, &op->put))
         check_variants(c, &op->put);
-    if (!deletes)
-        project_warn_of_nested_name(c->callbacks, c->kv, key, c->scratch);
+    project_warn_of_nested_name(c->callbacks, c->kv, key, c->scratch);
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
         check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);
     if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !deletes)

@@ -52,7 +52,7 @@ const char *strict_reference_error(const struct config_callbacks *world, const s
 /* True if `key` is a new schema, and its project has reached its fair share of RULES_MAX. */
 bool strict_schemas_are_used_up(const struct kv *kv, struct span key, struct arena *arena);
 
-/* Warns if a put creates a name such as "shop/pay/workers", where "pay" is a project too. That is
+/* Warns if a write creates a name such as "shop/pay/workers", where "pay" is a project too. That is
  * what another team's name becomes when the command line takes it for a short name. */
 void project_warn_of_nested_name(const struct config_callbacks *world, const struct kv *kv,
                                  struct span key, struct arena *arena);
