@@ -28,7 +28,6 @@ import {
   table,
 } from "./parts.js";
 import { mayAll } from "./rights.js";
-import { projectOfRole, readProjects } from "./scope.js";
 import { same } from "./value.js";
 
 const RIGHTS = { read: "read", write: "write", readwrite: "read, write" };
@@ -291,19 +290,12 @@ export function access(view) {
     ...roles.filter((r) => !r.project).map(roleRow),
     ...[...Map.groupBy(roles, (r) => r.project)].filter(([project]) => project).map(projectRow),
   ];
-  async function readRoles() {
-    const [answer, projects] = await Promise.all([get("/v1/roles"), readProjects()]);
-    const names = new Set(projects?.map((p) => p.name));
-    for (const r of answer.roles)
-      if (names.has(projectOfRole(r.name))) r.project = projectOfRole(r.name);
-    return answer;
-  }
 
   async function read() {
     const on = who().authentication;
     try {
       if (mayAll())
-        [{ users }, { roles }] = await Promise.all([get("/v1/users"), readRoles()]);
+        [{ users }, { roles }] = await Promise.all([get("/v1/users"), get("/v1/roles")]);
       users = users.filter((x) => !x.name.startsWith(PROGRAMS));
       await accounts.read(roles);
       redraw(

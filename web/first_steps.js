@@ -59,7 +59,8 @@ export function firstSteps(view, changed) {
       STARTS.map(([sign, name, text, to, act]) =>
         link(
           [icon(sign), h("b", {}, name), hint(text)],
-          address(to, { project, do: act }),
+          // A project lists only its own services, and the user may register any.
+          address(to, { project: to === "services" ? "" : project, do: act }),
           "card start",
         ),
       ),

@@ -3,16 +3,16 @@ import { h, complain, count, menu, plural, since } from "./dom.js";
 import { pendingDrafts } from "./drafts.js";
 import { environmentPicker, environments, shownEnvironments } from "./environments.js";
 import { audienceOf, isFlag } from "./flag_model.js";
-import { get, peek, renew, who } from "./http.js";
+import { get, peek, renew } from "./http.js";
 import { bar, card, chip, cut, failure, hint, link, padded, table, update } from "./parts.js";
 import { keysCard, membersCard } from "./project_access.js";
 import { deleteProject, editProject } from "./project_form.js";
 import { problemBanner } from "./projects.js";
 import { canConfig, canFlag, mayAll } from "./rights.js";
 import {
+  isInProject,
   labelOf,
   prefixesOf,
-  projectOfRole,
   projectPath,
   secretEnvironments,
   shortName,
@@ -262,8 +262,7 @@ export async function project(view) {
   async function changed() {
     await renew();
     // Owners who have removed themselves can no longer read the project.
-    const isMember = who().roles.some((r) => projectOfRole(r.name) === latest.name);
-    if (mayAll() || isMember) read();
+    if (mayAll() || isInProject(latest.name)) read();
     else location.hash = address("projects");
   }
   const cards = [

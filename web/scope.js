@@ -22,13 +22,11 @@ export const projectPath = (name) => `/v1/projects/${encodeURIComponent(name)}`;
 export const readProjects = async () => (await peek("/v1/projects"))?.projects ?? null;
 
 /**
- * Returns the project that a role of this name belongs to, if that project exists.
- * @type {(role: string) => string | undefined}
+ * Whether the user has one of these roles, or any, in this project, or in any.
+ * @type {(project?: string, roles?: RegExp) => boolean}
  */
-export const projectOfRole = (role) =>
-  role.match(/^(?:viewer|developer|approver|owner|ci|app-.+)@([a-z0-9-]+)$/)?.[1];
-
-export const isInProject = () => who().roles.some((r) => projectOfRole(r.name));
+export const isInProject = (project, roles = /@/) =>
+  who().roles.some((r) => r.project && (!project || r.project === project) && roles.test(r.name));
 
 /** @type {(project: Project) => boolean} */
 export const mayManage = (project) => mayAll() || project.role === "owner";
@@ -37,11 +35,7 @@ export const mayManage = (project) => mayAll() || project.role === "owner";
  * Whether the user can ask who has access to what this project owns, or else any project.
  * @type {(project?: string) => boolean}
  */
-export const mayAskWhoCan = (project) =>
-  mayAll() ||
-  who().roles.some(
-    ({ name }) => /^(owner|approver)@/.test(name) && (!project || projectOfRole(name) === project),
-  );
+export const mayAskWhoCan = (project) => mayAll() || isInProject(project, /^(owner|approver)@/);
 
 /** @type {(project: Project, right: string) => string[]} */
 export const secretEnvironments = (project, right) =>

@@ -285,3 +285,13 @@ class Mistakes(CliTest):
         for words in ("config", "set", "pay/a", "1"), ("flag", "set", "pay.a", '{"enabled":true}'):
             done = self.node.cli.expect(0, *words, "-e", "dev", env=env)
             self.assertIn("in project shop, not in project pay", done.stderr)
+        done = self.node.cli.expect(0, "config", "set", "shop/shop/a", "1", "-e", "dev", env=env)
+        self.assertEqual(done.stderr, "")
+
+    def test_the_timeline_shows_an_undo_that_works(self):
+        self.root.put("projects/open", {})
+        for value in 1, 2:
+            self.type("root", "config set a %d -e default" % value, project="open")
+        undo = self.type("root", "timeline", project="open").split("undo: confman ")[1]
+        self.type("root", undo.splitlines()[0], project="open")
+        self.assertEqual(self.type("root", "config get a -e dev", project="open"), "1\n")

@@ -137,6 +137,12 @@ class Pruning(DirectoryTest):
         self.assertEqual([c["name"] for c in changes], ["unused", "unused/", "unused"])
         self.cli("plan")
 
+    def test_a_project_goes_together_with_its_environment(self):
+        self.root.put("projects/gone", dict(environments=["only"]))
+        self.write(owns=dict(projects=["gone"], environments=["only"]))
+        self.cli("apply")
+        self.root.expect(404, "GET", "environments/only")
+
 
 class OneProject(DirectoryTest):
     def test_a_ci_key_exports_writes_proposes_and_publishes(self):

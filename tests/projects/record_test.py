@@ -95,6 +95,16 @@ class Record(ProjectTest):
         answer = self.root.ask("POST", "/v3/auth/role/delete", dict(role="owner@shop"))
         self.assertIn("derived from a project", answer.text)
 
+    def test_the_server_tells_which_roles_are_a_projects(self):
+        self.root.put("roles/owner@corp", dict(permissions=[]))
+        listed = {role["name"]: role for role in self.root.get("roles")["roles"]}
+        self.assertNotIn("project", listed["owner@corp"])
+        self.assertEqual(listed["owner@shop"],
+                         dict(name="owner@shop", project="shop", permissions=[], grants=[]))
+        own, = self.shop.rest["owner"].get("me")["roles"]
+        self.assertEqual(own, self.root.get("roles/owner@shop"))
+        self.assertTrue(own["project"] == "shop" and own["permissions"])
+
     def test_adoption(self):
         self.root.set_config("old/a", 1, "legacy")
         self.root.set_config("older/a", 1, "legacy")
@@ -202,6 +212,19 @@ class Review(ProjectTest):
         self.shop.root = root
         for role in "developer", "approver":
             self.shop.rest[role] = root.using(user=self.shop.user(role) + ":pw")
+
+
+class Environments(ProjectTest):
+    def test_a_listed_environment_is_not_deleted_by_accident(self):
+        revision = self.root.put("environments/before", {})["revision"]
+        self.root.put("environments/after", {})
+        self.root.put("projects/pay", dict(environments=["live"]))
+        self.assertIn("a project uses it",
+                      self.refused(409, "referred", self.root, "DELETE", "environments/live"))
+        self.root.post("rollback", dict(everything=True, revision=revision))
+        self.root.expect(404, "GET", "environments/after")
+        self.assertEqual(self.root.get("environments/live")["parent"], "default")
+        self.root.delete("environments/live?force=true")
 
 
 class People(ProjectTest):

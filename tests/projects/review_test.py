@@ -31,7 +31,9 @@ class ReviewTest(ProjectTest):
     def test_a_developer_only_proposes(self):
         rest, draft = self.shop.rest, self.propose("ci", "shop/a")
         for verb in ("approve", "reject", "publish"):
-            rest["developer"].expect(403, "POST", "%s:%s" % (draft, verb), {})
+            message = self.refused(403, "permission_denied", rest["developer"], "POST",
+                                   "%s:%s" % (draft, verb), {})
+            self.assertRegex(message, "a developer of project shop cannot .* ask an approver")
         rest["approver"].post(draft + ":approve", {})
         rest["developer"].expect(403, "POST", draft + ":publish", {})
         rest["developer"].expect(403, "POST", "rollouts", dict(draft=int(draft[7:])))
@@ -46,7 +48,9 @@ class ReviewTest(ProjectTest):
                 message = self.refused(403, "permission_denied", ci, "POST",
                                        "%s:%s" % (draft, verb), {})
                 self.assertIn("CI key", message)
-            ci.expect(403, "DELETE", draft)
+            for method, body in ("DELETE", None), ("PUT", changes("shop/b", 2)):
+                self.assertIn("a CI key of project shop cannot change this draft",
+                              self.refused(403, "permission_denied", ci, method, draft, body))
         ci.expect(409, "POST", draft + ":publish", {})
         self.shop.rest["approver"].post(draft + ":approve", {})
         ci.post(draft + ":publish", {})

@@ -297,6 +297,10 @@ void change_set_sort_by_key(struct change_set *c, struct arena *arena);
  * allowed to end the rollout. */
 bool change_would_end_active_rollout(const struct change_set *c, struct span key, struct span value,
                                      struct arena *arena);
+/* True if a rollback must write the key that had the version `was` and has `is`. */
+bool rollback_must_write(const struct change_set *c, const struct kv *kv,
+                         const struct kv_version *was, const struct kv_version *is,
+                         struct arena *arena);
 /* Counts a key that is not written because it is already stored as requested. */
 void change_set_record_unchanged_key(struct change_set *c, struct span key);
 /* Returns the keys of the flags that a scheduled draft will delete, or will write as enabled (even
@@ -359,6 +363,10 @@ enum err draft_authorize_review_of_all_keys(const struct change_set *c,
  *   affect. */
 enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *kv,
                                   struct arena *arena) MUST_CHECK;
+/* Returns a change set with the changes of the draft `d`, and with all other fields copied from
+ * `set`. */
+struct change_set draft_stored_changes(const struct change_set *set, const struct draft *d,
+                                       struct arena *arena);
 /* Checks that the caller can edit, delete or unschedule the draft: its author and reviewers can. */
 enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
                               const struct draft *d, struct arena *arena) MUST_CHECK;

@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "core/config/config_int.h"
 #include "core/config/guard/links.h"
+#include "core/project/plan.h"
 
 enum { CHILDREN_LISTED_MAX = 20 };
 
@@ -284,8 +285,11 @@ enum err environment_build_delete_txn(const struct config_callbacks *callbacks, 
     *op = (struct kv_op){ .type = KV_OP_DELETE,
                           .del = { .key = environment_record_key(arena, name) } };
     *out = record_txn(kv, op, 1, arena);
-    if (forced ||
-        environment_check_no_orphans(callbacks, kv, out, op->del.key, arena, detail) == ERR_OK)
+    if (forced || !kv_get(kv, op->del.key, 0))
+        return ERR_OK;
+    if (project_lists_environment(kv, name, arena))
+        *detail = "a project uses it, and its applications would lose what they inherit";
+    else if (environment_check_no_orphans(callbacks, kv, out, op->del.key, arena, detail) == ERR_OK)
         return ERR_OK;
     *detail = arena_format(arena, "%s; to delete it anyway, use ?force=true or --force", *detail);
     return ERR_REFERRED;

@@ -27,6 +27,31 @@ bool config_user_is_ci_of(const struct config_callbacks *world, struct span user
            config_project_role(world, user, project_name_of(name)) == PROJECT_CI;
 }
 
+const char *project_explain_draft_denial(const struct change_set *c, enum keys_prefix_id right,
+                                         const char *action, struct arena *arena)
+{
+    struct change_set one = *c;
+    if (draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) != ERR_OK)
+        return NULL;
+    for (one.n = 1; one.items < c->items + c->n; one.items++) {
+        enum reference_kind kind;
+        struct span environment, name;
+        enum err e = right == KEYS_PUBLISH ? draft_authorize_publish(&one)
+                                           : draft_authorize_review_of_all_keys(&one, SPAN_NONE);
+        if (e == ERR_OK || !link_parse_store_key(one.items->key, &kind, &environment, &name))
+            continue;
+        enum project_role_kind role =
+            config_project_role(c->world, SPAN_NONE, project_name_of(name));
+        if (role < PROJECT_APPROVER || role == PROJECT_CI)
+            return arena_format(arena,
+                                "permission denied: a %s of project %.*s cannot %s this draft; "
+                                "ask an approver or an owner",
+                                role == PROJECT_CI ? "CI key" : project_role_words[role],
+                                SPAN_ARG(project_name_of(name)), action);
+    }
+    return NULL;
+}
+
 bool project_guard_covers_schema(const struct config_callbacks *world, struct span guard,
                                  struct span schema)
 {
@@ -60,7 +85,8 @@ void project_warn_of_nested_name(const struct config_callbacks *world, const str
         return;
     struct span outer = project_name_of(name);
     struct span inner = outer.len ? project_name_of(span_from(name, outer.len + 1)) : SPAN_NONE;
-    if (project_exists(kv, inner) && project_exists(kv, outer) && !kv_get(kv, key, 0))
+    if (!span_equal(inner, outer) && project_exists(kv, inner) && project_exists(kv, outer) &&
+        !kv_get(kv, key, 0))
         world->warn(world->context,
                     arena_format(arena, "this creates %.*s in project %.*s, not in project %.*s",
                                  SPAN_ARG(utf8_truncate(name, 128)), SPAN_ARG(outer),

@@ -8,9 +8,11 @@
 enum project_role_kind config_project_role(const struct config_callbacks *world, struct span user,
                                            struct span project);
 
-#define CI_NEVER_REVIEWS                                                                           \
-    "permission denied: a project's CI key cannot review a draft, nor approve or skip a wave; "    \
-    "ask an approver"
+/* Tells a member or CI key who lacks `right` (KEYS_APPROVE or KEYS_PUBLISH) for these changes whom
+ * to ask. Returns NULL for anyone else, and unless the caller can read every changed key. */
+const char *project_explain_draft_denial(const struct change_set *c, enum keys_prefix_id right,
+                                         const char *action, struct arena *arena);
+
 /* True if the user, or the caller if `user` is empty, has the role "ci" and no other in the project
  * that owns this store key. */
 bool config_user_is_ci_of(const struct config_callbacks *world, struct span user, struct span key);

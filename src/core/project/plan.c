@@ -28,6 +28,18 @@ bool project_parse_listed(const struct kv_version *v, struct arena *arena, struc
                          out);
 }
 
+bool project_lists_environment(const struct kv *kv, struct span name, struct arena *arena)
+{
+    struct kv_range_result all = project_list(kv, arena);
+    struct span quoted = ARENA_JOIN(arena, SPAN("\""), name, SPAN("\""));
+    struct project p;
+    for (size_t i = 0; i < all.n; i++) /* The search for the name spares parsing every record. */
+        if (span_contains(kv_value(all.items[i]), quoted) &&
+            project_parse_listed(all.items[i], arena, &p) && project_has(p.environments, name))
+            return true;
+    return false;
+}
+
 static struct span accounts_prefix(struct span project, struct arena *arena)
 {
     return account_place(project_key_account(project, SPAN_NONE, arena), arena);

@@ -40,3 +40,4 @@ const struct project_key *project_list_keys(const struct kv *kv, const struct au
 struct kv_range_result project_list(const struct kv *kv, struct arena *arena);
 /* Parses a record from project_list. Returns false if it is invalid. */
 bool project_parse_listed(const struct kv_version *v, struct arena *arena, struct project *out);
+bool project_lists_environment(const struct kv *kv, struct span name, struct arena *arena);

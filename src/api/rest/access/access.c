@@ -642,17 +642,34 @@ static void permissions_write(struct jsonw *w, const struct auth *auth, struct s
     jsonw_array_end(w);
 }
 
-static void role_write(struct jsonw *w, const struct auth *auth, struct span role,
+/* Writes the name, and the project if the role is a project's. Only then it returns true. */
+static bool role_name_write(struct jsonw *w, const struct machine *m, struct span role,
+                            struct arena *arena, struct project_role *of)
+{
+    bool derived = project_owns_role(m->kv, role, arena) && project_role_parse(role, of);
+    jsonw_put_text(w, "name", role);
+    if (derived)
+        jsonw_put_text(w, "project", of->project);
+    return derived;
+}
+
+/* The list of all roles leaves out derived permissions, which take 25 kB for each project. */
+static void role_write(struct jsonw *w, const struct machine *m, struct span role, bool in_full,
                        struct arena *arena)
 {
+    struct project_role of;
     jsonw_object(w);
-    jsonw_put_text(w, "name", role);
-    permissions_write(w, auth, role, arena);
+    if (!role_name_write(w, m, role, arena, &of) || in_full) {
+        permissions_write(w, m->auth, role, arena);
+    } else {
+        jsonw_put_raw(w, "permissions", SPAN("[]"));
+        jsonw_put_raw(w, "grants", SPAN("[]"));
+    }
     jsonw_object_end(w);
 }
 
-static void summary_write(struct jsonw *w, const struct machine *m, struct span role,
-                          struct arena *arena)
+static void summary_write(struct jsonw *w, const struct auth *auth, struct span role,
+                          const struct project_role *of, struct arena *arena)
 {
     static const char *const descriptions[PROJECT_ROLE_KINDS] = {
         [PROJECT_VIEWER] = "It reads the project's configs, flags and services.",
@@ -667,11 +684,8 @@ static void summary_write(struct jsonw *w, const struct machine *m, struct span 
         [PROJECT_APP] = "In one environment, it reads configs, flags and secrets, and registers "
                         "and looks up services.",
     };
-    const struct auth *auth = m->auth;
-    struct project_role of;
-    if (project_owns_role(m->kv, role, arena) && project_role_parse(role, &of)) {
-        jsonw_put_text(w, "project", of.project);
-        jsonw_put_string(w, "description", descriptions[of.kind]);
+    if (of) {
+        jsonw_put_string(w, "description", descriptions[of->kind]);
         return;
     }
     struct auth_permissions list = { NULL, 0 };
@@ -691,15 +705,16 @@ static void requested_role_write(struct jsonw *w, const struct auth *auth,
                                  const struct rest_call *call, struct arena *arena)
 {
     const struct access_request *a = call->access;
+    struct project_role of;
     jsonw_object(w);
-    jsonw_put_text(w, "name", a->name);
+    bool derived = role_name_write(w, call->world->machine, a->name, arena, &of);
     jsonw_put_bool_if_set(w, "created", a->creates_role);
     const char *warning = a->revoked ? access_revocation_warning(a, auth, arena) : NULL;
     if (warning)
         jsonw_put_string(w, "warning", warning);
     permissions_write(w, auth, a->name, arena);
     if (a->summary)
-        summary_write(w, call->world->machine, a->name, arena);
+        summary_write(w, auth, a->name, derived ? &of : NULL, arena);
     jsonw_object_end(w);
 }
 
@@ -740,15 +755,21 @@ static void list_write(struct jsonw *w, const struct rest_call *call, const stru
         rest_page_key_range_add_key(window, names.items[i]);
     jsonw_object(w);
     jsonw_put_array(w, users ? "users" : "roles");
-    for (size_t i = 0; i < names.n; i++)
-        if (rest_key_is_within_current_page(window, names.items[i]))
-            (users ? user_write : role_write)(w, auth, names.items[i], arena);
+    for (size_t i = 0; i < names.n; i++) {
+        if (!rest_key_is_within_current_page(window, names.items[i]))
+            continue;
+        if (users)
+            user_write(w, auth, names.items[i], arena);
+        else
+            role_write(w, call->world->machine, names.items[i], false, arena);
+    }
     jsonw_array_end(w);
     jsonw_object_end(w);
 }
 
 /* The caller, with all roles and what they permit. */
-static void me_write(struct jsonw *w, const struct access_facts *f, struct arena *arena)
+static void me_write(struct jsonw *w, const struct machine *m, const struct access_facts *f,
+                     struct arena *arena)
 {
     struct auth_names roles = { NULL, 0 };
     bool known = f->author.len && auth_user_roles(f->auth, f->author, arena, &roles) == ERR_OK;
@@ -763,7 +784,7 @@ static void me_write(struct jsonw *w, const struct access_facts *f, struct arena
                    !auth_enabled(f->auth) || auth_has_role(f->auth, f->author, AUTH_ROOT));
     jsonw_put_array(w, "roles");
     for (size_t i = 0; known && i < roles.n; i++)
-        role_write(w, f->auth, roles.items[i], arena);
+        role_write(w, m, roles.items[i], true, arena);
     jsonw_array_end(w);
     jsonw_object_end(w);
 }
@@ -852,7 +873,7 @@ void rest_respond_access(const struct rest_call *call, const struct access_facts
     jsonw_open(&w, &b);
     switch (a->verb) {
     case ACCESS_ME:
-        me_write(&w, f, arena);
+        me_write(&w, call->world->machine, f, arena);
         break;
     case ACCESS_LOGINS:
         logins_write(&w, f);

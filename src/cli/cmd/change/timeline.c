@@ -111,7 +111,7 @@ static bool can_be_typed(const json_t *keys)
     return true;
 }
 
-static void add_undo(struct table *t, const json_t *undo)
+static void add_undo(const struct options *o, struct table *t, const json_t *undo)
 {
     const json_t *keys = json_object_get(undo, "keys");
     size_t i;
@@ -126,7 +126,9 @@ static void add_undo(struct table *t, const json_t *undo)
         buf_u8(out, ' ');
         append_shell_word(json_string_value(key), out);
     }
-    if (strcmp(jsonr_get_string(undo, "environment"), "default") != 0) {
+    /* A strict project needs "default" too. Outside projects, scripts match the released text. */
+    if (o->project || terminal_stdout_is_tty() ||
+        strcmp(jsonr_get_string(undo, "environment"), "default") != 0) {
         buf_format(out, " --environment ");
         append_shell_word(jsonr_get_string(undo, "environment"), out);
     }
@@ -146,7 +148,7 @@ static void add_undo_advice(struct table *t, const json_t *e)
     table_end_row(t, NULL);
 }
 
-static void add_event(struct table *t, const json_t *e)
+static void add_event(const struct options *o, struct table *t, const json_t *e)
 {
     json_t *c;
     size_t i;
@@ -164,7 +166,7 @@ static void add_event(struct table *t, const json_t *e)
         table_end_row(t, NULL);
         add_undo_advice(t, e);
     }
-    add_undo(t, json_object_get(e, "undo"));
+    add_undo(o, t, json_object_get(e, "undo"));
 }
 
 static int run_timeline(const struct options *o, struct arena *arena)
@@ -197,7 +199,7 @@ static int run_timeline(const struct options *o, struct arena *arena)
         putchar('\n');
     } else {
         struct table *t = table_open(columns, NULL);
-        json_array_foreach(json_object_get(a, "items"), i, e) add_event(t, e);
+        json_array_foreach(json_object_get(a, "items"), i, e) add_event(o, t, e);
         table_close(t);
         if (!i)
             puts("nothing was changed then, in the history that is kept and that you may read");

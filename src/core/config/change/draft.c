@@ -367,14 +367,30 @@ static void require_reviewer(struct change_set *c, const struct kv *kv, struct a
     }
     struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
     const char *why = draft_explain_missing_admin_permission(c, &demands.keys, "reviewing", arena);
-    if (c->n && config_user_is_ci_of(c->world, SPAN_NONE, c->items->key))
-        why = CI_NEVER_REVIEWS;
+    if (!why)
+        why = project_explain_draft_denial(c, KEYS_APPROVE, "review", arena);
     if (!why)
         why = "permission denied: a reviewer needs read on all keys of the draft, approve on "
               "the values that it changes under a guard with \"approvals\", and approve on "
               "each of its other keys, in the environment that it writes; a guard that "
               "requires only a rollout does not make its approvers reviewers";
     add_error(c, e, why);
+}
+
+static const char *explain_edit_denial(const struct change_set *c, const struct draft *d,
+                                       enum err e, struct arena *arena)
+{
+    struct change_set stored = draft_stored_changes(c, d, arena);
+    const char *why = project_explain_draft_denial(&stored, KEYS_APPROVE, "change", arena);
+    return why ? why : err_native_text(e);
+}
+
+static void require_editor(struct change_set *c, const struct kv *kv, const struct draft *d,
+                           struct arena *arena)
+{
+    enum err e = draft_authorize_edit(c, kv, d, arena);
+    if (e != ERR_OK)
+        add_error(c, e, explain_edit_denial(c, d, e, arena));
 }
 
 static void require_publisher(struct change_set *c, struct arena *arena)
@@ -487,7 +503,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     if (!old)
         check_share(c, kv, arena);
     if (old)
-        add_error_if_failed(c, draft_authorize_edit(c, kv, old, arena));
+        require_editor(c, kv, old, arena);
     if (old && old->state == DRAFT_PUBLISHED)
         add_error(c, ERR_DRAFT_STATE, "it is published: propose a new one");
     if (!c->n_faults && !validate_proposal(c, kv, arena, out))
@@ -785,7 +801,7 @@ static void check_final_reviews(struct change_set *c, const struct draft *d, con
 static void check_may_delete(struct change_set *c, struct draft *d, const struct kv *kv,
                              struct arena *arena)
 {
-    add_error_if_failed(c, draft_authorize_edit(c, kv, d, arena));
+    require_editor(c, kv, d, arena);
     if (c->n_faults || !user_name_for_fair_share_limit(c->world).len ||
         legacy_allows_deleting_reviews(c->world->machine, kv, arena))
         return;
@@ -834,7 +850,7 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
         schedule(c, d, kv, arena);
         break;
     case DRAFT_CANCEL:
-        add_error_if_failed(c, draft_authorize_edit(c, kv, d, arena));
+        require_editor(c, kv, d, arena);
         cancel(c, d, arena);
         break;
     case DRAFT_DELETE:
@@ -874,6 +890,7 @@ static void edit_in_place(struct change_set *c, const struct draft *d, const str
                           struct arena *arena, struct change_outcome *out)
 {
     enum err e = draft_authorize_edit(c, kv, d, arena);
+    const char *why = e == ERR_OK ? NULL : explain_edit_denial(c, d, e, arena);
     c->environment = d->environment;
     change_set_parse_items(c, arena);
     if (e == ERR_OK && !c->n_faults)
@@ -881,7 +898,7 @@ static void edit_in_place(struct change_set *c, const struct draft *d, const str
     if (e == ERR_OK)
         propose(c, d, kv, arena, out);
     else
-        change_outcome_set_error(out, e, NULL);
+        change_outcome_set_error(out, e, why);
     c->environment = SPAN_NONE; /* A retry must read it again. */
 }
 

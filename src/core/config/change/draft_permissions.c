@@ -110,6 +110,8 @@ const char *draft_explain_missing_admin_permission(const struct change_set *c,
 const char *draft_explain_publish_denial(const struct change_set *c, struct arena *arena)
 {
     const char *why = draft_explain_missing_admin_permission(c, c, "publishing", arena);
+    if (!why)
+        why = project_explain_draft_denial(c, KEYS_PUBLISH, "publish", arena);
     if (why || draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) != ERR_OK)
         return why;
     struct change_set one = *c;
@@ -141,10 +143,8 @@ enum err draft_check_permission_to_propose(const struct change_set *c, struct sp
     return may ? ERR_OK : ERR_PERMISSION_DENIED;
 }
 
-/* Returns a change set with the changes of the draft `d`, and with all other fields copied from
- * `set`. */
-static struct change_set items_of(const struct change_set *set, const struct draft *d,
-                                  struct arena *arena)
+struct change_set draft_stored_changes(const struct change_set *set, const struct draft *d,
+                                       struct arena *arena)
 {
     struct change_set c = *set;
     c.items = NULL;
@@ -156,7 +156,7 @@ static struct change_set items_of(const struct change_set *set, const struct dra
 enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
                               struct arena *arena)
 {
-    struct change_set items = items_of(c, d, arena);
+    struct change_set items = draft_stored_changes(c, d, arena);
     return draft_authorize_read_of_all_keys(&items, SPAN_NONE, arena);
 }
 
@@ -175,7 +175,7 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
     enum err e = permits(c->world, SPAN_NONE, &who); /* also sets the caller's name in who.author */
     if (e != ERR_OK)
         return e;
-    struct change_set items = items_of(c, d, arena);
+    struct change_set items = draft_stored_changes(c, d, arena);
     if (who.author.len && span_equal(who.author, kv_author(kv, d->record)))
         return draft_check_permission_to_propose(&items, SPAN_NONE);
     if (c->draft->verb == DRAFT_CANCEL)

@@ -176,9 +176,9 @@ static void diff_pages(struct batch_planner *g, const struct kv_page *then,
         struct span key = kv_key(order <= 0 ? x : y);
         if (span_compare(key, until) >= 0)
             break;
-        if (!config_versions_have_same_value(order <= 0 ? x : NULL, order >= 0 ? y : NULL) ||
-            change_would_end_active_rollout(g->c, key, kv_value(x), &g->scratch))
-            add_change(g, key, order <= 0 ? x : NULL, order >= 0);
+        const struct kv_version *was = order <= 0 ? x : NULL;
+        if (rollback_must_write(g->c, g->kv, was, order >= 0 ? y : NULL, &g->scratch))
+            add_change(g, key, was, order >= 0);
         i += order <= 0;
         k += order >= 0;
     }

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
+#include "core/project/plan.h"
 
 /* ---- merged scan of two states ---- */
 
@@ -100,17 +101,29 @@ enum err config_join_key_ranges_by_name(const struct kv *kv, const struct change
 
 struct rollback_context {
     struct change_set *c;
+    const struct kv *kv;
     struct arena *arena;
 };
+
+bool rollback_must_write(const struct change_set *c, const struct kv *kv,
+                         const struct kv_version *was, const struct kv_version *is,
+                         struct arena *arena)
+{
+    struct span key = was ? kv_key(was) : is ? kv_key(is) : SPAN_NONE;
+    struct span records = keys_prefix(KEYS_ENV);
+    if (config_versions_have_same_value(was, is))
+        return was && change_would_end_active_rollout(c, key, kv_value(was), arena);
+    /* A rollback leaves the projects as they are, so it must not delete their environments. */
+    return was || !span_starts(key, records) ||
+           !project_lists_environment(kv, span_from(key, records.len), arena);
+}
 
 /* Adds the change that restores a key to `was`, its version at the target revision. The parameter
  * `is` is its current version. */
 static void undo(struct rollback_context *u, struct span key, const struct kv_version *was,
                  const struct kv_version *is)
 {
-    bool same = was == is ||
-                (was && is && was->type == is->type && span_equal(kv_value(was), kv_value(is)));
-    if (same && !(was && change_would_end_active_rollout(u->c, key, kv_value(was), u->arena)))
+    if (!rollback_must_write(u->c, u->kv, was, is, u->arena))
         return;
     struct change *x = change_set_add_item(u->c, u->arena);
     x->key = arena_copy(u->arena, key);
@@ -200,7 +213,7 @@ void change_set_resolve_rollback_time(struct change_set *c, const struct kv *kv,
 
 enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
-    struct rollback_context u = { c, arena };
+    struct rollback_context u = { c, kv, arena };
     c->n = c->n_faults = 0;
     /* Report an error if the user named a flag as if it were a config. Check this only for a single
      * key, because a list of keys may legitimately include a config that never existed. */

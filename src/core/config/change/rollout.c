@@ -183,7 +183,11 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
                                     "write, put, delete, or publish for a draft",
                                     detail);
     if (verb != ROLLOUT_RESUME && config_user_is_ci_of(callbacks, SPAN_NONE, c->items->key))
-        return explain_denial(ERR_PERMISSION_DENIED, CI_NEVER_REVIEWS, detail);
+        return explain_denial(
+            ERR_PERMISSION_DENIED,
+            "permission denied: a project's CI key cannot approve or skip a wave; "
+            "ask an approver",
+            detail);
     if (demands.over && (verb == ROLLOUT_APPROVE || verb == ROLLOUT_NEXT))
         return ERR_REFERENCE_LIMIT;
     if (verb == ROLLOUT_APPROVE)
