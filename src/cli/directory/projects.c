@@ -22,18 +22,10 @@ const struct jdoc *directory_project_environments(const struct managed_object *p
 static struct span write_record(struct span name, const struct jdoc *fields, struct arena *arena,
                                 struct directory_error *defect)
 {
-    const struct span environments[] = { SPAN("dev"), SPAN("staging"), SPAN("prod") };
-    struct project p = { .name = name,
-                         .environments = { environments, 3 },
-                         .services = { &name, 1 },
-                         .approvals = 1,
-                         .strict = true };
+    struct project p;
     struct buf b;
     struct jsonw w = { .out = &b };
-    defect->message = project_parse_fields(fields, arena, &p);
-    if (!p.service_environment.len && p.environments.n)
-        p.service_environment =
-            p.review.n ? p.review.items[0] : p.environments.items[p.environments.n - 1];
+    defect->message = project_parse_new(name, fields, arena, &p);
     if (!defect->message)
         defect->message = project_error(&p, arena);
     buf_open(&b, &cli_heap);

@@ -66,6 +66,9 @@ struct span project_record_key(struct span name, struct arena *arena);
 struct span project_guard_key(struct span name, struct arena *arena);
 /* Sets the fields of *p that the JSON object has. Returns why it cannot, or NULL. */
 const char *project_parse_fields(const struct jdoc *object, struct arena *arena, struct project *p);
+/* The same for a new, strict project, in which the other fields get their defaults. */
+const char *project_parse_new(struct span name, const struct jdoc *object, struct arena *arena,
+                              struct project *out);
 void project_write_fields(struct jsonw *w, const struct project *p);
 /* Returns false if the record is invalid. *out may point into `name` and `record`. */
 bool project_parse(struct span name, struct span record, struct arena *arena, struct project *out);

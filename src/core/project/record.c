@@ -150,6 +150,24 @@ const char *project_parse_fields(const struct jdoc *object, struct arena *arena,
     return NULL;
 }
 
+const char *project_parse_new(struct span name, const struct jdoc *object, struct arena *arena,
+                              struct project *out)
+{
+    const struct span defaults[] = { SPAN("dev"), SPAN("staging"), SPAN("prod"), name };
+    struct span *names = ARENA_ARRAY(arena, struct span, 4);
+    memcpy(names, defaults, sizeof(defaults));
+    *out = (struct project){ .name = name,
+                             .environments = { names, 3 },
+                             .services = { names + 3, 1 },
+                             .approvals = 1,
+                             .strict = true };
+    const char *why = project_parse_fields(object, arena, out);
+    if (!jdoc_get(object, "service_environment") && out->environments.n)
+        out->service_environment =
+            out->review.n ? out->review.items[0] : out->environments.items[out->environments.n - 1];
+    return why;
+}
+
 void project_write_fields(struct jsonw *w, const struct project *p)
 {
     jsonw_put_texts(w, "environments", p->environments.items, p->environments.n);

@@ -1,6 +1,5 @@
 /* Executes the REST calls about projects, their members and their keys. */
 #include "api/rest/access/project.h"
-#include "base/check.h"
 #include "base/format.h"
 #include "node/call/rest/project_key.h"
 #include "node/identity/holders.h"
@@ -117,18 +116,10 @@ static void find_rules(struct project_call *c)
 /* Applies the request's fields to the stored project, or to the defaults. */
 static enum err merge_fields(struct project_call *c)
 {
-    struct span defaults = SPAN("{\"environments\":[\"dev\",\"staging\",\"prod\"],"
-                                "\"service_environment\":\"prod\",\"approvals\":1}");
     struct project *p = &c->change.project;
     const struct jdoc *fields = c->asked->fields;
-    if (c->change.creates) {
-        CHECK(project_parse(c->asked->name, defaults, c->arena, p));
-        p->services = (struct project_names){ &c->asked->name, 1 };
-    }
-    const char *why = project_parse_fields(fields, c->arena, p);
-    if (!why && c->change.creates && !jdoc_get(fields, "service_environment") && p->environments.n)
-        p->service_environment =
-            p->review.n ? p->review.items[0] : p->environments.items[p->environments.n - 1];
+    const char *why = c->change.creates ? project_parse_new(c->asked->name, fields, c->arena, p)
+                                        : project_parse_fields(fields, c->arena, p);
     if (why || (why = project_error(p, c->arena)))
         return fail(c, ERR_PROJECT_INVALID, why);
     if (!c->change.creates)
