@@ -255,6 +255,18 @@ module.exports = {
     await close(page);
   },
 
+  async project_roles_are_not_guessed_from_their_names() {
+    const root = await openShop("root");
+    await write(root, "PUT", "roles/owner@corp", { permissions: [] });
+    await write(root, "PUT", "users/corp", { roles: ["owner@corp"] });
+    await write(root, "POST", "users/corp?action=password", { password: "demo" });
+    const page = await openShop("corp", "#/access");
+    await page.see("Only the role root can see");
+    assert.strictEqual(await offered(page, "Who can…"), 0);
+    await close(page);
+    await close(root);
+  },
+
   async project_pages_stay_small_with_much_data() {
     const page = await openShop("root", "#/search");
     await write(page, "DELETE", "quotas/prefix/confman/config/");
