@@ -39,6 +39,7 @@ function consequences(plan) {
         ? `Changes in ${plan.reviewed.join(", ")} need ${plural(plan.approvals, "approval")}.`
         : "No change needs approval.",
     ),
+    verdict("idle", `Its services: ${plan.services.join(", ") || "none"}.`),
     !plan.strict && verdict("idle", "It is not strict: mistakes get a warning, not a refusal."),
   );
 }

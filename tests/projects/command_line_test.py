@@ -42,7 +42,7 @@ class Projects(CliTest):
         self.assertRegex(key, r"\Acmk_pay--prod_\S+\n\Z")
         self.type(ann, "project key add pay --ci --name deploy --ttl 1h")
         self.assertRegex(self.type(ann, "project key list pay"),
-                         r"deploy\tci\t-\t\d+\t\d+\nprod\tapp\tprod\t\d+\tnever\n")
+                         r"deploy\tci\t-\t\d+\t\d+\tann\nprod\tapp\tprod\t\d+\tnever\tann\n")
         new = self.type(ann, "project key rotate pay prod").strip()
         self.assertIn("may not list", self.type(new, "project member list pay", 1))
         self.type(key.strip(), "project show pay", 1)
@@ -278,6 +278,7 @@ class Mistakes(CliTest):
         for line, output in [("config get workers", "3"), ("config get application/zone", "eu"),
                              ("secret get db --field password", "x")]:
             self.assertEqual(self.type("dev", line, project="").strip(), output)
+        self.assertEqual(self.type("ci", "config get workers -e dev", project=""), "3\n")
 
     def test_a_name_that_starts_with_another_project_gets_a_warning(self):
         self.root.put("projects/pay", {})

@@ -145,6 +145,8 @@ class WhoCan(VaultTest):
         self.assertEqual(self.who("put", **config)["group", "groups=leads"]["names"],
                          ["project:shop"])
         self.assertTrue(self.can("shop-viewer", "read", kind="project", resource="shop")["allowed"])
+        self.assertIn("draft", self.root.get("can-i?user=shop-developer&verb=put&resource=shop/a"
+                                             "&environment=prod")["remedy"])
         self.assertIn("member add shop USER --as developer",
                       self.can("shop-viewer", "propose", **config)["remedy"])
 

@@ -272,6 +272,7 @@ class People(ProjectTest):
         answer = self.root.ask("POST", "/v3/auth/user/revoke",
                                dict(name="shop-owner", role="owner@shop"))
         self.assertIn("last owner", answer.text)
+        self.refused(409, "last_owner", self.root, "DELETE", "users/shop-owner")
 
     def test_two_owners_cannot_both_leave(self):
         team = Team(self.root, "pair")

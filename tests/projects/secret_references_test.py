@@ -134,6 +134,9 @@ class ConfigWriteTest(Case):
         self.refused_draft(403, "prod", outside)
         rollout = dict(changes=[self.change("dev", outside)])
         self.reason(403, self.developer, "POST", "rollouts?environment=dev", rollout)
+        self.root.post("roles/pay?action=grant", dict(namespace="pay", verbs=["reveal"]))
+        for key in "dev", "prod":
+            self.root.post("users/service:shop--%s?action=update" % key, dict(add_roles=["pay"]))
         self.root.set_config(self.key, outside, "dev")
         self.developer.set_config(self.key, "edited " + outside, "dev")
         draft = self.root.post("drafts", dict(changes=[self.change("prod", outside)]))["id"]

@@ -130,3 +130,19 @@ class EnvironmentTest(ProjectTest):
             answer = developer.expect(422, "POST" if "drafts" in path else "PUT", path, body)
             self.assertIn("application in staging" if "prod" not in path else "application in prod",
                           answer.json["errors"][0]["detail"])
+
+
+class OutsideReferences(ProjectTest):
+    def test_the_applications_key_must_be_able_to_read_them(self):
+        self.root.put("secrets/card?namespace=bank", dict(data=dict(k="x")))
+        self.root.set_config("bank/fee", 2, "default")
+        path = "config/shop/uses?environment=dev"
+        for text, grant in [
+                ("${secret:bank/card#k}", dict(namespace="bank", verbs=["reveal"])),
+                ("${bank/fee}", dict(environment="default", prefix="bank/", verbs=["read"]))]:
+            refusal = self.root.expect(422, "PUT", path, dict(value=text))
+            self.assertIn("key dev cannot read", refusal.text)
+            self.root.post("roles/bank?action=grant", grant)
+            self.root.put("users/service:shop--dev", dict(roles=["app-dev@shop", "bank"]))
+            self.root.put(path, dict(value=text))
+            self.shop.rest["dev"].get(path + "&resolve=true")

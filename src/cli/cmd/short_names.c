@@ -112,7 +112,12 @@ static int load_record(struct options *o, struct arena *arena)
     return answered && !o->project_record ? find_latest(o, arena) : status;
 }
 
-/* An application's key selects its project. A service account that is older than projects may have
+static const char *key_environment(const struct options *o)
+{
+    return json_string_value(json_object_get(o->project_record, "environment"));
+}
+
+/* A project's key selects that project. A service account that is older than projects may have
  * a name like that of a key, so the server decides, and an error is left for the verb to meet. */
 static void load_record_of_key(struct options *o, struct arena *arena)
 {
@@ -124,7 +129,8 @@ static void load_record_of_key(struct options *o, struct arena *arena)
     (void)list_quietly(o, &list);
     cli_mute_errors(muted);
     o->project_record = find_project(list, name);
-    o->project = json_object_get(o->project_record, "environment") ? name : NULL;
+    const char *role = jsonr_get_string(o->project_record, "role");
+    o->project = key_environment(o) || strcmp(role, "ci") == 0 ? name : NULL;
     json_decref(list);
 }
 
@@ -181,11 +187,6 @@ static int load_record_for_run(struct options *o, struct arena *arena)
 }
 
 /* ---- environments ---- */
-
-static const char *key_environment(const struct options *o)
-{
-    return json_string_value(json_object_get(o->project_record, "environment"));
-}
 
 /* Reports that the environment is missing or not one of the project's. */
 static int refuse_environment(const struct options *o, const char *what, const char *given)

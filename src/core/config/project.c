@@ -2,8 +2,11 @@
 #include "core/config/project.h"
 #include "base/format.h"
 #include "base/text.h"
+#include "core/account/account.h"
 #include "core/config/change/share.h"
 #include "core/config/config_int.h"
+#include "core/config/secret_refs.h"
+#include "core/project/plan.h"
 
 enum project_role_kind config_project_role(const struct config_callbacks *world, struct span user,
                                            struct span project)
@@ -143,7 +146,7 @@ const char *strict_environment_error(const struct config_callbacks *world, const
     return arena_take_text(arena, &b);
 }
 
-/* ---- references to other environments ---- */
+/* ---- references that the application cannot read ---- */
 
 struct reference_check {
     const struct config_callbacks *world;
@@ -160,26 +163,79 @@ static bool inherits(const struct reference_check *c, struct span heir, struct s
     return span_list_contains(chain, levels, ancestor);
 }
 
-/* Root can give a key further roles, so a reference to another team's config is not judged. */
-static void check_reference(void *context, const struct reference *r)
+static void check_environment(struct reference_check *c, const struct project *p,
+                              const struct reference *r)
 {
-    struct reference_check *c = context;
-    struct project p;
-    bool is_own = span_equal(project_name_of(r->key), project_name_of(c->name)) ||
-                  span_starts(r->key, SPAN(PROJECT_SHARED_PREFIX));
-    if (c->error || r->secret || !r->environment.len || !is_own ||
-        span_is(r->environment, PROJECT_BASE) ||
-        (c->world->provides && c->world->provides(c->world->context, r->environment)) ||
-        !strict_project_of(c->kv, c->name, c->arena, &p))
-        return;
-    for (size_t i = 0; i < p.environments.n && !c->error; i++) {
-        struct span reader = p.environments.items[i];
+    for (size_t i = 0; i < p->environments.n && !c->error; i++) {
+        struct span reader = p->environments.items[i];
         if (inherits(c, reader, c->environment) && !inherits(c, reader, r->environment))
             c->error = arena_format(c->arena,
                                     "${%.*s} names an environment that the application in %.*s "
                                     "cannot read; write ${%.*s}, or copy the value",
                                     SPAN_ARG(r->text), SPAN_ARG(reader), SPAN_ARG(r->key));
     }
+}
+
+/* Returns the store key that the reference leads to when `reader` is read. */
+static struct span target_for(const struct reference_check *c, const struct reference *r,
+                              struct span reader)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    if (r->secret)
+        return ARENA_JOIN(c->arena, keys_prefix(KEYS_SECRET), r->name_space, SPAN("/"),
+                          secret_ref_path(c->kv, r->name_space, r->key, reader, c->arena));
+    size_t levels = environment_load_current_ancestry(
+        c->kv, r->environment.len ? r->environment : reader, c->arena, chain);
+    for (size_t i = 0; i < levels; i++) {
+        struct span key = config_build_store_key(c->arena, chain[i], r->key);
+        if (kv_get(c->kv, key, 0))
+            return key;
+    }
+    return config_build_store_key(c->arena, chain[0], r->key);
+}
+
+/* Root can give a key further roles, so a reference that leaves the project is judged by the
+ * permissions of the keys that would read it. */
+static void check_keys(struct reference_check *c, const struct project *p,
+                       const struct reference *r)
+{
+    const struct config_callbacks *world = c->world;
+    size_t n = 0;
+    const struct project_key *keys =
+        world->machine && world->permits_user
+            ? project_list_keys(c->kv, world->machine->auth, p->name, c->arena, &n)
+            : NULL;
+    for (size_t i = 0; i < n && !c->error; i++) {
+        const struct project_key *k = &keys[i];
+        if (k->role.kind != PROJECT_APP || !inherits(c, k->role.environment, c->environment) ||
+            account_is_disabled(kv_value(k->account), c->arena))
+            continue;
+        struct request read = { .type = REQUEST_RANGE,
+                                .range.key = target_for(c, r, k->role.environment) };
+        if (world->permits_user(world->context, k->user, &read) == ERR_PERMISSION_DENIED)
+            c->error =
+                arena_format(c->arena,
+                             "the application's key %.*s cannot read ${%.*s}; copy the value, "
+                             "or have root give %.*s a role that can",
+                             SPAN_ARG(k->name), SPAN_ARG(r->text), SPAN_ARG(k->user));
+    }
+}
+
+static void check_reference(void *context, const struct reference *r)
+{
+    struct reference_check *c = context;
+    struct project p;
+    struct span own = project_name_of(c->name);
+    bool inside = r->secret ? span_equal(r->name_space, own)
+                            : span_equal(project_name_of(r->key), own) ||
+                                  span_starts(r->key, SPAN(PROJECT_SHARED_PREFIX));
+    bool names_other = !r->secret && r->environment.len && !span_is(r->environment, PROJECT_BASE);
+    if (c->error || (inside && !names_other) ||
+        (names_other && c->world->provides &&
+         c->world->provides(c->world->context, r->environment)) ||
+        !strict_project_of(c->kv, c->name, c->arena, &p))
+        return;
+    (inside ? check_environment : check_keys)(c, &p, r);
 }
 
 const char *strict_reference_error(const struct config_callbacks *world, const struct kv *kv,

@@ -74,6 +74,15 @@ static bool takes_last_owner(const struct machine *m, struct span user, struct s
     return true;
 }
 
+static bool deletes_last_owner(const struct machine *m, struct span user, struct arena *arena)
+{
+    struct auth_names held = auth_roles_of(m->auth, user);
+    for (size_t i = 0; i < held.n; i++)
+        if (takes_last_owner(m, user, held.items[i], arena))
+            return true;
+    return false;
+}
+
 enum err machine_check_projects(const struct machine *m, const struct request *r,
                                 struct arena *arena)
 {
@@ -85,7 +94,9 @@ enum err machine_check_projects(const struct machine *m, const struct request *r
     /* A login through single sign-on must be able to take any role away. */
     if (r->auth_revision == REQUEST_BY_NODE)
         return ERR_OK;
-    if (r->type == REQUEST_USER_REVOKE && takes_last_owner(m, r->auth.user, r->auth.role, arena))
+    if ((r->type == REQUEST_USER_REVOKE &&
+         takes_last_owner(m, r->auth.user, r->auth.role, arena)) ||
+        (r->type == REQUEST_USER_DELETE && deletes_last_owner(m, r->auth.user, arena)))
         return ERR_LAST_OWNER;
     if (r->type != REQUEST_AUTH_UPDATE)
         return ERR_OK;

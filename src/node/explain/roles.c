@@ -138,6 +138,9 @@ static const char *project_remedy(const struct can_i_evaluation *x)
                      role.kind <= PROJECT_OWNER;
     if (!is_member && q->kind != CAN_I_PROJECT)
         return NULL;
+    if (is_member && role.kind == PROJECT_DEVELOPER && q->kind <= CAN_I_FLAG &&
+        (span_is(q->verb, "put") || span_is(q->verb, "delete") || span_is(q->verb, "write")))
+        return "propose the change as a draft, and have it approved: see confman help draft";
     role = (struct project_role){ .project = name };
     for (; role.kind <= PROJECT_OWNER; role.kind++)
         if (is_member ? role_suffices(x, project_role_name(role, x->arena))

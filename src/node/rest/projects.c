@@ -273,7 +273,7 @@ static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, boo
         return fail(c, ERR_PROJECT_CONFLICT,
                     arena_format(c->arena,
                                  "the key %.*s exists already; rotate it, or give the new one "
-                                 "another name with --name",
+                                 "another name",
                                  SPAN_ARG(asked->key)));
     project_list_keys(c->machine->kv, c->machine->auth, asked->name, c->arena, &n);
     if (n >= PROJECT_KEYS_MAX)

@@ -100,6 +100,7 @@ static void write_keys(struct jsonw *w, const struct project_view *view, struct 
         jsonw_put_text(w, "name", k->name);
         write_role(w, &k->role);
         jsonw_put_text(w, "user", k->user);
+        jsonw_put_text_if_set(w, "updated_by", kv_author(view->kv, k->account));
         if (account_read(kv_value(k->account), arena, &a) == ERR_OK && a.n) {
             jsonw_put_number(w, "created_at_ms", a.keys[a.n - 1].created_ms);
             jsonw_put_number_if_set(w, "expires_at_ms", a.keys[a.n - 1].expires_ms);

@@ -54,6 +54,7 @@ static void print_keys(const json_t *project)
         { "ENVIRONMENT", "\t%s", .field = "environment", .otherwise = "-" },
         { "CREATED", "\t%s", .field = "created_at_ms", .kind = COLUMN_TIME },
         { "EXPIRES", "\t%s", .field = "expires_at_ms", .kind = COLUMN_TIME, .otherwise = "never" },
+        { "BY", "\t%s", .field = "updated_by", .otherwise = "-" },
         { 0 },
     };
     table_print(columns, NULL, json_object_get(project, "keys"), NULL);
