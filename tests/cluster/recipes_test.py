@@ -90,8 +90,8 @@ class Recipes(unittest.TestCase):
     def test_by_the_manual(self) -> None:
         self.set_up()
         for step in (self.configs, self.documents, self.programs, self.sinks, self.services,
-                     self.agent, self.contexts, self.servers, self.as_vault, self.shares,
-                     self.from_consul, self.from_etcd, self.repairs, self.by_hand):
+                     self.agent, self.contexts, self.project, self.servers, self.as_vault,
+                     self.shares, self.from_consul, self.from_etcd, self.repairs, self.by_hand):
             step()
         self.assertEqual(self.not_run, set())
 
@@ -252,6 +252,18 @@ class Recipes(unittest.TestCase):
             ".*single sign-on.*": "", "passwd": "passwd --new-password-file agent.token"},
             CONFMAN_CONTEXT="staging", **ann)
         self.follow("migrate/vault", "approle put")
+
+    def project(self) -> None:
+        key = bash(self.one, "rm -rf config; confman config set depot/a first -e prod >&2\n"
+                   "confman project create depot --review prod >&2\n"
+                   "confman project key add depot --ci").strip()
+        approve = ("id=$(confman draft list --json | grep -o '\"id\": *[0-9]*' | tr -dc 0-9)\n"
+                   "CONFMAN_TOKEN=%s confman draft approve $id\n" % self.root_key)
+        self.follow("configs/directory", "--project", {
+            "shop": "depot", "confman draft publish 12": approve + "confman draft publish $id",
+            "(?=confman apply config --draft)": "sed -i s/first/next/ $(grep -rl first config)\n"},
+            CONFMAN_TOKEN=key)
+        self.assertEqual(bash(self.one, "confman config get depot/a -e prod"), "next\n")
 
     def servers(self) -> None:
         for page, word in (("operate/operations", "--listen"), ("operate/clusters", "--heartbeat"),

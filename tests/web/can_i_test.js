@@ -3,7 +3,7 @@ const { accessible, api, close, open } = require("./browser.js");
 
 module.exports = {
   async a_permission_is_explained() {
-    await api("PUT", "guards/explained/", { approvals: 1 });
+    await api("PUT", "guards/explained/", { approvals: 1, refuse_raw: true });
     const page = await open("#/access");
     await page.choose("Verb", "put");
     await page.enter("Resource", "explained/limit");

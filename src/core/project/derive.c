@@ -13,13 +13,13 @@ struct deriver {
 
 static void allow_key(struct deriver *d, enum auth_right right, struct span key)
 {
-    struct auth_permission p = { right, key, SPAN_NONE };
+    struct auth_permission p = { (int32_t)right, key, SPAN_NONE };
     VEC_PUSH(&d->list, d->arena->alloc, p);
 }
 
 static void allow_prefix(struct deriver *d, enum auth_right right, struct span prefix)
 {
-    struct auth_permission p = { right, prefix, kv_prefix_end(prefix, d->arena) };
+    struct auth_permission p = { (int32_t)right, prefix, kv_prefix_end(prefix, d->arena) };
     VEC_PUSH(&d->list, d->arena->alloc, p);
 }
 

@@ -205,7 +205,7 @@ static struct kv_txn finish(const struct builder *b)
                             .n_success = b->n_ops };
 }
 
-static void put(struct builder *b, struct span key, struct span value, enum kv_type type)
+static void put(struct builder *b, struct span key, struct span value, uint8_t type)
 {
     b->ops[b->n_ops++] =
         (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .value = value, .type = type } };

@@ -54,8 +54,8 @@ static const struct cli_verb auth_verbs[] = {
       .risk = "Anyone who can connect can then read and change everything." },
     { "status", VERB_READS, auth_status, .text = "show whether authentication is enabled",
       .anonymous = true },
-    { "can-i USER VERB RESOURCE", VERB_READS, cli_run_can_i_command, .names = { NAMES_RESOURCE, 3 },
-      .method = "GET",
+    { "can-i USER VERB RESOURCE", VERB_READS, cli_run_can_i_command,
+      .names = { NAMES_RESOURCE, .arg = 3 }, .method = "GET",
       .path = "/v1/can-i?user=$1&verb=$2&resource=$3&kind&environment&namespace&services",
       .text = "show whether a user may perform an action, and which role, policy or guard "
               "decides; exits with 0 for yes, 1 for no, and 2 or more for an error",
@@ -76,7 +76,7 @@ const struct cli_command auth_command = {
 /* ---- confman who-can ---- */
 
 static const struct cli_verb who_can_verbs[] = {
-    { "VERB RESOURCE", VERB_READS, .names = { NAMES_RESOURCE, 1 }, .method = "GET",
+    { "VERB RESOURCE", VERB_READS, .names = { NAMES_RESOURCE, .arg = 1 }, .method = "GET",
       .path = "/v1/who-can?verb=$0&resource=$1&kind&environment&namespace&services",
       .print = cli_print_who_can,
       .options = { &opt_kind, &opt_environment, &opt_can_i_namespace, &opt_services } },

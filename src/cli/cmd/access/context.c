@@ -362,11 +362,12 @@ static const struct cli_option opt_replace = {
 };
 
 static const struct cli_verb context_verbs[] = {
-    { "add NAME", VERB_WRITES, run_add, .names = { NAMES_FULL }, .would = "store context $1",
+    { "add NAME", VERB_WRITES, run_add, .names = { .kind = NAMES_FULL },
+      .would = "store context $1",
       .text = "store --endpoint, the TLS options, --user, --password-file, --token, --timeout and "
               "--project",
       .options = { &opt_replace } },
-    { "set [NAME]", VERB_WRITES, run_set, .names = { NAMES_FULL },
+    { "set [NAME]", VERB_WRITES, run_set, .names = { .kind = NAMES_FULL },
       .would = "change the context's project",
       .text = "store --project in a context, and keep its other settings and its login" },
     { "use NAME", VERB_WRITES, run_use, .would = "make $1 the current context",

@@ -149,7 +149,7 @@ static const struct cli_verb apply_verbs[] = {
     { "FILE|DIR|-", VERB_WRITES, run_apply,
       .options = { &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
                    &opt_now, &opt_commit, &opt_plan, &opt_draft, &opt_rollout },
-      .names = { NAMES_FULL } },
+      .names = { .kind = NAMES_FULL } },
     { 0 },
 };
 
@@ -170,7 +170,7 @@ static const struct cli_verb plan_verbs[] = {
     { "DIR", VERB_READS, directory_run_plan_command,
       .options = { &opt_out, &opt_markdown, &opt_commit, &opt_change_log, &opt_confirm,
                    &opt_force },
-      .names = { NAMES_FULL } },
+      .names = { .kind = NAMES_FULL } },
     { 0 },
 };
 

@@ -70,7 +70,7 @@ const struct cli_option opt_inherited = { "inherited", OPTION_FLAG,
                                           .text = "include inherited configs" };
 
 static const struct cli_verb diff_verbs[] = {
-    { "[KEY]", VERB_READS, cli_run_diff_command, .names = { NAMES_CONFIG, 0 },
+    { "[KEY]", VERB_READS, cli_run_diff_command, .names = { NAMES_CONFIG, .arg = 0 },
       .options = { &opt_prefix, &opt_diff_from, &opt_diff_to, &opt_environment, &opt_to_environment,
                    &opt_inherited } },
     { 0 },

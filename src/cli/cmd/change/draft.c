@@ -182,9 +182,9 @@ static const struct cli_option opt_show_revision = {
 };
 
 static const struct cli_verb draft_verbs[] = {
-    { "list", VERB_READS, run_list, .names = { NAMES_FULL }, .text = "list drafts",
+    { "list", VERB_READS, run_list, .names = { .kind = NAMES_FULL }, .text = "list drafts",
       .options = { &opt_state } },
-    { "propose FILE", VERB_WRITES, .names = { NAMES_FULL }, .method = "POST",
+    { "propose FILE", VERB_WRITES, .names = { .kind = NAMES_FULL }, .method = "POST",
       .path = "/v1/drafts?confirm&force&environment", .prepare = read_proposal,
       .print = print_with_warning,
       .text = "create a draft from {\"title\", \"change_log\", \"changes\"}; - is standard input",
@@ -195,7 +195,7 @@ static const struct cli_verb draft_verbs[] = {
       .text = "print a draft, and what publishing it now would "
               "change",
       .options = { &opt_show_revision }, .ignores = "environment" },
-    { "edit ID FILE", VERB_WRITES, .names = { NAMES_FULL }, .method = "PUT",
+    { "edit ID FILE", VERB_WRITES, .names = { .kind = NAMES_FULL }, .method = "PUT",
       .path = "/v1/drafts/#1?confirm&force&revision&environment", .prepare = read_edit,
       .print = print_with_warning,
       .text =

@@ -193,7 +193,8 @@ static const struct cli_option opt_everything = {
 };
 
 static const struct cli_verb rollback_verbs[] = {
-    { "REVISION|TIME|vVERSION [KEY...]", VERB_WRITES, run_rollback, .names = { NAMES_CONFIG, 1 },
+    { "REVISION|TIME|vVERSION [KEY...]", VERB_WRITES, run_rollback,
+      .names = { NAMES_CONFIG, .arg = 1 },
       .options = { &opt_prefix, &opt_everything, &opt_environment, &opt_change_log, &opt_dry_run,
                    &opt_confirm, &opt_force, &opt_now } },
     { 0 },

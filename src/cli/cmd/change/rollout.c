@@ -427,8 +427,9 @@ static const struct cli_option opt_state = {
 };
 
 static const struct cli_verb rollout_verbs[] = {
-    { "start [KEY VALUE]", VERB_WRITES, run_start, .names = { NAMES_CONFIG, 1 }, .method = "POST",
-      .path = "/v1/rollouts?environment&dry_run&confirm&force", .prepare = write_plan,
+    { "start [KEY VALUE]", VERB_WRITES, run_start, .names = { NAMES_CONFIG, .arg = 1 },
+      .method = "POST", .path = "/v1/rollouts?environment&dry_run&confirm&force",
+      .prepare = write_plan,
       .text = "roll out a value; with --draft, roll out all changes of a draft",
       .options = { &opt_environment,
                    &opt_type,

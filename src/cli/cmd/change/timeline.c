@@ -234,7 +234,7 @@ static const struct cli_option opt_timeline_kind = {
 };
 
 static const struct cli_verb timeline_verbs[] = {
-    { "[PREFIX]", VERB_READS, run_timeline, .names = { NAMES_ANY, 0 },
+    { "[PREFIX]", VERB_READS, run_timeline, .names = { NAMES_ANY, .arg = 0 },
       .options = { &opt_around, &opt_minutes, &opt_timeline_prefix, &opt_timeline_environment,
                    &opt_timeline_kind, &opt_by, &opt_since, &opt_until, &opt_limit } },
     { 0 },

@@ -142,7 +142,7 @@ static const struct cli_option opt_state = {
 
 static const struct cli_verb deliveries_verbs[] = {
     { "[KEY]", VERB_READS, run_deliveries,
-      .names = { NAMES_CONFIG, 0, .or_all = true, .spans_environments = true },
+      .names = { NAMES_CONFIG, .arg = 0, .or_all = true, .spans_environments = true },
       .options = { &opt_prefix, &opt_flags, &opt_deliveries_environment, &opt_client, &opt_state,
                    &opt_limit } },
     { 0 },

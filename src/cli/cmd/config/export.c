@@ -58,7 +58,7 @@ static const struct cli_option opt_kinds = {
 };
 
 static const struct cli_verb export_verbs[] = {
-    { "[PREFIX]", VERB_READS, run_export, .names = { NAMES_CONFIG, 0, .or_all = true },
+    { "[PREFIX]", VERB_READS, run_export, .names = { NAMES_CONFIG, .arg = 0, .or_all = true },
       .options = { &opt_format, &opt_environment, &opt_inherited, &opt_revision, &opt_dir,
                    &opt_kinds } },
     { 0 },

@@ -172,18 +172,18 @@ static int set(const struct options *o, struct arena *arena)
 /* ---- confman schema ---- */
 
 static const struct cli_verb schema_verbs[] = {
-    { "get NAME", VERB_READS, .names = { NAMES_ANY, 1 }, .method = "GET", .path = "/v1/schemas/$1*",
-      .print = print_schema, .text = "print a schema" },
-    { "set NAME [FILE|-]", VERB_WRITES, set, .names = { NAMES_ANY, 1 }, .method = "PUT",
+    { "get NAME", VERB_READS, .names = { NAMES_ANY, .arg = 1 }, .method = "GET",
+      .path = "/v1/schemas/$1*", .print = print_schema, .text = "print a schema" },
+    { "set NAME [FILE|-]", VERB_WRITES, set, .names = { NAMES_ANY, .arg = 1 }, .method = "PUT",
       .path = "/v1/schemas/$1*", .prepare = read_rule, .says = "OK",
       .text = "write a schema, and report how many existing values violate it",
       .would = "set the schema of $1" },
     { "list", VERB_READS, .names = { NAMES_FULL, .keeps = project_has_rule }, .method = "GET",
       .path = "/v1/schemas", .print = print_schemas, .text = "list schemas" },
-    { "delete NAME", VERB_WRITES, .names = { NAMES_ANY, 1 }, .method = "DELETE",
+    { "delete NAME", VERB_WRITES, .names = { NAMES_ANY, .arg = 1 }, .method = "DELETE",
       .path = "/v1/schemas/$1*", .says = "OK", .text = "delete a schema",
       .would = "delete the schema of $1" },
-    { "check NAME [FILE|-]", VERB_READS, set, .names = { NAMES_ANY, 1 }, .method = "PUT",
+    { "check NAME [FILE|-]", VERB_READS, set, .names = { NAMES_ANY, .arg = 1 }, .method = "PUT",
       .path = "/v1/schemas/$1*?dry_run=true", .prepare = read_rule, .says = "OK",
       .text = "report how many existing values would violate a schema" },
     { 0 },
@@ -203,16 +203,16 @@ const struct cli_command schema_command = {
 /* ---- confman guard ---- */
 
 static const struct cli_verb guard_verbs[] = {
-    { "get NAME", VERB_READS, .names = { NAMES_ANY, 1 }, .method = "GET", .path = "/v1/guards/$1*",
-      .print = print_guard, .text = "print a guard" },
-    { "set NAME [FILE|-]", VERB_WRITES, set, .names = { NAMES_ANY, 1 }, .method = "PUT",
+    { "get NAME", VERB_READS, .names = { NAMES_ANY, .arg = 1 }, .method = "GET",
+      .path = "/v1/guards/$1*", .print = print_guard, .text = "print a guard" },
+    { "set NAME [FILE|-]", VERB_WRITES, set, .names = { NAMES_ANY, .arg = 1 }, .method = "PUT",
       .path = "/v1/guards/$1*", .prepare = read_rule, .says = "OK",
       .text = "write a guard; its fields are max_value_bytes, max_deleted_percent, approvals, "
               "author_may_approve, rollout, environments, flags, refuse_raw",
       .would = "set the guard of $1" },
     { "list", VERB_READS, .names = { NAMES_FULL, .keeps = project_has_rule }, .method = "GET",
       .path = "/v1/guards", .print = print_guards, .text = "list guards" },
-    { "delete NAME", VERB_WRITES, .names = { NAMES_ANY, 1 }, .method = "DELETE",
+    { "delete NAME", VERB_WRITES, .names = { NAMES_ANY, .arg = 1 }, .method = "DELETE",
       .path = "/v1/guards/$1*", .says = "OK", .text = "delete a guard",
       .would = "delete the guard of $1" },
     { 0 },

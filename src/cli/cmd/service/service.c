@@ -311,8 +311,8 @@ static const struct cli_option opt_once = { "once", OPTION_FLAG,
                                             .text = "get or renew the certificate, and exit" };
 
 static const struct cli_verb service_verbs[] = {
-    { "register NAME [HOST:]PORT", VERB_WRITES, .names = { NAMES_SERVICE }, .method = "POST",
-      .path = "/v1/register", .prepare = register_body, .says = "{instance_id}",
+    { "register NAME [HOST:]PORT", VERB_WRITES, .names = { .kind = NAMES_SERVICE },
+      .method = "POST", .path = "/v1/register", .prepare = register_body, .says = "{instance_id}",
       .text = "register an instance; prints its ID",
       .options = { &opt_instances_of, &opt_ns, &opt_id, &opt_zone, &opt_tags, &opt_metadata,
                    &opt_ttl },
@@ -321,10 +321,10 @@ static const struct cli_verb service_verbs[] = {
       .method = "GET", .path = "/v1/services?counts=true&ns&region", .prepare = prepare_list,
       .text = "list services, or the available instances of one service",
       .options = { &opt_instances_of, &opt_ns, &opt_list_tags, &opt_any, &opt_region } },
-    { "watch NAME", VERB_READS, cli_run_service_watch_command, .names = { NAMES_SERVICE },
+    { "watch NAME", VERB_READS, cli_run_service_watch_command, .names = { .kind = NAMES_SERVICE },
       .text = "print instances as they are added and removed",
       .options = { &opt_instances_of, &opt_ns } },
-    { "explain NAME", VERB_READS, run_explain, .names = { NAMES_SERVICE }, .method = "GET",
+    { "explain NAME", VERB_READS, run_explain, .names = { .kind = NAMES_SERVICE }, .method = "GET",
       .path = "/v1/services/$1:explain?ns&region", .prepare = add_tags, .print = print_reasons,
       .text = "show why each instance is available or not",
       .options = { &opt_instances_of, &opt_ns, &opt_list_tags, &opt_region } },
