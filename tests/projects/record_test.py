@@ -273,6 +273,10 @@ class People(ProjectTest):
                                dict(name="shop-owner", role="owner@shop"))
         self.assertIn("last owner", answer.text)
         self.refused(409, "last_owner", self.root, "DELETE", "users/shop-owner")
+        self.refused(409, "last_owner", self.root, "PUT", "users/shop-owner", dict(roles=[]))
+        self.root.put("service-accounts/bot", dict(roles=[]))
+        self.root.put("projects/robots", dict(owner="service:bot"))
+        self.refused(409, "last_owner", self.root, "DELETE", "service-accounts/bot")
 
     def test_two_owners_cannot_both_leave(self):
         team = Team(self.root, "pair")

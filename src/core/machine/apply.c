@@ -592,7 +592,8 @@ static enum err check_conditions(const struct machine *m, const struct request *
 {
     if (r->fence && !kv_compares_hold(m->kv, &r->fence->condition))
         return ERR_PRECONDITION;
-    return request_changes_users_or_roles(r->type) ? machine_check_projects(m, r, arena) : ERR_OK;
+    bool of_auth = r->goal || request_changes_users_or_roles(r->type);
+    return of_auth ? machine_check_projects(m, r, arena) : ERR_OK;
 }
 
 enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct span command,

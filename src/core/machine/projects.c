@@ -74,11 +74,15 @@ static bool takes_last_owner(const struct machine *m, struct span user, struct s
     return true;
 }
 
-static bool deletes_last_owner(const struct machine *m, struct span user, struct arena *arena)
+static bool removes_last_owner(const struct machine *m, const struct request *r,
+                               struct arena *arena)
 {
-    struct auth_names held = auth_roles_of(m->auth, user);
+    if (r->type != REQUEST_USER_DELETE)
+        return r->type == REQUEST_USER_REVOKE &&
+               takes_last_owner(m, r->auth.user, r->auth.role, arena);
+    struct auth_names held = auth_roles_of(m->auth, r->auth.user);
     for (size_t i = 0; i < held.n; i++)
-        if (takes_last_owner(m, user, held.items[i], arena))
+        if (takes_last_owner(m, r->auth.user, held.items[i], arena))
             return true;
     return false;
 }
@@ -86,7 +90,7 @@ static bool deletes_last_owner(const struct machine *m, struct span user, struct
 enum err machine_check_projects(const struct machine *m, const struct request *r,
                                 struct arena *arena)
 {
-    const struct auth_goal *g = r->goal;
+    struct auth_changes changes;
     if (m->level < MACHINE_LEVEL_0_4)
         return ERR_OK;
     if (r->type >= REQUEST_ROLE_ADD && r->type <= REQUEST_ROLE_REVOKE)
@@ -94,17 +98,17 @@ enum err machine_check_projects(const struct machine *m, const struct request *r
     /* A login through single sign-on must be able to take any role away. */
     if (r->auth_revision == REQUEST_BY_NODE)
         return ERR_OK;
-    if ((r->type == REQUEST_USER_REVOKE &&
-         takes_last_owner(m, r->auth.user, r->auth.role, arena)) ||
-        (r->type == REQUEST_USER_DELETE && deletes_last_owner(m, r->auth.user, arena)))
-        return ERR_LAST_OWNER;
-    if (r->type != REQUEST_AUTH_UPDATE)
-        return ERR_OK;
-    if (project_owns_role(m->kv, g->role, arena))
+    if (!r->goal)
+        return removes_last_owner(m, r, arena) ? ERR_LAST_OWNER : ERR_OK;
+    if (r->type == REQUEST_AUTH_UPDATE && project_owns_role(m->kv, r->goal->role, arena))
         return ERR_PROJECT_OBJECT;
-    for (size_t i = 0; i < g->n_roles_taken; i++)
-        if (takes_last_owner(m, g->user, g->roles_taken[i], arena))
+    if (auth_goal_plan(m->auth, r->goal, arena, &changes) != ERR_OK)
+        return ERR_OK; /* The command reports that error itself. */
+    for (size_t i = 0; i < changes.n; i++) {
+        struct request one = request_for_auth_change(&changes.items[i]);
+        if (removes_last_owner(m, &one, arena))
             return ERR_LAST_OWNER;
+    }
     return ERR_OK;
 }
 
