@@ -62,6 +62,7 @@ static void write_batch_fields(struct jsonw *w, const struct batch *b, const str
     jsonw_put_number(w, "unchanged", b->unchanged);
     jsonw_put_number_if_set(w, "removed", b->state == BATCH_DONE ? b->removed : 0);
     jsonw_put_number_if_set(w, "undoes", b->undoes);
+    jsonw_put_number_if_set(w, "draft", b->draft);
     jsonw_put_text_if_set(w, "change_log", b->log);
     jsonw_put_text_if_set(w, "why", b->why);
     jsonw_put_text_if_set(w, "by", by.len ? by : SPAN("anonymous"));

@@ -81,6 +81,7 @@ static bool read_head(const struct kv_version *v, struct arena *arena, struct ba
                            .unchanged = jdoc_get_uint(head, "unchanged", 0),
                            .removed = jdoc_get_uint(head, "removed", 0),
                            .undoes = jdoc_get_uint(head, "undoes", 0),
+                           .draft = jdoc_get_uint(head, "draft", 0),
                            .validated_revision = jdoc_get_uint(head, "validated_revision", 0),
                            .head = v };
     const struct jdoc *now = jdoc_get(head, "now");
@@ -215,6 +216,7 @@ static struct span head_text(const struct batch *b, struct arena *arena)
     jsonw_put_number(&w, "unchanged", b->unchanged);
     jsonw_put_number_if_set(&w, "removed", b->removed);
     jsonw_put_number_if_set(&w, "undoes", b->undoes);
+    jsonw_put_number_if_set(&w, "draft", b->draft);
     jsonw_put_number_if_set(&w, "validated_revision", b->validated_revision);
     if (b->without_now)
         jsonw_put_bool(&w, "now", false);

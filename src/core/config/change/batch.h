@@ -44,7 +44,7 @@ enum batch_state { BATCH_STORING, BATCH_RUNNING, BATCH_DONE, BATCH_STOPPED, BATC
 struct batch {
     int64_t id;
     enum batch_state state;
-    struct span kind; /* "import", "rollback" or "undo" */
+    struct span kind; /* "import", "rollback", "undo" or "draft" */
     struct span environment, prefix, log;
     /* The key prefix that the batch works on, used to detect overlapping batches. Batches from
      * earlier releases have an empty prefix, which overlaps everything. */
@@ -53,6 +53,7 @@ struct batch {
     int64_t changes, unchanged;
     int64_t removed; /* deletions among the changes; 0 if an earlier release wrote the record */
     int64_t undoes;  /* id of the earlier batch that this batch undoes, or 0 */
+    int64_t draft;   /* id of the draft that this batch publishes, or 0 */
     /* True if the batch's request lacked now=true, so the batch must obey guards that require a
      * rollout. Always false in batches stored before cluster version 11. */
     bool without_now;
