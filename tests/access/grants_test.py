@@ -465,19 +465,28 @@ def test_a_denied_write_never_reaches_the_log():
         root, nobody = enable_auth(leader)
         bearer = "Authorization: Bearer " + nobody[0][1]
         put = pb.RequestOp(request_put=pb.PutRequest(key=b"w"))
-        before = Api(leader.endpoint).Status(pb.StatusRequest(), metadata=root).raftIndex
-        for node in (leader, follower):
-            api = Api(node.endpoint)
-            for method, request in ((api.Put, put.request_put),
-                                    (api.DeleteRange, pb.DeleteRangeRequest(key=b"w")),
-                                    (api.Txn, txn(b"guess", b"empty/", b"", put))):
-                assert error(method, request, nobody) == "etcdserver: permission denied"
-            for method, path in (("PUT", "config/base"), ("DELETE", "config/base"),
-                                 ("DELETE", "config/user"), ("PUT", "keys/w")):
-                answer = curl(node.url + "/v1/" + path, "-X", method, "-H", bearer,
-                              body=b'{"value": "7"}' if method == "PUT" else None)
-                assert answer.status == 403, (method, path)
-        assert Api(leader.endpoint).Status(pb.StatusRequest(), metadata=root).raftIndex == before
+
+        def log_index():
+            return Api(leader.endpoint).Status(pb.StatusRequest(), metadata=root).raftIndex
+
+        def denials_add_no_entry():
+            before = log_index()
+            for node in (leader, follower):
+                api = Api(node.endpoint)
+                for method, request in ((api.Put, put.request_put),
+                                        (api.DeleteRange, pb.DeleteRangeRequest(key=b"w")),
+                                        (api.Txn, txn(b"guess", b"empty/", b"", put))):
+                    assert error(method, request, nobody) == "etcdserver: permission denied"
+                for method, path in (("PUT", "config/base"), ("DELETE", "config/base"),
+                                     ("DELETE", "config/user"), ("PUT", "keys/w")):
+                    answer = curl(node.url + "/v1/" + path, "-X", method, "-H", bearer,
+                                  body=b'{"value": "7"}' if method == "PUT" else None)
+                    assert answer.status == 403, (method, path)
+            return log_index() == before
+
+        # A new cluster's leader logs the cluster's ID within a second, which spoils one round. A
+        # denied write that reached the log would spoil every round.
+        wait_until(denials_add_no_entry, 30, "the denied writes leave the log unchanged")
 
 
 @confman_only
