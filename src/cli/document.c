@@ -1,6 +1,7 @@
-/* Reads a JSON, YAML or TOML file for a command, and prints what is wrong with it. */
+/* Reads a command's input, and prints what is wrong with it. */
 #include "cli/document.h"
 #include <string.h>
+#include <unistd.h>
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
@@ -81,4 +82,33 @@ int cli_read_file_and_convert_to_json(const char *path, struct buf *json)
         status = convert(path, buf_all(&text), json);
     buf_close(&text);
     return status;
+}
+
+const struct cli_option opt_file = {
+    "file", OPTION_TEXT, "FILE",
+    .text = "read the last argument from this file; - is standard input"
+};
+
+static const char *input_path(const struct options *o)
+{
+    const char *file = option_text_if_declared(o, "file");
+    if (!file && isatty(STDIN_FILENO))
+        cli_error(EXIT_DONE, "reading standard input; end it with Ctrl-D");
+    return file ? file : "-";
+}
+
+int cli_read_document(const struct options *o, int at, struct buf *json)
+{
+    const char *word = at < o->n_args ? o->args[at] : "-";
+    if (word[strspn(word, " \t\r\n")] == '{' && access(word, F_OK) != 0)
+        return convert("the argument", span_text(word), json);
+    return cli_read_file_and_convert_to_json(strcmp(word, "-") == 0 ? input_path(o) : word, json);
+}
+
+int cli_read_value(const struct options *o, const char *word, struct buf *value)
+{
+    if (strcmp(word, "-") == 0)
+        return door_file(input_path(o), value);
+    buf_text(value, word);
+    return EXIT_DONE;
 }

@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <string.h>
 #include "base/nearest.h"
+#include "cli/document.h"
 #include "cli/message.h"
 #include "cli/options.h"
 
@@ -598,6 +599,29 @@ static int bind_options(const struct parser *p)
     return status == EXIT_DONE ? check_exclusions(o) : status;
 }
 
+/* With --file, the last argument is "-", or like the NAME=- of a secret ends with it. */
+static int add_file_argument(const struct parser *p)
+{
+    struct options *o = p->out;
+    int declared = verb_find_option(o->verb, "file"), last = 0;
+    bool given = false;
+    for (int i = 0; i < p->n_typed; i++)
+        given = given || strcmp(p->typed[i].option->name, "file") == 0;
+    if (!given || declared < 0 || o->verb->options[declared] != &opt_file)
+        return EXIT_DONE;
+    while (*verb_get_usage_suffix(o->verb, last + 1))
+        last++;
+    if (o->n_args <= last)
+        return o->n_args == last ? add_argument(o, "-") : cli_report_usage_error(o);
+    for (int i = last; i < o->n_args; i++) {
+        const char *equals = strchr(o->args[i], '=');
+        if (strcmp(equals && strchr(o->verb->usage, '=') ? equals + 1 : o->args[i], "-") == 0)
+            return EXIT_DONE;
+    }
+    return cli_error(EXIT_USAGE, "%s: --file replaces the last argument; give only one of them",
+                     title(o));
+}
+
 int options_parse(const struct cli_command *c, int argc, char **argv, struct options *out)
 {
     struct parser p = { .out = out, .words = argv, .left = argc };
@@ -609,6 +633,8 @@ int options_parse(const struct cli_command *c, int argc, char **argv, struct opt
         return status;
     if (!out->verb)
         return cli_report_usage_error(out);
+    if (add_file_argument(&p) != EXIT_DONE)
+        return EXIT_USAGE;
     verb_get_arg_count_range(out->verb, &min, &max);
     if (p.dashed && check_dashed_word(&p, max) != EXIT_DONE)
         return EXIT_USAGE;

@@ -51,7 +51,7 @@ class CliTest(ServerTest):
 
     def test_what_a_word_wants(self):
         self.refused("config", "get", status=2, text="config get: wants KEY;")
-        self.refused("schema", "check", status=2, text="schema check: wants NAME [FILE|-];")
+        self.refused("schema", "check", status=2, text="schema check: wants NAME [JSON|FILE|-];")
         self.refused("seal", "unsel", status=2, text='"unsel" is n')
         self.refused("role", "grant-permission", "a", status=2, text="wants NAME RIGHT KEY;")
         # One word too many is nothing to pass over.

@@ -95,7 +95,8 @@ class Options(unittest.TestCase):
         for name, sample in samples.items():
             baselines = {}
             for option in table[name].options:
-                if option != "dry-run" and (name, option) not in NEED_STATE:
+                # verb_names_test.py checks --file, which replaces an argument.
+                if option not in ("dry-run", "file") and (name, option) not in NEED_STATE:
                     with self.subTest(name, option=option):
                         self.assert_effect(table[name], sample, option, baselines)
 

@@ -1,6 +1,7 @@
 /* Checks the tables of all commands, and the help that is made from them. */
 #include "base/test.h"
 #include "cli/cmd/cmd.h"
+#include "cli/document.h"
 #include "cli/drive.h"
 #include "cli/help.h"
 
@@ -15,9 +16,9 @@ static const char *sample(const struct cli_verb *v, const struct cli_option *opt
     static char line[256];
     int min, max, n = snprintf(line, sizeof(line), "%.*s", verb_name_length(v), v->usage);
     verb_get_arg_count_range(v, &min, &max);
-    for (int i = 0; i < min; i++)
+    for (int i = 0; i < (option == &opt_file && max < VERB_ARGS_MAX ? max : min); i++)
         if (verb_get_usage_suffix(v, i) - v->usage >= verb_name_length(v))
-            n += snprintf(line + n, sizeof(line) - (size_t)n, " 1");
+            n += snprintf(line + n, sizeof(line) - (size_t)n, " -");
     if (option)
         snprintf(line + n, sizeof(line) - (size_t)n, " --%s%s", option->name,
                  option->value ? " 1" : "");

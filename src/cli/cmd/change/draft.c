@@ -101,7 +101,7 @@ static void print_with_warning(const json_t *d)
 
 static int read_proposal(const struct options *o, struct cli_request *r)
 {
-    int status = cli_read_file_and_convert_to_json(o->args[o->n_args - 1], &r->body);
+    int status = cli_read_document(o, o->n_args - 1, &r->body);
     if (status == EXIT_DONE)
         short_names_expand_changes(o, &r->body);
     return status;
@@ -184,23 +184,24 @@ static const struct cli_option opt_show_revision = {
 static const struct cli_verb draft_verbs[] = {
     { "list", VERB_READS, run_list, .names = { .kind = NAMES_FULL }, .text = "list drafts",
       .options = { &opt_state } },
-    { "propose FILE", VERB_WRITES, .names = { .kind = NAMES_FULL }, .method = "POST",
+    { "propose JSON|FILE|-", VERB_WRITES, .names = { .kind = NAMES_FULL }, .method = "POST",
       .path = "/v1/drafts?confirm&force&environment", .prepare = read_proposal,
       .print = print_with_warning,
       .text = "create a draft from {\"title\", \"change_log\", \"changes\"}; - is standard input",
-      .options = { &opt_environment, &opt_confirm, &opt_force, &opt_now },
+      .options = { &opt_file, &opt_environment, &opt_confirm, &opt_force, &opt_now },
       .would = "propose the changes in $1 as a draft" },
     { "show ID", VERB_READS, .method = "GET", .path = "/v1/drafts/#1?revision",
       .print = print_with_warning,
       .text = "print a draft, and what publishing it now would "
               "change",
       .options = { &opt_show_revision }, .ignores = "environment" },
-    { "edit ID FILE", VERB_WRITES, .names = { .kind = NAMES_FULL }, .method = "PUT",
+    { "edit ID JSON|FILE|-", VERB_WRITES, .names = { .kind = NAMES_FULL }, .method = "PUT",
       .path = "/v1/drafts/#1?confirm&force&revision&environment", .prepare = read_edit,
       .print = print_with_warning,
       .text =
           "replace the contents of a draft; without --environment, the draft keeps its environment",
-      .options = { &opt_environment, &opt_show_revision, &opt_confirm, &opt_force, &opt_now },
+      .options = { &opt_file, &opt_environment, &opt_show_revision, &opt_confirm, &opt_force,
+                   &opt_now },
       .would = "replace the changes of draft $1" },
     { "comment ID TEXT", VERB_WRITES, .method = "POST", .path = "/v1/drafts/#1:comment?revision",
       .body = "{text=$2}", .print = print_with_warning, .text = "add a comment",

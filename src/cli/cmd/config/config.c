@@ -4,6 +4,7 @@
 #include "cli/changes.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/document.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -157,14 +158,11 @@ static int choose_type(const struct options *o, const char *text, struct arena *
 }
 
 /* "-" is standard input, to the last byte, as for put. */
-static int read_value(const char *word, struct arena *arena, const char **text)
+static int read_value(const struct options *o, struct arena *arena, const char **text)
 {
     struct buf b;
-    *text = word;
-    if (strcmp(word, "-") != 0)
-        return EXIT_DONE;
     buf_open(&b, &cli_heap);
-    int status = door_file(word, &b);
+    int status = cli_read_value(o, o->args[2], &b);
     if (status == EXIT_DONE && b.len && memchr(b.data, 0, b.len))
         status = cli_error(
             EXIT_USAGE,
@@ -186,7 +184,7 @@ int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bo
     struct jdoc_fault fault;
     struct jdoc *value;
     const char *text;
-    int read = read_value(o->args[2], arena, &text);
+    int read = read_value(o, arena, &text);
     if (read == EXIT_DONE)
         read = cli_check_environment_typo(o);
     if (read == EXIT_DONE && !type)
@@ -379,7 +377,7 @@ static const struct cli_verb config_verbs[] = {
     { "set KEY VALUE", VERB_WRITES, one, .names = { NAMES_CONFIG, .arg = 1 }, .method = "PUT",
       .path = "/v1/config/$1*?environment&change_log", .prepare = write_value,
       .text = "write a value; if VALUE is -, read the value from standard input",
-      .options = { &opt_environment, &opt_type, &opt_change_log, &opt_now },
+      .options = { &opt_environment, &opt_type, &opt_file, &opt_change_log, &opt_now },
       .would = "set config $1" },
     { "list [PREFIX]", VERB_READS, pages, .names = { NAMES_CONFIG, .arg = 1, .or_all = true },
       .text = "list configs, including inherited configs",

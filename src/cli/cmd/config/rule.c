@@ -149,7 +149,7 @@ static void print_values(const json_t *values)
 
 static int read_rule(const struct options *o, struct cli_request *r)
 {
-    return cli_read_file_and_convert_to_json(o->n_args > 2 ? o->args[2] : "-", &r->body);
+    return cli_read_document(o, 2, &r->body);
 }
 
 static int set(const struct options *o, struct arena *arena)
@@ -174,8 +174,8 @@ static int set(const struct options *o, struct arena *arena)
 static const struct cli_verb schema_verbs[] = {
     { "get NAME", VERB_READS, .names = { NAMES_ANY, .arg = 1 }, .method = "GET",
       .path = "/v1/schemas/$1*", .print = print_schema, .text = "print a schema" },
-    { "set NAME [FILE|-]", VERB_WRITES, set, .names = { NAMES_ANY, .arg = 1 }, .method = "PUT",
-      .path = "/v1/schemas/$1*", .prepare = read_rule, .says = "OK",
+    { "set NAME [JSON|FILE|-]", VERB_WRITES, set, .names = { NAMES_ANY, .arg = 1 }, .method = "PUT",
+      .path = "/v1/schemas/$1*", .prepare = read_rule, .says = "OK", .options = { &opt_file },
       .text = "write a schema, and report how many existing values violate it",
       .would = "set the schema of $1" },
     { "list", VERB_READS, .names = { NAMES_FULL, .keeps = project_has_rule }, .method = "GET",
@@ -183,9 +183,9 @@ static const struct cli_verb schema_verbs[] = {
     { "delete NAME", VERB_WRITES, .names = { NAMES_ANY, .arg = 1 }, .method = "DELETE",
       .path = "/v1/schemas/$1*", .says = "OK", .text = "delete a schema",
       .would = "delete the schema of $1" },
-    { "check NAME [FILE|-]", VERB_READS, set, .names = { NAMES_ANY, .arg = 1 }, .method = "PUT",
-      .path = "/v1/schemas/$1*?dry_run=true", .prepare = read_rule, .says = "OK",
-      .text = "report how many existing values would violate a schema" },
+    { "check NAME [JSON|FILE|-]", VERB_READS, set, .names = { NAMES_ANY, .arg = 1 },
+      .method = "PUT", .path = "/v1/schemas/$1*?dry_run=true", .prepare = read_rule, .says = "OK",
+      .options = { &opt_file }, .text = "report how many existing values would violate a schema" },
     { 0 },
 };
 
@@ -205,8 +205,8 @@ const struct cli_command schema_command = {
 static const struct cli_verb guard_verbs[] = {
     { "get NAME", VERB_READS, .names = { NAMES_ANY, .arg = 1 }, .method = "GET",
       .path = "/v1/guards/$1*", .print = print_guard, .text = "print a guard" },
-    { "set NAME [FILE|-]", VERB_WRITES, set, .names = { NAMES_ANY, .arg = 1 }, .method = "PUT",
-      .path = "/v1/guards/$1*", .prepare = read_rule, .says = "OK",
+    { "set NAME [JSON|FILE|-]", VERB_WRITES, set, .names = { NAMES_ANY, .arg = 1 }, .method = "PUT",
+      .path = "/v1/guards/$1*", .prepare = read_rule, .says = "OK", .options = { &opt_file },
       .text = "write a guard; its fields are max_value_bytes, max_deleted_percent, approvals, "
               "author_may_approve, rollout, environments, flags, refuse_raw",
       .would = "set the guard of $1" },

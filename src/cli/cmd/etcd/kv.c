@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/document.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -19,15 +20,6 @@
     jsonw_object_end(&w);                                                                          \
     print_json(&b)
 
-static struct span read_input(struct arena *arena)
-{
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    for (size_t n = 1; n > 0; b.len += n)
-        n = fread(buf_room(&b, 4096), 1, 4096, stdin);
-    return arena_take(arena, &b);
-}
-
 /* ---- put ---- */
 
 static int run_put(const struct options *o, struct arena *arena)
@@ -40,15 +32,16 @@ static int run_put(const struct options *o, struct arena *arena)
     bool from_input = o->n_args < 2 || strcmp(o->args[1], "-") == 0;
     if (m.ignore_value && !from_input && o->args[1][0])
         cli_error(EXIT_DONE, "warning: the value is not written, because of --ignore-value");
-    if (!m.ignore_value)
-        m.value = from_input ? read_input(arena) : span_text(o->args[1]);
-    if (ferror(stdin))
-        return cli_error(EXIT_USAGE, "put: standard input cannot be read; nothing was written");
     struct buf request, b;
     struct span answer;
+    buf_open(&b, arena->alloc);
+    int status = m.ignore_value ? EXIT_DONE : cli_read_value(o, from_input ? "-" : o->args[1], &b);
+    m.value = arena_take(arena, &b);
+    if (status != EXIT_DONE)
+        return status;
     buf_open(&request, &cli_heap);
     pb_put_request_encode(&m, &request);
-    int status = grpc_once(o, "/etcdserverpb.KV/Put", &request, arena, &answer);
+    status = grpc_once(o, "/etcdserverpb.KV/Put", &request, arena, &answer);
     buf_close(&request);
     if (status != EXIT_DONE)
         return status;
@@ -292,7 +285,7 @@ static int run_del(const struct options *o, struct arena *arena)
 
 static const struct cli_verb put_verbs[] = {
     { "KEY [VALUE|-]", VERB_WRITES, run_put,
-      .options = { &opt_lease, &opt_prev_kv, &opt_ignore_value, &opt_ignore_lease },
+      .options = { &opt_file, &opt_lease, &opt_prev_kv, &opt_ignore_value, &opt_ignore_lease },
       .forwards = true, .would = "put key $0" },
     { 0 },
 };

@@ -6,6 +6,7 @@
 #include "cli/changes.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/document.h"
 #include "cli/dry_run.h"
 #include "cli/import/import.h"
 #include "cli/message.h"
@@ -19,29 +20,32 @@ enum { READ_MAX = 1 << 20 };
 
 /* ---- what is put ---- */
 
-static int read_input(struct buf *b)
+static int read_input(const struct options *o, const char *word, struct buf *b)
 {
-    size_t n;
-    while ((n = fread(buf_room(b, 65536), 1, 65536, stdin)) > 0 && b->len <= READ_MAX)
-        b->len += n;
-    if (ferror(stdin))
-        return cli_error(EXIT_USAGE, "secret: standard input cannot be read; nothing was written");
-    return b->len > READ_MAX ? cli_error(EXIT_USAGE, "standard input is too long") : EXIT_DONE;
+    int status = cli_read_value(o, word, b);
+    return status == EXIT_DONE && b->len > READ_MAX
+               ? cli_error(EXIT_USAGE, "secret: the input is too long; the limit is 1 MiB")
+               : status;
 }
 
-/* The JSON object on standard input. */
-static int object_of_input(json_t **out)
+/* True if the only argument after the path gives all fields, as a JSON object. */
+static bool gives_object(const struct options *o)
+{
+    return o->n_args == 3 && (strcmp(o->args[2], "-") == 0 || strncmp(o->args[2], "{\"", 2) == 0);
+}
+
+static int object_of_input(const struct options *o, json_t **out)
 {
     char why[JSONR_WHY_MAX];
     struct buf b;
     buf_open(&b, &cli_heap);
-    int status = read_input(&b);
+    int status = read_input(o, o->args[2], &b);
     if (status == EXIT_DONE && jsonr_read_lossless(buf_all(&b), out, why) != ERR_OK)
         status = cli_error(
             EXIT_USAGE,
-            "secret: standard input is not JSON; send an object, or use NAME=- for a plain value");
+            "secret: the input is not JSON; send an object, or use NAME=- for a plain value");
     else if (status == EXIT_DONE && !json_is_object(*out))
-        status = cli_error(EXIT_USAGE, "secret: standard input holds no JSON object; send one "
+        status = cli_error(EXIT_USAGE, "secret: the input holds no JSON object; send one "
                                        "such as {\"password\": \"...\"}");
     explicit_bzero(b.data, b.len);
     buf_close(&b);
@@ -62,7 +66,7 @@ static void warn_of_doubtful_field(const json_t *data, struct span name, const c
 }
 
 /* NAME=VALUE, or NAME=- for standard input as it is. */
-static int add_word(json_t *data, const char *word)
+static int add_word(const struct options *o, json_t *data, const char *word)
 {
     const char *equals = strchr(word, '=');
     struct buf b;
@@ -72,11 +76,7 @@ static int add_word(json_t *data, const char *word)
     warn_of_doubtful_field(data, (struct span){ (const uint8_t *)word, (size_t)(equals - word) },
                            equals + 1);
     buf_open(&b, &cli_heap);
-    int status = EXIT_DONE;
-    if (strcmp(equals + 1, "-") == 0)
-        status = read_input(&b);
-    else
-        buf_text(&b, equals + 1);
+    int status = read_input(o, equals + 1, &b);
     json_t *value = jsonr_new_string(buf_all(&b));
     if (status == EXIT_DONE && !value)
         status = cli_error(EXIT_USAGE, "secret: a value is not UTF-8; encode it in base64");
@@ -110,12 +110,12 @@ static int put_body(const struct options *o, struct cli_request *r)
             "secret %s: standard input gives either one value (NAME=-) or, as - alone, all fields; "
             "to write several fields from it, send a JSON object",
             o->args[0]);
-    if (o->n_args == 3 && strcmp(o->args[2], "-") == 0)
-        status = object_of_input(&data);
+    if (gives_object(o))
+        status = object_of_input(o, &data);
     else
         data = json_object();
-    for (int i = 2; status == EXIT_DONE && i < o->n_args && strcmp(o->args[2], "-") != 0; i++)
-        status = add_word(data, o->args[i]);
+    for (int i = 2; status == EXIT_DONE && i < o->n_args && !gives_object(o); i++)
+        status = add_word(o, data, o->args[i]);
     buf_text(&r->body, "{\"data\":");
     if (status == EXIT_DONE)
         jsonr_write_lossless(data, &r->body);
@@ -541,13 +541,13 @@ static const struct cli_verb secret_verbs[] = {
       .print = print_written,
       .text = "write a new version. NAME=- reads one value from standard input; a single - reads a "
               "JSON object",
-      .options = { &opt_folder, &opt_namespace, &opt_put_version, &opt_put_force },
+      .options = { &opt_folder, &opt_namespace, &opt_file, &opt_put_version, &opt_put_force },
       .would = "write a new version of secret $1" },
     { "patch PATH NAME=VALUE...", VERB_WRITES, .names = { NAMES_SECRET, .arg = 1 },
       .method = "POST", .path = "/v1/secrets/$1*?action=patch&namespace&version&force",
       .prepare = put_body, .print = print_written, .would = "write a new version of secret $1",
       .text = "write a new version that changes only the given fields",
-      .options = { &opt_folder, &opt_namespace, &opt_put_version, &opt_put_force } },
+      .options = { &opt_folder, &opt_namespace, &opt_file, &opt_put_version, &opt_put_force } },
     { "list [PATH]", VERB_READS, run_list, .names = { NAMES_SECRET, .arg = 1, .or_all = true },
       .text = "list the secrets and folders in a folder",
       .options = { &opt_folder, &opt_namespace, &opt_recursive, &opt_search },
