@@ -669,9 +669,9 @@ enum err flag_authorize_raw_write(const struct config_callbacks *callbacks, cons
 /* ---- drafts ----
  *
  * A draft is a set of changes that is proposed, discussed, approved and then published as one
- * transaction, immediately or at a scheduled time. The key "confman/draft/<id>" holds the changes
- * and the revisions that their keys had when proposed. The draft's author is the last writer of
- * that key, and its edit number is the key's version.
+ * transaction, immediately or at a scheduled time, or as a batch if it is larger. The key
+ * "confman/draft/<id>" holds the changes and the revisions that their keys had when proposed. The
+ * draft's author is the last writer of that key, and its edit number is the key's version.
  *
  * Under it are "/state" (published, rejected, scheduled or failed; absent while open) and one key
  * per comment or review. Authorship comes from the writer of each key, so no API can be used to
@@ -683,6 +683,9 @@ enum {
     DRAFT_EVENTS_MAX = 200, /* comments and reviews per draft */
     DRAFT_TEXT_MAX = 4000,  /* bytes per comment */
     DRAFT_TITLE_MAX = 200,
+    /* Limits of a draft that exceeds one transaction: its changes, and their keys and values. */
+    DRAFT_CHANGES_MAX = 10000,
+    DRAFT_BYTES_MAX = 4 << 20,
 };
 #define DRAFT_TIME_MAX 9999999999999 /* Unix time in ms: the year 2286 */
 
@@ -718,6 +721,7 @@ struct draft_request {
     int64_t before, limit;
     int64_t edit;     /* precondition on the draft's edit number; 0 for none */
     int64_t revision; /* precondition on the draft's revision; 0 for none */
+    bool validated;   /* true once a large proposal has been validated in steps */
 };
 
 struct draft_event {
@@ -755,6 +759,7 @@ struct draft {
      * older release scheduled the draft or started the rollout. */
     int64_t scheduled_edit;
     int64_t rollout;            /* the ID of the rollout named in the draft's "/state" key, or 0 */
+    int64_t batch;              /* the same for the batch that publishes the draft */
     struct draft_event *events; /* filled in by draft_load_events */
     size_t n_events;
 };
