@@ -1,11 +1,11 @@
 // Configs: a tree of prefixes, and a grid with a column for each environment.
 import { Comparison } from "./compare.js";
 import { configDrawer, createConfig } from "./config_editor.js";
-import { h, button, complain, count, icon, menu } from "./dom.js";
+import { h, button, complain, count, icon, menu, plural } from "./dom.js";
 import { currentEnvironment, environments, manageEntry } from "./environments.js";
 import { marked, wrapped } from "./list.js";
 import { addButton, cut, empty, head, hint, phone, toggle, update } from "./parts.js";
-import { publishNow } from "./publish.js";
+import { publishNow, review } from "./publish.js";
 import { canConfig, canConfigs } from "./rights.js";
 import { rollback } from "./rollback.js";
 import { labelOf, prefixesOf, titleIn } from "./scope.js";
@@ -13,6 +13,8 @@ import { downloadDocument, exportFile, importFile } from "./transfer.js";
 import { previewOf } from "./value.js";
 
 const FOLDERS_MAX = 200; // shown below one prefix
+
+const sortKeyOf = (item) => item && (item.type === "number" ? Number : String)(previewOf(item));
 
 // The folders below a prefix. Those on the way to the chosen one are open.
 function folders(view, keys, prefix) {
@@ -67,11 +69,17 @@ export async function configs(view) {
     kind: "config",
     filters: [],
     columns: () => [
-      { title: view.get("prefix") || "Key", width: view.aside ? "2fr" : "1.6fr", cell: name },
+      {
+        title: cut(view.get("prefix") || "Key"),
+        width: view.aside ? "2fr" : "1.6fr",
+        cell: name,
+        by: (key) => key,
+      },
       ...grid.shown.map((x) => ({
         title: cut(labelOf(view.project, x)),
         name: x,
         cell: (key) => value(key, x),
+        by: (key) => sortKeyOf(store.at(key, x)),
       })),
     ],
     open: (key, environment) =>
@@ -137,6 +145,18 @@ export async function configs(view) {
   const bring = () => importFile("config", writable, current(), prefix());
   const back = () => rollback("config", writable, current(), prefix(), view.project);
   const writes = writable.length > 0;
+  // Only an environment's own values can be deleted there.
+  function deleters(keys) {
+    const entries = grid.shown.map((x) => {
+      const own = keys.filter((key) => store.own(key, x) && canConfig("propose", x, key));
+      const remove = async () =>
+        (await review({ items: own.map((key) => store.item(key, x, null)), verb: "Delete" })) &&
+        list.select();
+      return own.length > 0 && [`${plural(own.length, "config")} in ${x}…`, remove];
+    });
+    return entries.some(Boolean) && menu("Delete", entries);
+  }
+  if (writes) list.selectable((keys) => [deleters(keys)]);
   list.grid.classList.toggle("ruled", !phone.matches);
   list.node.classList.add("tall");
   view.root.append(

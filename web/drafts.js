@@ -408,6 +408,7 @@ export function drafts(view) {
       if (state !== view.get("state")) return;
       all = new Map(found.map((d) => [String(d.id), d]));
       older.hidden = !before;
+      list.partial = Boolean(before);
       list.show([...all.keys()], () =>
         empty(
           `No ${state} drafts`,

@@ -183,6 +183,7 @@ export function keys(view) {
       summary.textContent =
         `${next ? "The first " : ""}${plural(all.size, "key")} ` +
         (page.filtered ? "that you can read" : "of etcd clients");
+      list.partial = Boolean(next);
       list.show([...all.keys()], () =>
         prefix
           ? empty(

@@ -1,7 +1,8 @@
 // A grid that keeps only its visible rows in the document, so 50,000 rows cost what 20 do.
-// Arrows or h j k l move, Enter opens, Space turns the switch under the cursor.
-import { h, refill } from "./dom.js";
-import { phone } from "./parts.js";
+// Arrows or h j k l move, Enter opens, Space turns the switch or ticks the box under the cursor.
+import { h, button, count, refill } from "./dom.js";
+import { hint, phone, update } from "./parts.js";
+import { directionOf, keyOfCell, nextOrder, sortButton, sorted } from "./sort.js";
 
 const SPARE = 4; // rows drawn above and below the visible ones
 const TINT_MS = 2000;
@@ -13,6 +14,8 @@ const LONG = /\S{48}/; // such a name fits on a phone only if it fills every lin
  * @property {(id: string) => any} cell
  * @property {string} [width] a grid track; by default an equal share
  * @property {string} [name] the cursor stops in named columns, and open gets the name
+ * @property {((id: string) => import("./sort.js").SortKey) | false} [by] the key to sort by, if not
+ *   what the cell shows; false if the column does not sort
  * @property {boolean} [right]
  * @property {boolean} [minor] left out on a phone and beside a drawer
  */
@@ -48,6 +51,11 @@ export function wrapped(text, find = "", title = text) {
   );
 }
 
+function tick(label, checked, onchange) {
+  const box = h("input", { type: "checkbox", "aria-label": label, checked, onchange });
+  return h("label", { class: "tick" }, box);
+}
+
 export class List {
   /**
    * @param {import("./view.js").View} view
@@ -68,7 +76,14 @@ export class List {
       this.body,
     );
     this.instead = h("div");
-    this.node = h("div", { class: "card list" }, this.grid, this.instead);
+    this.foot = h("footer");
+    this.given = [];
+    /** The view sets this while there are rows that it has not read. */
+    this.partial = false;
+    /** @type {(() => any) | null} Is called when the last row of a partial list is in sight. */
+    this.onEnd = null;
+    this.selected = new Set();
+    this.node = h("div", { class: "card list" }, this.grid, this.instead, this.foot);
     this.grid.addEventListener("scroll", () => this.draw(), { passive: true });
     this.grid.addEventListener("keydown", (e) => this.key(e));
     this.grid.addEventListener("focus", () => this.grid.matches(":focus-visible") && this.move(0));
@@ -78,18 +93,45 @@ export class List {
     sizes.observe(view.root);
     view.onClose(() => sizes.disconnect());
     view.keys.j = view.keys.k = () => this.grid.focus();
+    view.watch(["sort"], () => this.given.length && this.arrange());
+  }
+  /**
+   * Lets the user select rows. The bar below the list shows the buttons that `actions` returns.
+   * @param {(ids: string[]) => any} actions gets the selected rows in the order of the list
+   */
+  selectable(actions) {
+    this.actions = actions;
+  }
+  /** Replaces the selection. It never includes a row that a filter hides. */
+  select(ids = []) {
+    const wanted = new Set(ids);
+    this.selected = new Set(this.ids.filter((id) => wanted.has(id)));
+    this.rebuild();
   }
   /**
    * @param {string[]} ids
    * @param {() => any} instead what to show if there are none
    */
   show(ids, instead) {
-    this.ids = ids;
+    this.given = ids;
     this.grid.hidden = !ids.length;
-    this.grid.ariaRowCount = ids.length + 1;
+    this.grid.ariaRowCount = this.partial ? -1 : ids.length + 1;
     refill(this.instead, !ids.length && instead());
-    this.rebuild();
+    this.arrange();
     if (this.unrevealed && ids.includes(this.cursor)) this.move(0);
+  }
+  // In the URL, a column is identified by its name or else by its position.
+  allColumns() {
+    return this.columnsOf().map((c, i) => ({ ...c, id: c.name || String(i + 1) }));
+  }
+  arrange() {
+    const order = this.view.get("sort"),
+      c = this.allColumns().find((x) => x.by !== false && directionOf(order, x.id));
+    this.isSorted = Boolean(c);
+    this.ids = c
+      ? sorted(this.given, c.by || ((id) => keyOfCell(c.cell(id))), order[0] === "-")
+      : this.given;
+    this.select(this.selected);
   }
   /** Marks the row that is open; "" for none. */
   choose(id, column = "") {
@@ -118,27 +160,65 @@ export class List {
   }
   rebuild() {
     this.narrow = this.isNarrow();
-    this.columns = this.columnsOf().filter((c) => !(c.minor && this.narrow));
+    this.columns = this.allColumns().filter((c) => !(c.minor && this.narrow));
     this.grid.style.setProperty("--columns", this.columns.map((c) => c.width || "1fr").join(" "));
     this.grid.style.setProperty("--least", `${this.columns.length * 6}rem`);
-    refill(
+    const { size } = this.selected,
+      all = size === this.ids.length;
+    const tickAll = () => this.select(this.selected.size < this.ids.length ? this.ids : []);
+    const sort = (id) => {
+      this.grid.scrollTop = 0;
+      this.view.set({ sort: nextOrder(this.view.get("sort"), id) });
+    };
+    update(
       this.heads,
-      this.columns.map((c) =>
-        h("div", { role: "columnheader", class: c.right && "number" }, c.title),
+      this.columns.map(({ id, title, right, by }, k) =>
+        h(
+          "div",
+          {
+            role: "columnheader",
+            class: right && "number",
+            "aria-sort": directionOf(this.view.get("sort"), id),
+            "data-column": id,
+          },
+          !k && this.actions && tick("Select all", all, tickAll),
+          by === false ? title : sortButton(title, () => sort(id)),
+        ),
       ),
     );
+    if (this.actions) this.heads.querySelector("input").indeterminate = size > 0 && !all;
+    const bar = size > 0 && [
+      h("b", { role: "status" }, `${count(size)} selected`),
+      this.actions([...this.selected]),
+      button("Clear", () => (this.select(), this.grid.focus()), { class: "quiet" }),
+    ];
+    const caveat = `This covers only the ${count(this.ids.length)} rows that have been read.`;
+    // The buttons hold the selection, so they are kept only while it stays the same.
+    const selection = JSON.stringify([...this.selected]);
+    (selection === this.selection ? update : refill)(
+      this.foot,
+      bar,
+      this.partial && (this.isSorted || (size > 0 && all)) && hint(caveat),
+    );
+    this.selection = selection;
     this.draw(true);
   }
   row(i) {
     const id = this.ids[i];
+    const onchange = () => {
+      if (!this.selected.delete(id)) this.selected.add(id);
+      this.select(this.selected);
+      this.grid.focus({ preventScroll: true });
+    };
     const cells = this.columns.map(({ cell, right, name = "" }, k) => {
       const onclick = (e) => {
         Object.assign(this, { cursor: id, column: name });
-        if (!e.target.closest("button, a")) this.open(id, name);
+        if (!e.target.closest("button, a, .tick")) this.open(id, name);
       };
       return h(
         "div",
         { role: "gridcell", id: `cell-${i}-${k}`, class: right && "number", onclick },
+        !k && this.actions && tick(`Select ${id}`, this.selected.has(id), onchange),
         cell(id),
       );
     });
@@ -148,7 +228,7 @@ export class List {
       { role: "row", class: fresh ? "row changed" : "row", "aria-rowindex": i + 2, "data-id": id },
       cells,
     );
-    for (const control of row.querySelectorAll("button, a")) control.tabIndex = -1;
+    for (const control of row.querySelectorAll("button, a, input")) control.tabIndex = -1;
     row.style.top = `calc(${i} * var(--height-row))`;
     return row;
   }
@@ -170,6 +250,7 @@ export class List {
       (row, k) => row.parentNode || this.body.insertBefore(row, this.body.children[k] || null),
     );
     this.drawn = next;
+    if (this.partial && to === this.ids.length) this.onEnd?.();
   }
   mark(row, i) {
     const at = Math.max(
@@ -193,6 +274,7 @@ export class List {
   }
   key(e) {
     if (e.ctrlKey || e.metaKey || e.altKey || e.defaultPrevented) return;
+    if (this.heads.contains(e.target) && (e.key === "Enter" || e.key === " ")) return;
     const page = Math.floor(this.grid.clientHeight / this.rowHeight()) - 1;
     const down = {
       ArrowDown: 1,
@@ -207,12 +289,13 @@ export class List {
     const right = { ArrowRight: 1, l: 1, ArrowLeft: -1, h: -1 }[e.key];
     if (!down && !right && e.key !== "Enter" && e.key !== " ") return;
     e.preventDefault();
+    this.grid.focus({ preventScroll: true });
     const names = ["", ...this.columns.map((c) => c.name).filter(Boolean)];
     if (right) this.column = names[names.indexOf(this.column) + right] ?? this.column;
     this.move(down || 0);
     const cell = this.body.querySelector(".cursor");
     if (right) cell?.scrollIntoView({ block: "nearest", inline: "nearest" });
     if (e.key === "Enter") this.open(this.cursor, this.column);
-    if (e.key === " ") cell?.querySelector("button")?.click();
+    if (e.key === " ") cell?.querySelector("input, button")?.click();
   }
 }

@@ -2,6 +2,7 @@
 import { h, svg, button, icon, copy, count, refill } from "./dom.js";
 import { who } from "./http.js";
 import { STATES } from "./icons.js";
+import { directionOf, keyOfCell, nextOrder, sortButton, sorted } from "./sort.js";
 
 /** @typedef {[value: string, label: any, count?: number]} Choice */
 
@@ -100,6 +101,12 @@ export const facts = (pairs) =>
   );
 
 /**
+ * The order of each table, by its label. It is kept here because live tables are built anew.
+ * @type {Map<string, string>}
+ */
+const orders = new Map();
+
+/**
  * A short table; on a phone each row becomes labelled lines. A column whose name starts with ">" is
  * right-aligned, and a column named only ">" holds buttons.
  * @type {(label: string, columns: string[], rows: any[][]) => HTMLElement}
@@ -108,7 +115,11 @@ export const table = (label, columns, rows) => {
   const names = columns.map((x) => x.replace(/^>/, ""));
   const classes = columns.map((x) => x.startsWith(">") && "number");
   const heads = names.map((x, i) =>
-    h("th", { scope: "col", class: classes[i] }, x || h("span", { class: "unseen" }, "Actions")),
+    h(
+      "th",
+      { scope: "col", class: classes[i] },
+      x ? sortButton(x, () => sortBy(x)) : h("span", { class: "unseen" }, "Actions"),
+    ),
   );
   const body = rows.map((cells) =>
     h(
@@ -117,10 +128,23 @@ export const table = (label, columns, rows) => {
       cells.map((x, i) => h("td", { class: classes[i], "data-label": names[i] || null }, x)),
     ),
   );
+  const tbody = h("tbody");
+  function arrange() {
+    const order = orders.get(label) || "",
+      at = names.findIndex((x) => directionOf(order, x));
+    heads.forEach((x, i) => (x.ariaSort = directionOf(order, names[i]) ?? null));
+    refill(tbody, at < 0 ? body : sorted(body, (x) => keyOfCell(x.cells[at]), order[0] === "-"));
+  }
+  /** @param {string} name */
+  function sortBy(name) {
+    orders.set(label, nextOrder(orders.get(label) || "", name));
+    arrange();
+  }
+  arrange();
   return h(
     "div",
     { class: "scroll", tabindex: "0", role: "group", "aria-label": label },
-    h("table", {}, h("thead", {}, h("tr", {}, heads)), h("tbody", {}, body)),
+    h("table", {}, h("thead", {}, h("tr", {}, heads)), tbody),
   );
 };
 

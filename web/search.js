@@ -96,7 +96,8 @@ export function searchView(view) {
     const kind = view.get("kind"),
       chosen = found.filter((x) => !kind || x.kind === kind);
     shown = new Map(chosen.flatMap((x) => x.items).map((x) => [homeOf(x), x]));
-    more.hidden = !chosen.some((x) => x.more);
+    list.partial = chosen.some((x) => x.more);
+    more.hidden = !list.partial;
     /** @type {import("./parts.js").Choice[]} */
     const choices = found
       .filter((x) => x.items.length || x.kind === kind)

@@ -451,6 +451,7 @@ export function secrets(view) {
     notice.hidden = !notice.firstChild;
     update(summary, `${more ? "More than " : ""}${plural(items.length, "secret")}`);
     summary.hidden = !mayBelow("read", root);
+    list.partial = more;
     list.show([...byPath.keys()], () =>
       !mayBelow("read", root)
         ? failure({ status: 403 }, `the namespace “${namespace()}”`)

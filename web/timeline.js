@@ -234,7 +234,7 @@ export async function timeline(view) {
         cell: (id) =>
           h(
             "time",
-            { class: "hint" },
+            { class: "hint", datetime: all.get(id).time },
             phone.matches
               ? clock(all.get(id).time).replace(" ", "\u00a0").replace(",", "")
               : clock(all.get(id).time, true),
@@ -252,6 +252,7 @@ export async function timeline(view) {
       {
         title: h("span", { class: "unseen" }, "Undo"),
         name: "undo",
+        by: false,
         width: phone.matches ? "4.25rem" : "5.5rem",
         right: true,
         minor: !phone.matches,
@@ -324,6 +325,7 @@ export async function timeline(view) {
       if (mine !== asked) return;
       all = new Map(events.map((e) => [idOf(e), e]));
       older.hidden = !before;
+      list.partial = Boolean(before);
       list.show([...all.keys()], nothing);
       open();
     } catch (e) {

@@ -12,6 +12,7 @@ const tests = {
   ...require("./secrets_test.js"),
   ...require("./shapes_test.js"),
   ...require("./keyboard_test.js"),
+  ...require("./lists_test.js"),
   ...require("./rules_test.js"),
   ...require("./vault_test.js"),
   ...require("./sinks_test.js"),
