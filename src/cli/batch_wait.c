@@ -106,6 +106,8 @@ void cli_print_batch_result(const struct options *o, const json_t *batch)
 int cli_run_bulk_write(const struct options *o, struct buf *path, struct span body)
 {
     json_t *a;
+    if (cli_change_way(o))
+        return cli_submit_change(o, path, body);
     int status = cli_send_bulk_write(o, path, body,
                                      option_flag_if_declared(o, "prefix") ||
                                          option_flag_if_declared(o, "everything") ||

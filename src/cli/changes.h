@@ -10,7 +10,27 @@ void cli_print_change_impact(FILE *to, const json_t *answer);
 /* Like cli_print_change_impact, but prints nothing if the change affects only one environment, with
  * no guards or dependent configs. */
 void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer);
-/* Sends a write that may take more than one transaction, and prints its progress and result. */
+
+/* ---- the three ways of a change: now, --draft and --rollout ---- */
+
+extern const struct cli_option opt_draft, opt_rollout, opt_wait;
+/* True if the verb declares this very option, and not another one of the same name. */
+bool cli_verb_has_option(const struct options *o, const struct cli_option *option);
+/* Returns "draft" or "rollout" if the user chose that way, and otherwise NULL. */
+const char *cli_change_way(const struct options *o);
+/* Posts a change in the way of cli_change_way, which must not be NULL, and prints the draft or the
+ * rollout. It handles --dry-run, --wait and --output json. */
+int cli_submit_change(const struct options *o, struct buf *path, struct span body);
+/* Prints a new draft and the next commands, or the dry run of one. */
+void cli_print_proposal(const struct options *o, const json_t *draft);
+/* Prints a new rollout, and with --wait follows it as cli_wait_for_rollout does. */
+int cli_follow_rollout(const struct options *o, const json_t *rollout);
+int cli_wait_for_rollout(const struct options *o, long long id, bool exists);
+void cli_print_rollout_changes(const json_t *rollout);
+void cli_print_rollout_waves(const json_t *rollout);
+void cli_print_rollout_event(const json_t *event);
+
+/* Posts a change of any size in the way that the user chose, and prints its progress and result. */
 int cli_run_bulk_write(const struct options *o, struct buf *path, struct span body);
 /* Like cli_run_bulk_write, but returns the result in *out instead of printing it. The caller must
  * json_decref *out, which may be NULL. Set `long_timeout` for a request that may take long although

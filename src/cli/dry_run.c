@@ -338,6 +338,9 @@ int cli_confirm_file_overwrite(const struct options *o, const char *path,
 
 int cli_run_or_dry_run_command(const struct options *o, struct arena *arena)
 {
+    if (cli_verb_has_option(o, &opt_rollout) && option_flag_if_declared(o, "wait") &&
+        !option_flag(o, "rollout"))
+        return cli_error(EXIT_USAGE, "--wait waits for a rollout; add --rollout");
     bool prompts = cli_needs_confirmation(o) && (o->verb->risk || destroys(o));
     if (!o->dry_run && !prompts)
         return run(o, arena);

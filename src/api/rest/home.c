@@ -182,7 +182,7 @@ void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv
 {
     const struct span body = a->body, start = SPAN("{\"id\":");
     int64_t id = 0, edit = 0, revision = 0;
-    if ((c->route != ROUTE_DRAFTS && c->route != ROUTE_DRAFT) ||
+    if (!c->change || (!c->change->draft && c->change->as != CHANGE_AS_DRAFT) ||
         c->consistency == CONSISTENCY_HOME || !span_starts(body, start))
         return;
     struct span digits = number_after(body, SPAN(",\"revision\":"), &revision);

@@ -417,6 +417,11 @@ struct change_set {
     size_t so_before;
     struct span log; /* the change log message; empty if none was given */
     bool dry_run;
+    /* How the changes take effect once they are planned (api/rest/change/way.c). */
+    enum { CHANGE_NOW, CHANGE_AS_DRAFT, CHANGE_AS_ROLLOUT } as;
+    struct span title; /* the title of that draft; if empty, one is made from `verb` */
+    const char *verb;  /* such as "Roll back"; NULL for a list of changes */
+    bool is_planned;   /* `list` has the final types and flag definitions, which must not change */
     /* True if the request allows partial success. The server nevertheless applies all changes or
      * none. The only effect is that the response has a list of unapplied changes, which is always
      * empty. */

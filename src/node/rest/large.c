@@ -303,7 +303,7 @@ static void arrange_done(struct job *job)
         refuse(x, ERR_ENVIRONMENT_MISSING, refusal);
     else if (is_outdated(x->call, x->plan))
         start_over(x);
-    else if (!change_set_exceeds_one_txn(x->call->rest->change))
+    else if (x->call->rest->change->as || !change_set_exceeds_one_txn(x->call->rest->change))
         write_as_one_txn(x);
     else
         x->phase = VALIDATING;

@@ -107,6 +107,11 @@ static void plan(struct call_request *request)
                  batch_find_overlapping(rest->change, n->machine.kv, INT64_MAX, &n->turn);
     if (!waits)
         rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
+    if (rest->rollout) {
+        call_detach_request_without_response(request);
+        n->subsystems.hooks->rest[ROUTE_ROLLOUTS]->start(call);
+        return;
+    }
     if (waits || rest->change->large) {
         batch_handle_oversized_rest_write(call);
         return;

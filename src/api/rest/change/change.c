@@ -201,23 +201,30 @@ static void warn_of_flag_that_is_still_on(struct change_set *c, struct arena *ar
     }
 }
 
-void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
-                         struct http_answer *out, bool *writes)
+/* Goes on with the draft or rollout that lists the planned changes. */
+static void convert(struct rest_call *call, const struct kv *kv, struct arena *arena,
+                    struct http_answer *out, bool *writes)
+{
+    const char *detail;
+    enum err e = change_convert_request(call, arena, &detail);
+    if (e != ERR_OK)
+        http_build_error(e, detail, arena, out);
+    else if (call->change)
+        rest_prepare_change(call, kv, arena, out, writes);
+}
+
+/* True if the changes are valid, however many there are. */
+static bool is_convertible(const struct change_outcome *o)
+{
+    return o->kind == OUTCOME_WRITES || o->kind == OUTCOME_PLANNED ||
+           (o->kind == OUTCOME_REFUSED && o->err == ERR_CHANGES);
+}
+
+static void plan(struct rest_call *call, const struct kv *kv, struct arena *arena,
+                 struct http_answer *out, bool *writes)
 {
     struct change_set *c = call->change;
     struct change_outcome o;
-    *writes = false;
-    c->world = call->world;
-    c->consent = &call->consent;
-    c->now_ms = call->now_ms;
-    if (!c->given) /* Otherwise the changes were planned earlier, with their warnings. */
-        c->n_warnings = 0;
-    if (c->draft && c->draft->verb == DRAFT_GET) {
-        draft_told(call, kv, arena, out);
-        return;
-    }
-    if (call->flag_switch && !flag_plan_kill_switch(call, kv, arena, out))
-        return;
     c->large = c->large || (c->gathers && wide(c, kv, arena));
     if (c->large)
         return;
@@ -232,6 +239,10 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
     }
     if (call->route == ROUTE_TXN && !c->n_faults)
         warn_of_flag_that_is_still_on(c, arena);
+    if (c->as && is_convertible(&o)) {
+        convert(call, kv, arena, out, writes);
+        return;
+    }
     *writes = o.kind == OUTCOME_WRITES;
     if (!*writes) {
         rest_respond_unwritten_change(call, &o, kv, arena, out);
@@ -239,6 +250,31 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
     }
     call->request.type = REQUEST_TXN;
     call->request.txn = c->txn;
+}
+
+void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
+                         struct http_answer *out, bool *writes)
+{
+    struct change_set *c = call->change;
+    const char *unfit = change_check_way(call);
+    *writes = false;
+    c->world = call->world;
+    c->consent = &call->consent;
+    c->now_ms = call->now_ms;
+    if (!c->given && !c->is_planned) /* Otherwise the warnings come from an earlier plan. */
+        c->n_warnings = 0;
+    if (c->draft && c->draft->verb == DRAFT_GET) {
+        draft_told(call, kv, arena, out);
+        return;
+    }
+    if (call->flag_switch && !flag_plan_kill_switch(call, kv, arena, out))
+        return;
+    if (c->as) /* Planning then adds no write whose only purpose is to end a rollout. */
+        call->consent.as_draft = true;
+    if (unfit)
+        http_build_error(ERR_BAD_REQUEST, unfit, arena, out);
+    else
+        plan(call, kv, arena, out, writes);
 }
 
 void rest_respond_change_applied(const struct rest_call *call, const struct kv *kv,

@@ -38,6 +38,18 @@ void change_write_warning(struct jsonw *w, const struct change_set *c, struct ar
 /* problem+json of the first fault, and all of them one by one as "errors". */
 void change_problem(const struct change_set *c, struct arena *arena, struct http_answer *out);
 
+/* ---- way.c ---- */
+
+/* Reads the query parameter "as" or "title". */
+enum err change_read_way(struct change_set *c, struct span name, struct span value,
+                         const char **detail) MUST_CHECK;
+/* Returns why the request cannot take effect in the way that it asks for, or NULL. */
+const char *change_check_way(const struct rest_call *call);
+/* Turns the request into the proposal of a draft (a new call->change), or the start of a rollout
+ * (call->rollout), with the planned changes of call->change. */
+enum err change_convert_request(struct rest_call *call, struct arena *arena,
+                                const char **detail) MUST_CHECK;
+
 /* ---- service_change.c ---- */
 
 /* Changes of services among those of a transaction, as c->services. */
@@ -71,6 +83,9 @@ void rollout_write_redacted_reason(struct jsonw *w, const struct rest_call *call
 
 /* ---- change_read.c: what is asked for ---- */
 
+/* Begins call->change with the query: environment, dry_run, confirm, force, wait, as and title. */
+enum err change_parse_query(const struct http_request *http, struct arena *arena,
+                            struct rest_call *call, const char **detail) MUST_CHECK;
 /* A body that is JSON. */
 enum err change_body(struct span body, struct arena *arena, struct jdoc **out,
                      const char **detail) MUST_CHECK;

@@ -138,7 +138,9 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return read_yes(a, value, &a->call->consent.confirmed);
     if (span_is(name, "force"))
         return read_yes(a, value, &a->call->consent.forced);
-    if (a->call->route == ROUTE_ROLLBACK && span_is(name, "wait")) {
+    if (!a->c->draft && (span_is(name, "as") || span_is(name, "title")))
+        return change_read_way(a->c, name, value, a->detail);
+    if (!a->c->draft && a->call->route != ROUTE_TXN && span_is(name, "wait")) {
         bool waits = false;
         enum err e = read_yes(a, value, &waits);
         a->call->returns = !waits;
@@ -149,8 +151,9 @@ static enum err take_pair(void *context, struct span name, struct span value)
     *a->detail = "revision must be that of a draft's text, as its answers tell it";
     if (a->call->route == ROUTE_DRAFT && span_is(name, "revision"))
         return query_parse_int(value, 1, INT64_MAX, &a->c->draft->revision);
-    *a->detail = "unknown query parameter; known are environment, dry_run, confirm and force, and "
-                 "of a draft revision";
+    *a->detail =
+        "unknown query parameter; known are environment, dry_run, confirm and force; for a "
+        "change also as and title, and for a draft revision";
     return ERR_BAD_REQUEST;
 }
 
@@ -235,17 +238,23 @@ static enum err begin(const struct http_request *http, struct arena *arena, stru
     return http_query_each(http->query, arena, take_pair, &a);
 }
 
+enum err change_parse_query(const struct http_request *http, struct arena *arena,
+                            struct rest_call *call, const char **detail)
+{
+    return begin(http, arena, call, NULL, detail);
+}
+
 enum err rest_parse_txn_request(const struct http_request *http, struct arena *arena,
                                 struct rest_call *c, const char **detail)
 {
-    enum err e = begin(http, arena, c, NULL, detail);
+    enum err e = change_parse_query(http, arena, c, detail);
     return e == ERR_OK ? read_txn(http, arena, c, detail) : e;
 }
 
 enum err rest_parse_rollback_request(const struct http_request *http, struct arena *arena,
                                      struct rest_call *c, const char **detail)
 {
-    enum err e = begin(http, arena, c, NULL, detail);
+    enum err e = change_parse_query(http, arena, c, detail);
     return e == ERR_OK ? rollback_call(http, arena, c, detail) : e;
 }
 

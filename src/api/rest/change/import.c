@@ -53,6 +53,8 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
                 { "force", &a->call->consent.forced } };
     if (span_is(name, "dry_run"))
         return change_dry_run_read(a->call, value, a->detail);
+    if (span_is(name, "as") || span_is(name, "title"))
+        return change_read_way(c, name, value, a->detail);
     for (size_t i = 0; i < sizeof(all) / sizeof(all[0]); i++) {
         if (!span_is(name, all[i].name))
             continue;
@@ -61,7 +63,7 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
         return query_parse_bool(value, all[i].out);
     }
     *a->detail =
-        "unknown query parameter; known are: format environment prefix change_log dry_run "
+        "unknown query parameter; known are: format environment prefix change_log dry_run as title "
         "partial nested numbers_as_text references_as_text select replace keep confirm force wait";
     return ERR_BAD_REQUEST;
 }
@@ -216,6 +218,7 @@ enum err rest_parse_import_request(const struct http_request *http, struct arena
     m->texts = docfile_format_has_only_strings(a.format);
     m->no_bytes = !docfile_format_supports_binary(a.format);
     x->gathers = true;
+    x->verb = "Import";
     x->large = http->body.len > BATCH_INLINE_BYTES || may_have_aliases(a.format, http->body);
     e = x->large ? ERR_OK : read_document(c, http->body, arena, detail);
     if (e != ERR_OK)

@@ -139,6 +139,7 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
     struct span in_query = SPAN_NONE;
     bool named = false;
     c->plan = change_set_plan_rollback;
+    c->verb = "Roll back";
     call->consent.accepted = true;
     enum err e = change_body(arena_copy(arena, http->body), arena, &body, detail);
     if (e == ERR_OK)

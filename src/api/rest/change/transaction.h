@@ -6,8 +6,9 @@
 /*
  * Plans the multi-key change in call->change. Call once the request's initial read has finished,
  * which ensures that the state is recent enough and that the caller is allowed to read the keys.
- * Call again whenever the transaction's compares fail. There are three outcomes:
+ * Call again whenever the transaction's compares fail. There are four outcomes:
  * - *writes is true: call->request is the transaction to propose.
+ * - call->rollout is set: the request has become the start of a rollout.
  * - change->large is set: the change must run in steps (node/rest/large.c).
  * - Otherwise *out is the response.
  * For a list of drafts, call rest_list_drafts_step instead.

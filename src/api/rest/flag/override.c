@@ -18,8 +18,8 @@ bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *a
     if (c->route == ROUTE_FLAG)
         return c->writes &&
                flagset_is_flag_switched_off(c->request.txn.success[0].put.value, arena);
-    if (c->route != ROUTE_TXN || c->change->services || !jdoc_is(c->change->list, JDOC_ARRAY) ||
-        c->change->list->n > FLAG_OVERRIDES_PER_REQUEST)
+    if (c->route != ROUTE_TXN || c->change->services || c->change->as ||
+        !jdoc_is(c->change->list, JDOC_ARRAY) || c->change->list->n > FLAG_OVERRIDES_PER_REQUEST)
         return false;
     for (uint32_t i = 0; i < c->change->list->n; i++)
         if (!change_switches_off(&c->change->list->items[i], arena))

@@ -134,12 +134,6 @@ static const struct cli_option opt_commit = {
 static const struct cli_option opt_plan = {
     "plan", OPTION_TEXT, "FILE", .text = "apply DIR only if this saved plan is still current"
 };
-static const struct cli_option opt_draft = { "draft", OPTION_FLAG,
-                                             .text = "propose the changes of DIR as a draft",
-                                             .excludes = "rollout now" };
-static const struct cli_option opt_rollout = { "rollout", OPTION_FLAG,
-                                               .text = "roll out the changes of DIR in waves",
-                                               .excludes = "now" };
 static const struct cli_option opt_out = { "out", OPTION_TEXT, "FILE",
                                            .text = "save the plan, for confman apply --plan" };
 static const struct cli_option opt_markdown = { "markdown", OPTION_FLAG,

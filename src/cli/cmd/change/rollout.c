@@ -2,23 +2,14 @@
 #include "cli/changes.h"
 #include "cli/cmd/change/rollout.h"
 #include <string.h>
-#include <unistd.h>
-#include "base/text.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/short_names.h"
+#include "cli/document.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/request.h"
 #include "cli/table.h"
-
-enum {
-    VALUE_SHOWN_MAX = 40, /* longer values are truncated to this many bytes when printed */
-    BAR_WIDTH = 10,       /* width of a progress bar, in characters */
-    POLL_US = 250000,
-    /* Consecutive failed polls that are tolerated, for example during a leader election. */
-    POLL_FAILURES_MAX = 120,
-};
 
 static const char *cell(const json_t *o, const char *name)
 {
@@ -31,78 +22,6 @@ static bool has_state(const json_t *r, const char *state)
 }
 
 /* ---- printing ---- */
-
-static void print_value(const json_t *value, const char *otherwise)
-{
-    struct buf b;
-    buf_open(&b, &cli_heap);
-    if (value)
-        jsonr_write_lossless(value, &b);
-    else
-        buf_text(&b, otherwise);
-    if (b.len > VALUE_SHOWN_MAX) {
-        b.len = utf8_truncate(buf_all(&b), VALUE_SHOWN_MAX).len;
-        buf_text(&b, "...");
-    }
-    write_name(buf_all(&b));
-    buf_close(&b);
-}
-
-static void print_changed_values(const json_t *r)
-{
-    const json_t *changes = json_object_get(r, "changes");
-    for (size_t i = 0; i < json_array_size(changes); i++) {
-        const json_t *c = json_array_get(changes, i);
-        if (json_object_get(r, "dry_run"))
-            fputs("dry run: ", stdout);
-        else
-            printf("%lld: ", jsonr_get_integer(r, "id"));
-        printf("%s ", cell(c, "key"));
-        if (*cell(c, "inherited_from")) {
-            print_value(json_object_get(c, "inherited"), "...");
-            printf(" (from %s)", cell(c, "inherited_from"));
-        } else {
-            print_value(json_object_get(c, "from"),
-                        jsonr_get_integer(c, "version") ? "..." : "(none)");
-        }
-        fputs(" -> ", stdout);
-        print_value(json_object_get(c, "to"), strcmp(cell(c, "op"), "set") == 0 ? "..." : "(none)");
-        printf(", in %s\n", cell(c, "environment"));
-    }
-}
-
-static void print_waves(const json_t *r)
-{
-    const json_t *waves = json_object_get(r, "waves"), *clients = json_object_get(r, "clients");
-    for (size_t i = 0; i < json_array_size(waves); i++) {
-        const json_t *w = json_array_get(waves, i);
-        long long units = jsonr_get_integer(w, "units"),
-                  ahead = (long long)i + 1 - jsonr_get_integer(r, "wave");
-        int full = units        ? (int)(jsonr_get_integer(w, "running") * BAR_WIDTH / units)
-                   : ahead <= 0 ? BAR_WIDTH
-                                : 0;
-        printf("%c %2zu  [%.*s%.*s]  ", ahead ? ' ' : '>', i + 1, full, "##########",
-               BAR_WIDTH - full, "..........");
-        if (json_object_get(w, "units"))
-            printf("%-20s %lld of %lld\n", cell(w, "name"), jsonr_get_integer(w, "running"), units);
-        else
-            puts(cell(w, "name"));
-    }
-    for (size_t i = 0; i < json_array_size(json_object_get(r, "regions")); i++) {
-        const json_t *g = json_array_get(json_object_get(r, "regions"), i);
-        printf("in region %s, %lld of %lld units have it, %lld run it\n", cell(g, "name"),
-               jsonr_get_integer(g, "in"), jsonr_get_integer(g, "units"),
-               jsonr_get_integer(g, "running"));
-    }
-    if (json_object_get(r, "stopped_here"))
-        puts("this region has gone back to the old values");
-    if (jsonr_get_integer(clients, "units") && jsonr_get_integer(clients, "others"))
-        printf("clients without labels, which come last: %lld\n",
-               jsonr_get_integer(clients, "others"));
-    if (*cell(clients, "silent_member"))
-        printf("member %s does not answer: its clients are not counted\n",
-               cell(clients, "silent_member"));
-}
 
 static void print_state(const json_t *r)
 {
@@ -122,16 +41,6 @@ static void print_state(const json_t *r)
     putchar('\n');
 }
 
-static void print_event(const json_t *e)
-{
-    printf("%s  %s", cell(e, "time"), cell(e, "what"));
-    if (strcmp(cell(e, "what"), "wave") == 0)
-        printf(" %lld", jsonr_get_integer(e, "wave"));
-    if (*cell(e, "by"))
-        printf(" by %s", cell(e, "by"));
-    printf("%s%s\n", *cell(e, "why") ? ": " : "", cell(e, "why"));
-}
-
 static void print_unstable(const json_t *o)
 {
     const json_t *all = json_object_get(o, "unstable");
@@ -147,17 +56,17 @@ static void print_unstable(const json_t *o)
 static void print_status(const json_t *r)
 {
     const json_t *gates = json_object_get(r, "gates"), *log = json_object_get(r, "log");
-    print_changed_values(r);
+    cli_print_rollout_changes(r);
     print_state(r);
     print_unstable(r);
     for (size_t i = 0; i < json_array_size(json_object_get(r, "regions")); i++)
         print_unstable(json_array_get(json_object_get(r, "regions"), i));
     if (has_state(r, "done") || has_state(r, "undone")) {
         for (size_t i = 0; i < json_array_size(log); i++)
-            print_event(json_array_get(log, i));
+            cli_print_rollout_event(json_array_get(log, i));
         return;
     }
-    print_waves(r);
+    cli_print_rollout_waves(r);
     for (size_t i = 0; i < json_array_size(gates); i++) {
         const json_t *g = json_array_get(gates, i);
         printf("  %-8s %-8s ", cell(g, "gate"),
@@ -215,70 +124,6 @@ static void print_clients(const json_t *answer)
 
 /* ---- requests ---- */
 
-/* Prints the rollout's log events that are newer than the event *last, and sets *last to the newest
- * event. */
-static void print_new_events(const json_t *r, json_t **last)
-{
-    const json_t *log = json_object_get(r, "log");
-    size_t from = json_array_size(log);
-    while (from && !json_equal(json_array_get(log, from - 1), *last))
-        from--;
-    if (!from && *last && json_array_size(log) &&
-        strcmp(cell(json_array_get(log, json_array_size(log) - 1), "time"), cell(*last, "time")) <=
-            0)
-        return; /* a lagging member sent an older log, so there is nothing new to print */
-    for (; from < json_array_size(log); from++) {
-        json_decref(*last);
-        print_event(*last = json_incref(json_array_get(log, from)));
-    }
-    fflush(stdout);
-}
-
-/* Polls a rollout until it ends. Returns EXIT_REFUSED if it was rolled back. Failed polls are
- * retried once the rollout is known to exist. Set `exists` if that is known already; otherwise the
- * first poll must succeed. */
-static int wait_for_rollout(const struct options *o, long long id, bool exists)
-{
-    struct buf path;
-    json_t *r = NULL, *last = NULL;
-    int status = EXIT_DONE, failures = exists ? 0 : POLL_FAILURES_MAX;
-    buf_open(&path, &cli_heap);
-    while (failures <= POLL_FAILURES_MAX && !has_state(r, "done") && !has_state(r, "undone")) {
-        if (r || status != EXIT_DONE)
-            usleep(POLL_US);
-        json_decref(r);
-        buf_reset(&path);
-        buf_format(&path, "/v1/rollouts/%lld", id);
-        /* Poll silently, and print an error only if the last allowed attempt fails. If the
-         * credential is invalid, retrying cannot help, so make the next attempt the last. */
-        if (failures < POLL_FAILURES_MAX) {
-            bool credential_is_invalid;
-            r = door_poll(o, &path, &credential_is_invalid);
-            if (credential_is_invalid)
-                failures = POLL_FAILURES_MAX - 1;
-            status = r ? EXIT_DONE : EXIT_UNREACHABLE;
-        } else {
-            status = door_read(o, "GET", &path, SPAN_NONE, &r);
-        }
-        exists = exists || r;
-        failures = status == EXIT_DONE ? 0 : failures + 1;
-        if (r && !o->json)
-            print_new_events(r, &last);
-    }
-    if (exists && status != EXIT_DONE)
-        fprintf(stderr,
-                "warning: the rollout may still be running; see confman rollout status %lld\n", id);
-    if (r && o->json) {
-        door_print(r, false);
-        putchar('\n');
-    }
-    status = has_state(r, "undone") ? EXIT_REFUSED : status;
-    buf_close(&path);
-    json_decref(last);
-    json_decref(r);
-    return status;
-}
-
 static int write_plan(const struct options *o, struct cli_request *r)
 {
     return rollout_build_start_request(o, r->arena, &r->body);
@@ -289,17 +134,11 @@ static int run_start(const struct options *o, struct arena *arena)
     /* Uses a long timeout, because the server counts clients and evaluates the gates before it
      * starts a rollout. */
     struct options patient = *o;
-    bool waits = option_flag(o, "wait") && !option_flag(o, "dry-run");
     json_t *r;
     patient.patient = true;
-    int status = (waits ? request_read : request_ask)(&patient, arena, &r);
-    cli_print_warning(r);
-    if (r && !o->json) {
-        print_changed_values(r);
-        print_waves(r);
-    }
-    if (r && waits)
-        status = wait_for_rollout(o, jsonr_get_integer(r, "id"), true);
+    int status = request_read(&patient, arena, &r);
+    if (status == EXIT_DONE)
+        status = cli_follow_rollout(o, r);
     json_decref(r);
     return status;
 }
@@ -308,7 +147,7 @@ static void print_step(const json_t *r)
 {
     const json_t *log = json_object_get(r, "log");
     if (json_array_size(log))
-        print_event(json_array_get(log, json_array_size(log) - 1));
+        cli_print_rollout_event(json_array_get(log, json_array_size(log) - 1));
     else
         print_state(r);
 }
@@ -341,7 +180,7 @@ static int run_status(const struct options *o, struct arena *arena)
         cli_error(EXIT_DONE, "warning: --limit has no effect on the status of one rollout");
     int status = request_open(o, arena, &r);
     if (status == EXIT_DONE && option_flag(o, "wait") && options_number(o->args[1], &id))
-        status = wait_for_rollout(o, id, false);
+        status = cli_wait_for_rollout(o, id, false);
     else if (status == EXIT_DONE)
         status = request_send(o, &r, NULL);
     request_close(&r);
@@ -355,8 +194,8 @@ static const struct cli_option opt_type = { "type", OPTION_TEXT, "string|number|
 static const struct cli_option opt_flag = { "flag", OPTION_FLAG,
                                             .text =
                                                 "KEY is a flag, and VALUE is its new definition" };
-static const struct cli_option opt_draft = { "draft", OPTION_NUMBER, "ID",
-                                             .text = "roll out this draft" };
+static const struct cli_option opt_of_draft = { "draft", OPTION_NUMBER, "ID",
+                                                .text = "roll out this draft" };
 static const struct cli_option opt_waves = {
     "waves", OPTION_TEXT, "WAVE,...",
     .text = "the waves, such as 1,10%,tier=canary,50%@zone=a,zone,all (default: 1,10%,zone,all)"
@@ -418,9 +257,6 @@ static const struct cli_option opt_unhealthy = {
     "unhealthy", OPTION_SECONDS, "DURATION",
     .text = "roll back when an instance is critical for this long (default: 10s)"
 };
-static const struct cli_option opt_wait = {
-    "wait", OPTION_FLAG, .text = "wait until the rollout finishes; exit with 1 if it is rolled back"
-};
 static const struct cli_option opt_state = {
     "state", OPTION_TEXT, "NAME",
     .text = "only rollouts in this state: active, waiting, going, held, paused, done or undone"
@@ -431,29 +267,14 @@ static const struct cli_verb rollout_verbs[] = {
       .method = "POST", .path = "/v1/rollouts?environment&dry_run&confirm&force",
       .prepare = write_plan,
       .text = "roll out a value; with --draft, roll out all changes of a draft",
-      .options = { &opt_environment,
-                   &opt_type,
-                   &opt_flag,
-                   &opt_draft,
-                   &opt_waves,
-                   &opt_bake,
-                   &opt_query,
-                   &opt_min,
-                   &opt_max,
-                   &opt_hook,
-                   &opt_approvals,
-                   &opt_start_by,
-                   &opt_hours,
-                   &opt_beside,
-                   &opt_errors_max,
-                   &opt_reporters,
-                   &opt_restarts_percent,
-                   &opt_away,
-                   &opt_unhealthy,
-                   &opt_wait,
-                   &opt_change_log,
-                   &opt_dry_run,
-                   &opt_confirm,
+      .options = { &opt_environment, &opt_type,      &opt_flag,
+                   &opt_file,        &opt_of_draft,  &opt_waves,
+                   &opt_bake,        &opt_query,     &opt_min,
+                   &opt_max,         &opt_hook,      &opt_approvals,
+                   &opt_start_by,    &opt_hours,     &opt_beside,
+                   &opt_errors_max,  &opt_reporters, &opt_restarts_percent,
+                   &opt_away,        &opt_unhealthy, &opt_wait,
+                   &opt_change_log,  &opt_dry_run,   &opt_confirm,
                    &opt_force } },
     { "list", VERB_READS, .names = { NAMES_FULL, .keeps = project_has_rollout }, .method = "GET",
       .path = "/v1/rollouts?state&limit", .print = print_list,

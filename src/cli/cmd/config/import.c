@@ -189,8 +189,8 @@ static const struct cli_verb import_verbs[] = {
               "ConfigMap",
       .options = { &opt_import_format, &opt_select, &opt_nested, &opt_numbers_as_text,
                    &opt_references_as_text, &opt_environment, &opt_below, &opt_replace,
-                   &opt_partial, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
-                   &opt_now } },
+                   &opt_partial, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now,
+                   &opt_draft, &opt_rollout, &opt_wait } },
     { "postgres URL", VERB_WRITES, import_from_external_system,
       .text = "read the tables \"configurations\" and \"feature_flags\", or the result of "
               "--source-query",

@@ -656,10 +656,6 @@ static const struct cli_option opt_format = { "format", OPTION_TEXT,
                                               .text = "the system that wrote the file (default: "
                                                       "flagd)" };
 
-static const struct cli_option opt_draft = { "draft", OPTION_FLAG,
-                                             .text =
-                                                 "propose it as a draft, as a guard may require" };
-
 static const struct cli_verb flag_verbs[] = {
     { "list [PREFIX]", VERB_READS, run_list, .names = { NAMES_FLAG, .arg = 1, .or_all = true },
       .text = "list flags. A KILLED flag serves its default variant; with a DISABLED one, "

@@ -358,8 +358,9 @@ void change_set_parse_items(struct change_set *c, struct arena *arena)
 
 void change_set_parse_new_items(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
-    c->n_warnings = 0;
-    parse_items(c, kv, arena);
+    if (!c->is_planned)
+        c->n_warnings = 0;
+    parse_items(c, c->is_planned ? NULL : kv, arena);
 }
 
 enum err change_set_plan_from_request_items(struct change_set *c, const struct kv *kv,

@@ -1,0 +1,161 @@
+/* The ways in which a planned change takes effect: now, as a draft or as a rollout.
+ *
+ * Every route plans its change set as for a direct write. With ?as=, the request then becomes the
+ * POST /v1/drafts or POST /v1/rollouts that lists those changes, and gets all checks of that
+ * route. */
+#include "api/rest/change/change.h"
+#include "api/rest/change/rollout.h"
+#include "base/format.h"
+#include "base/text.h"
+
+enum err change_read_way(struct change_set *c, struct span name, struct span value,
+                         const char **detail)
+{
+    if (span_is(name, "title")) {
+        c->title = value;
+        *detail = "title must be UTF-8 text of at most 200 bytes";
+        return value.len <= DRAFT_TITLE_MAX && utf8_valid(value) ? ERR_OK : ERR_BAD_REQUEST;
+    }
+    c->as = span_is(value, "draft")     ? CHANGE_AS_DRAFT
+            : span_is(value, "rollout") ? CHANGE_AS_ROLLOUT
+                                        : CHANGE_NOW;
+    *detail = "as must be now, draft or rollout";
+    return c->as || span_is(value, "now") ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+const char *change_check_way(const struct rest_call *call)
+{
+    const struct change_set *c = call->change;
+    if (c->title.len && c->as != CHANGE_AS_DRAFT)
+        return "title names a draft, so it needs as=draft";
+    if (c->as && c->services)
+        return "changes of services cannot be in a draft or a rollout; send them separately";
+    if (c->as == CHANGE_AS_ROLLOUT && call->consent.now)
+        return "now=true skips a rollout, so it excludes as=rollout";
+    return NULL;
+}
+
+/* Writes a change as an item of POST /v1/txn. `pinned` makes it fail if the key changes first. */
+static void write_item(struct jsonw *w, const struct change *x, bool pinned, struct arena *arena)
+{
+    jsonw_object(w);
+    if (x->deletes)
+        jsonw_put_string(w, "op", "delete");
+    change_encode_key_json_fields(w, x->key);
+    if (span_starts(x->key, keys_prefix(KEYS_FLAGSET)))
+        jsonw_put_text(w, "environment", span_from(x->key, keys_prefix(KEYS_FLAGSET).len));
+    if (pinned || x->has_version)
+        jsonw_put_number(w, "if_version",
+                         x->before ? kv_get_cumulative_version_number(x->before) : 0);
+    if (!x->deletes && !span_starts(x->key, keys_prefix(KEYS_CONFIG))) {
+        jsonw_put_raw(w, "value", x->value);
+    } else if (!x->deletes && x->type == KV_BYTES) { /* Bytes that are valid text stay bytes. */
+        struct buf b;
+        buf_open(&b, arena->alloc);
+        base64_encode(x->value, false, &b);
+        jsonw_put_text(w, "value", buf_all(&b));
+        jsonw_put_string(w, "type", "bytes");
+        buf_close(&b);
+    } else if (!x->deletes) {
+        config_write_value_and_type_json(w, x->value, x->type);
+    }
+    jsonw_object_end(w);
+}
+
+static enum err list_changes(const struct change_set *c, bool pinned, struct arena *arena,
+                             struct jdoc **out)
+{
+    struct jdoc_fault fault;
+    struct jsonw w;
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_array(&w);
+    for (size_t i = 0; i < c->n && b.len <= JDOC_BYTES_MAX; i++)
+        write_item(&w, &c->items[i], pinned, arena);
+    jsonw_array_end(&w);
+    enum err e = jdoc_read(arena_take(arena, &b), arena, out, &fault);
+    return e == ERR_OK && (*out)->n != c->n ? ERR_BODY_NOT_JSON : e;
+}
+
+/* Returns a title such as "Roll back shop/workers and 2 more in prod". */
+static struct span make_title(const struct rest_call *call, const struct change_set *c,
+                              struct arena *arena)
+{
+    const struct jdoc *first = &c->list->items[0];
+    struct span op = call->flag_switch ? jdoc_get_text(call->flag_switch, "op") : SPAN_NONE;
+    const char *verb = c->verb                          ? c->verb
+                       : span_is(op, "switch_on")       ? "Switch on"
+                       : span_is(op, "switch_off")      ? "Switch off"
+                       : c->list->n > 1                 ? "Change"
+                       : jdoc_get_text(first, "op").len ? "Delete"
+                                                        : "Set";
+    bool same = true;
+    for (uint32_t i = 0; i < c->list->n; i++)
+        same = same && span_equal(jdoc_get_text(&c->list->items[i], "environment"), c->environment);
+    struct span title = arena_format_span(
+        arena, "%s %.*s%s%s%.*s", verb, SPAN_ARG(jdoc_get_text(first, "key")),
+        c->list->n > 1 ? arena_format(arena, " and %u more", c->list->n - 1) : "",
+        same ? " in " : "", same ? (int)c->environment.len : 0, (const char *)c->environment.data);
+    return utf8_truncate(title, DRAFT_TITLE_MAX);
+}
+
+static void become_rollout(struct rest_call *call, struct change_set *c, struct arena *arena)
+{
+    static const struct jdoc default_plan = { .type = JDOC_OBJECT };
+    call->route = ROUTE_ROLLOUTS;
+    call->change = NULL;
+    call->dry_run = c->dry_run;
+    call->rollout = ARENA_NEW(arena, struct rollout_rest_request);
+    call->rollout->what = ROLLOUTS_START;
+    call->rollout->start = (struct rollout_start){ .set = c, .body = &default_plan };
+}
+
+static void become_draft(struct rest_call *call, struct change_set *c, struct span title,
+                         struct arena *arena)
+{
+    call->route = ROUTE_DRAFTS;
+    call->consent.as_draft = c->dry_run; /* A dry run then reports the approvals that it needs. */
+    c->draft = ARENA_NEW(arena, struct draft_request);
+    c->draft->verb = DRAFT_PROPOSE;
+    c->draft->title = title.len ? title : make_title(call, c, arena);
+}
+
+enum err change_convert_request(struct rest_call *call, struct arena *arena, const char **detail)
+{
+    const struct change_set *planned = call->change;
+    struct jdoc *list;
+    if (!planned->n)
+        return http_refuse(detail, ERR_BAD_REQUEST, "it would change nothing");
+    if (planned->as == CHANGE_AS_ROLLOUT && change_set_exceeds_one_txn(planned))
+        return http_refuse(detail, ERR_CHANGES,
+                           "a rollout can have at most 120 changes, or 60 with a change_log; roll "
+                           "out fewer at once");
+    /* A switched flag is computed from its stored definition, so it must not overwrite a newer. */
+    enum err e = list_changes(planned, call->flag_switch != NULL, arena, &list);
+    if (e != ERR_OK)
+        return http_refuse(detail, e,
+                           e == ERR_BODY_TOO_LARGE
+                               ? "the changes are too large for one draft or rollout; send fewer"
+                               : "a flag or environment among the changes is not valid JSON");
+    struct change_set *c = change_begin(call, arena);
+    struct span environment = jdoc_get_text(&list->items[0], "environment");
+    c->list = list;
+    c->list_at = "/changes";
+    c->is_planned = true;
+    c->environment = environment.len ? environment : SPAN("default");
+    c->log = planned->log;
+    c->verb = planned->verb;
+    c->dry_run = planned->dry_run;
+    c->consent = &call->consent;
+    change_set_warn(c, planned->n_warnings ? planned->warning : NULL);
+    c->n_warnings = planned->n_warnings;
+    /* What only a rollback may do does not hold when the draft is published. */
+    call->consent.accepted = call->consent.restores_all = call->consent.as_draft = false;
+    if (planned->as == CHANGE_AS_DRAFT)
+        become_draft(call, c, planned->title, arena);
+    else
+        become_rollout(call, c, arena);
+    call->flag_switch = NULL;
+    return ERR_OK;
+}

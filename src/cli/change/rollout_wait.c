@@ -1,0 +1,185 @@
+/* Prints a rollout that has started, and follows it to its end. */
+#include <string.h>
+#include <unistd.h>
+#include "base/text.h"
+#include "cli/changes.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+enum {
+    VALUE_SHOWN_MAX = 40, /* longer values are truncated to this many bytes when printed */
+    BAR_WIDTH = 10,       /* width of a progress bar, in characters */
+    POLL_US = 250000,
+    /* Consecutive failed polls that are tolerated, for example during a leader election. */
+    POLL_FAILURES_MAX = 120,
+};
+
+static const char *cell(const json_t *o, const char *name)
+{
+    return terminal_escape_single_line(jsonr_get_string(o, name));
+}
+
+static bool has_state(const json_t *r, const char *state)
+{
+    return strcmp(cell(r, "state"), state) == 0;
+}
+
+static void print_value(const json_t *value, const char *otherwise)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    if (value)
+        jsonr_write_lossless(value, &b);
+    else
+        buf_text(&b, otherwise);
+    if (b.len > VALUE_SHOWN_MAX) {
+        b.len = utf8_truncate(buf_all(&b), VALUE_SHOWN_MAX).len;
+        buf_text(&b, "...");
+    }
+    write_name(buf_all(&b));
+    buf_close(&b);
+}
+
+void cli_print_rollout_changes(const json_t *r)
+{
+    const json_t *changes = json_object_get(r, "changes");
+    for (size_t i = 0; i < json_array_size(changes); i++) {
+        const json_t *c = json_array_get(changes, i);
+        if (json_object_get(r, "dry_run"))
+            fputs("dry run: ", stdout);
+        else
+            printf("%lld: ", jsonr_get_integer(r, "id"));
+        printf("%s ", cell(c, "key"));
+        if (*cell(c, "inherited_from")) {
+            print_value(json_object_get(c, "inherited"), "...");
+            printf(" (from %s)", cell(c, "inherited_from"));
+        } else {
+            print_value(json_object_get(c, "from"),
+                        jsonr_get_integer(c, "version") ? "..." : "(none)");
+        }
+        fputs(" -> ", stdout);
+        print_value(json_object_get(c, "to"), strcmp(cell(c, "op"), "set") == 0 ? "..." : "(none)");
+        printf(", in %s\n", cell(c, "environment"));
+    }
+}
+
+void cli_print_rollout_waves(const json_t *r)
+{
+    const json_t *waves = json_object_get(r, "waves"), *clients = json_object_get(r, "clients");
+    for (size_t i = 0; i < json_array_size(waves); i++) {
+        const json_t *w = json_array_get(waves, i);
+        long long units = jsonr_get_integer(w, "units"),
+                  ahead = (long long)i + 1 - jsonr_get_integer(r, "wave");
+        int full = units        ? (int)(jsonr_get_integer(w, "running") * BAR_WIDTH / units)
+                   : ahead <= 0 ? BAR_WIDTH
+                                : 0;
+        printf("%c %2zu  [%.*s%.*s]  ", ahead ? ' ' : '>', i + 1, full, "##########",
+               BAR_WIDTH - full, "..........");
+        if (json_object_get(w, "units"))
+            printf("%-20s %lld of %lld\n", cell(w, "name"), jsonr_get_integer(w, "running"), units);
+        else
+            puts(cell(w, "name"));
+    }
+    for (size_t i = 0; i < json_array_size(json_object_get(r, "regions")); i++) {
+        const json_t *g = json_array_get(json_object_get(r, "regions"), i);
+        printf("in region %s, %lld of %lld units have it, %lld run it\n", cell(g, "name"),
+               jsonr_get_integer(g, "in"), jsonr_get_integer(g, "units"),
+               jsonr_get_integer(g, "running"));
+    }
+    if (json_object_get(r, "stopped_here"))
+        puts("this region has gone back to the old values");
+    if (jsonr_get_integer(clients, "units") && jsonr_get_integer(clients, "others"))
+        printf("clients without labels, which come last: %lld\n",
+               jsonr_get_integer(clients, "others"));
+    if (*cell(clients, "silent_member"))
+        printf("member %s does not answer: its clients are not counted\n",
+               cell(clients, "silent_member"));
+}
+
+void cli_print_rollout_event(const json_t *e)
+{
+    printf("%s  %s", cell(e, "time"), cell(e, "what"));
+    if (strcmp(cell(e, "what"), "wave") == 0)
+        printf(" %lld", jsonr_get_integer(e, "wave"));
+    if (*cell(e, "by"))
+        printf(" by %s", cell(e, "by"));
+    printf("%s%s\n", *cell(e, "why") ? ": " : "", cell(e, "why"));
+}
+
+/* Prints the rollout's log events that are newer than the event *last, and sets *last to the newest
+ * event. */
+static void print_new_events(const json_t *r, json_t **last)
+{
+    const json_t *log = json_object_get(r, "log");
+    size_t from = json_array_size(log);
+    while (from && !json_equal(json_array_get(log, from - 1), *last))
+        from--;
+    if (!from && *last && json_array_size(log) &&
+        strcmp(cell(json_array_get(log, json_array_size(log) - 1), "time"), cell(*last, "time")) <=
+            0)
+        return; /* a lagging member sent an older log, so there is nothing new to print */
+    for (; from < json_array_size(log); from++) {
+        json_decref(*last);
+        cli_print_rollout_event(*last = json_incref(json_array_get(log, from)));
+    }
+    fflush(stdout);
+}
+
+/* Polls a rollout until it ends. Returns EXIT_REFUSED if it was rolled back. Failed polls are
+ * retried once the rollout is known to exist. Set `exists` if that is known already; otherwise the
+ * first poll must succeed. */
+int cli_wait_for_rollout(const struct options *o, long long id, bool exists)
+{
+    struct buf path;
+    json_t *r = NULL, *last = NULL;
+    int status = EXIT_DONE, failures = exists ? 0 : POLL_FAILURES_MAX;
+    buf_open(&path, &cli_heap);
+    while (failures <= POLL_FAILURES_MAX && !has_state(r, "done") && !has_state(r, "undone")) {
+        if (r || status != EXIT_DONE)
+            usleep(POLL_US);
+        json_decref(r);
+        buf_reset(&path);
+        buf_format(&path, "/v1/rollouts/%lld", id);
+        /* Poll silently, and print an error only if the last allowed attempt fails. If the
+         * credential is invalid, retrying cannot help, so make the next attempt the last. */
+        if (failures < POLL_FAILURES_MAX) {
+            bool credential_is_invalid;
+            r = door_poll(o, &path, &credential_is_invalid);
+            if (credential_is_invalid)
+                failures = POLL_FAILURES_MAX - 1;
+            status = r ? EXIT_DONE : EXIT_UNREACHABLE;
+        } else {
+            status = door_read(o, "GET", &path, SPAN_NONE, &r);
+        }
+        exists = exists || r;
+        failures = status == EXIT_DONE ? 0 : failures + 1;
+        if (r && !o->json)
+            print_new_events(r, &last);
+    }
+    if (exists && status != EXIT_DONE)
+        fprintf(stderr,
+                "warning: the rollout may still be running; see confman rollout status %lld\n", id);
+    if (r && o->json) {
+        door_print(r, false);
+        putchar('\n');
+    }
+    status = has_state(r, "undone") ? EXIT_REFUSED : status;
+    buf_close(&path);
+    json_decref(last);
+    json_decref(r);
+    return status;
+}
+
+int cli_follow_rollout(const struct options *o, const json_t *r)
+{
+    bool waits = option_flag_if_declared(o, "wait") && !json_object_get(r, "dry_run");
+    cli_print_warning(r);
+    if (!o->json) {
+        cli_print_rollout_changes(r);
+        cli_print_rollout_waves(r);
+    } else if (!waits) {
+        door_print(r, false);
+        putchar('\n');
+    }
+    return waits ? cli_wait_for_rollout(o, jsonr_get_integer(r, "id"), true) : EXIT_DONE;
+}

@@ -1,0 +1,74 @@
+/* Sends a change as a draft or as a rollout, and says what to do next. */
+#include <string.h>
+#include "cli/changes.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+const struct cli_option opt_draft = { "draft", OPTION_FLAG,
+                                      .text = "propose the change as a draft, for review",
+                                      .excludes = "rollout now" };
+const struct cli_option opt_rollout = { "rollout", OPTION_FLAG,
+                                        .text = "roll the change out in waves", .excludes = "now" };
+const struct cli_option opt_wait = {
+    "wait", OPTION_FLAG, .text = "wait until the rollout finishes; exit with 1 if it is rolled back"
+};
+
+const char *cli_change_way(const struct options *o)
+{
+    if (option_flag_if_declared(o, "rollout"))
+        return "rollout";
+    return cli_verb_has_option(o, &opt_draft) && option_flag(o, "draft") ? "draft" : NULL;
+}
+
+bool cli_verb_has_option(const struct options *o, const struct cli_option *option)
+{
+    int i = o->verb ? verb_find_option(o->verb, option->name) : -1;
+    return i >= 0 && o->verb->options[i] == option;
+}
+
+void cli_print_proposal(const struct options *o, const json_t *draft)
+{
+    long long id = jsonr_get_integer(draft, "id"),
+              needed = id ? jsonr_get_integer(json_object_get(draft, "approvals"), "needed")
+                          : jsonr_get_integer(draft, "approvals_needed");
+    cli_print_warning(draft);
+    if (o->json) {
+        door_print(draft, false);
+        putchar('\n');
+        return;
+    }
+    cli_print_changes(draft);
+    if (!id) {
+        printf("dry run: would propose a draft; approvals needed: %lld\n", needed);
+        return;
+    }
+    printf("draft %lld: %s\n", id, terminal_escape_single_line(jsonr_get_string(draft, "title")));
+    if (needed)
+        printf("it needs %lld approval%s: confman draft approve %lld\n", needed,
+               needed > 1 ? "s" : "", id);
+    bool rolls = false;
+    const json_t *reached, *guard;
+    size_t i, k;
+    json_array_foreach(json_object_get(draft, "reaches"), i, reached)
+        json_array_foreach(json_object_get(reached, "guards"), k, guard) rolls =
+            rolls || jsonr_get_bool(guard, "rollout");
+    printf("%s: confman draft publish %lld%s\n", needed ? "then publish it" : "to publish it", id,
+           rolls ? " --rollout" : "");
+}
+
+int cli_submit_change(const struct options *o, struct buf *path, struct span body)
+{
+    struct options patient = *o;
+    json_t *answer;
+    patient.patient = true; /* The server counts clients before it starts a rollout. */
+    path_query(path, "as", cli_change_way(o));
+    if (o->dry_run && !span_contains(buf_all(path), SPAN("dry_run=")))
+        path_query(path, "dry_run", "true");
+    int status = door_read(&patient, "POST", path, body, &answer);
+    if (status == EXIT_DONE && option_flag_if_declared(o, "rollout"))
+        status = cli_follow_rollout(o, answer);
+    else if (status == EXIT_DONE)
+        cli_print_proposal(o, answer);
+    json_decref(answer);
+    return status;
+}
