@@ -3,7 +3,7 @@ import { valueDiff } from "./diff.js";
 import { h, button, complain, refill, since } from "./dom.js";
 import { audienceOf, describeChange } from "./flag_model.js";
 import { get } from "./http.js";
-import { chip, empty, failure, hint, line, select } from "./parts.js";
+import { chip, empty, failure, hint, line, link, select } from "./parts.js";
 import { review } from "./publish.js";
 import { can } from "./rights.js";
 import { normalized, urlOf } from "./store.js";
@@ -49,6 +49,19 @@ export function shortChange(kind, before, after) {
 export const difference = (before, after) =>
   valueDiff(alive(before), alive(after), (alive(after) || before)?.definition);
 
+/**
+ * Says who proposed, approved and published the draft of a version or a timeline event, if any.
+ * @type {(origin: any, publisher?: string) => any}
+ */
+export const reviewOf = ({ draft, author, approvers }, publisher) =>
+  draft &&
+  hint(
+    link(`Draft ${draft}`, `#/drafts?id=${draft}`),
+    `, proposed by ${author}`,
+    approvers.length > 0 && `, approved by ${approvers.join(" and ")}`,
+    publisher && `, published by ${publisher}`,
+  );
+
 export function history(kind, key, environment) {
   const node = h("div", { class: "group" });
   let all = [];
@@ -90,6 +103,7 @@ export function history(kind, key, environment) {
                 "aria-label": `Roll back to version ${v.version}`,
               }),
       ),
+      reviewOf(v, v.updated_by),
       v.change_log && h("p", {}, `“${v.change_log}”`),
       h(
         "details",

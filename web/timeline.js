@@ -3,8 +3,8 @@
 import { readBy } from "./deliveries.js";
 import { h, button, bytes, clock, complain, debounced, icon, localTime, plural } from "./dom.js";
 import { environments } from "./environments.js";
-import { difference, shortChange, versions } from "./history.js";
-import { get, peek, queryOf } from "./http.js";
+import { difference, reviewOf, shortChange, versions } from "./history.js";
+import { get, queryOf } from "./http.js";
 import { List } from "./list.js";
 import {
   bar,
@@ -98,6 +98,8 @@ const nameOf = ({ kind, name = "", about }) => {
 export const subjectOf = (e) =>
   nameOf(e.changes[0]) +
   (e.changes.length > 1 ? ` and ${e.changes.length - 1 + (e.more || 0)} more` : "");
+/** @type {Record<string, string>} */
+const BATCH_ACTIONS = { import: "imported", rollback: "rolled back", undo: "rolled back" };
 
 /** @type {Map<string, Promise<any[]>>} */
 const known = new Map();
@@ -111,7 +113,7 @@ const valuesOf = async (e, c) => {
   if (hasValue(c) && !known.has(id))
     known.set(
       id,
-      versions(c.kind, c.name, c.environment, e.revision, 2).then(
+      versions(c.kind, c.name, c.environment, c.revision || e.revision, 2).then(
         (page) => page.items.slice(0, 2),
         () => (known.delete(id), []),
       ),
@@ -159,7 +161,8 @@ export function eventLine(e) {
   const [c] = e.changes,
     where = [...new Set(e.changes.map(scopeOf))].filter(Boolean).join(", "),
     sameAction = !e.more && new Set(e.changes.map(actionOf)).size === 1;
-  const text = `${where && ` in ${where}:`} ${e.words || (sameAction ? actionOf(c) : "changed")}`;
+  const action = sameAction ? actionOf(c) : BATCH_ACTIONS[e.batch_kind] || "changed",
+    text = `${where && ` in ${where}:`} ${e.words || action}`;
   return [
     icon(HOMES[c.kind] || "overview"),
     h(
@@ -179,20 +182,19 @@ const homeOf = ({ kind, name, environment, namespace, about }) => {
   if (kind === "flag") return address("flag", { name, environment, tab: "history" });
   return address(HOMES[kind] || "overview", kind === "secret" ? { namespace, path: name } : {});
 };
+/** @type {(event: any) => string} */
+const peopleOf = ({ author, approvers = [], by = "unknown" }) =>
+  [...new Set([author, ...approvers, by])].filter(Boolean).join(", ");
 /** @type {(event: any) => boolean} */
 const undoable = (e) =>
   Boolean(e.undo) &&
-  e.undo.keys.every((/** @type {string} */ key) => can("propose", { ...e.undo, key }));
+  e.changes.every((/** @type {any} */ c) => can("propose", { ...c, key: c.name }));
 
 /** @type {(event: any) => any[]} */
 const undoAdvice = (e) =>
   e.more
     ? [
-        "This change is too large for Undo. If ",
-        h("code", {}, "confman batch list"),
-        " shows it, use ",
-        h("code", {}, "confman batch undo"),
-        `. Otherwise roll its prefix back to revision ${e.revision - 1}, ` +
+        `This change is too large for Undo. Roll its prefix back to revision ${e.revision - 1}, ` +
           "which also reverts later changes there.",
       ]
     : [
@@ -212,15 +214,6 @@ export async function timeline(view) {
     asked = 0,
     opened = "",
     stopClients = () => {};
-  /** @type {any[]} */
-  let drafts = [];
-  /** @type {(event: any) => string | undefined} */
-  const proposer = (e) =>
-    (
-      drafts.find(
-        (d) => d.published_revision === e.revision && d.author !== e.by && hasValue(e.changes[0]),
-      ) || {}
-    ).author;
   const close = () => view.set({ event: "" });
   const back = (/** @type {string} */ id) =>
     undo(all.get(id)).then((done) => done && (close(), read()), complain);
@@ -245,8 +238,7 @@ export async function timeline(view) {
         title: "Who",
         width: "9.5rem",
         minor: phone.matches,
-        cell: (id) =>
-          cut([proposer(all.get(id)), all.get(id).by || "unknown"].filter(Boolean).join(", ")),
+        cell: (id) => cut(peopleOf(all.get(id))),
       },
       { title: "Reason", minor: true, cell: (id) => cut(all.get(id).change_log || "", "hint") },
       {
@@ -321,7 +313,6 @@ export async function timeline(view) {
         events.push(...(await addValues(page.items)));
         before = page.next_before || "";
       } while (before && events.length < limit);
-      drafts = ((await peek("/v1/drafts?state=published&limit=1000")) || { items: [] }).items;
       if (mine !== asked) return;
       all = new Map(events.map((e) => [idOf(e), e]));
       older.hidden = !before;
@@ -360,7 +351,7 @@ export async function timeline(view) {
         `${e.by || "unknown"}, ${clock(e.time, true)}` +
         `${e.revision ? `, revision ${e.revision}` : ""}`,
       body: [
-        proposer(e) && hint(`Proposed by ${proposer(e)}`),
+        reviewOf(e, e.by),
         e.change_log && h("p", {}, `“${e.change_log}”`),
         !e.undo && hasValue(first) && hint(undoAdvice(e)),
         changes.map((c, i) =>

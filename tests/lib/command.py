@@ -1,6 +1,8 @@
 """The command line as a client (node.cli), and a base class for tests of commands."""
 import base64
+import contextlib
 import os
+import pty
 import subprocess
 import unittest
 
@@ -40,6 +42,21 @@ class Cli:
                               input=stdin or "", text=True, capture_output=True, cwd=node.folder,
                               env={**env, **cli.env}, timeout=120, check=False)
         return Done(done.args, done.returncode, done.stdout, done.stderr)
+
+    def on_terminal(self, *words, **options):
+        """Returns what a person sees of a command, with its error output."""
+        cli = self.using(**options)
+        ours, theirs = pty.openpty()
+        env = {**os.environ, "CONFMAN_ENDPOINT": self.node.endpoint, **cli.env}
+        seen = b""
+        with subprocess.Popen([confman_bin(), *cli.flags, *map(str, words)], env=env,
+                              stdin=subprocess.DEVNULL, stdout=theirs, stderr=theirs):
+            os.close(theirs)
+            with contextlib.suppress(OSError):     # The command has closed the terminal.
+                while data := os.read(ours, 65536):
+                    seen += data
+        os.close(ours)
+        return seen.decode().replace("\r\n", "\n")
 
     def expect(self, status, *words, **options):
         """Returns the ended process, which must have this exit status."""

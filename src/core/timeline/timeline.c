@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "core/config/change/origin.h"
 #include "core/project/project.h"
 #include "core/rollout/rollout.h"
 #include "core/rollout/client_error.h"
@@ -51,6 +52,7 @@ struct timeline {
     /* The key at which the scan resumes; empty when it starts on a new kind of key. */
     struct buf from;
     bool cut;
+    struct origins origins;
 };
 
 struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query *query)
@@ -59,6 +61,7 @@ struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query 
     t->alloc = alloc;
     t->query = query;
     buf_open(&t->from, alloc);
+    origins_open(&t->origins, alloc);
     return t;
 }
 
@@ -68,6 +71,7 @@ void timeline_close(struct timeline *t)
         mem_free(t->alloc, t->items[i].bytes, t->items[i].size);
     mem_free(t->alloc, t->items, t->cap * sizeof(*t->items));
     buf_close(&t->from);
+    origins_close(&t->origins);
     mem_free(t->alloc, t, sizeof(*t));
 }
 
@@ -191,9 +195,10 @@ static void add_change(struct timeline *t, struct timeline_change c)
     sift_up(t);
 }
 
-static bool in_time_range(const struct timeline_query *query, struct timeline_position p)
+static bool in_time_range(const struct timeline_query *query, int64_t at_ms,
+                          struct timeline_position p)
 {
-    return p.at_ms >= query->since_ms && p.at_ms < query->until_ms &&
+    return at_ms >= query->since_ms && at_ms < query->until_ms &&
            (!query->has_before || compare_places(p, query->before) < 0);
 }
 
@@ -231,12 +236,25 @@ static bool split_and_match(const struct timeline_query *query, const struct sou
            (!query->has_scope || (s->scoped && span_equal(out->scope, query->scope)));
 }
 
+static bool is_by(const struct timeline_query *query, const struct timeline_change *c,
+                  const struct kv *kv, struct arena *arena)
+{
+    return !query->has_by || span_equal(c->by, query->by) ||
+           (query->by.len && span_equal(origin_author(c->origin, kv, arena), query->by));
+}
+
 static void add_write(struct timeline *t, const struct kv *kv, const struct kv_write *w,
-                      struct timeline_change c, const struct timeline_callbacks *sight)
+                      struct timeline_change c, const struct timeline_callbacks *sight,
+                      struct arena *arena)
 {
     const struct kv_version *v = w->version;
-    c.place = (struct timeline_position){ kv_updated_ms(v), v->mod_revision, 0 };
-    c.sub = kv_sub_revision(v);
+    struct origin *origin = origins_find(&t->origins, v);
+    bool batched = origin && origin->batch;
+    c.origin = origin;
+    c.revision = v->mod_revision;
+    c.place = batched ? (struct timeline_position){ origin->at_ms, origin->revision, 0 }
+                      : (struct timeline_position){ kv_updated_ms(v), v->mod_revision, 0 };
+    c.sub = batched ? (uint32_t)origin->seen : kv_sub_revision(v);
     c.newest = w->newest;
     c.by = kv_author(kv, v);
     c.action = v->tombstone        ? TIMELINE_DELETED
@@ -244,11 +262,12 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
                                    : TIMELINE_CHANGED;
     if (!c.version && !v->tombstone)
         c.version = kv_get_cumulative_version_number(v);
-    if (!in_time_range(t->query, c.place) ||
-        (t->query->has_by && !span_equal(c.by, t->query->by)) ||
+    if (!in_time_range(t->query, kv_updated_ms(v), c.place) || !is_by(t->query, &c, kv, arena) ||
         !sight->may(sight->context, kv_key(v)))
         return;
-    c.why = sight->why ? sight->why(kv, v) : SPAN_NONE;
+    if (batched && origin->seen++ >= TIMELINE_LISTED_MAX)
+        return;
+    c.why = change_log_get_message_for_key_version(kv, v);
     add_change(t, c);
 }
 
@@ -276,8 +295,8 @@ static void add_older_versions(struct timeline *t, const struct secret *s, int64
         c.place = (struct timeline_position){ .at_ms = s->versions[i].created_ms,
                                               .rank = rank_of(key, c.version) };
         c.action = c.version == 1 ? TIMELINE_CREATED : TIMELINE_CHANGED;
-        if (c.version < below && !t->query->has_by && in_time_range(t->query, c.place) &&
-            sight->may(sight->context, key))
+        if (c.version < below && !t->query->has_by &&
+            in_time_range(t->query, c.place.at_ms, c.place) && sight->may(sight->context, key))
             add_change(t, c);
     }
 }
@@ -362,7 +381,7 @@ static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_
         else if (edit && oldest)
             c.more = SPAN("details compacted");
         c.version = read ? s->current : 0;
-        add_write(t, kv, &w[i], c, sight);
+        add_write(t, kv, &w[i], c, sight, arena);
         if (read && oldest)
             add_older_versions(t, s, edit ? INT64_MAX : s->current, *about, kv_key(v), sight);
     }
@@ -409,7 +428,7 @@ static void add_rollout(struct timeline *t, const struct rollout *r,
         c.more = arena_format_span(arena, "rollout %lld%s", (long long)r->id, e->wave ? wave : "");
         for (c.action = 0; c.action < ROLLOUT_ACTIONS; c.action++)
             if (span_is(e->what, rollout_actions[c.action].what) &&
-                in_time_range(t->query, c.place) &&
+                in_time_range(t->query, c.place.at_ms, c.place) &&
                 (!t->query->has_by || span_equal(c.by, t->query->by)))
                 add_change(t, c);
     }
@@ -458,6 +477,8 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
     const struct source *s = &sources[t->source];
     const struct timeline_query *query = t->query;
     struct kv_written page;
+    if (origins_load_next(&t->origins, kv, arena))
+        return true;
     if (!wants_kind(query, s->kind))
         return ++t->source < SOURCES;
     if (s->row == KEYS_ROLLOUT_STATE) {
@@ -482,7 +503,7 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
             add_secret(t, kv, page.items + i, writes, &c, sight, record, before, arena);
         else
             for (size_t j = i; j < i + writes; j++)
-                add_write(t, kv, &page.items[j], c, sight);
+                add_write(t, kv, &page.items[j], c, sight, arena);
     }
     buf_reset(&t->from);
     buf_span(&t->from, page.next);
@@ -505,7 +526,7 @@ void timeline_add_journal_entries(struct timeline *t, const struct journal *j)
         struct timeline_change c = {
             .place = place, .line = l.what, .name = l.name, .more = l.more, .by = l.who
         };
-        if (in_time_range(t->query, c.place) &&
+        if (in_time_range(t->query, c.place.at_ms, c.place) &&
             (!t->query->has_by || span_equal(l.who, t->query->by)) &&
             wants_kind(t->query, journal_event_object_type_name(l.what)))
             add_change(t, c);

@@ -2,6 +2,8 @@
  * rules and confman's other records come from their stored versions. Changes to users, roles,
  * members, alarms and quotas come from the journal.
  *
+ * All changes of a batch have the position of its first step, so that they are one event.
+ *
  * The state may be large, so it is scanned in steps, keeping the newest TIMELINE_CHANGES_MAX
  * matches. A change that is written or dropped between two steps may be missed. For secrets, only
  * the existence of a new version is reported. This module does no I/O. */
@@ -10,7 +12,12 @@
 #include "core/keys/keys.h"
 #include "core/kv/kv.h"
 
-enum { TIMELINE_CHANGES_MAX = 5000 };
+enum {
+    TIMELINE_CHANGES_MAX = 5000,
+    TIMELINE_LISTED_MAX = 20, /* changes listed for one event; of a batch, only these are kept */
+};
+
+struct origin;
 
 enum timeline_action { TIMELINE_CREATED, TIMELINE_CHANGED, TIMELINE_DELETED };
 
@@ -35,6 +42,10 @@ struct timeline_change {
     struct span more; /* details of a journal entry or rollout event */
     struct span by;   /* the author; empty if unknown */
     struct span why;  /* the reason that the author gave for the change (change_log) */
+    /* The draft or batch that wrote the change, or NULL. For a batch, origin->seen is the number
+     * of its changes that match the query. */
+    const struct origin *origin;
+    int64_t revision; /* of the key's version, which differs from the position's in a batch */
     uint8_t *bytes;   /* the allocation that holds these strings */
     size_t size;
 };
@@ -49,9 +60,9 @@ struct timeline_query {
     /* If set, only the changes of this project's names and secrets; excludes journal entries. */
     struct span project;
     bool has_scope, has_by;
-    struct span scope, by;
-    struct span kinds; /* names of kinds, separated by commas; empty for all */
-    int64_t limit;     /* the most events to return; used by api/rest */
+    struct span scope, by; /* `by` also matches the author of a published draft */
+    struct span kinds;     /* names of kinds, separated by commas; empty for all */
+    int64_t limit;         /* the most events to return; used by api/rest */
 };
 
 /* True if each name in the comma-separated list is a kind of change. */
@@ -64,8 +75,7 @@ void timeline_close(struct timeline *t);
 /* Returns true if the caller may see the key. */
 typedef bool timeline_allows(void *context, struct span key);
 
-/* Callbacks through which timeline_scan_step checks the caller's permissions and looks up the
- * reason for a change. */
+/* Callbacks through which timeline_scan_step checks the caller's permissions. */
 struct timeline_callbacks {
     timeline_allows *may;
     /* Returns true if the caller may read the key range. It is used to decide whether the caller
@@ -73,7 +83,6 @@ struct timeline_callbacks {
      * (core/rollout/client_error.h). */
     bool (*may_read_range)(const void *context, struct span key, struct span end);
     void *context;
-    struct span (*why)(const struct kv *kv, const struct kv_version *v);
 };
 /* Scans the next keys. Returns false once all keys have been scanned. */
 bool timeline_scan_step(struct timeline *t, const struct kv *kv,

@@ -50,7 +50,8 @@ static void respond(struct timeline_scan *x)
     struct http_answer a;
     if (may_read_key(x, keys_prefix(KEYS_AUDIT)))
         timeline_add_journal_entries(x->timeline, call->node->machine.journal);
-    rest_respond_timeline(call->rest->timeline, x->timeline, &call->arena, &a);
+    rest_respond_timeline(call->rest->timeline, x->timeline, call->node->machine.kv, &call->arena,
+                          &a);
     call->reports_age = true;
     call_detach_request_without_response(&x->request);
     call_answer_http(call, &a);
@@ -104,8 +105,7 @@ static bool step(struct node *n)
         struct timeline_scan *x = all->items.items[all->turn++ % all->items.n];
         const struct timeline_callbacks sight = { .may = may_read_key,
                                                   .may_read_range = may_read_range,
-                                                  .context = x,
-                                                  .why = change_log_get_message_for_key_version };
+                                                  .context = x };
         bool more = timeline_scan_step(x->timeline, n->machine.kv, &sight, &n->apply);
         arena_reset(&n->apply);
         if (!more)

@@ -1,14 +1,14 @@
 /* /v1/timeline lists what changed around a point in time. An event is either all changes of one
- * revision, or a single occurrence that is not a change of a key. */
+ * revision or batch, or a single occurrence that is not a change of a key. */
 #include "api/rest/change/change.h"
 #include "api/rest/change/timeline.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "core/config/change/origin.h"
 
 enum {
     EVENTS_DEFAULT = 50,
     EVENTS_MAX = 500,
-    CHANGES_LISTED = 20, /* changes listed per event */
     KINDS_BYTES_MAX = 256,
     MINUTE_MS = 60 * 1000,
     AROUND_MINUTES = 30,
@@ -143,6 +143,8 @@ static void write_change(struct jsonw *w, const struct timeline_change *c)
     jsonw_put_text_if_set(w, "name", c->name);
     jsonw_put_text_if_set(w, "about", c->more);
     jsonw_put_number_if_set(w, "version", c->version);
+    if (c->revision > c->place.revision)
+        jsonw_put_number(w, "revision", c->revision);
     jsonw_object_end(w);
 }
 
@@ -150,7 +152,7 @@ static void write_change(struct jsonw *w, const struct timeline_change *c)
  * and none of them has changed since. The response then includes a body for /v1/rollback. */
 static bool undoable(const struct timeline_change *c, size_t n)
 {
-    bool good = c->place.revision > 1 && n <= CHANGES_LISTED &&
+    bool good = c->place.revision > 1 && n <= TIMELINE_LISTED_MAX &&
                 (c->row == KEYS_CONFIG || c->row == KEYS_FLAG);
     for (size_t i = 0; i < n && good; i++)
         good = !c[i].line && c[i].newest && c[i].row == c->row && span_equal(c[i].scope, c->scope);
@@ -170,21 +172,30 @@ static void write_undo(struct jsonw *w, const struct timeline_change *c, size_t 
     jsonw_object_end(w);
 }
 
-static void write_event(struct jsonw *w, const struct timeline_change *c, size_t n)
+static void write_event(struct jsonw *w, const struct timeline_change *c, size_t n,
+                        const struct kv *kv, struct arena *arena)
 {
+    bool batched = c->origin && c->origin->batch;
+    size_t listed = n < TIMELINE_LISTED_MAX ? n : TIMELINE_LISTED_MAX;
+    size_t total = batched ? c->origin->seen : n;
     jsonw_object(w);
     jsonw_put_time(w, "time", c->place.at_ms);
     jsonw_put_number_if_set(w, "revision", c->place.revision);
     jsonw_put_text_if_set(w, "by", c->by);
     jsonw_put_text_if_set(w, "change_log", c->why);
+    origin_write_json(w, c->origin, kv, arena);
     jsonw_put_array(w, "changes");
-    for (size_t i = n; i-- > 0 && n - i <= CHANGES_LISTED;) /* lists the changes oldest first */
-        write_change(w, &c[i]);
+    for (size_t i = 1; i <= listed; i++) /* lists the changes oldest first */
+        write_change(w, &c[n - i]);
     jsonw_array_end(w);
-    if (n > CHANGES_LISTED)
-        jsonw_put_number(w, "more", (int64_t)(n - CHANGES_LISTED));
-    if (undoable(c, n))
+    jsonw_put_number_if_set(w, "more", (int64_t)(total - listed));
+    if (batched) {
+        jsonw_put_object(w, "undo");
+        jsonw_put_number(w, "batch", c->origin->batch);
+        jsonw_object_end(w);
+    } else if (undoable(c, n)) {
         write_undo(w, c, n);
+    }
     jsonw_object_end(w);
 }
 
@@ -200,7 +211,7 @@ static size_t event_size(const struct timeline_change *c, size_t left)
 }
 
 void rest_respond_timeline(const struct timeline_query *query, struct timeline *t,
-                           struct arena *arena, struct http_answer *out)
+                           const struct kv *kv, struct arena *arena, struct http_answer *out)
 {
     size_t n, at = 0, n_listed = 0;
     bool cut;
@@ -213,7 +224,7 @@ void rest_respond_timeline(const struct timeline_query *query, struct timeline *
             /* The scan hit its limit, so the last event may lack some changes. Leave it for the
              * next page. */
             break;
-        write_event(w, c + at, size);
+        write_event(w, c + at, size, kv, arena);
     }
     jsonw_array_end(w);
     if (at < n || cut) {

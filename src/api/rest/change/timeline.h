@@ -5,4 +5,4 @@
 
 /* Responds to /v1/timeline with one page of events. Call after the history scan has finished. */
 void rest_respond_timeline(const struct timeline_query *query, struct timeline *t,
-                           struct arena *arena, struct http_answer *out);
+                           const struct kv *kv, struct arena *arena, struct http_answer *out);

@@ -1,6 +1,7 @@
 /* History: the versions of one config that the store still has, newest first. */
 #include "api/rest/config/item.h"
 #include "api/rest/change/change.h"
+#include "core/config/change/origin.h"
 
 enum { PAGE_BYTES = 4 << 20 }; /* of values: a page ends behind the one that reaches it */
 
@@ -26,7 +27,6 @@ static void deletion_write(struct jsonw *w, const struct kv *kv, const struct kv
     struct span by = kv_author(kv, v), why = change_log_get_message_for_key_version(kv, v),
                 environment, key;
     config_split_key(kv_key(v), &environment, &key);
-    jsonw_object(w);
     jsonw_put_text(w, "key", key);
     jsonw_put_text(w, "environment", environment);
     jsonw_put_bool(w, "deleted", true);
@@ -34,7 +34,6 @@ static void deletion_write(struct jsonw *w, const struct kv *kv, const struct kv
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
     jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
     jsonw_put_text_if_set(w, "change_log", why);
-    jsonw_object_end(w);
 }
 
 /* The request has read the key, which proves the right to it; the same right covers its past. */
@@ -47,17 +46,26 @@ void rest_build_history_response(const struct rest_call *call, const struct kv *
     const struct kv_version **items = ARENA_ARRAY(arena, const struct kv_version *, limit + 1);
     size_t n = kv_distinct_versions(kv, key, call->revision, items, limit + 1);
     size_t end = 0, bytes = 0;
+    struct origins origins;
     (void)reply;
     while (end < n && end < limit && bytes < PAGE_BYTES)
         bytes += items[end++]->value_size;
     struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "items");
+    origins_open_drafts(&origins, kv, arena);
     for (size_t i = 0; i < end; i++) {
-        if (items[i]->tombstone)
+        struct config_item item;
+        jsonw_object(w);
+        if (items[i]->tombstone) {
             deletion_write(w, kv, items[i]);
-        else
-            config_item_load_and_encode_json(w, kv, NULL, items[i], SPAN_NONE);
+        } else {
+            config_item_load(kv, NULL, items[i], SPAN_NONE, &item);
+            config_item_write_fields(w, &item);
+        }
+        origin_write_json(w, origins_find(&origins, items[i]), kv, arena);
+        jsonw_object_end(w);
     }
+    origins_close(&origins);
     jsonw_array_end(w);
     jsonw_put_number(w, "compact_revision",
                      kv_compact_revision(kv) < 0 ? 0 : kv_compact_revision(kv));

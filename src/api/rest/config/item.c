@@ -95,11 +95,10 @@ static void write_history(struct jsonw *w, const struct config_item *i)
     jsonw_put_text_if_set(w, "change_log", i->why);
 }
 
-void config_item_write_json(struct jsonw *w, const struct config_item *i)
+void config_item_write_fields(struct jsonw *w, const struct config_item *i)
 {
     struct span own, key;
     config_split_key(i->mark.key, &own, &key);
-    jsonw_object(w);
     jsonw_put_text(w, "key", key);
     PUT(w, "environment", jsonw_text, i->environment.len ? i->environment : own);
     if (i->environment.len && !span_equal(i->environment, own))
@@ -113,6 +112,12 @@ void config_item_write_json(struct jsonw *w, const struct config_item *i)
     rest_write_rollout_fields(w, i->mark);
     PUT(w, "revision", jsonw_number, i->revision);
     write_history(w, i);
+}
+
+void config_item_write_json(struct jsonw *w, const struct config_item *i)
+{
+    jsonw_object(w);
+    config_item_write_fields(w, i);
     jsonw_object_end(w);
 }
 

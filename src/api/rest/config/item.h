@@ -34,6 +34,8 @@ void config_item_load_author_and_change_log(const struct kv *kv, struct config_i
 enum err config_item_resolve_references(struct resolve_context *r,
                                         struct config_item *item) MUST_CHECK;
 void config_item_write_json(struct jsonw *w, const struct config_item *item);
+/* The same without the braces. The fields must be the first of their object. */
+void config_item_write_fields(struct jsonw *w, const struct config_item *i);
 /* Calls config_item_load and then config_item_write_json. */
 void config_item_load_and_encode_json(struct jsonw *w, const struct kv *kv,
                                       const struct rollout_view *view, const struct kv_version *v,

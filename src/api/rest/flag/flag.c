@@ -5,6 +5,7 @@
 #include "api/rest/flag/values.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "core/config/change/origin.h"
 #include "core/config/change/flag_hash.h"
 #include "core/flagset/flagset.h"
 #include "wire/protobuf/protobuf.h"
@@ -720,6 +721,8 @@ static void history_answer(struct answering *a, struct http_answer *out)
     size_t i = 0,
            n = kv_distinct_versions(a->kv, key, a->flag->revision, items, FLAG_HISTORY_MAX + 1);
     struct jsonw *w = http_begin_json_response(a->arena);
+    struct origins origins;
+    origins_open_drafts(&origins, a->kv, a->arena);
     jsonw_put_array(w, "items");
     for (; i < n && i < FLAG_HISTORY_MAX && w->out->len < FLAG_HISTORY_BYTES; i++) {
         struct span why = change_log_get_message_for_key_version(a->kv, items[i]);
@@ -727,8 +730,10 @@ static void history_answer(struct answering *a, struct http_answer *out)
         flag_definition_write(w, a->kv, NULL, items[i]);
         jsonw_put_bool(w, "deleted", items[i]->tombstone);
         jsonw_put_text_if_set(w, "change_log", why);
+        origin_write_json(w, origins_find(&origins, items[i]), a->kv, a->arena);
         jsonw_object_end(w);
     }
+    origins_close(&origins);
     jsonw_array_end(w);
     if (i < n)
         jsonw_put_number(w, "next_revision", items[i]->mod_revision);

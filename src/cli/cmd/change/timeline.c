@@ -14,7 +14,7 @@ static const struct column columns[] = {
     { "TIME", .pipe = "%-19s" },
     { "CHANGE", "  %s", .last = true },
     { "BY", "  by %s", .field = "by", .optional = true },
-    { "CHANGE LOG", "  (%s)", .field = "change_log", .optional = true },
+    { NULL, "  (%s)", .field = "change_log", .optional = true },
     { 0 },
 };
 
@@ -135,37 +135,83 @@ static void add_undo(const struct options *o, struct table *t, const json_t *und
     table_end_row(t, NULL);
 }
 
+/* Begins a further row of an event, and returns the buffer of its text. */
+static struct buf *begin_detail(struct table *t)
+{
+    table_add_bytes_cell(t, SPAN_NONE);
+    return table_add_cell_buffer(t);
+}
+
 /* Adds a row that says how to undo an event which changed too many keys to list them. */
 static void add_undo_advice(struct table *t, const json_t *e)
 {
     const char *kind = jsonr_get_string(json_array_get(json_object_get(e, "changes"), 0), "kind");
     if (strcmp(kind, "config") != 0 && strcmp(kind, "flag") != 0)
         return;
-    table_add_bytes_cell(t, SPAN_NONE);
-    table_add_cell(t,
+    if (json_object_get(e, "batch"))
+        buf_format(begin_detail(t), "undo: confman batch undo %lld", jsonr_get_integer(e, "batch"));
+    else
+        buf_format(begin_detail(t),
                    "to undo it, see confman batch list, or roll its prefix back to revision %lld",
                    jsonr_get_integer(e, "revision") - 1);
     table_end_row(t, NULL);
 }
 
+/* Appends "import of 500 changes, such as flag prod/a created, version 1". */
+static void append_summary(const json_t *e, struct buf *out)
+{
+    const json_t *changes = json_object_get(e, "changes");
+    const char *kind = jsonr_get_string(e, "batch_kind");
+    buf_format(out, "%s%s%lld changes, such as ", kind, kind[0] ? " of " : "",
+               (long long)json_array_size(changes) + jsonr_get_integer(e, "more"));
+    append_change(json_array_get(changes, 0), out);
+}
+
+/* A terminal shows these below the changes, where long texts push nothing off the screen. */
+static void add_review_and_reason(struct table *t, const json_t *e)
+{
+    const json_t *name;
+    size_t i;
+    if (json_object_get(e, "draft")) {
+        struct buf *out = begin_detail(t);
+        buf_format(out, "draft %lld, proposed by %s", jsonr_get_integer(e, "draft"),
+                   jsonr_get_string(e, "author"));
+        json_array_foreach(json_object_get(e, "approvers"), i, name)
+        {
+            buf_format(out, "%s%s", i ? " and " : ", approved by ", json_string_value(name));
+        }
+        if (json_object_get(e, "by"))
+            buf_format(out, ", published by %s", jsonr_get_string(e, "by"));
+        table_end_row(t, NULL);
+    }
+    if (json_object_get(e, "change_log")) {
+        buf_format(begin_detail(t), "reason: %s", jsonr_get_string(e, "change_log"));
+        table_end_row(t, NULL);
+    }
+}
+
 static void add_event(const struct options *o, struct table *t, const json_t *e)
 {
-    json_t *c;
-    size_t i;
-    json_array_foreach(json_object_get(e, "changes"), i, c)
-    {
+    const json_t *changes = json_object_get(e, "changes");
+    bool terminal = terminal_stdout_is_tty(), large = json_object_get(e, "more");
+    for (size_t i = 0; i < (terminal && large ? 1 : json_array_size(changes)); i++) {
         struct buf *time_cell = table_add_cell_buffer(t);
         if (i == 0)
             append_time(jsonr_get_string(e, "time"), time_cell);
-        append_change(c, table_add_cell_buffer(t));
+        if (terminal && large)
+            append_summary(e, table_add_cell_buffer(t));
+        else
+            append_change(json_array_get(changes, i), table_add_cell_buffer(t));
         table_end_row(t, i ? NULL : e);
     }
-    if (json_object_get(e, "more")) {
-        table_add_bytes_cell(t, SPAN_NONE);
-        table_add_cell(t, "and %lld more", jsonr_get_integer(e, "more"));
+    if (terminal) {
+        add_review_and_reason(t, e);
+    } else if (large) {
+        buf_format(begin_detail(t), "and %lld more", jsonr_get_integer(e, "more"));
         table_end_row(t, NULL);
-        add_undo_advice(t, e);
     }
+    if (large || json_object_get(e, "batch"))
+        add_undo_advice(t, e);
     add_undo(o, t, json_object_get(e, "undo"));
 }
 

@@ -77,18 +77,32 @@ static const struct column history_columns[] = {
     { "UPDATED", "\t%s", .kind = COLUMN_TIME },
     { "BY", .pipe = "\t%s" },
     { "CHANGE LOG", .optional = true },
+    { "DRAFT", .optional = true },
+    { "PROPOSED BY", .optional = true },
+    { "APPROVED BY", .optional = true },
     { "VALUE", "\t%s", .last = true },
     { "FROM", "\t(from %s)", .optional = true },
     { "ROLLOUT", "\t(rollout %s)", .optional = true },
     { 0 },
 };
 
+static void add_version_cells(struct table *t, const struct jdoc *item)
+{
+    static const char *const fields[] = { "version",    "updated_at", "updated_by",
+                                          "change_log", "draft",      "author" };
+    const struct jdoc *approvers = jdoc_get(item, "approvers");
+    for (size_t i = 0; i < sizeof(fields) / sizeof(fields[0]); i++)
+        table_add_bytes_cell(t, text_of(item, fields[i]));
+    struct buf *names = table_add_cell_buffer(t);
+    for (uint32_t i = 0; approvers && i < approvers->n; i++)
+        buf_format(names, "%s%.*s", i ? " " : "", SPAN_ARG(approvers->items[i].text));
+}
+
 static void add_row(struct table *t, const struct jdoc *item, bool history)
 {
-    static const char *const of_version[] = { "version", "updated_at", "updated_by", "change_log" };
     table_add_bytes_cell(t, text_of(item, history ? "revision" : "key"));
-    for (size_t i = 0; history && i < sizeof(of_version) / sizeof(of_version[0]); i++)
-        table_add_bytes_cell(t, text_of(item, of_version[i]));
+    if (history)
+        add_version_cells(t, item);
     if (jdoc_member(item, SPAN("deleted")))
         table_add_cell(t, "(deleted)");
     else

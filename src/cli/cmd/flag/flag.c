@@ -105,6 +105,7 @@ static void definition_cell(struct table *t, const json_t *version)
         table_add_cell(t, "(deleted)");
     else
         jsonr_write_lossless(json_object_get(version, "definition"), table_add_cell_buffer(t));
+    table_add_list_cell(t, json_object_get(version, "approvers"));
 }
 
 static int run_history(const struct options *o, struct arena *arena)
@@ -116,6 +117,9 @@ static int run_history(const struct options *o, struct arena *arena)
         { "BY", "\t%s", .field = "updated_by" },
         { "DEFINITION", "\t%s", .last = true },
         { "CHANGE LOG", "\t%s", .field = "change_log", .optional = true },
+        { "DRAFT", .field = "draft", .optional = true },
+        { "PROPOSED BY", .field = "author", .optional = true },
+        { "APPROVED BY", .optional = true },
         { 0 },
     };
     json_t *items = json_array(), *all = json_pack("{s:o}", "items", items), *page;
