@@ -1,6 +1,6 @@
 // Rolling back to a time or a revision, and undoing an event of the timeline.
 import { h, clock, dialog, field, localTime, note, orStay } from "./dom.js";
-import { call, peek, queryOf } from "./http.js";
+import { call, queryOf } from "./http.js";
 import { checkbox, input, select } from "./parts.js";
 import { DRAFT_MAX, review, warningOf, withFaults } from "./publish.js";
 import { withInherited } from "./environments.js";
@@ -29,39 +29,23 @@ const scopeOf = ({ kind = "config,flag,flagset,environment", environment, prefix
 export const planOf = (body) =>
   sender(body)({ dry_run: "draft", confirm: true, force: true }).catch(withFaults);
 
-// The timeline shows each transaction of a batch as an event, but does not name the batch.
-async function batchWarning({ by, time, revision, undo }) {
-  const batch = (await peek("/v1/batches?limit=100"))?.items.find(
-    (b) =>
-      b.by === (by || "anonymous") &&
-      (b.environment ?? undo.environment) === undo.environment &&
-      Date.parse(b.began_at) <= Date.parse(time) &&
-      revision <= b.revision,
-  );
-  return batch
-    ? ` That may be only a part of a larger change. To undo all of it, ` +
-        `run confman batch undo ${batch.id}.`
-    : "";
-}
-
 /** @param {any} event of /v1/timeline */
 export async function undo(event) {
   // If a key has changed since the event, the review says so.
-  const { keys, environment } = event.undo,
+  const { keys = [], environment = event.changes[0].environment } = event.undo,
     plan = await planOf(event.undo);
   if (!plan.changed) return note(warningOf(plan) || "This change is already undone.");
-  const newer = plan.items.some((x) => x.from?.revision > event.revision);
+  const newer = !event.batch && plan.items.some((x) => x.from?.revision > event.revision);
   return review({
     items: await withInherited(plan.items),
     plan,
     bulk: sender(event.undo),
     scope: scopeOf(event.undo),
     verb: "Roll back",
-    reason: `Undo of revision ${event.revision}`,
+    reason: event.batch ? `Undo of batch ${event.batch}` : `Undo of revision ${event.revision}`,
     summary:
       `This undoes what ${event.by || "anonymous"} changed at ` +
-      `${clock(event.time)}${newer ? ", and newer changes too" : ""}.` +
-      (await batchWarning(event)),
+      `${clock(event.time)}${newer ? ", and newer changes too" : ""}.`,
     said: `${keys.length === 1 ? keys[0] : "The change"} is rolled back in ${environment}.`,
   });
 }

@@ -141,16 +141,16 @@ module.exports = {
     await close(page);
   },
 
-  async parts_of_a_batch_point_to_its_undo() {
-    const { batch } = await replace("parts/", filled(130, 1));
+  async a_batch_is_one_event_and_can_be_undone() {
+    await replace("parts/", filled(130, 1));
     const page = await open("#/timeline?find=parts/");
+    await page.see("and 129 more");
+    await page.see("imported");
     await page.hit("Undo…");
-    await page.see(`confman batch undo ${batch}.`);
-    await page.hit("Cancel");
-    await page.pick(row(page, "39 more").first());
-    await page.see("too large for Undo");
+    await page.hit("Roll back");
+    await page.see("The change is rolled back");
+    assert.deepStrictEqual((await api("GET", "config?prefix=parts/")).items, []);
     await close(page);
-    await api("POST", "rollback?confirm=true", { batch });
   },
 
   async badges_fit_the_tab_bar() {

@@ -111,6 +111,21 @@ static bool can_be_typed(const json_t *keys)
     return true;
 }
 
+/* Begins a further row of an event, and returns the buffer of its text. The other cells are blank
+ * and not empty, because a terminal shows a dash for an empty cell. */
+static struct buf *begin_detail(struct table *t)
+{
+    table_add_cell(t, " ");
+    return table_add_cell_buffer(t);
+}
+
+static void end_detail(struct table *t)
+{
+    json_t *blank = terminal_stdout_is_tty() ? json_pack("{s:s}", "by", " ") : NULL;
+    table_end_row(t, blank);
+    json_decref(blank);
+}
+
 static void add_undo(const struct options *o, struct table *t, const json_t *undo)
 {
     const json_t *keys = json_object_get(undo, "keys");
@@ -118,8 +133,7 @@ static void add_undo(const struct options *o, struct table *t, const json_t *und
     json_t *key;
     if (!undo || strcmp(jsonr_get_string(undo, "kind"), "config") != 0 || !can_be_typed(keys))
         return;
-    table_add_bytes_cell(t, SPAN_NONE);
-    struct buf *out = table_add_cell_buffer(t);
+    struct buf *out = begin_detail(t);
     buf_format(out, "undo: confman rollback %lld", jsonr_get_integer(undo, "revision"));
     json_array_foreach(keys, i, key)
     {
@@ -132,14 +146,7 @@ static void add_undo(const struct options *o, struct table *t, const json_t *und
         buf_format(out, " --environment ");
         append_shell_word(jsonr_get_string(undo, "environment"), out);
     }
-    table_end_row(t, NULL);
-}
-
-/* Begins a further row of an event, and returns the buffer of its text. */
-static struct buf *begin_detail(struct table *t)
-{
-    table_add_bytes_cell(t, SPAN_NONE);
-    return table_add_cell_buffer(t);
+    end_detail(t);
 }
 
 /* Adds a row that says how to undo an event which changed too many keys to list them. */
@@ -154,7 +161,7 @@ static void add_undo_advice(struct table *t, const json_t *e)
         buf_format(begin_detail(t),
                    "to undo it, see confman batch list, or roll its prefix back to revision %lld",
                    jsonr_get_integer(e, "revision") - 1);
-    table_end_row(t, NULL);
+    end_detail(t);
 }
 
 /* Appends "import of 500 changes, such as flag prod/a created, version 1". */
@@ -182,11 +189,11 @@ static void add_review_and_reason(struct table *t, const json_t *e)
         }
         if (json_object_get(e, "by"))
             buf_format(out, ", published by %s", jsonr_get_string(e, "by"));
-        table_end_row(t, NULL);
+        end_detail(t);
     }
     if (json_object_get(e, "change_log")) {
         buf_format(begin_detail(t), "reason: %s", jsonr_get_string(e, "change_log"));
-        table_end_row(t, NULL);
+        end_detail(t);
     }
 }
 
@@ -194,21 +201,21 @@ static void add_event(const struct options *o, struct table *t, const json_t *e)
 {
     const json_t *changes = json_object_get(e, "changes");
     bool terminal = terminal_stdout_is_tty(), large = json_object_get(e, "more");
-    for (size_t i = 0; i < (terminal && large ? 1 : json_array_size(changes)); i++) {
-        struct buf *time_cell = table_add_cell_buffer(t);
-        if (i == 0)
-            append_time(jsonr_get_string(e, "time"), time_cell);
-        if (terminal && large)
-            append_summary(e, table_add_cell_buffer(t));
-        else
-            append_change(json_array_get(changes, i), table_add_cell_buffer(t));
-        table_end_row(t, i ? NULL : e);
+    append_time(jsonr_get_string(e, "time"), table_add_cell_buffer(t));
+    if (terminal && large)
+        append_summary(e, table_add_cell_buffer(t));
+    else
+        append_change(json_array_get(changes, 0), table_add_cell_buffer(t));
+    table_end_row(t, e);
+    for (size_t i = 1; !(terminal && large) && i < json_array_size(changes); i++) {
+        append_change(json_array_get(changes, i), begin_detail(t));
+        end_detail(t);
     }
     if (terminal) {
         add_review_and_reason(t, e);
     } else if (large) {
         buf_format(begin_detail(t), "and %lld more", jsonr_get_integer(e, "more"));
-        table_end_row(t, NULL);
+        end_detail(t);
     }
     if (large || json_object_get(e, "batch"))
         add_undo_advice(t, e);
