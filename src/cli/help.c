@@ -7,9 +7,13 @@
 
 enum { COLUMN = 30, LINE_BYTES = 1024 };
 
-#define VALUE_SYNTAX                                                                               \
-    "A DURATION is written as 90s, 1h30m or 7d, a SIZE as 500MB or 2GiB. ls is short for list, "   \
-    "rm for delete or remove."
+#define VALUE_SYNTAX "A DURATION is written as 90s, 1h30m or 7d, a SIZE as 500MB or 2GiB."
+#define VERB_SYNTAX                                                                                \
+    "Every noun, such as config, takes the verbs list, get, set, delete and history."
+
+/* The commands of the first help screen. */
+static const char everyday[] = "project config environment run diff promote rollback draft rollout "
+                               "flag secret service login server status timeline";
 
 /* ---- layout ---- */
 
@@ -47,7 +51,18 @@ static void print_row(const char *name, const char *text, size_t column)
 
 /* ---- all commands ---- */
 
-void help_print_overview(const struct cli_command *const *commands)
+/* Scripts look for a command's name in the help, so a pipe gets all names. */
+static void print_other_names(const struct cli_command *const *commands)
+{
+    char names[LINE_BYTES] = "Further commands:";
+    for (; *commands; commands++)
+        if (!space_separated_list_contains(everyday, (*commands)->name))
+            snprintf(names + strlen(names), sizeof(names) - strlen(names), " %s",
+                     (*commands)->name);
+    wrap(names, 0, 0);
+}
+
+void help_print_overview(const struct cli_command *const *commands, bool all)
 {
     static const char *const headings[] = {
         [GROUP_PROJECTS] = "Projects",
@@ -64,14 +79,21 @@ void help_print_overview(const struct cli_command *const *commands)
          "  export CONFMAN_PROJECT=shop\n"
          "  confman config set timeout 30 --type number -e dev");
     for (size_t i = 0; commands[i]; i++) {
-        if (i == 0 || commands[i]->group != commands[i - 1]->group) {
+        if (i == 0 || (all && commands[i]->group != commands[i - 1]->group)) {
             putchar('\n');
-            terminal_print_heading(headings[commands[i]->group]);
+            terminal_print_heading(all ? headings[commands[i]->group] : "Everyday commands");
         }
-        print_row(commands[i]->name, commands[i]->summary, 20);
+        if (all || space_separated_list_contains(everyday, commands[i]->name))
+            print_row(commands[i]->name, commands[i]->summary, 20);
     }
-    puts("\nconfman help COMMAND [VERB], or -h after either, shows more.\n"
+    putchar('\n');
+    if (!all && !terminal_stdout_is_tty())
+        print_other_names(commands);
+    wrap(VERB_SYNTAX, 0, 0);
+    puts("confman help COMMAND [VERB] shows more, and confman help --all every command.\n"
          "--endpoint HOST:PORT, or CONFMAN_ENDPOINT, chooses the server (127.0.0.1:2379).");
+    if (!all)
+        return;
     wrap(VALUE_SYNTAX, 0, 0);
     puts("Exit status: 0 done, 1 refused or not found, 2 wrong usage, 3 no answer.");
 }
@@ -105,12 +127,14 @@ static void describe(const struct selection *s, const struct cli_option *option,
                      char out[LINE_BYTES])
 {
     char names[LINE_BYTES / 2] = "";
+    bool is_namespace = false;
     int n = 0;
     for (int i = 0; i < s->n; i++) {
         const struct cli_verb *v = s->verbs[i];
         size_t used = strlen(names);
         if (!declares(v, option))
             continue;
+        is_namespace = strcmp(option->name, "ns") == 0 && verb_find_option(v, "namespace") < 0;
         const char *separator = n++ ? ", " : ". Applies to: ";
         if (verb_name_length(v))
             snprintf(names + used, sizeof(names) - used, "%s%.*s", separator, verb_name_length(v),
@@ -119,7 +143,8 @@ static void describe(const struct selection *s, const struct cli_option *option,
             snprintf(names + used, sizeof(names) - used, "%s%s %s", separator, s->command,
                      v->usage);
     }
-    snprintf(out, LINE_BYTES, "%s%s", option->text, n < s->n ? names : "");
+    snprintf(out, LINE_BYTES, "%s%s%s", option->text, is_namespace ? "; also --namespace" : "",
+             n < s->n ? names : "");
 }
 
 typedef void option_printer(const struct cli_option *option, const char *text);
@@ -192,6 +217,31 @@ static void print_title(const struct cli_command *c, const char *usage, const ch
     putchar('\n');
 }
 
+/* Lists the common verbs first, under their common names, and then the others. */
+static void print_verbs(const struct cli_command *c, const struct selection *s)
+{
+    const char *const common[] = { COMMON_VERBS };
+    bool shown[COMMAND_VERBS_MAX] = { false };
+    char usage[LINE_BYTES], text[LINE_BYTES];
+    terminal_print_heading("Verbs");
+    for (size_t k = 0; k < sizeof(common) / sizeof(*common); k++) {
+        const char *own = command_resolve_alias(c, &common[k], 0);
+        for (int i = 0; i < s->n; i++) {
+            const struct cli_verb *v = s->verbs[i];
+            if (!verb_name_matches_leading_words(v, &own, 1))
+                continue;
+            snprintf(usage, sizeof(usage), "%s%s", common[k], v->usage + strlen(own));
+            snprintf(text, sizeof(text), "%s (also: %s)", v->text, own);
+            print_row(usage, own == common[k] ? v->text : text, COLUMN);
+            shown[i] = true;
+        }
+    }
+    for (int i = 0; i < s->n; i++)
+        if (!shown[i])
+            print_row(s->verbs[i]->usage, s->verbs[i]->text, COLUMN);
+    putchar('\n');
+}
+
 void help_print_command(const struct cli_command *c, const char *const *words, int n)
 {
     if (!c->verbs) {
@@ -213,12 +263,8 @@ void help_print_command(const struct cli_command *c, const char *const *words, i
         puts("  This cannot be undone. On a terminal it asks first.\n");
     else if (s.n == 1 && s.verbs[0]->risk)
         printf("  %s\n  On a terminal it asks first.\n\n", s.verbs[0]->risk);
-    if (s.n > 1) {
-        terminal_print_heading("Verbs");
-        for (int i = 0; i < s.n; i++)
-            print_row(s.verbs[i]->usage, s.verbs[i]->text, COLUMN);
-        putchar('\n');
-    }
+    if (s.n > 1)
+        print_verbs(c, &s);
     print_options("Options", &s);
     if (!c->offline)
         print_globals(&s);
@@ -293,7 +339,10 @@ void help_print_markdown(const struct cli_command *const *commands)
          "argument, `--` is required only if the value is `-h`, `-o` or `-e`. Without `--`, any "
          "other value that looks like an option, such as `-dry-run`, is accepted with a warning. "
          "To pass the text `--dry-run` as the value of an option, use an equals sign: "
-         "`--change-log=--dry-run`.\n\n" VALUE_SYNTAX
+         "`--change-log=--dry-run`.\n\n" VERB_SYNTAX
+         " `ls` is short for `list`, and `rm` for `delete`. `--namespace` and `--ns` are the same "
+         "where a verb has only one of them, and so are "
+         "`--change-log` and `--reason`.\n\n" VALUE_SYNTAX
          " A number without a unit means seconds or bytes, unless the option says otherwise.\n\n"
          "## Options of every command\n\n"
          "These options and `--environment` may also come before the command. A name in "

@@ -4,8 +4,8 @@
 #include "cli/verb.h"
 
 int cli_print_version(bool json);
-/* Prints the overview of the commands in `commands`, a NULL-terminated array. */
-void help_print_overview(const struct cli_command *const *commands);
+/* Prints the overview of the everyday commands, or of all. `commands` ends with NULL. */
+void help_print_overview(const struct cli_command *const *commands, bool all);
 void help_print_markdown(const struct cli_command *const *commands);
 void help_print_man(const struct cli_command *const *commands);
 /* Prints help for the subcommands whose names start with `words`, or for all subcommands if none

@@ -122,6 +122,9 @@ static const struct cli_option *find_global(const char *name)
 const struct cli_option *option_lookup(const struct cli_command *c, const char *name)
 {
     const struct cli_option *own = command_find_option(c, name);
+    for (const struct cli_verb *v = c->verbs; v->usage && !own; v++)
+        if (verb_resolve_option(v, name))
+            own = command_find_option(c, verb_resolve_option(v, name));
     if (own || c->embedded || (c->offline && strcmp(name, "help") != 0))
         return own;
     return find_global(name);
@@ -226,46 +229,72 @@ static int bad_value(const struct cli_option *option, const char *text)
                      examples[option->type], text);
 }
 
-/* Suggests a verb for an unknown word: a synonym if other tools use that word, or else the verb
- * with the closest spelling. */
-static const char *suggest_verb(const char *word, const char *const *known, size_t n)
+/* Returns what to use instead of a verb that the command lacks, or NULL. It covers the common verbs
+ * where they make no sense, and those that users try by analogy with other tools. */
+static const char *advise(const struct cli_command *c, const char *word)
 {
-    static const char *const synonyms[] = { "set put add create write",
-                                            "get show read describe view", "delete remove del" };
-    for (size_t k = 0; k < sizeof(synonyms) / sizeof(*synonyms); k++)
-        for (size_t i = 0; i < n; i++)
-            if (space_separated_list_contains(synonyms[k], word) &&
-                space_separated_list_contains(synonyms[k], known[i]))
-                return known[i];
-    return nearest_word(word, known, n);
+    static const char *const advice[][3] = {
+        /* The commands (NULL for all), the words, and the advice. */
+        { "config", "rollback", "use confman rollback" },
+        { "config", "diff", "use confman diff" },
+        { "config", "apply", "use confman apply" },
+        { "config", "import", "use confman import" },
+        { "config", "export", "use confman export" },
+        { "config flag", "promote copy", "use confman promote" },
+        { NULL, "login", "use confman login" },
+        { NULL, "logout", "use confman logout" },
+        { NULL, "whoami", "use confman whoami" },
+        { NULL, "use-context", "use confman context use" },
+        { NULL, "set-context", "use confman context add" },
+        { NULL, "get-contexts", "use confman context list" },
+        { NULL, "current-context", "use confman context show" },
+        { "project", "use switch select", "set CONFMAN_PROJECT, or give --project" },
+        { "environment", "use switch select", "give -e NAME to each command" },
+        { "environment", "create add new",
+          "an environment begins with its first config; confman environment set NAME --parent "
+          "PARENT sets what it inherits" },
+        { "config flag schema guard secret service service-account quota",
+          "create add new update edit", "use the verb set, which creates or replaces" },
+        { "flag", "on off toggle", "use the verbs enable and disable" },
+        { "rollout", "set", "use confman rollout start KEY VALUE" },
+        { "rollout", "delete rm remove stop cancel",
+          "a rollout stays on record; the verb pause stops it, and abort rolls it back" },
+        { "quota sink member alarm", "get show", "use the verb list" },
+        { "service", "history",
+          "no history of instances is kept; use the verbs explain and watch" },
+        { "context", "history", "a context is a local setting without history; use the verb get" },
+    };
+    for (size_t i = 0; i < sizeof(advice) / sizeof(*advice); i++)
+        if ((!advice[i][0] || space_separated_list_contains(advice[i][0], c->name)) &&
+            space_separated_list_contains(advice[i][1], word))
+            return advice[i][2];
+    return NULL;
 }
 
-/* Returns the command to suggest for the unknown verb `word`, or NULL. It covers the verbs that
- * users try by analogy with `confman flag`, gh or kubectl. */
-static const char *suggest_command(const struct cli_command *c, const char *word)
+/* Returns the verb that a mistyped word is closest to, unless it is destructive. A common verb is
+ * no typo, so "get" never leads to "set". */
+static const char *suggest_verb(const struct cli_command *c, const char *word, const char **known,
+                                size_t n)
 {
-    if (strcmp(c->name, "config") == 0 &&
-        space_separated_list_contains("rollback diff apply import export", word))
-        return word;
-    static const char *const commands[][2] = {
-        { "login", "login" },
-        { "logout", "logout" },
-        { "whoami", "whoami" },
-        { "use-context", "context use" },
-        { "set-context", "context add" },
-        { "get-contexts", "context list" },
-        { "current-context", "context show" },
-    };
-    for (size_t i = 0; i < sizeof(commands) / sizeof(*commands); i++)
-        if (strcmp(word, commands[i][0]) == 0)
-            return commands[i][1];
-    return NULL;
+    const char *const common[] = { COMMON_VERBS };
+    for (size_t i = 0; i < sizeof(common) / sizeof(*common); i++) {
+        if (strcmp(word, common[i]) == 0)
+            return NULL;
+        if (command_resolve_alias(c, &common[i], 0) != common[i])
+            known[n++] = common[i];
+    }
+    const char *nearest = nearest_word(word, known, n);
+    const char *verb = nearest ? command_resolve_alias(c, &nearest, 0) : NULL;
+    for (const struct cli_verb *v = c->verbs; verb && v->usage; v++)
+        if (verb_name_matches_leading_words(v, &verb, 1) && verb_is_destructive(c, v))
+            return NULL;
+    return nearest;
 }
 
 static int unknown_verb(const struct options *o)
 {
     char words[COMMAND_VERBS_MAX][NAME_BYTES], list[1024] = "";
-    const char *known[COMMAND_VERBS_MAX], *name = o->of->name;
+    const char *known[2 * COMMAND_VERBS_MAX], *name = o->of->name;
     size_t n = 0;
     /* True if the user typed only the start of a longer verb, such as `quota` for `quota set`. */
     bool begun = false;
@@ -283,14 +312,28 @@ static int unknown_verb(const struct options *o)
     if (begun || !o->n_args)
         return cli_error(EXIT_USAGE, "%s: wants one of %s; see confman %s --help", name, list,
                          name);
-    if (suggest_command(o->of, o->args[0]))
-        return cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; use confman %s", name, o->args[0],
-                         suggest_command(o->of, o->args[0]));
-    const char *suggestion = suggest_verb(o->args[0], known, n);
+    if (advise(o->of, o->args[0]))
+        return cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; %s", name, o->args[0],
+                         advise(o->of, o->args[0]));
+    const char *suggestion = suggest_verb(o->of, o->args[0], known, n);
     return suggestion ? cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; did you mean \"%s\"?",
                                   name, o->args[0], suggestion)
                       : cli_error(EXIT_USAGE, "%s: \"%s\" is none of %s; see confman %s --help",
                                   name, o->args[0], list, name);
+}
+
+/* Returns how a word too many was probably meant, as a sentence for the end of a message. */
+static const char *advise_on_extra_word(const struct cli_verb *v)
+{
+    if (strstr(v->usage, "-- COMMAND"))
+        return " Put -- before the command.";
+    if (strstr(v->usage, " VALUE") || strstr(v->usage, "TEXT") || strstr(v->usage, "JSON"))
+        return " Put quotes around text with spaces.";
+    if (verb_find_option(v, "field") >= 0)
+        return " Name a field with --field.";
+    if (verb_find_option(v, "to-environment") >= 0)
+        return " Name two environments with -e and --to-environment.";
+    return verb_find_option(v, "environment") >= 0 ? " Name an environment with -e." : "";
 }
 
 int cli_report_usage_error(const struct options *o)
@@ -305,8 +348,8 @@ int cli_report_usage_error(const struct options *o)
         arguments = "no arguments";
     if (o->n_args > max)
         return cli_error(EXIT_USAGE,
-                         "%s: wants %s; \"%s\" is one word too many. See confman help %s", name,
-                         arguments, o->args[max], name);
+                         "%s: wants %s; \"%s\" is one word too many.%s See confman help %s", name,
+                         arguments, o->args[max], advise_on_extra_word(o->verb), name);
     if (o->n_args > 0 && o->n_args == min - 1 && strchr(o->args[o->n_args - 1], '=') &&
         strstr(arguments, " VALUE"))
         return cli_error(EXIT_USAGE, "%s: wants %s as separate words; replace the = by a space",
@@ -324,6 +367,7 @@ struct parser {
         /* The option's declaration, which may be global or belong to any verb of the command. */
         const struct cli_option *option;
         const char *text;
+        char synonym[16]; /* the name that was typed, if it is not the declared one */
     } typed[TYPED_MAX];
     int n_typed;
     const char *dashed; /* an unknown option that may be an argument, such as the key -x7Qa */
@@ -340,7 +384,12 @@ static int add_argument(struct options *o, const char *word)
     if (o->n_args == VERB_ARGS_MAX)
         return cli_error(EXIT_USAGE, "%s: \"%s\" is one word too many; the limit is %d", title(o),
                          word, VERB_ARGS_MAX);
-    o->args[o->n_args] = o->n_args ? word : command_resolve_alias(o->of, word);
+    if (!o->verb && strcmp(word, "help") == 0) {
+        o->help = true;
+        return EXIT_DONE;
+    }
+    o->args[o->n_args] = word;
+    o->args[o->n_args] = command_resolve_alias(o->of, o->args, o->n_args);
     o->verb = command_find_verb(o->of, o->args, ++o->n_args);
     return EXIT_DONE;
 }
@@ -402,7 +451,9 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
         warn_of_option_as_value(p->out, text, option);
     if (p->n_typed == TYPED_MAX)
         return cli_error(EXIT_USAGE, "too many options; the limit is %d", TYPED_MAX);
-    p->typed[p->n_typed++] = (struct typed){ option, text };
+    p->typed[p->n_typed++] = (struct typed){ option, text, "" };
+    if (strcmp(name, option->name) != 0)
+        snprintf(p->typed[p->n_typed - 1].synonym, sizeof(p->typed->synonym), "%s", name);
     if (option == find_global("help"))
         p->out->help = number != 0;
     return EXIT_DONE;
@@ -551,7 +602,7 @@ static bool is_off(const struct cli_option *option, const char *text)
  * another verb of the same command, or is a global option that does not apply. */
 static int check_undeclared(const struct options *o, const struct typed *t)
 {
-    const char *name = t->option->name, *verb = title(o);
+    const char *name = t->synonym[0] ? t->synonym : t->option->name, *verb = title(o);
     if (is_off(t->option, t->text))
         return EXIT_DONE;
     if (strcmp(name, "yes") == 0 || space_separated_list_contains(o->verb->ignores, name) ||
@@ -577,12 +628,27 @@ static int check_exclusions(const struct options *o)
     return EXIT_DONE;
 }
 
-static int bind_options(const struct parser *p)
+/* Returns the verb's own name for a typed option. In a verb that covers secrets and services,
+ * --namespace is that of the services if --kind says so. */
+static const char *own_name(const struct parser *p, const char *name)
+{
+    const struct cli_verb *v = p->out->verb;
+    const char *own = verb_resolve_option(v, name);
+    for (const struct typed *t = p->typed; t < p->typed + p->n_typed; t++)
+        if (strcmp(name, "namespace") == 0 && verb_find_option(v, "services") >= 0 &&
+            strcmp(t->option->name, "kind") == 0 && strcmp(t->text, "service") == 0)
+            return "services";
+    return own ? own : name;
+}
+
+static int bind_options(struct parser *p)
 {
     struct options *o = p->out, global = { .verb = &cli_globals };
     int status = EXIT_DONE;
-    for (const struct typed *t = p->typed; t < p->typed + p->n_typed && status == EXIT_DONE; t++) {
-        const char *name = t->option->name;
+    for (struct typed *t = p->typed; t < p->typed + p->n_typed && status == EXIT_DONE; t++) {
+        const char *name = own_name(p, t->option->name);
+        if (strcmp(name, t->option->name) != 0)
+            t->option = command_find_option(o->of, name);
         /* An option such as --dry-run can be both global and declared by the verb. It is then
          * stored in both places. */
         bool own = verb_find_option(o->verb, name) >= 0;

@@ -65,7 +65,7 @@ TEST(cli_options_of_other_verbs)
 
 TEST(cli_suggestions_follow_the_meaning)
 {
-    EXPECT(says(EXIT_USAGE, "put k v", "did you mean \"set\"?"));
+    EXPECT(accepted("put k v") && says(EXIT_USAGE, "delte k", "is none of"));
     EXPECT(says(EXIT_USAGE, "use-context prod", "use confman context use"));
     EXPECT(says(EXIT_USAGE, "list --tok x", "did you mean --token?"));
     EXPECT(says(EXIT_USAGE, "list a b", "See confman help thing list"));

@@ -1,5 +1,6 @@
 /* Looks up verbs and options in the tables of commands, and interprets usage strings. */
 #include "cli/verb.h"
+#include <stdio.h>
 #include <string.h>
 
 static bool word_equals(const char *at, const char *word)
@@ -140,19 +141,84 @@ const struct cli_verb *command_find_verb(const struct cli_command *c, const char
     return unnamed;
 }
 
-const char *command_resolve_alias(const struct cli_command *c, const char *word)
+/* An alias applies only where the command lacks a verb of that name, and the first match counts. It
+ * must do no more than its name promises: "set" may create, but "create" must never replace. */
+static const struct {
+    const char *nouns; /* NULL for all */
+    const char *aliases, *verb;
+} aliases[] = {
+    { NULL, "ls", "list" },
+    { NULL, "show read describe view", "get" },
+    { NULL, "get read describe view", "show" },
+    { NULL, "get show describe", "status" },
+    { NULL, "put write", "set" },
+    { NULL, "set write", "put" },
+    /* A secret has both verbs, and only "delete" can be undone. */
+    { NULL, "rm del remove", "delete" },
+    { NULL, "rm del delete", "remove" },
+    { "join-token lease service-account/key", "rm del delete remove", "revoke" },
+    { "user role project/member", "set", "add" },
+    { "user role context project/key service-account/key", "create", "add" },
+    { "project join-token", "add", "create" },
+    { "secret", "history", "versions" },
+    { "draft", "set create add", "propose" },
+    { "draft", "history status", "show" },
+    { "rollout", "create", "start" },
+    { "service", "get show", "list" },
+    { "service", "set", "register" },
+    { "service", "rm del delete remove", "deregister" },
+    { "lease", "get show", "timetolive" },
+    { "region", "ls list", "status" },
+};
+
+/* True if a verb's name begins with the first n arguments, followed by `word`. */
+static bool has_verb(const struct cli_command *c, const char *const *args, int n, const char *word)
 {
-    /* Each pair is an alias and the verb that it stands for. The first match wins. `confman secret`
-     * has both "delete" and "remove", and there "rm" means "delete", which can be undone. */
-    static const char *const aliases[][2] = { { "ls", "list" },
-                                              { "rm", "delete" },
-                                              { "rm", "remove" } };
-    for (size_t i = 0; i < sizeof(aliases) / sizeof(aliases[0]); i++)
-        for (const struct cli_verb *v = c->verbs; v->usage; v++)
-            if (strcmp(word, aliases[i][0]) == 0 &&
-                verb_name_matches_leading_words(v, &aliases[i][1], 1))
-                return aliases[i][1];
-    return word;
+    bool whole;
+    for (const struct cli_verb *v = c->verbs; v->usage; v++)
+        if (match_name(v, args, n, &whole) == n && !whole &&
+            word_equals(verb_get_usage_suffix(v, n), word))
+            return true;
+    return false;
+}
+
+const char *command_resolve_alias(const struct cli_command *c, const char *const *args, int n)
+{
+    char noun[64];
+    if (has_verb(c, args, n, args[n]))
+        return args[n];
+    snprintf(noun, sizeof(noun), "%s%s%s", c->name, n ? "/" : "", n ? args[0] : "");
+    for (size_t i = 0; i < sizeof(aliases) / sizeof(*aliases); i++)
+        if ((!aliases[i].nouns || space_separated_list_contains(aliases[i].nouns, noun)) &&
+            space_separated_list_contains(aliases[i].aliases, args[n]) &&
+            has_verb(c, args, n, aliases[i].verb))
+            return aliases[i].verb;
+    return args[n];
+}
+
+const char *verb_resolve_option(const struct cli_verb *v, const char *name)
+{
+    static const char *const synonyms[][2] = { { "namespace", "ns" }, { "change-log", "reason" } };
+    if (verb_find_option(v, name) >= 0)
+        return name;
+    for (size_t i = 0; i < sizeof(synonyms) / sizeof(*synonyms); i++)
+        for (int k = 0; k < 2; k++)
+            if (strcmp(name, synonyms[i][k]) == 0 && verb_find_option(v, synonyms[i][!k]) >= 0)
+                return synonyms[i][!k];
+    return NULL;
+}
+
+bool verb_is_destructive(const struct cli_command *c, const struct cli_verb *v)
+{
+    static const char words[] =
+        "delete del remove deregister revoke revoke-role revoke-permission abort undo rollback "
+        "reject cancel disable disarm discard discard-all drain unshare withdraw seal reset-root "
+        "logout unset";
+    char word[32];
+    const char *name = verb_name_length(v) ? v->usage : c->name;
+    snprintf(word, sizeof(word), "%.*s", (int)strcspn(name, " "), name);
+    return space_separated_list_contains(words, word) || v->risk ||
+           (v->effect == VERB_DESTROYS && !is_name_word(verb_get_usage_suffix(v, 1)));
 }
 
 const struct cli_option *command_find_option(const struct cli_command *c, const char *name)

@@ -8,6 +8,9 @@
 
 enum { VERB_OPTIONS_MAX = 32, VERB_ARGS_MAX = 34, COMMAND_VERBS_MAX = 48 };
 
+/* The verbs that every noun accepts, itself or through an alias. */
+#define COMMON_VERBS "list", "get", "set", "delete", "history"
+
 enum option_type {
     OPTION_FLAG,    /* --name, --name=true or --name=false */
     OPTION_TEXT,    /* any text */
@@ -176,7 +179,12 @@ bool command_has_verbs(const struct cli_command *c);
  * which has no name, or NULL if there is none. */
 const struct cli_verb *command_find_verb(const struct cli_command *c, const char *const *args,
                                          int n);
-/* Translates "ls" and "rm" to the command's verb; returns any other word as it is. */
-const char *command_resolve_alias(const struct cli_command *c, const char *word);
+/* Returns the word of the verb that args[n] stands for, such as "show" for "get", or args[n] itself
+ * if it is no alias. The words before it must have been resolved. */
+const char *command_resolve_alias(const struct cli_command *c, const char *const *args, int n);
+/* Returns the name under which the verb declares the option `name` or its synonym, or NULL. */
+const char *verb_resolve_option(const struct cli_verb *v, const char *name);
+/* True if the verb removes or reverts something, so that no message may guess that it was meant. */
+bool verb_is_destructive(const struct cli_command *c, const struct cli_verb *v);
 /* Finds an option by name among all of the command's verbs. Returns NULL if there is none. */
 const struct cli_option *command_find_option(const struct cli_command *c, const char *name);

@@ -34,6 +34,8 @@ CASES = {
     ("secret rotate", "force"): ("secret rotate --namespace unused", None),
     ("del", "force"): ("del --prefix c", None),
     **{("project key add", kind): ("project key add team", None) for kind in ("ci", "environment")},
+    **{("role " + verb, "kind"): ("role %s r --verbs write --namespace n" % verb, "--kind service")
+       for verb in ("grant", "revoke")},
     ("auth can-i", "namespace"): ("auth can-i ann write k", None),
     **{("role " + verb, option): ("role %s r --verbs write" % verb, None)
        for verb in ("grant", "revoke") for option in ("namespace", "services")},

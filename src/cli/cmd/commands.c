@@ -96,6 +96,15 @@ int cli_print_man_page(void)
 
 static int unknown(const char *name)
 {
+    static const char *const advice[][2] = {
+        { "list ls set delete rm remove history show describe create add enable disable approve",
+          "name the noun before the verb, as in confman config list or confman flag set" },
+        { "kv", "use confman secret for secrets, confman config for configs, or confman get for "
+                "raw keys" },
+        { "endpoint",
+          "use confman status or confman doctor for health, or confman hash for hashkv" },
+        { "start serve ui web", "confman server runs a server, with the web UI at its address" },
+    };
     const char *names[COMMANDS + 1] = { "help" };
     if (strncmp(name, "--endpoints", strlen("--endpoints")) == 0)
         return cli_error(EXIT_USAGE, "unknown option --endpoints; did you mean --endpoint?");
@@ -106,18 +115,22 @@ static int unknown(const char *name)
         return cli_error(EXIT_USAGE,
                          "%.*s is not a global option; put it after the command. See confman help",
                          (int)strcspn(name, "="), name);
-    if (strcmp(name, "kv") == 0)
-        return cli_error(EXIT_USAGE, "unknown command \"kv\"; use confman secret for secrets, "
-                                     "confman config for configs, or confman get for raw keys");
-    if (strcmp(name, "endpoint") == 0)
-        return cli_error(EXIT_USAGE, "unknown command \"endpoint\"; use confman status or "
-                                     "confman doctor for health, or confman hash for hashkv");
+    for (size_t i = 0; i < sizeof(advice) / sizeof(*advice); i++)
+        if (space_separated_list_contains(advice[i][0], name))
+            return cli_error(EXIT_USAGE, "unknown command \"%s\"; %s", name, advice[i][1]);
     for (int i = 0; i < COMMANDS; i++)
         names[i + 1] = cli_commands[i]->name;
     const char *suggestion = nearest_word(name, names, COMMANDS + 1);
-    return suggestion ? cli_error(EXIT_USAGE, "unknown command \"%s\"; did you mean \"%s\"?", name,
-                                  suggestion)
-                      : cli_error(EXIT_USAGE, "unknown command \"%s\"; see confman help", name);
+    for (int i = 0; i <= COMMANDS && !suggestion && strlen(name) > 2; i++)
+        if (strncmp(names[i], name, strlen(name)) == 0) /* an abbreviation, such as env */
+            suggestion = names[i];
+    const struct cli_command *c = suggestion ? cli_find_command(suggestion) : NULL;
+    if (c && c->verbs && !command_has_verbs(c) && verb_is_destructive(c, c->verbs))
+        suggestion = NULL;
+    return suggestion
+               ? cli_error(EXIT_USAGE, "unknown command \"%s\"; did you mean \"%s\"?", name,
+                           suggestion)
+               : cli_error(EXIT_USAGE, "unknown command \"%s\"; see confman help --all", name);
 }
 
 static bool is_help(const char *word)
@@ -130,15 +143,18 @@ static int help(int argc, char **argv)
 {
     const char *words[2];
     int n = 0;
-    if (argc == 0 || argv[0][0] == '-' || is_help(argv[0])) {
-        help_print_overview(cli_commands);
+    bool all = argc && space_separated_list_contains("--all -a all", argv[0]);
+    if (argc == 0 || all || argv[0][0] == '-' || is_help(argv[0])) {
+        help_print_overview(cli_commands, all);
         return EXIT_DONE;
     }
     const struct cli_command *c = cli_find_command(argv[0]);
     if (!c)
         return unknown(argv[0]);
-    for (; c->verbs && n < 2 && n + 1 < argc; n++)
-        words[n] = n ? argv[n + 1] : command_resolve_alias(c, argv[1]);
+    for (; c->verbs && n < 2 && n + 1 < argc; n++) {
+        words[n] = argv[n + 1];
+        words[n] = command_resolve_alias(c, words, n);
+    }
     help_print_command(c, words, n);
     return EXIT_DONE;
 }

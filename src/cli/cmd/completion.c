@@ -306,8 +306,8 @@ static int read_words(struct typed *t)
         else if (t->words[i][0] != '-' && t->n_args < VERB_ARGS_MAX)
             t->args[t->n_args++] = t->words[i];
     }
-    if (t->n_args)
-        t->args[0] = command_resolve_alias(t->c, t->args[0]);
+    for (int i = 0; i < t->n_args; i++)
+        t->args[i] = command_resolve_alias(t->c, t->args, i);
     return options_parse(&export_command, n, kept, &t->o);
 }
 

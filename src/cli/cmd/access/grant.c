@@ -261,6 +261,12 @@ int cli_grant(const struct options *o, struct arena *arena)
                          "role %s: give exactly one of --environment ENV (configs and flags), "
                          "--namespace NS (secrets) and --services NS",
                          o->args[0]);
+    const char *kind = option_text(o, "kind");
+    if (kind && (option_text(o, "environment") ||
+                 strcmp(kind, option_text(o, "services") ? "service" : "secret") != 0))
+        return cli_error(EXIT_USAGE,
+                         "role %s: --kind is secret or service, and goes with --namespace",
+                         o->args[0]);
     if (!option_text(o, "verbs"))
         return cli_error(EXIT_USAGE, "role %s: give the verbs, such as --verbs read,write",
                          o->args[0]);

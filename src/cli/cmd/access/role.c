@@ -215,6 +215,8 @@ static const struct cli_option opt_grant_services = {
     "services", OPTION_TEXT, "NAME",
     .text = "select the services of this namespace, such as default"
 };
+static const struct cli_option opt_kind = { "kind", OPTION_TEXT, "secret|service",
+                                            .text = "what --namespace selects (default: secret)" };
 static const struct cli_option opt_verbs = {
     "verbs", OPTION_TEXT, "VERB,...",
     .text = "the actions. For configs and flags: read, propose, approve, put, delete, publish, "
@@ -231,11 +233,13 @@ static const struct cli_verb role_verbs[] = {
     { "list", VERB_READS, role_list, .text = "list roles" },
     { "grant NAME [PREFIX]", VERB_WRITES, cli_grant,
       .text = "allow the actions in --verbs on configs and flags, on secrets, or on services",
-      .options = { &opt_grant_environment, &opt_grant_namespace, &opt_grant_services, &opt_verbs },
+      .options = { &opt_grant_environment, &opt_grant_namespace, &opt_grant_services, &opt_kind,
+                   &opt_verbs },
       .ignores = "prefix", .would = "grant permissions to role $1" },
     { "revoke NAME [PREFIX]", VERB_WRITES, cli_grant,
       .text = "revoke actions that were allowed with confman role grant",
-      .options = { &opt_grant_environment, &opt_grant_namespace, &opt_grant_services, &opt_verbs },
+      .options = { &opt_grant_environment, &opt_grant_namespace, &opt_grant_services, &opt_kind,
+                   &opt_verbs },
       .ignores = "prefix", .would = "revoke permissions from role $1" },
     { "grant-permission NAME RIGHT KEY", VERB_WRITES, role_grant,
       .text = "grant read, write or readwrite permission on keys",
