@@ -21,6 +21,10 @@ const char *cli_change_way(const struct options *o);
 /* Posts a change in the way of cli_change_way, which must not be NULL, and prints the draft or the
  * rollout. It handles --dry-run, --wait and --output json. */
 int cli_submit_change(const struct options *o, struct buf *path, struct span body);
+/* Prints the command line, whose words after the command's name were remembered, with the option
+ * for `way`. Returns false if the verb has no such option. */
+bool cli_print_working_command(const struct options *o, const char *way);
+void cli_remember_arguments(char *const *argv);
 /* Prints a new draft and the next commands, or the dry run of one. */
 void cli_print_proposal(const struct options *o, const json_t *draft);
 /* Prints a new rollout, and with --wait follows it as cli_wait_for_rollout does. */

@@ -54,6 +54,18 @@ int cli_map_http_error_to_exit_status(const struct options *o, int http_status, 
     return exit_status_for(o, http_status, e);
 }
 
+static void print_next_step(const struct options *o, const json_t *problem, const char *code,
+                            const char *detail)
+{
+    if (o->dry_run && !o->json && json_object_get(problem, "items"))
+        cli_print_changes(problem);
+    else
+        cli_print_change_impact_if_nontrivial(stderr, problem);
+    fflush(stdout);
+    if (!cli_print_working_command(o, jsonr_get_string(problem, "works_as")))
+        cli_print_server_error_hint(o, code, detail);
+}
+
 int cli_print_http_error(const struct options *o, int http_status, const char *request_id,
                          struct span *answer)
 {
@@ -83,8 +95,7 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
             cli_error(failure, "the server answered HTTP %d: %.*s", http_status, SPAN_ARG(*answer));
     if (detail) {
         cli_print_error_list(errors, detail);
-        cli_print_change_impact_if_nontrivial(stderr, json);
-        cli_print_server_error_hint(o, code, detail);
+        print_next_step(o, json, code, detail);
     }
     if (http_status >= 500 && request_id[0])
         cli_error(EXIT_DONE, "request ID: %s", request_id);

@@ -50,7 +50,10 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_GUARD_NOT_FOUND] = "`confman guard list` shows the guards",
     [ERR_GUARD_INVALID] = "`confman help guard` lists the fields of a guard",
     [ERR_GUARD_SIZE] = "shorten the value; `confman guard list` shows the guards",
-    [ERR_GUARD_APPROVALS] = "use `confman draft propose FILE`",
+    [ERR_GUARD_APPROVALS] = ("propose it with --draft of `confman config set`, `flag set`, "
+                             "`import` or `apply`; once it is approved, `confman draft publish ID` "
+                             "applies it, with --rollout in waves"),
+    [ERR_ROLLOUT_REACHES_NOBODY] = "start the application first, or write the change with --now",
     [ERR_GUARD_RAW] = "`confman config set` and `confman flag set` apply the guard",
     [ERR_GUARD_DELETES] = "add --confirm to delete them anyway",
     [ERR_DRAFT_NOT_FOUND] = "`confman draft list` shows the drafts",
@@ -223,17 +226,6 @@ static bool is_denied_flag_switch(const struct options *o, enum err e)
            (strcmp(o->args[0], "disable") == 0 || strcmp(o->args[0], "enable") == 0);
 }
 
-/* Returns the way past a guard that has refused `flag enable`, or else `otherwise`. */
-static const char *hint_for_guarded_switch(const struct options *o, enum err e,
-                                           const char *otherwise)
-{
-    if (!o->verb || strcmp(o->of->name, "flag") != 0 || strcmp(o->args[0], "enable") != 0)
-        return otherwise;
-    if (e == ERR_GUARD_ROLLOUT)
-        return "add --draft, then run `confman rollout start --draft ID`";
-    return e == ERR_GUARD_APPROVALS ? "add --draft to propose it" : otherwise;
-}
-
 /* True if the error means that the CLI failed to log in again with the context's password file.
  * That automatic login prints no error of its own. The only sign of its failure is that the server
  * rejects the old token. */
@@ -247,7 +239,7 @@ void cli_print_server_error_hint(const struct options *o, const char *code, cons
 {
     struct buf b;
     enum err e = find_error(code, text);
-    const char *hint = hint_for_guarded_switch(o, e, hints[e]);
+    const char *hint = hints[e];
     /* This error shares the code guard_raw with another, so only its text identifies it. */
     if (strstr(text, "depend on a key that has a lease"))
         hint = "write that key again without a lease";

@@ -246,7 +246,7 @@ class Refusals(ProjectTest):
 
     def test_a_member_learns_which_role_would_do(self):
         for role, environment, advice in (
-                ("developer", "prod", "shop/a in prod needs a draft (confman draft propose)"),
+                ("developer", "prod", "shop/a in prod needs a draft"),
                 ("viewer", "dev", "viewer of shop, and this needs a developer"),
                 ("viewer", "prod", "viewer of shop, and this needs a developer's draft"),
                 ("prod", "prod", "application key of shop for prod")):

@@ -61,6 +61,10 @@ extern const struct cli_option opt_diff_from, opt_diff_to, opt_to_environment, o
 int cli_run_pkcs11_command(int argc, char **argv);
 int cli_complete(int argc, char **argv);
 int cli_run_diff_command(const struct options *o, struct arena *arena); /* `diff` and `flag diff` */
+/* Turns `rollback KEY` into `rollback previous KEY`, and leaves other command lines as they are. */
+void rollback_add_default_target(struct options *o);
+/* Runs `draft publish ID --rollout`. */
+int cli_roll_out_draft(const struct options *o, struct arena *arena);
 int cli_run_flag_rollback_command(const struct options *o, struct arena *arena);
 int cli_run_flag_export_command(const struct options *o, struct arena *arena);
 int cli_run_can_i_command(const struct options *o, struct arena *arena);

@@ -4,6 +4,7 @@
 #include <string.h>
 #include <unistd.h>
 #include "base/nearest.h"
+#include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/short_names.h"
 #include "cli/connection.h"
@@ -265,6 +266,8 @@ static int run(const struct cli_command *c, int argc, char **argv)
         warn_of_misspelled_variables();
         status = connection_resolve_options(&o, &arena);
     }
+    cli_remember_arguments(argv);
+    rollback_add_default_target(&o);
     if (status == EXIT_DONE && !c->local)
         status = short_names_expand(&o, &arena);
     if (status == EXIT_DONE)

@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include "api/http/request_id.h"
 #include "api/rest/admin/region.h"
+#include "api/rest/change/transaction.h"
 #include "base/check.h"
 #include "node/call/rest/denial.h"
 
@@ -389,6 +390,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
         count_rule_violation(call, a);
         call_audit_refusal(call, error_of(a));
         a = call_name_missing_grant(call, a);
+        a = call->rest ? rest_add_works_as(call->rest, call->node->machine.kv, a, &call->arena) : a;
     }
     if (call_mcp(call))
         a = call_wrap_as_mcp_result(call, a);

@@ -182,10 +182,10 @@ static const char *advise_member(const struct denial *d, const struct target *t,
         !project_scope_find(project_scope(d->machine->kv, &p, d->arena), t->place))
         return arena_format(d->arena, "%s, which has no environment %.*s", is, SPAN_ARG(t->place));
     if (may_propose(d, d->machine, t, need))
-        return arena_format(
-            d->arena, "%s, so changing %.*s in %.*s needs a draft (confman draft propose)%s", is,
-            SPAN_ARG(t->name), SPAN_ARG(t->place),
-            t->keys == KEYS_FLAG ? "; an approver can switch it off without one" : "");
+        return arena_format(d->arena, "%s, so changing %.*s in %.*s needs a draft%s", is,
+                            SPAN_ARG(t->name), SPAN_ARG(t->place),
+                            t->keys == KEYS_FLAG ? "; an approver can switch it off without one"
+                                                 : "");
     if (role.kind > PROJECT_OWNER)
         return is;
     return arena_format(d->arena, "%s, and %s", is, advise_role(d, role.project, t, need));

@@ -140,7 +140,7 @@ static const char *project_remedy(const struct can_i_evaluation *x)
         return NULL;
     if (is_member && role.kind == PROJECT_DEVELOPER && q->kind <= CAN_I_FLAG &&
         (span_is(q->verb, "put") || span_is(q->verb, "delete") || span_is(q->verb, "write")))
-        return "propose the change as a draft, and have it approved: see confman help draft";
+        return "add --draft to the command to propose the change, and have it approved";
     role = (struct project_role){ .project = name };
     for (; role.kind <= PROJECT_OWNER; role.kind++)
         if (is_member ? role_suffices(x, project_role_name(role, x->arena))

@@ -28,8 +28,9 @@ static const char *const error_meanings[ERR_COUNT] = {
                    "itself. Remove a parent or a reference."),
     [ERR_REFERRED] = ("Other objects refer to the object that you are changing. The `errors` field "
                       "lists them. Change those objects first, or add `force=true`."),
-    [ERR_GUARD_APPROVALS] = ("A guard requires approvals for this change. Submit the change with "
-                             "`confman draft propose`."),
+    [ERR_GUARD_APPROVALS] =
+        ("A guard requires approvals for this change. Repeat it with `--draft`, "
+         "or with `as=draft` over REST."),
     [ERR_GUARD_RAW] = ("A guard forbids writing this key through a key-value API. Use the config "
                        "or flag API, or get the `override` permission."),
     [ERR_DRAFT_STATE] =

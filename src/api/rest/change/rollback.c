@@ -95,7 +95,9 @@ static enum err read_target(struct change_set *c, const struct jdoc *body, struc
     c->has_version = jdoc_get(body, "version") != NULL;
     c->has_time = time != NULL;
     enum err e = change_count(body, "revision", arena, &c->revision, detail);
-    if (e == ERR_OK)
+    if (span_is(jdoc_get_text(body, "version"), "previous"))
+        c->version = -1;
+    else if (e == ERR_OK)
         e = change_count(body, "version", arena, &c->version, detail);
     if (e != ERR_OK)
         return e;

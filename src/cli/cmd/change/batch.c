@@ -92,7 +92,8 @@ static const struct cli_verb batch_verbs[] = {
     { "resume ID", VERB_WRITES, run_batch, .text = "resume a stopped batch",
       .would = "resume batch $1" },
     { "undo ID", VERB_WRITES, run_batch, .text = "revert the changes of a batch",
-      .options = { &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now } },
+      .options = { &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now,
+                   &opt_draft } },
     { 0 },
 };
 

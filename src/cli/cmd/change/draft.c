@@ -158,6 +158,8 @@ static int run_list(const struct options *o, struct arena *arena)
 static int run_publish(const struct options *o, struct arena *arena)
 {
     json_t *a;
+    if (option_flag(o, "rollout"))
+        return cli_roll_out_draft(o, arena);
     int status = request_ask(o, arena, &a);
     if (a) {
         cli_print_change_result_warnings(o, a);
@@ -215,7 +217,8 @@ static const struct cli_verb draft_verbs[] = {
     { "publish ID", VERB_WRITES, run_publish, .method = "POST",
       .path = "/v1/drafts/#1:publish?confirm&force&revision", .print = print_draft,
       .text = "apply a draft's changes as one transaction",
-      .options = { &opt_show_revision, &opt_confirm, &opt_force, &opt_now },
+      .options = { &opt_show_revision, &opt_confirm, &opt_force, &opt_now, &opt_rollout,
+                   &opt_wait },
       .would = "publish draft $1" },
     { "schedule ID TIME", VERB_WRITES, .method = "POST",
       .path = "/v1/drafts/#1:schedule?force&revision", .body = "{at=$2}",

@@ -10,12 +10,15 @@
 #include "cli/options.h"
 #include "cli/output.h"
 
-/* Writes the target of a rollback: a revision, a version such as v3, a duration such as 1h, or a
- * time, which the server parses. Returns false for anything else. */
+/* Writes the target of a rollback: a revision, a version such as v3 or "previous", a duration such as 1h, or a time, which the server parses. Returns false for anything else. */
 static bool rollback_target(struct jsonw *w, const char *word, struct arena *arena)
 {
     int64_t number;
     bool version = word[0] == 'v';
+    if (strcmp(word, "previous") == 0) {
+        jsonw_put_string(w, "version", word);
+        return true;
+    }
     const char *moment = cli_time_argument_to_unix_ms(word, arena);
     if (moment != word || (isdigit((unsigned char)word[0]) && strchr(word, '-'))) {
         jsonw_put_string_if_set(w, "time", moment);
@@ -112,6 +115,8 @@ static void warn_of_deletions(const struct options *o, const json_t *result)
 static int send_rollback(const struct options *o, struct buf *path, struct span body)
 {
     json_t *result;
+    if (cli_change_way(o))
+        return cli_submit_change(o, path, body);
     bool by_name = !option_flag(o, "prefix") && !option_flag_if_declared(o, "everything");
     int status = cli_send_bulk_write(o, path, body, !by_name, &result);
     int64_t changed = jsonr_get_integer(result, "changed");
@@ -173,6 +178,19 @@ static int run_rollback(const struct options *o, struct arena *arena)
     return status;
 }
 
+void rollback_add_default_target(struct options *o)
+{
+    int at = o->verb->run == cli_run_flag_rollback_command;
+    if ((!at && o->verb->run != run_rollback) || o->n_args != at + 1 || option_flag(o, "prefix") ||
+        option_flag_if_declared(o, "everything"))
+        return;
+    const char *word = o->args[at];
+    if (isdigit((unsigned char)word[word[0] == 'v']) || strcmp(word, "previous") == 0)
+        return;
+    o->args[at] = "previous";
+    o->args[o->n_args++] = word;
+}
+
 int cli_run_flag_rollback_command(const struct options *o, struct arena *arena)
 {
     struct options without_verb = *o;
@@ -196,7 +214,7 @@ static const struct cli_verb rollback_verbs[] = {
     { "REVISION|TIME|vVERSION [KEY...]", VERB_WRITES, run_rollback,
       .names = { NAMES_CONFIG, .arg = 1 },
       .options = { &opt_prefix, &opt_everything, &opt_environment, &opt_change_log, &opt_dry_run,
-                   &opt_confirm, &opt_force, &opt_now } },
+                   &opt_confirm, &opt_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait } },
     { 0 },
 };
 
@@ -205,8 +223,9 @@ const struct cli_command rollback_command = {
     .group = GROUP_CONFIGS,
     .summary = "restore earlier versions of configs",
     .text = "restore configs to their values at a revision or a time, as a new change. You can "
-            "restore the given keys, all keys below a prefix, or everything. The argument v3 "
-            "restores version 3 of one key. TIME can be a duration: 1h means one hour ago. For "
+            "restore the given keys, all keys below a prefix, or everything. For one key, v3 "
+            "restores version 3, and confman rollback KEY the previous version. TIME can be a "
+            "duration: 1h means one hour ago. For "
             "flags, see confman flag rollback",
     .example = "confman rollback 120 app/ --prefix --environment prod --dry-run",
     .verbs = rollback_verbs,

@@ -2,6 +2,7 @@
 #include "cli/changes.h"
 #include "cli/cmd/change/rollout.h"
 #include <string.h>
+#include "base/format.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/short_names.h"
 #include "cli/document.h"
@@ -141,6 +142,27 @@ static int run_start(const struct options *o, struct arena *arena)
         status = cli_follow_rollout(o, r);
     json_decref(r);
     return status;
+}
+
+/* The draft is read first, because a rollout's precondition is its edit and not its revision. */
+int cli_roll_out_draft(const struct options *o, struct arena *arena)
+{
+    struct cli_verb verb = *o->verb;
+    struct options sender = *o;
+    json_t *draft;
+    sender.verb = &verb;
+    sender.consistency = o->consistency || option_given(o, "revision") ? o->consistency : "home";
+    verb.method = "GET";
+    verb.path = "/v1/drafts/#1?revision";
+    int status = request_read(&sender, arena, &draft);
+    sender.consistency = o->consistency;
+    verb.method = "POST";
+    verb.path =
+        o->dry_run ? "/v1/rollouts?dry_run=true&confirm&force" : "/v1/rollouts?confirm&force";
+    verb.body = arena_format(arena, "{draft=%lld, draft_edit=%lld}", jsonr_get_integer(draft, "id"),
+                             jsonr_get_integer(draft, "edit"));
+    json_decref(draft);
+    return status == EXIT_DONE ? run_start(&sender, arena) : status;
 }
 
 static void print_step(const json_t *r)

@@ -232,6 +232,35 @@ static int write_value(const struct options *o, struct cli_request *r)
     return status;
 }
 
+/* Only /v1/txn can make a draft or a rollout, so the write is then sent as a list of one change. */
+static int run_write(const struct options *o, struct arena *arena)
+{
+    struct buf path, body;
+    struct jsonw w = { .out = &body };
+    int status = EXIT_DONE;
+    if (!cli_change_way(o))
+        return one(o, arena);
+    buf_open(&path, arena->alloc);
+    buf_open(&body, arena->alloc);
+    path_of(&path, o, "txn", NULL);
+    path_query(&path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
+    jsonw_object(&w);
+    jsonw_put_string_if_set(&w, "change_log", option_text(o, "change-log"));
+    jsonw_put_array(&w, "changes");
+    jsonw_object(&w);
+    jsonw_put_string(&w, "key", o->args[1]);
+    if (o->verb->prepare)
+        status = cli_value_put(o, &w, option_text(o, "type"), true, arena);
+    else
+        jsonw_put_string(&w, "op", "delete");
+    buf_text(&body, "}]}");
+    if (status == EXIT_DONE)
+        status = cli_submit_change(o, &path, buf_all(&body));
+    buf_close(&path);
+    buf_close(&body);
+    return status;
+}
+
 /* ---- lists ---- */
 
 static void put_items(const struct options *o, struct table *t, const struct jdoc *items,
@@ -388,17 +417,19 @@ static const struct cli_verb config_verbs[] = {
     { "get KEY", VERB_READS, one, .names = { NAMES_CONFIG, .arg = 1 }, .method = "GET",
       .path = "/v1/config/$1*?environment&own&revision", .text = "print a value",
       .options = { &opt_environment, &opt_own, &opt_revision } },
-    { "set KEY VALUE", VERB_WRITES, one, .names = { NAMES_CONFIG, .arg = 1 }, .method = "PUT",
+    { "set KEY VALUE", VERB_WRITES, run_write, .names = { NAMES_CONFIG, .arg = 1 }, .method = "PUT",
       .path = "/v1/config/$1*?environment&change_log", .prepare = write_value,
       .text = "write a value; if VALUE is -, read the value from standard input",
-      .options = { &opt_environment, &opt_type, &opt_file, &opt_change_log, &opt_now },
+      .options = { &opt_environment, &opt_type, &opt_file, &opt_change_log, &opt_now, &opt_draft,
+                   &opt_rollout, &opt_wait },
       .would = "set config $1" },
     { "list [PREFIX]", VERB_READS, pages, .names = { NAMES_CONFIG, .arg = 1, .or_all = true },
       .text = "list configs, including inherited configs",
       .options = { &opt_environment, &opt_own, &opt_revision } },
-    { "delete KEY", VERB_WRITES, one, .names = { NAMES_CONFIG, .arg = 1 }, .method = "DELETE",
+    { "delete KEY", VERB_WRITES, run_write, .names = { NAMES_CONFIG, .arg = 1 }, .method = "DELETE",
       .path = "/v1/config/$1*?environment&force&change_log", .text = "delete a config",
-      .options = { &opt_environment, &opt_change_log, &opt_force, &opt_now },
+      .options = { &opt_environment, &opt_change_log, &opt_force, &opt_now, &opt_draft,
+                   &opt_rollout, &opt_wait },
       .would = "delete config $1" },
     { "history KEY", VERB_READS, pages, .names = { NAMES_CONFIG, .arg = 1 },
       .text = "list the versions, newest first",

@@ -705,9 +705,10 @@ static const struct cli_verb flag_verbs[] = {
                    &opt_to_environment, &opt_inherited } },
     { "rollback REVISION|TIME|vVERSION [NAME...]", VERB_WRITES, cli_run_flag_rollback_command,
       .names = { NAMES_FLAG, .arg = 2 },
-      .text = "restore earlier flag definitions; v3 means version 3, and 1h means one hour ago",
+      .text = "restore earlier flag definitions; v3 means version 3, 1h one hour ago, "
+              "and NAME alone the previous version",
       .options = { &opt_name_prefix, &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm,
-                   &opt_delete_force, &opt_now } },
+                   &opt_delete_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait } },
     { "export [PREFIX]", VERB_READS, cli_run_flag_export_command,
       .names = { NAMES_FLAG, .arg = 1, .or_all = true },
       .text = "print flags as a file for import; without PREFIX, include the shared rules",

@@ -221,6 +221,14 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, str
         return ERR_OK;
     if (c->has_time) {
         change_set_resolve_rollback_time(c, kv, arena);
+    } else if (c->has_version && c->version < 0) {
+        const struct kv_version *last[2];
+        if (kv_distinct_versions(kv, c->keys[0], 0, last, 2) == 2)
+            c->revision = last[1]->mod_revision;
+        else
+            change_set_add_error(c, ERR_COMPACTED, SPAN_NONE,
+                                 "it has no previous version in this environment; check the name "
+                                 "and the environment, or delete it to undo its creation");
     } else if (c->has_version) {
         c->revision = kv_revision_of(kv, c->keys[0], c->version);
         if (!c->revision)

@@ -1,0 +1,88 @@
+/* Tells a caller whose direct write is refused in which way the change would work. */
+#include "api/rest/change/change.h"
+#include "api/rest/change/rollout.h"
+#include "api/rest/change/transaction.h"
+
+/* Copies the changes of the refused request, with their current versions. Returns false if there
+ * are none that a draft could hold, or if the caller may not read them all. */
+static bool copy_changes(const struct rest_call *call, const struct kv *kv, struct arena *arena,
+                         struct change_set *c)
+{
+    const struct change_set *set = call->rollout ? call->rollout->start.set : call->change;
+    const struct kv_op *op = call->request.type == REQUEST_TXN && call->request.txn.n_success
+                                 ? call->request.txn.success
+                                 : NULL;
+    struct change one = { .deletes = op && op->type == KV_OP_DELETE };
+    *c = set ? *set : (struct change_set){ .items = &one, .dry_run = call->dry_run };
+    if (!set && op && (call->route == ROUTE_CONFIG || call->route == ROUTE_FLAG)) {
+        c->n = one.deletes || op->type == KV_OP_PUT;
+        one = one.deletes
+                  ? (struct change){ .key = op->del.key, .deletes = true }
+                  : (struct change){ op->put.key, .value = op->put.value, .type = op->put.type };
+    }
+    if (!c->n || c->n > DRAFT_CHANGES_MAX || c->services || c->n_faults ||
+        (call->flag_switch && !c->txn.n_success))
+        return false;
+    c->world = call->world;
+    c->items = memcpy(ARENA_ARRAY(arena, struct change, c->n), c->items, c->n * sizeof(one));
+    for (struct change *x = c->items; x < c->items + c->n; x++) {
+        x->before = kv_get(kv, x->key, 0);
+        x->there = x->before != NULL;
+        if (!config_caller_may_read(c->world, x->key))
+            return false;
+    }
+    return true;
+}
+
+static const char *find_way(const struct rest_call *call, const struct change_set *c, enum err e,
+                            const struct kv *kv, struct arena *arena)
+{
+    bool writable = true, proposes = true, rolls = !call->rollout && !change_set_exceeds_one_txn(c);
+    for (const struct change *x = c->items; x < c->items + c->n; x++) {
+        struct request r = { .type = REQUEST_PUT, .put.key = x->key };
+        if (x->deletes)
+            r = (struct request){ .type = REQUEST_DELETE, .del.key = x->key };
+        writable = writable && config_authorize(c->world, &r) == ERR_OK;
+        proposes = proposes && draft_authorize_action_on_key(c->world, kv, DRAFT_PROPOSE, x->key,
+                                                             arena) == ERR_OK;
+        rolls = rolls && (span_starts(x->key, keys_prefix(KEYS_CONFIG)) ||
+                          (span_starts(x->key, keys_prefix(KEYS_FLAG)) && x->there && !x->deletes));
+    }
+    if (e == ERR_GUARD_ROLLOUT && !rolls)
+        return NULL;
+    if (c->draft)
+        return e == ERR_GUARD_ROLLOUT && c->draft->verb == DRAFT_PUBLISH ? "rollout" : NULL;
+    if (e == ERR_GUARD_ROLLOUT && !draft_required_approvals(c, kv, arena).approvals)
+        return "rollout";
+    if (e == ERR_PERMISSION_DENIED && writable) /* A draft would be denied for the same reason. */
+        return NULL;
+    return proposes ? "draft" : NULL;
+}
+
+const struct http_answer *rest_add_works_as(const struct rest_call *call, const struct kv *kv,
+                                            const struct http_answer *a, struct arena *arena)
+{
+    enum err e = a->problem;
+    struct change_set c;
+    if ((e != ERR_GUARD_APPROVALS && e != ERR_GUARD_ROLLOUT && e != ERR_PERMISSION_DENIED) ||
+        !call->world || !a->body.len || !copy_changes(call, kv, arena, &c))
+        return a;
+    const char *way = c.as ? NULL : find_way(call, &c, e, kv, arena);
+    if (!way)
+        return a;
+    struct http_answer *out = memcpy(ARENA_NEW(arena, struct http_answer), a, sizeof(*a));
+    struct buf b;
+    struct jsonw w = { .out = &b, .comma = true };
+    buf_open(&b, arena->alloc);
+    buf_put(&b, a->body.data, a->body.len - 1); /* without the closing brace */
+    jsonw_put_string(&w, "works_as", way);
+    if (c.dry_run || call->dry_run) {
+        if (!span_contains(a->body, SPAN("\"reaches")))
+            change_set_write_impact_json(&w, &c, kv, arena);
+        jsonw_put_number(&w, "changed", (int64_t)c.n);
+        change_write(&w, &c, kv, arena);
+    }
+    buf_u8(&b, '}');
+    out->body = arena_take(arena, &b);
+    return out;
+}

@@ -1,0 +1,79 @@
+/* Prints the user's own command with the option that gets it past a guard. */
+#include <ctype.h>
+#include <string.h>
+#include "base/redact.h"
+#include "base/text.h"
+#include "cli/changes.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+static char *const *typed;
+
+void cli_remember_arguments(char *const *argv)
+{
+    typed = argv;
+}
+
+static void append_word(struct buf *b, struct span word)
+{
+    static const char plain[] = "_-+=.,:/@%";
+    bool quoted = !word.len;
+    for (size_t i = 0; i < word.len; i++)
+        quoted = quoted || !(isalnum(word.data[i]) || strchr(plain, word.data[i]));
+    buf_text(b, quoted ? " '" : " ");
+    for (size_t i = 0; i < word.len; i++)
+        buf_span(b, word.data[i] == '\'' ? SPAN("'\\''") : span_of(word.data + i, 1));
+    buf_text(b, quoted ? "'" : "");
+}
+
+/* Returns true if it has left out a password or a token. */
+static bool write_command(const struct options *o, const char *way, struct buf *b)
+{
+    char *const *at = typed;
+    bool hidden = false;
+    buf_format(b, "confman %s", o->of->name);
+    for (; *at && strcmp(*at, "--") != 0; at++) {
+        const char *name = option_name_from_arg(*at);
+        const struct cli_option *option = name ? option_lookup(o->of, name) : NULL;
+        bool apart = option && option->type != OPTION_FLAG && !strchr(*at, '=') && at[1];
+        name = option ? option->name : "";
+        if (!space_separated_list_contains("token dry-run now draft rollout wait", name))
+            for (int i = 0; i <= apart; i++)
+                append_word(b, span_of(at[i], strcspn(at[i], strcmp(name, "user") ? "" : ":")));
+        at += apart;
+        hidden = hidden || !strcmp(name, "token") || (!strcmp(name, "user") && strchr(*at, ':'));
+    }
+    buf_format(b, " --%s", way);
+    for (; *at; at++)
+        append_word(b, span_text(*at));
+    return hidden;
+}
+
+bool cli_print_working_command(const struct options *o, const char *way)
+{
+    bool rolls = strcmp(way, "rollout") == 0;
+    if ((!rolls && strcmp(way, "draft") != 0) || !typed || cli_errors_are_muted() ||
+        !cli_verb_has_option(o, rolls ? &opt_rollout : &opt_draft))
+        return false;
+    struct arena arena;
+    struct buf b;
+    arena_open(&arena, &cli_heap);
+    buf_open(&b, &cli_heap);
+    bool hidden = write_command(o, way, &b);
+    const char *line = redact_urls_into_arena(buf_all(&b), &arena);
+    /* A command that had to be redacted or escaped would write another value. */
+    bool exact = span_is(buf_all(&b), line) && utf8_valid(buf_all(&b));
+    for (const char *at = line; *at; at++)
+        exact = exact && !iscntrl((unsigned char)*at);
+    if (exact) {
+        cli_error(EXIT_DONE, "this needs a %s; run%s%s:", way,
+                  feof(stdin) ? ", with the same standard input" : "",
+                  hidden ? ", with your password or token" : "");
+        cli_print_error_detail("%s", line);
+    } else {
+        cli_error(EXIT_DONE, "this needs a %s; repeat the command with --%s", way, way);
+    }
+    buf_close(&b);
+    arena_close(&arena);
+    return true;
+}
