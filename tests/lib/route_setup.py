@@ -30,6 +30,8 @@ def create_account(client, name, roles):
 def create_users(client):
     for verb, (on_configs, on_secrets) in VERBS.items():
         grants = [dict(environment="prod", prefix="app.", verbs=[on_configs])]
+        if verb == "write":     # the source of a promotion
+            grants += [dict(environment="default", prefix="app.", verbs=["read"])]
         if on_secrets:
             grants += [dict(namespace="team", prefix="app.", verbs=[on_secrets]),
                        dict(services="default", prefix="app.", verbs=[on_configs])]

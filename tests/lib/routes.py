@@ -99,6 +99,8 @@ REST = [
              ("POST", "/v1/register", JOINT)),
     *of_rest("ROLLBACK", "POST", "/v1/rollback",
              dict(revision="{r}", key="{t}", environment="prod"), WRITE, CONFIG),
+    *of_rest("PROMOTE", "POST", "/v1/promote",
+             {"from": "default", "to": "prod", "configs": ["{t}"], "prune": True}, WRITE, CONFIG),
     *of_rest("GUARDS", "GET HEAD", "/v1/guards", None, ROOT_ONLY),
     *of_rest("GUARD", "GET HEAD", "/v1/guards/g", None, ROOT_ONLY),
     *of_rest("GUARD", "PUT", "/v1/guards/new{n}", {}, ROOT_ONLY),

@@ -393,6 +393,7 @@ struct change_error {
 
 struct draft_request;
 struct import;
+struct promotion;
 struct service_changes;
 struct change_set {
     const struct config_callbacks *world;
@@ -454,6 +455,8 @@ struct change_set {
     struct span environment;     /* default for changes that name no environment */
     struct import *import;       /* NULL unless this is an import */
     struct draft_request *draft; /* NULL unless this is a draft request */
+    struct promotion *promotion; /* NULL unless this is a promotion */
+    bool only_lists;             /* The changes are only listed, and not validated as a write. */
     /* `services` holds the request's changes to the service registry. It is NULL if there are none
      * or the endpoint accepts none. Other modules parse those changes, and put the store operations
      * for them in `more`. */
@@ -543,7 +546,8 @@ struct change_walk {
     /* If a name exists under several prefixes, the first prefix wins. */
     struct span prefixes[ENVIRONMENT_LEVELS_MAX];
     size_t n;
-    int64_t revision; /* 0 for the current revision */
+    int64_t revision;        /* 0 for the current revision */
+    struct span from, until; /* If not empty, these limit the names to a range. */
 };
 /* Joins the key ranges `a` and `b` by name, which is the key without its prefix. Calls `each` once
  * per name, with the matching key from each range. Returns ERR_HISTORY_WIDE if there are more than

@@ -374,6 +374,30 @@ void config_check_secret_refs(struct validator *c, struct span key, bool deletes
             refused = check_reader(&k, k.project.environments.items[i]);
 }
 
+void secret_refs_find_missing(const struct config_callbacks *world, const struct kv *kv,
+                              const struct change *x, struct arena *arena,
+                              void (*each)(void *context, struct span reference), void *context)
+{
+    if (!world->peek_secret || !span_starts(x->key, keys_prefix(KEYS_CONFIG)) ||
+        !resolve_has_references(x->value))
+        return;
+    struct validator c = { .callbacks = world, .kv = kv, .arena = arena, .scratch = arena };
+    struct written_config k = { .c = &c };
+    struct walk w = { .world = world, .kv = kv, .arena = arena };
+    config_split_key(x->key, &w.environment, &k.name);
+    config_for_each_reference(x->value, x->type, arena, visit_reference, &w);
+    bool writer = strict_project_of(kv, k.name, arena, &k.project) &&
+                  caller_is_member(world, k.project.name) &&
+                  config_project_role(world, SPAN_NONE, k.project.name) != PROJECT_VIEWER;
+    for (const struct secret_use *u = w.uses; u; u = u->next) {
+        bool told =
+            may_reveal(&k, u) || (writer && span_equal(project_folder(&k, u), w.environment));
+        enum err e = told && !u->external ? find_field(&c, u) : ERR_OK;
+        if (e == ERR_SECRET_NOT_FOUND || e == ERR_REFERENCE_UNKNOWN)
+            each(context, u->text);
+    }
+}
+
 /* ---- raw writes ---- */
 
 struct raw_put {

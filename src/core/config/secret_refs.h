@@ -33,6 +33,12 @@ bool secret_may_have_referrers(const struct links *links, struct span name_space
 void secret_refs_write_new(struct jsonw *w, const struct config_callbacks *world,
                            const struct kv *kv, const struct change *x, struct arena *arena);
 
+/* Calls `each` for the change's references to secrets or fields that its environment lacks. It
+ * skips the secrets of which a write would tell the caller nothing. */
+void secret_refs_find_missing(const struct config_callbacks *world, const struct kv *kv,
+                              const struct change *x, struct arena *arena,
+                              void (*each)(void *context, struct span reference), void *context);
+
 /* Raw (key-value API) writes are not validated. So a project's member may put only references that
  * cannot leave the project and the environment. Returns ERR_PERMISSION_DENIED for any other. */
 enum err secret_refs_authorize_raw(const struct config_callbacks *world, const struct request *r,

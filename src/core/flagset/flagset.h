@@ -152,6 +152,9 @@ bool flagset_is_killed_but_on(struct span definition, struct arena *arena);
 struct span flagset_switch_off(struct span definition, struct arena *arena);
 struct span flagset_disable(struct span definition, struct arena *arena);
 struct span flagset_switch_on(struct span definition, struct arena *arena);
+/* If `now` was switched off or disabled, returns `next` switched in the same way. Otherwise the
+ * result is empty, also for "enabled": false, which is an ordinary value. */
+struct span flagset_keep_kill_switch(struct span now, struct span next, struct arena *arena);
 /* True if flagset_switch_off would change nothing. */
 bool flagset_serves_off_variant(struct span definition, struct arena *arena);
 /* Keeps only the last of the fields with the same name, at every depth. A stored flag may repeat a

@@ -161,6 +161,20 @@ struct span flagset_disable(struct span definition, struct arena *arena)
     return edited(&def, &(struct edit){ "state", SPAN("\"DISABLED\"") }, 1, arena);
 }
 
+struct span flagset_keep_kill_switch(struct span now, struct span next, struct arena *arena)
+{
+    struct fval def;
+    if (!read_definition(now, arena, &def))
+        return SPAN_NONE;
+    const struct fval *state = fval_find(&def, SPAN("state"));
+    if (state && span_is(fval_span(state), "DISABLED"))
+        return flagset_disable(next, arena);
+    if (!has_type(&def, "kill", FVAL_TRUE))
+        return SPAN_NONE;
+    struct span off = flagset_switch_off(next, arena);
+    return off.len ? off : flagset_disable(next, arena);
+}
+
 bool flagset_serves_off_variant(struct span definition, struct arena *arena)
 {
     struct fval def, off;

@@ -299,7 +299,9 @@ static void arrange_done(struct job *job)
     x->batch.validated_revision = kv_revision(x->node->machine.kv);
     const char *refusal =
         rest_check_planned_environments(x->call->rest, x->node->machine.kv, &x->node->turn);
-    if (refusal)
+    if (x->call->rest->change->only_lists)
+        respond_with_outcome(x, &(struct change_outcome){ .kind = OUTCOME_PLANNED });
+    else if (refusal)
         refuse(x, ERR_ENVIRONMENT_MISSING, refusal);
     else if (is_outdated(x->call, x->plan))
         start_over(x);
@@ -424,7 +426,10 @@ static void describe_batch(struct large *x)
     struct node *n = x->node;
     const struct rest_call *rest = x->call->rest;
     const struct change_set *c = rest->change;
-    struct span kind = c->import ? SPAN("import") : c->undoes ? SPAN("undo") : SPAN("rollback");
+    struct span kind = c->import      ? SPAN("import")
+                       : c->undoes    ? SPAN("undo")
+                       : c->promotion ? SPAN("promote")
+                                      : SPAN("rollback");
     x->batch = (struct batch){ .id = batch_next_id(rest->world, n->machine.kv, &n->turn),
                                .state = BATCH_STORING,
                                .kind = kind,

@@ -17,8 +17,8 @@ static void begin_item(struct jsonw *w, const struct change *x)
     jsonw_put_string(w, "change", word_of(x));
 }
 
-static void sides_write(struct jsonw *w, const struct change *x, struct diff_budget *budget,
-                        struct arena *arena)
+static void sides_write(struct jsonw *w, const struct change *x, struct effective_view view,
+                        struct diff_budget *budget, struct arena *arena)
 {
     struct change_side from = { .there = x->there }, to = { x->value, x->type, !x->deletes };
     if (x->before) {
@@ -35,7 +35,7 @@ static void sides_write(struct jsonw *w, const struct change *x, struct diff_bud
         config_write_value_and_type_json(w, to.value, to.type);
         jsonw_object_end(w);
     }
-    change_encode_diff_json(w, &from, &to, budget, arena);
+    change_write_sides(w, view, x->key, from, to, budget, arena);
 }
 
 static void counts_write(struct jsonw *w, const struct change_set *c, int64_t revision)
@@ -69,6 +69,8 @@ void change_write_warning(struct jsonw *w, const struct change_set *c, struct ar
                             "values; to stop it, run confman rollout abort %lld",
                             text ? text : "", text ? "; " : "", id, id);
     jsonw_put_string_if_set(w, "warning", text);
+    if (c->promotion)
+        promote_write(w, c->promotion);
 }
 
 void rest_warn(struct rest_call *call, const char *text, struct arena *arena)
@@ -96,13 +98,14 @@ void change_write(struct jsonw *w, const struct change_set *c, const struct kv *
 {
     struct diff_budget budget = { CHANGE_OPS_TOLD_MAX, DIFF_RESPONSE_STEPS_MAX };
     size_t start = w->out->len, n = told(c);
+    struct effective_view view = { c->world, kv, .after = c };
     bool whole = true;
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < n; i++) {
         begin_item(w, &c->items[i]);
         whole = whole && w->out->len - start < CHANGE_ANSWER_BYTES_MAX;
         if (whole)
-            sides_write(w, &c->items[i], &budget, arena);
+            sides_write(w, &c->items[i], view, &budget, arena);
         if (c->draft)
             secret_refs_write_new(w, c->world, kv, &c->items[i], arena);
         jsonw_object_end(w);
@@ -120,7 +123,7 @@ void change_plan_answer(const struct rest_call *call, const struct change_set *c
     int64_t approvals =
         c->consent && c->consent->as_draft ? draft_required_approvals(c, kv, arena).approvals : 0;
     jsonw_put_number_if_set(w, "approvals_needed", approvals);
-    if (c->dry_run)
+    if (c->dry_run && !c->only_lists)
         change_set_write_impact_json(w, c, kv, arena);
     change_write(w, c, kv, arena);
     service_write_changes_json(w, c, arena);

@@ -75,6 +75,35 @@ void change_encode_diff_json(struct jsonw *w, const struct change_side *from,
 /* What a key is: "kind", "environment", "key". */
 void change_encode_key_json_fields(struct jsonw *w, struct span key);
 
+/* ---- effective.c ---- */
+
+struct effective {
+    struct change_side side;
+    struct span environment; /* the one that stores the value */
+    bool inherited;
+};
+struct effective_view {
+    const struct config_callbacks *world;
+    const struct kv *kv;
+    int64_t revision;               /* 0 for the current one */
+    const struct change_set *after; /* Its sorted changes count as applied. May be NULL. */
+};
+/* If *out, the own value of the store key, is missing, replaces it with the value that the key's
+ * environment inherits. It stays missing if the caller may not read that value. */
+void effective_inherit(struct effective *out, const struct effective_view *view, struct span key,
+                       struct arena *arena);
+/* Writes the field "effective" if the old or the new value is inherited. */
+void effective_write(struct jsonw *w, const struct effective sides[2], struct diff_budget *budget,
+                     struct arena *arena);
+/* Writes the diff of one key's change, and its effective values. */
+void change_write_sides(struct jsonw *w, struct effective_view view, struct span key,
+                        struct change_side from, struct change_side to, struct diff_budget *budget,
+                        struct arena *arena);
+
+/* ---- promote.c ---- */
+
+void promote_write(struct jsonw *w, const struct promotion *p);
+
 /* ---- rollout_write.c ---- */
 
 /* Writes a text that may end with a client's error, which not every caller may see. */

@@ -3,6 +3,7 @@
 #include "api/rest/change/change.h"
 #include "api/rest/change/rollout.h"
 #include "api/rest/change/transaction.h"
+#include "core/config/change/promote.h"
 #include "core/config/project.h"
 
 /* True if `a` and `b` are store keys in one environment whose names belong to one project. */
@@ -23,7 +24,7 @@ const char *rest_check_planned_environments(const struct rest_call *call, const 
     const char *error = NULL;
     struct arena scratch;
     /* An undo and a rollback of everything take the environments from the history. */
-    if (c->undoes || call->consent.restores_all)
+    if (c->undoes || call->consent.restores_all || c->only_lists)
         return NULL;
     arena_open(&scratch, arena->alloc);
     for (const struct change *x = c->items; x < c->items + c->n && !error; x++) {
@@ -85,10 +86,22 @@ static const char *check_scope(const struct rest_call *call, const struct kv *kv
                  : strict_environment_error(call->world, kv, &x, call->names_environment, arena);
 }
 
+static const char *check_promotion(const struct rest_call *call, const struct kv *kv,
+                                   struct arena *arena)
+{
+    const struct promotion *p = call->change->promotion;
+    struct change to = { .key = promoted_key(p->names[0].item, call->change->environment, arena) };
+    struct change from = { .key = promoted_key(p->names[0].item, p->from, arena) };
+    const char *error = strict_environment_error(call->world, kv, &to, true, arena);
+    return error ? error : strict_environment_error(call->world, kv, &from, true, arena);
+}
+
 const char *rest_check_named_environments(const struct rest_call *call, const struct kv *kv,
                                           struct arena *arena)
 {
     const struct change_set *c = call->rollout ? call->rollout->start.set : call->change;
+    if (call->route == ROUTE_PROMOTE)
+        return check_promotion(call, kv, arena);
     if (c && c->list)
         return check_list(call, c, kv, arena);
     if (call->route == ROUTE_IMPORT || call->route == ROUTE_ROLLBACK)

@@ -146,6 +146,7 @@ enum err change_convert_request(struct rest_call *call, struct arena *arena, con
     c->environment = environment.len ? environment : SPAN("default");
     c->log = planned->log;
     c->verb = planned->verb;
+    c->promotion = planned->promotion;
     c->dry_run = planned->dry_run;
     c->consent = &call->consent;
     change_set_warn(c, planned->n_warnings ? planned->warning : NULL);

@@ -2,6 +2,7 @@
  * (steps). It has one key for its metadata, and one for each pending or completed step. */
 #include <stdio.h>
 #include "base/check.h"
+#include "core/config/change/promote.h"
 #include "core/config/guard/impact.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -134,6 +135,8 @@ struct span batch_key_prefix(const struct change_set *c, const struct kv *kv, st
     struct batch undone;
     if (c->import)
         return import_get_target_key_prefix(c, arena);
+    if (c->promotion)
+        return c->promotion->scope;
     if (c->undoes && batch_load_metadata_by_id(kv, c->undoes, arena, &undone))
         return arena_copy(arena, undone.scope);
     return c->n_scopes == 1 ? c->scopes[0] : SPAN_NONE;

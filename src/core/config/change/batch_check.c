@@ -33,7 +33,8 @@ enum err batch_validate_step(const struct config_callbacks *author, const struct
     struct config_write_options options = { .confirmed = true,
                                             .forced = !b->without_force,
                                             .now = !b->without_now,
-                                            .accepted = !span_is(b->kind, "import"),
+                                            .accepted = !span_is(b->kind, "import") &&
+                                                        !span_is(b->kind, "promote"),
                                             .restores_all = span_is(b->kind, "rollback") };
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, step->n_success);
     struct kv_txn txn = { .success = ops,

@@ -455,6 +455,11 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
         change_outcome_set_error(out, e, NULL);
         return;
     }
+    if (c->only_lists) {
+        *out = (struct change_outcome){ .kind = c->n_faults ? OUTCOME_INVALID : OUTCOME_PLANNED,
+                                        .set = c };
+        return;
+    }
     bool names_keys = c->plan == change_set_plan_from_request_items || c->services || c->n_keys;
     drop_unchanged(c, kv, names_keys ? REWRITE_FOR_KILL_SWITCHES : REWRITE_FOR_ROLLOUTS, arena);
     change_set_build_txn(c, arena, out);

@@ -29,6 +29,29 @@ static struct span due_bucketing(const struct kv *kv, struct span environment, s
     return SPAN("\"flagd3\"");
 }
 
+static struct span with_bucketing(struct span definition, struct span hash, struct arena *arena)
+{
+    struct span open = definition;
+    while (open.len && open.data[open.len - 1] != '}')
+        open.len--;
+    if (!hash.len || !open.len-- || bucketing_of(definition, arena).len)
+        return definition;
+    return ARENA_JOIN(arena, open, SPAN(",\"bucketing\":"), hash, SPAN("}"));
+}
+
+struct span flag_name_hash(struct span definition, struct arena *arena)
+{
+    return with_bucketing(definition, SPAN("\"flagd2\""), arena);
+}
+
+bool flag_definitions_equal(struct span a, struct span b, struct arena *arena)
+{
+    char why[FLAG_WHY_MAX];
+    struct fval x, y;
+    return fval_read(flag_name_hash(a, arena), arena, &x, why) == ERR_OK &&
+           fval_read(flag_name_hash(b, arena), arena, &y, why) == ERR_OK && fval_same(&x, &y);
+}
+
 const char *flag_pin_hash(const struct kv *kv, struct span key, struct arena *arena,
                           struct span *definition)
 {
@@ -36,13 +59,10 @@ const char *flag_pin_hash(const struct kv *kv, struct span key, struct arena *ar
     if (!flagset_key_split(key, &environment, &name) || !project_name_of(name).len ||
         !project_exists(kv, project_name_of(name)) || bucketing_of(*definition, arena).len)
         return NULL;
-    struct span bucketing = due_bucketing(kv, environment, name, arena), open = *definition;
-    while (open.len && open.data[open.len - 1] != '}')
-        open.len--;
-    if (!bucketing.len || !open.len)
+    size_t len = definition->len;
+    *definition = with_bucketing(*definition, due_bucketing(kv, environment, name, arena), arena);
+    if (definition->len == len)
         return NULL;
-    open.len--;
-    *definition = ARENA_JOIN(arena, open, SPAN(",\"bucketing\":"), bucketing, SPAN("}"));
     char *why = arena_alloc(arena, FLAG_WHY_MAX);
     enum err e = flag_validate(name, *definition, arena, why);
     return e == ERR_OK               ? NULL

@@ -11,3 +11,7 @@
  * due. Returns why the result is not a valid definition, or NULL. */
 const char *flag_pin_hash(const struct kv *kv, struct span key, struct arena *arena,
                           struct span *definition);
+/* Returns the definition with a field "bucketing" that names the hash that it uses now. */
+struct span flag_name_hash(struct span definition, struct arena *arena);
+/* True if the definitions differ only in their layout, or in whether they name their hash. */
+bool flag_definitions_equal(struct span a, struct span b, struct arena *arena);

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "core/config/change/flag_hash.h"
+#include "core/config/change/promote.h"
 #include "core/config/config_int.h"
 
 enum { PAGE_KEYS = 500, MESSAGE_MAX = 500 };
@@ -35,6 +36,8 @@ struct batch_planner *batch_planner_open(struct change_set *c, struct arena *are
     arena_open(&g->scratch, arena->alloc);
     buf_open(&g->place, arena->alloc);
     c->unchanged = c->n_faults = c->n_warnings = 0;
+    if (c->promotion)
+        c->promotion->done = (struct promotion_progress){ 0 };
     return g;
 }
 
@@ -344,19 +347,30 @@ static bool undo_step(struct batch_planner *g)
 
 /* ---- running the steps ---- */
 
+static bool promote_step(struct batch_planner *g)
+{
+    bool more;
+    g->err = promotion_step(g->c, g->kv, g->arena, &more);
+    for (; g->at < g->c->n; g->at++)
+        g->bytes += g->c->items[g->at].key.len + g->c->items[g->at].value.len;
+    return more;
+}
+
 enum err batch_planner_plan_next_keys(struct batch_planner *planner, const struct kv *kv,
                                       size_t budget, bool *more)
 {
     const struct change_set *c = planner->c;
     planner->kv = kv;
     planner->err = ERR_OK;
-    *more = c->import   ? import_step(planner, budget)
-            : c->undoes ? undo_step(planner)
-                        : rollback_step(planner);
+    *more = c->import      ? import_step(planner, budget)
+            : c->undoes    ? undo_step(planner)
+            : c->promotion ? promote_step(planner)
+                           : rollback_step(planner);
     arena_reset(&planner->scratch);
     if (planner->err == ERR_OK && c->n_faults == CHANGE_ERRORS_MAX)
         *more = false;
-    bool many = c->n - c->unchanged > BATCH_CHANGES_MAX || planner->bytes > BATCH_BYTES_MAX;
+    bool many = c->n - (c->import ? c->unchanged : 0) > BATCH_CHANGES_MAX ||
+                planner->bytes > BATCH_BYTES_MAX;
     return planner->err == ERR_OK && many ? ERR_CHANGES : planner->err;
 }
 

@@ -25,8 +25,9 @@ static void cursor_open(struct scan_cursor *s, const struct kv *kv, const struct
     int64_t revision = w->revision > 0 ? w->revision : kv_revision(kv);
     *s = (struct scan_cursor){ .kv = kv,
                                .arena = arena,
-                               .from = w->prefixes[level],
-                               .end = kv_prefix_end(w->prefixes[level], arena),
+                               .from = ARENA_JOIN(arena, w->prefixes[level], w->from),
+                               .end = w->until.len ? ARENA_JOIN(arena, w->prefixes[level], w->until)
+                                                   : kv_prefix_end(w->prefixes[level], arena),
                                .skip = w->prefixes[level].len,
                                .revision = revision };
 }
@@ -238,8 +239,8 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, str
     if (c->n_keys && !c->n_faults)
         e = undo_keys(&u, kv);
     for (size_t i = 0; i < c->n_scopes && e == ERR_OK; i++) {
-        struct change_walk then = { { c->scopes[i] }, 1, c->revision };
-        struct change_walk now = { { c->scopes[i] }, 1, 0 };
+        struct change_walk then = { { c->scopes[i] }, 1, .revision = c->revision };
+        struct change_walk now = { { c->scopes[i] }, .n = 1 };
         e = config_join_key_ranges_by_name(kv, &then, &now, arena, undo_each, &u);
     }
     return e;

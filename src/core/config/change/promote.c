@@ -1,0 +1,245 @@
+/* Plans a promotion. The store can change between steps, so no pointers into it are kept. */
+#include "core/config/change/promote.h"
+#include "base/siphash.h"
+#include "core/config/change/batch.h"
+#include "core/config/change/flag_hash.h"
+#include "core/config/config_int.h"
+#include "core/config/secret_refs.h"
+#include "core/flagset/flagset.h"
+#include "core/project/project.h"
+
+enum { PAGE_KEYS = 100, SOURCE = 0, TARGET = 1 };
+
+struct step {
+    struct change_set *c;
+    struct promotion *p;
+    const struct kv *kv;
+    struct arena *arena, *scratch;
+    const struct promoted_name *name;
+    struct change_walk sides[2];
+};
+
+#define REFUSE(s, e, ...)                                                                          \
+    change_set_add_error((s)->c, e, SPAN_NONE, arena_format((s)->arena, __VA_ARGS__))
+
+static void note(const struct step *s, struct promotion_notes *notes, struct span text)
+{
+    if (notes->n < PROMOTE_NOTES_MAX && !span_list_contains(notes->items, notes->n, text))
+        notes->items[notes->n++] = arena_copy(s->p->arena, text);
+}
+
+static void note_secret(void *context, struct span reference)
+{
+    const struct step *s = context;
+    note(s, &s->p->done.missing_secrets, reference);
+}
+
+static const char *kind_of(const struct step *s)
+{
+    return s->name->kind == KEYS_FLAG ? "flag" : "config";
+}
+
+static void warn(const struct step *s, struct span rest, const char *what, const char *why)
+{
+    note(s, &s->p->done.warnings,
+         arena_format_span(s->scratch, "%s %.*s%.*s %s in %.*s%s", kind_of(s),
+                           SPAN_ARG(s->name->name), SPAN_ARG(rest), what,
+                           SPAN_ARG(s->c->environment), why));
+}
+
+/* Adapts a copied flag to the target's flag `now`. Returns false if nothing needs to be written. */
+static bool adapt_flag(const struct step *s, struct span rest, struct span now, struct change *x)
+{
+    struct span same_buckets = flag_name_hash(x->value, s->scratch), pinned = x->value;
+    if (flag_pin_hash(s->kv, x->key, s->scratch, &pinned) || pinned.len != x->value.len)
+        x->value = same_buckets;
+    bool on = !flagset_is_flag_switched_off(x->value, s->scratch) ||
+              flagset_is_killed_but_on(x->value, s->scratch);
+    struct span off = flagset_keep_kill_switch(now, x->value, s->scratch);
+    if (on && off.len) {
+        x->value = off;
+        warn(s, rest, "stays switched off", "; only confman flag enable switches it on");
+    } else if (on && flagset_is_flag_switched_off(now, s->scratch)) {
+        warn(s, rest, "is off", ", and promoting it switches it on");
+    }
+    return !flag_definitions_equal(x->value, now, s->scratch);
+}
+
+/* Decides on a name that only the target has. Returns true if it is deleted. */
+static bool prunes(const struct step *s, struct span rest, const struct kv_version *now, bool own)
+{
+    if (!s->p->prune)
+        return s->c->only_lists;
+    if (!own) {
+        warn(s, rest, "cannot be deleted", ", which inherits it");
+        return false;
+    }
+    if (s->name->kind == KEYS_FLAG &&
+        flagset_keep_kill_switch(kv_value(now), kv_value(now), s->scratch).len) {
+        warn(s, rest, "stays switched off", "; only confman flag delete removes it");
+        return false;
+    }
+    const struct change_walk *w = &s->sides[TARGET];
+    for (size_t i = 1; i < w->n; i++)
+        if (kv_get(s->kv, ARENA_JOIN(s->scratch, w->prefixes[i], rest), 0))
+            warn(s, rest, "keeps a value", ", which inherits one after the deletion");
+    return true;
+}
+
+static void add_to_digest(struct promotion *p, uint64_t tag, struct span text)
+{
+    p->done.digest = siphash((struct siphash_key){ p->done.digest, tag }, text, SPAN_NONE);
+}
+
+static void visit(void *context, struct span rest, const struct kv_version *source,
+                  const struct kv_version *now)
+{
+    struct step *s = context;
+    struct change x = { .key = ARENA_JOIN(s->scratch, s->sides[TARGET].prefixes[0], rest),
+                        .value = source ? kv_value(source) : SPAN_NONE,
+                        .type = source ? source->type : 0,
+                        .deletes = !source };
+    struct span old = now ? kv_value(now) : SPAN_NONE;
+    bool flag = s->name->kind == KEYS_FLAG;
+    s->p->done.seen++;
+    x.there = now && span_equal(kv_key(now), x.key);
+    secret_refs_find_missing(s->c->world, s->kv, &x, s->scratch, note_secret, s);
+    if (!source && !prunes(s, rest, now, x.there))
+        return;
+    if (source &&
+        (config_versions_have_same_value(source, now) || (flag && !adapt_flag(s, rest, old, &x)))) {
+        s->p->done.unchanged++;
+        change_set_record_unchanged_key(s->c, x.key);
+        return;
+    }
+    add_to_digest(s->p, x.deletes, x.key);
+    add_to_digest(s->p, x.type, x.value);
+    add_to_digest(s->p, now ? now->type + 1u : 0, old);
+    x.key = arena_copy(s->arena, x.key);
+    x.value = arena_copy(s->arena, x.value);
+    /* A large promotion is planned ahead, and must not overwrite a later kill switch. */
+    x.has_version = flag;
+    x.version = x.there ? kv_get_cumulative_version_number(now) : 0;
+    x.before = x.there ? now : NULL;
+    *change_set_add_item(s->c, s->arena) = x;
+}
+
+static bool has_keys(const struct step *s, struct span prefix)
+{
+    return kv_has_keys(s->kv, prefix, kv_prefix_end(prefix, s->scratch));
+}
+
+static bool environment_exists(const struct step *s, struct span name)
+{
+    return span_is(name, "default") || kv_get(s->kv, environment_record_key(s->scratch, name), 0) ||
+           has_keys(s, config_build_store_key(s->scratch, name, SPAN_NONE)) ||
+           has_keys(s, flagset_key(s->scratch, name, SPAN_NONE));
+}
+
+/* Fills in the keys from which the environment reads the name. Returns true if one exists. */
+static bool open_side(struct step *s, struct span environment, struct change_walk *w)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    bool found = false;
+    w->n = environment_load_ancestry(s->kv, environment, 0, s->scratch, chain);
+    for (size_t i = 0; i < w->n && !s->c->n_faults; i++) {
+        struct span key = w->prefixes[i] = promoted_key(s->name, chain[i], s->scratch);
+        struct span end = s->name->prefix ? kv_prefix_end(key, s->scratch) : SPAN_NONE;
+        if (config_authorize_read(s->c->world, key, end) != ERR_OK)
+            REFUSE(s, ERR_PERMISSION_DENIED,
+                   "permission denied: the values of %.*s need read on %s \"%.*s\" in %.*s",
+                   SPAN_ARG(environment), kind_of(s), SPAN_ARG(s->name->name), SPAN_ARG(chain[i]));
+        found = found || (end.len ? has_keys(s, key) : kv_get(s->kv, key, 0) != NULL);
+    }
+    if (!s->c->n_faults && !environment_exists(s, environment))
+        REFUSE(s, ERR_NOT_FOUND, "there is no environment %.*s; see confman environment list",
+               SPAN_ARG(environment));
+    return found;
+}
+
+static const struct kv_version *nearest(const struct step *s, const struct change_walk *w)
+{
+    const struct kv_version *v = NULL;
+    for (size_t i = 0; i < w->n && !v; i++)
+        v = kv_get(s->kv, w->prefixes[i], 0);
+    return v;
+}
+
+/* Visits the names below a prefix as far as one page of each environment reaches. */
+static enum err scan(struct step *s)
+{
+    struct span from = s->p->done.next, until = SPAN_NONE;
+    for (const struct change_walk *w = s->sides; w < s->sides + 2; w++)
+        for (const struct span *prefix = w->prefixes; prefix < w->prefixes + w->n; prefix++) {
+            struct kv_page page;
+            struct span end = until.len ? ARENA_JOIN(s->scratch, *prefix, until)
+                                        : kv_prefix_end(*prefix, s->scratch);
+            enum err e = kv_page(s->kv, ARENA_JOIN(s->scratch, *prefix, from), end,
+                                 kv_revision(s->kv), PAGE_KEYS, s->scratch, &page);
+            if (e != ERR_OK)
+                return e;
+            until = page.over ? until : span_from(page.next, prefix->len);
+        }
+    s->sides[SOURCE].from = s->sides[TARGET].from = from;
+    s->sides[SOURCE].until = s->sides[TARGET].until = until;
+    s->p->done.next = arena_copy(s->arena, until);
+    return config_join_key_ranges_by_name(s->kv, &s->sides[SOURCE], &s->sides[TARGET], s->scratch,
+                                          visit, s);
+}
+
+static enum err plan_name(struct step *s)
+{
+    const struct promoted_name *n = s->name, *last = s->p->done.last;
+    bool in_source = open_side(s, s->p->from, &s->sides[SOURCE]);
+    bool in_target = open_side(s, s->c->environment, &s->sides[TARGET]);
+    if (s->c->n_faults)
+        return ERR_OK;
+    if (s->p->project.len && !project_exists(s->kv, s->p->project))
+        return ERR_PROJECT_NOT_FOUND;
+    if (!in_source && !n->implied && !(in_target && s->p->prune))
+        REFUSE(s, n->kind == KEYS_FLAG ? ERR_FLAG_NOT_FOUND : ERR_CONFIG_NOT_FOUND,
+               "environment %.*s has no %s %s%.*s; %s", SPAN_ARG(s->p->from), kind_of(s),
+               n->prefix ? "below " : "", SPAN_ARG(n->name),
+               in_target ? "to delete it from the target, promote it with prune"
+                         : "check the name, and end a prefix with a slash");
+    if (s->c->n_faults || (last && last != n && last->kind == n->kind &&
+                           (last->prefix ? span_starts : span_equal)(n->name, last->name)))
+        return ERR_OK;
+    s->p->done.last = n;
+    if (n->prefix)
+        return scan(s);
+    visit(s, SPAN_NONE, nearest(s, &s->sides[SOURCE]), nearest(s, &s->sides[TARGET]));
+    return ERR_OK;
+}
+
+enum err promotion_step(struct change_set *c, const struct kv *kv, struct arena *arena, bool *more)
+{
+    struct promotion *p = c->promotion;
+    struct arena scratch;
+    struct step s = { c, p, kv, arena, &scratch, .name = p->names[p->done.at].item };
+    arena_open(&scratch, arena->alloc);
+    enum err e = c->world->machine->level < MACHINE_LEVEL_0_4 ? ERR_LEVEL : plan_name(&s);
+    arena_close(&scratch);
+    p->done.at += !p->done.next.len;
+    c->unchanged = c->so_before = p->done.unchanged;
+    *more = e == ERR_OK && !c->n_faults && p->done.at < p->n_names;
+    if (*more || e != ERR_OK || c->n_faults)
+        return e;
+    p->done.plan = arena_format_span(p->arena, "%016llx", (unsigned long long)p->done.digest);
+    if (c->dry_run && !c->n) /* An empty draft is refused, which would hide the warnings. */
+        c->as = CHANGE_NOW;
+    if (p->if_plan.len && !span_equal(p->if_plan, p->done.plan))
+        REFUSE(&s, ERR_PRECONDITION, "values have changed since the preview; preview it again");
+    return ERR_OK;
+}
+
+enum err change_set_plan_promotion(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    enum err e = ERR_OK;
+    c->n = c->n_faults = 0;
+    c->promotion->done = (struct promotion_progress){ 0 };
+    for (bool more = true; more && e == ERR_OK;)
+        e = c->promotion->done.seen > BATCH_INLINE_KEYS ? ERR_HISTORY_WIDE
+                                                        : promotion_step(c, kv, arena, &more);
+    return e;
+}

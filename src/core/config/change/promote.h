@@ -1,0 +1,53 @@
+/* promote: plans the changes that give one environment the effective values of another.
+ *
+ * The target is change_set.environment. Values are copied as they are stored, so their references
+ * are resolved in the target. Secrets are never copied. */
+#pragma once
+#include "base/format.h"
+#include "base/sort.h"
+#include "core/config/config.h"
+
+enum { PROMOTE_NAMES_MAX = 1000, PROMOTE_NOTES_MAX = 20 };
+
+struct promoted_name {
+    enum keys_prefix_id kind; /* KEYS_CONFIG or KEYS_FLAG */
+    struct span name;
+    bool prefix;
+    bool implied; /* The request does not spell the name out, so it need not exist. */
+};
+
+struct promotion_notes {
+    struct span items[PROMOTE_NOTES_MAX];
+    size_t n;
+};
+
+struct promotion {
+    struct arena *arena; /* The request's arena, which outlives that of a batch's planner. */
+    struct span from, project, if_plan;
+    struct sort_entry *names; /* of struct promoted_name, sorted so that a prefix comes first */
+    size_t n_names;
+    struct span scope; /* the prefix that all written keys share */
+    bool prune;
+    struct promotion_progress {
+        size_t at, seen, unchanged;
+        struct span next; /* where the scan of names[at] resumes, relative to that prefix */
+        const struct promoted_name *last; /* the last name that no other one covers */
+        uint64_t digest;
+        struct span plan; /* the digest as text, once the plan is complete */
+        struct promotion_notes warnings, missing_secrets;
+    } done;
+};
+
+static inline struct span promoted_key(const struct promoted_name *n, struct span environment,
+                                       struct arena *arena)
+{
+    return ARENA_JOIN(arena, keys_prefix(n->kind), environment, SPAN("/"), n->name);
+}
+
+/* Plans the next few names, and sets *more if others remain. The changes are allocated in `arena`.
+ * promotion.done must be zero at the first step. */
+enum err promotion_step(struct change_set *c, const struct kv *kv, struct arena *arena,
+                        bool *more) MUST_CHECK;
+/* Plans everything at once. Returns ERR_HISTORY_WIDE if that would delay other requests. */
+enum err change_set_plan_promotion(struct change_set *c, const struct kv *kv,
+                                   struct arena *arena) MUST_CHECK;
