@@ -70,3 +70,23 @@ bool flagset_may_split(const struct fval *v);
 bool flagset_is_killed(const struct fval *def);
 /* Writes a definition in flagd's form. `merged`: it becomes part of a rollout's definition. */
 void flagset_plain_write(const struct fval *def, bool merged, struct buf *out);
+
+/* ---- switch.c ---- */
+
+/* A new value for a field, as JSON text. An empty value removes the field. */
+struct edit {
+    const char *name;
+    struct span value;
+};
+
+/* Returns the object with the edits. Its fields keep their order, and new ones come last. */
+struct span flagset_edit(const struct fval *object, const struct edit *edits, size_t n,
+                         struct arena *arena);
+bool flagset_read(struct span text, struct arena *arena, struct fval *def); /* False: no object. */
+
+/* ---- simple_rule.c ---- */
+
+/* Appends the rule `text` as JSONLogic. Returns what is wrong with it, or NULL. */
+const char *flagset_parse_rule(struct span text, struct arena *arena, struct buf *out);
+/* Returns a single comparison in such words, or NULL. */
+const char *flagset_describe_rule(const struct fval *rule, struct arena *arena);

@@ -6,12 +6,6 @@
  * kept in the metadata until the flag is switched on. */
 #include "core/flagset/flagset_int.h"
 
-/* A new value for a field, as JSON text. An empty value removes the field. */
-struct edit {
-    const char *name;
-    struct span value;
-};
-
 static void put_field(struct span name, struct span value, struct buf *out)
 {
     if (!value.len)
@@ -24,9 +18,8 @@ static void put_field(struct span name, struct span value, struct buf *out)
     buf_span(out, value);
 }
 
-/* Returns the object with the edits. Its fields keep their order, and new ones come last. */
-static struct span edited(const struct fval *object, const struct edit *edits, size_t n,
-                          struct arena *arena)
+struct span flagset_edit(const struct fval *object, const struct edit *edits, size_t n,
+                         struct arena *arena)
 {
     struct buf out;
     buf_open(&out, arena->alloc);
@@ -47,8 +40,8 @@ static struct span edited(const struct fval *object, const struct edit *edits, s
 /* Sets the default that the metadata keeps, or removes it if `saved` is empty. */
 static struct edit save_default(const struct fval *def, struct span saved, struct arena *arena)
 {
-    struct span metadata = edited(fval_find(def, SPAN("metadata")),
-                                  &(struct edit){ FLAG_SAVED_DEFAULT, saved }, 1, arena);
+    struct span metadata = flagset_edit(fval_find(def, SPAN("metadata")),
+                                        &(struct edit){ FLAG_SAVED_DEFAULT, saved }, 1, arena);
     return (struct edit){ "metadata", span_is(metadata, "{}") ? SPAN_NONE : metadata };
 }
 
@@ -63,7 +56,7 @@ static bool has_type(const struct fval *def, const char *name, enum fval_type ty
     return v && v->type == type;
 }
 
-static bool read_definition(struct span text, struct arena *arena, struct fval *def)
+bool flagset_read(struct span text, struct arena *arena, struct fval *def)
 {
     char why[FLAG_WHY_MAX];
     return fval_read(flagset_drop_repeated_fields(text, arena), arena, def, why) == ERR_OK &&
@@ -105,7 +98,7 @@ struct span flagset_switch_off(struct span definition, struct arena *arena)
     struct fval def, plain;
     struct edit edits[4];
     size_t n = 0;
-    if (!read_definition(definition, arena, &def) || !read_plain(&def, arena, &plain))
+    if (!flagset_read(definition, arena, &def) || !read_plain(&def, arena, &plain))
         return SPAN_NONE;
     const struct fval_member *off = off_variant(&plain);
     const struct fval_member *first = flagset_member(&plain, "defaultVariant");
@@ -128,7 +121,7 @@ struct span flagset_switch_off(struct span definition, struct arena *arena)
         if (!flagset_is_killed(&def) || !saved_default(&def))
             edits[n++] = save_default(&def, has_first ? first->raw : SPAN("false"), arena);
     }
-    return edited(&def, edits, n, arena);
+    return flagset_edit(&def, edits, n, arena);
 }
 
 struct span flagset_switch_on(struct span definition, struct arena *arena)
@@ -136,7 +129,7 @@ struct span flagset_switch_on(struct span definition, struct arena *arena)
     struct fval def;
     struct edit edits[5];
     size_t n = 0;
-    if (!read_definition(definition, arena, &def))
+    if (!flagset_read(definition, arena, &def))
         return SPAN_NONE;
     const struct fval_member *saved = saved_default(&def);
     if (has_type(&def, "kill", FVAL_TRUE))
@@ -150,15 +143,15 @@ struct span flagset_switch_on(struct span definition, struct arena *arena)
                                     saved->value.type == FVAL_TEXT ? saved->raw : SPAN("null") };
         edits[n++] = save_default(&def, SPAN_NONE, arena);
     }
-    return edited(&def, edits, n, arena);
+    return flagset_edit(&def, edits, n, arena);
 }
 
 struct span flagset_disable(struct span definition, struct arena *arena)
 {
     struct fval def;
-    if (!read_definition(definition, arena, &def))
+    if (!flagset_read(definition, arena, &def))
         return SPAN_NONE;
-    return edited(&def, &(struct edit){ "state", SPAN("\"DISABLED\"") }, 1, arena);
+    return flagset_edit(&def, &(struct edit){ "state", SPAN("\"DISABLED\"") }, 1, arena);
 }
 
 struct span flagset_keep_kill_switch(struct span now, struct span next, struct arena *arena)
@@ -178,7 +171,7 @@ struct span flagset_keep_kill_switch(struct span now, struct span next, struct a
 bool flagset_serves_off_variant(struct span definition, struct arena *arena)
 {
     struct fval def, off;
-    return read_definition(definition, arena, &def) &&
-           read_definition(flagset_switch_off(definition, arena), arena, &off) &&
+    return flagset_read(definition, arena, &def) &&
+           flagset_read(flagset_switch_off(definition, arena), arena, &off) &&
            fval_same(&def, &off);
 }

@@ -194,16 +194,6 @@ static bool wide(const struct change_set *c, const struct kv *kv, struct arena *
     return keys > BATCH_INLINE_KEYS;
 }
 
-static void warn_of_flag_that_is_still_on(struct change_set *c, struct arena *arena)
-{
-    for (size_t i = 0; i < c->n && !c->n_warnings; i++) {
-        const struct change *x = &c->items[i];
-        if (!x->deletes && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
-            flagset_is_killed_but_on(x->value, arena))
-            change_set_warn(c, FLAG_STILL_ON_WARNING);
-    }
-}
-
 /* Goes on with the draft or rollout that lists the planned changes. */
 static void convert(struct rest_call *call, const struct kv *kv, struct arena *arena,
                     struct http_answer *out, bool *writes)
@@ -241,7 +231,7 @@ static void plan(struct rest_call *call, const struct kv *kv, struct arena *aren
         return;
     }
     if (call->route == ROUTE_TXN && !c->n_faults)
-        warn_of_flag_that_is_still_on(c, arena);
+        flag_warn_of_changes(call, kv, arena);
     if (c->as && is_convertible(&o)) {
         convert(call, kv, arena, out, writes);
         return;

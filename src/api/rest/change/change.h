@@ -130,10 +130,15 @@ enum err change_count(const struct jdoc *object, const char *name, struct arena 
                       int64_t *out, const char **detail) MUST_CHECK;
 /* Asks whether all keys of the items may be read, and waits for the state to be new enough. */
 void change_read_first(struct rest_call *call, struct arena *arena);
-/* Sets call->flag_switch if the transaction switches a flag. */
+/* Sets call->flag_switch if the transaction switches or updates flags. */
 enum err flag_parse_kill_switch(struct rest_call *call, struct arena *arena,
                                 const char **detail) MUST_CHECK;
-/* Builds that change from the stored flag. Returns false with an error response in *out. */
+/* Warns of planned writes of flags that may not do what the caller expects. */
+void flag_warn_of_changes(struct rest_call *call, const struct kv *kv, struct arena *arena);
+/* Says what writing `definition` would drop from the flag that is in effect, or returns NULL. */
+const char *flag_replacement_warning(const struct rest_call *call, const struct kv *kv,
+                                     struct span key, struct span definition, struct arena *arena);
+/* Builds the changes from the stored flags. Returns false with an error response in *out. */
 bool flag_plan_kill_switch(struct rest_call *call, const struct kv *kv, struct arena *arena,
                            struct http_answer *out);
 

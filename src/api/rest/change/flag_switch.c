@@ -1,94 +1,135 @@
-/* Implements the operations "switch_off", "switch_on" and "disable" of POST /v1/txn. Each attempt
- * reads the flag's current definition and writes it back switched. A concurrent edit of the flag is
- * therefore kept, and causes no conflict. */
+/* Implements the operations "switch_off", "switch_on", "disable" and "update" of POST /v1/txn. Each
+ * attempt reads the flag's current definition and writes it back changed. A concurrent edit of the
+ * flag is therefore kept, and causes no conflict. */
 #include "api/rest/change/change.h"
-#include "core/flagset/flagset.h"
+#include "base/format.h"
+#include "core/flagset/targeting.h"
 
 static bool is_op(const struct jdoc *item, const char *op)
 {
     return span_is(jdoc_get_text(item, "op"), op);
 }
 
-static bool is_switch(const struct jdoc *item)
+static bool switches_off(const struct jdoc *item)
 {
-    return is_op(item, "switch_off") || is_op(item, "switch_on") || is_op(item, "disable");
+    return is_op(item, "switch_off") || is_op(item, "disable");
 }
 
-/* Replaces the request's list of changes with one write of the flag `definition`. */
-static enum err expand(struct rest_call *call, struct span definition, struct arena *arena,
+static bool is_operation(const struct jdoc *item)
+{
+    return switches_off(item) || is_op(item, "switch_on") || is_op(item, "update");
+}
+
+/* Appends the operation `item` to a JSON array, as a write of the flag `definition`. */
+static void append_write(const struct jdoc *item, struct span definition, struct buf *b)
+{
+    buf_text(b, b->len ? ",{\"value\":" : "[{\"value\":");
+    buf_span(b, definition);
+    for (uint32_t i = 0; i < item->n; i++) {
+        struct span name = item->items[i].name;
+        bool part = span_is(name, "percentage") || span_is(name, "users") || span_is(name, "rules");
+        if (span_is(name, "op") || span_is(name, "value") || (part && is_op(item, "update")))
+            continue;
+        buf_text(b, ",");
+        jdoc_write_text(name, b);
+        buf_text(b, ":");
+        jdoc_write(&item->items[i], b);
+    }
+    buf_text(b, "}");
+}
+
+/* Replaces the request's list of changes with the writes in `b`, unless `e` is an error. */
+static enum err expand(struct rest_call *call, enum err e, struct buf *b, struct arena *arena,
                        const char **detail)
 {
-    const struct jdoc *item = call->flag_switch;
     struct jdoc *list;
-    struct buf b;
-    if (!definition.len)
-        return http_refuse(detail, ERR_BAD_REQUEST,
-                           "the flag's definition is damaged; write it again");
-    buf_open(&b, arena->alloc);
-    buf_text(&b, "[{\"value\":");
-    buf_span(&b, definition);
-    for (uint32_t i = 0; i < item->n; i++) {
-        if (span_is(item->items[i].name, "op") || span_is(item->items[i].name, "value"))
-            continue;
-        buf_text(&b, ",");
-        jdoc_write_text(item->items[i].name, &b);
-        buf_text(&b, ":");
-        jdoc_write(&item->items[i], &b);
-    }
-    buf_text(&b, "}]");
-    enum err e = change_body(arena_take(arena, &b), arena, &list, detail);
-    if (e == ERR_OK)
+    buf_text(b, "]");
+    struct span text = arena_take(arena, b);
+    if (e == ERR_OK && (e = change_body(text, arena, &list, detail)) == ERR_OK)
         call->change->list = list;
     return e;
 }
 
 enum err flag_parse_kill_switch(struct rest_call *call, struct arena *arena, const char **detail)
 {
-    const struct jdoc *list = call->change->list, *item = NULL;
-    for (uint32_t i = 0; i < list->n && !item; i++)
-        item = is_switch(&list->items[i]) ? &list->items[i] : NULL;
-    if (!item)
+    const struct jdoc *list = call->change->list;
+    enum err e = ERR_OK;
+    struct buf b;
+    for (uint32_t i = 0; i < list->n; i++)
+        call->flag_switch = is_operation(&list->items[i]) ? list : call->flag_switch;
+    if (!call->flag_switch)
         return ERR_OK;
-    const struct jdoc *value = jdoc_get(item, "value");
-    if (list->n > 1 || !span_is(jdoc_get_text(item, "kind"), "flag"))
-        return http_refuse(detail, ERR_BAD_REQUEST,
-                           "switching a flag must be the only change, with the kind flag");
-    if (value && (is_op(item, "disable") || value->type != JDOC_OBJECT))
-        return http_refuse(detail, ERR_BAD_REQUEST,
-                           "only switch_off and switch_on take a value, which is a definition");
-    call->flag_switch = item;
-    /* Use a placeholder definition, so that the request can be routed and authorized.
-     * flag_plan_kill_switch replaces it before anything is written. */
-    return expand(call,
-                  is_op(item, "switch_on") ? SPAN("{\"percentage\":0}")
-                                           : SPAN("{\"percentage\":0,\"kill\":true}"),
-                  arena, detail);
+    buf_open(&b, arena->alloc);
+    for (const struct jdoc *item = list->items; item < list->items + list->n && !e; item++) {
+        const struct jdoc *value = jdoc_get(item, "value");
+        if (!is_operation(item) || !span_is(jdoc_get_text(item, "kind"), "flag"))
+            e = http_refuse(detail, ERR_BAD_REQUEST,
+                            "switches and updates must be the only changes, with the kind flag");
+        else if (value &&
+                 (is_op(item, "disable") || is_op(item, "update") || value->type != JDOC_OBJECT))
+            e = http_refuse(detail, ERR_BAD_REQUEST,
+                            "only switch_off and switch_on take a value, which is a definition");
+        else /* The placeholder lets the request be routed and authorized, and is never written. */
+            append_write(item,
+                         switches_off(item) ? SPAN("{\"percentage\":0,\"kill\":true}")
+                                            : SPAN("{\"percentage\":0}"),
+                         &b);
+    }
+    return expand(call, e, &b, arena, detail);
 }
 
-/* Finds the definition to switch. Only "disable" does not look in the environment's ancestors. */
-static enum err find_definition(const struct rest_call *call, const struct kv *kv,
-                                struct arena *arena, struct span *out, const char **detail)
+/* Returns the flag `key`, or else the one that its environment inherits, or NULL. */
+static const struct kv_version *effective_flag(const struct kv *kv, struct span key,
+                                               struct arena *arena)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX], name;
-    const struct jdoc *given = jdoc_get(call->flag_switch, "value");
-    bool own = is_op(call->flag_switch, "disable");
-    if (given) {
-        *out = jdoc_serialize(given, arena);
-        return ERR_OK;
-    }
-    size_t levels = flagset_key_split(call->change->items[0].key, &chain[0], &name);
-    if (levels && !own)
-        levels = environment_load_current_ancestry(kv, chain[0], arena, chain);
-    for (size_t i = 0; i < levels; i++) {
-        struct span key = flagset_key(arena, chain[i], name);
-        const struct kv_version *v = kv_get(kv, key, 0);
-        if (!v)
+    const struct kv_version *v = NULL;
+    size_t levels = flagset_key_split(key, &chain[0], &name)
+                        ? environment_load_current_ancestry(kv, chain[0], arena, chain)
+                        : 0;
+    for (size_t i = 0; i < levels && !v; i++)
+        v = kv_get(kv, flagset_key(arena, chain[i], name), 0);
+    return v;
+}
+
+const char *flag_replacement_warning(const struct rest_call *call, const struct kv *kv,
+                                     struct span key, struct span definition, struct arena *arena)
+{
+    const struct kv_version *v = effective_flag(kv, key, arena);
+    return v && config_caller_may_read(call->world, kv_key(v))
+               ? flagset_dropped(kv_value(v), definition, arena)
+               : NULL;
+}
+
+/* Among several changes, a message must say which flag it is about. */
+static const char *about(const struct rest_call *call, struct span key, const char *text,
+                         struct arena *arena)
+{
+    struct span environment, name;
+    return text && call->change->list->n > 1 && flagset_key_split(key, &environment, &name)
+               ? arena_format(arena, "%.*s: %s", SPAN_ARG(name), text)
+               : text;
+}
+
+static void warn(struct rest_call *call, struct span key, const char *text, struct arena *arena)
+{
+    if (!text)
+        return;
+    struct span all = span_text(about(call, key, text, arena));
+    change_set_warn(call->change, arena_text(arena, utf8_truncate(all, CHANGE_WARNING_MAX - 1)));
+}
+
+void flag_warn_of_changes(struct rest_call *call, const struct kv *kv, struct arena *arena)
+{
+    struct change_set *c = call->change;
+    for (const struct change *x = c->items; x < c->items + c->n && !c->n_warnings; x++) {
+        if (x->deletes || !span_starts(x->key, keys_prefix(KEYS_FLAG)))
             continue;
-        *out = kv_value(v);
-        return config_authorize_read(call->world, key, SPAN_NONE);
+        if (flagset_is_killed_but_on(x->value, arena))
+            change_set_warn(c, FLAG_STILL_ON_WARNING);
+        else if (!call->flag_switch && !x->has_version) /* Who names a version has read it. */
+            warn(call, x->key, flag_replacement_warning(call, kv, x->key, x->value, arena), arena);
     }
-    *detail = own ? "this environment has no flag of its own with this name" : NULL;
-    return own ? ERR_NOT_FOUND : ERR_FLAG_NOT_FOUND;
 }
 
 /* True if `environment` inherits from `ancestor`, but has its own flag `name`, which is on and
@@ -108,8 +149,8 @@ static bool stays_on(const struct rest_call *call, const struct kv *kv, struct s
 }
 
 /* Warns with `text`, which may be empty, and names the environments that the switch misses. */
-static void warn_of_switch_off(struct rest_call *call, const struct kv *kv, const char *text,
-                               struct arena *arena)
+static void warn_of_switch_off(struct rest_call *call, const struct kv *kv, struct span key,
+                               const char *text, struct arena *arena)
 {
     enum { ENDING_MAX = 64 }; /* for the words after the names */
     struct kv_range all = environment_key_range(arena);
@@ -118,8 +159,8 @@ static void warn_of_switch_off(struct rest_call *call, const struct kv *kv, cons
     struct arena scratch;
     struct buf b;
     size_t named = 0, more = 0;
-    bool known = flagset_key_split(call->change->items[0].key, &ancestor, &name) &&
-                 kv_range(kv, &all, arena, &records) == ERR_OK;
+    bool known =
+        flagset_key_split(key, &ancestor, &name) && kv_range(kv, &all, arena, &records) == ERR_OK;
     buf_open(&b, arena->alloc);
     buf_text(&b, text);
     arena_open(&scratch, arena->alloc);
@@ -143,13 +184,12 @@ static void warn_of_switch_off(struct rest_call *call, const struct kv *kv, cons
         buf_text(&b, named + more > 1 ? ", which have their own definitions"
                                       : ", which has its own definition");
     text = arena_take_text(arena, &b);
-    change_set_warn(call->change, text[0] ? text : NULL);
+    warn(call, key, text[0] ? text : NULL, arena);
 }
 
-static struct span switched_off(struct rest_call *call, const struct kv *kv, struct span definition,
-                                struct arena *arena)
+static struct span switched_off(struct rest_call *call, const struct kv *kv, struct span key,
+                                bool disables, struct span definition, struct arena *arena)
 {
-    bool disables = is_op(call->flag_switch, "disable");
     /* The guards of an older member would not recognize the result as a kill switch. */
     bool can = call->world->machine && call->world->machine->level >= MACHINE_LEVEL_0_4;
     struct span off = can && !disables ? flagset_switch_off(definition, arena) : SPAN_NONE;
@@ -158,28 +198,76 @@ static struct span switched_off(struct rest_call *call, const struct kv *kv, str
               "off variant; name one in its metadata, as \"" FLAG_OFF_VARIANT "\""
             : "applications use the fallback in their code, which may be on; the flag "
               "can serve its off variant once all members run release 0.4";
-    warn_of_switch_off(call, kv, off.len || disables ? "" : fallback, arena);
+    warn_of_switch_off(call, kv, key, off.len || disables ? "" : fallback, arena);
     return off.len ? off : flagset_disable(definition, arena);
+}
+
+static const char *update(struct rest_call *call, const struct jdoc *item, struct span key,
+                          struct span *definition, struct arena *arena)
+{
+    const char *refusal = flagset_update(definition, item, arena);
+    if (refusal || flagset_is_killed_but_on(*definition, arena))
+        return refusal;
+    if (flagset_is_flag_switched_off(*definition, arena))
+        warn(call, key, "the flag is still off; confman flag enable switches it on", arena);
+    else if (!jdoc_get(item, "percentage") &&
+             span_is(span_text(flagset_audience(*definition, arena)), "everyone"))
+        warn(call, key, "everyone still gets the flag; to limit it, set the percentage to 0",
+             arena);
+    return NULL;
+}
+
+/* Appends the write that the operation `item` amounts to. */
+static enum err plan_operation(struct rest_call *call, const struct kv *kv, const struct jdoc *item,
+                               struct arena *arena, struct buf *b, const char **detail)
+{
+    struct span environment = jdoc_get_text(item, "environment");
+    struct span key = flagset_key(arena, environment.len ? environment : call->change->environment,
+                                  jdoc_get_text(item, "key"));
+    const struct jdoc *given = jdoc_get(item, "value");
+    bool own = is_op(item, "disable"), updates = is_op(item, "update");
+    const struct kv_version *v = given ? NULL
+                                 : own ? kv_get(kv, key, 0)
+                                       : effective_flag(kv, key, arena);
+    struct span definition = given ? jdoc_serialize(given, arena) : v ? kv_value(v) : SPAN_NONE;
+    const char *refusal = NULL;
+    if (!given && !v && !updates) {
+        refusal = own ? "this environment has no flag of its own with this name"
+                      : err_native_text(ERR_FLAG_NOT_FOUND);
+        return http_refuse(detail, own ? ERR_NOT_FOUND : ERR_FLAG_NOT_FOUND,
+                           about(call, key, refusal, arena));
+    }
+    enum err e = v ? config_authorize_read(call->world, kv_key(v), SPAN_NONE) : ERR_OK;
+    if (e != ERR_OK)
+        return e;
+    if (updates)
+        refusal = update(call, item, key, &definition, arena);
+    else
+        definition = switches_off(item) ? switched_off(call, kv, key, own, definition, arena)
+                                        : flagset_switch_on(definition, arena);
+    if (!refusal && !definition.len)
+        refusal = "the flag's definition is damaged; write it again";
+    append_write(item, definition, b);
+    return refusal ? http_refuse(detail, ERR_BAD_REQUEST, about(call, key, refusal, arena))
+                   : ERR_OK;
 }
 
 bool flag_plan_kill_switch(struct rest_call *call, const struct kv *kv, struct arena *arena,
                            struct http_answer *out)
 {
     const char *detail = NULL;
-    struct span definition;
+    enum err e = ERR_OK;
+    struct buf b;
     /* Report validation errors before reading the flag. For an invalid request, the caller's
      * permission to read the flag has not been checked. */
     if (call->change->n_faults) {
         change_problem(call->change, arena, out);
         return false;
     }
-    enum err e = find_definition(call, kv, arena, &definition, &detail);
-    if (e == ERR_OK) {
-        definition = is_op(call->flag_switch, "switch_on")
-                         ? flagset_switch_on(definition, arena)
-                         : switched_off(call, kv, definition, arena);
-        e = expand(call, definition, arena, &detail);
-    }
+    buf_open(&b, arena->alloc);
+    for (uint32_t i = 0; i < call->flag_switch->n && e == ERR_OK; i++)
+        e = plan_operation(call, kv, &call->flag_switch->items[i], arena, &b, &detail);
+    e = expand(call, e, &b, arena, &detail);
     if (e != ERR_OK)
         http_build_error(e, detail, arena, out);
     return e == ERR_OK;

@@ -1,5 +1,5 @@
 /* Flags: definitions as keys, evaluation, and OFREP (OpenFeature's remote evaluation, 0.3). */
-#include "api/rest/rest_int.h"
+#include "api/rest/change/change.h"
 #include "api/rest/project_key.h"
 #include "api/rest/push/watch.h"
 #include "api/rest/flag/values.h"
@@ -7,7 +7,7 @@
 #include "base/format.h"
 #include "core/config/change/origin.h"
 #include "core/config/change/flag_hash.h"
-#include "core/flagset/flagset.h"
+#include "core/flagset/targeting.h"
 #include "wire/protobuf/protobuf.h"
 
 enum flag_ask {
@@ -395,6 +395,9 @@ static enum err plan_put(struct rest_call *c, const struct kv *kv, struct arena 
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, t->n_success);
     t->success = memcpy(ops, t->success, t->n_success * sizeof(*ops));
     ops[0].put.value = c->flag->body;
+    const char *dropped = flag_replacement_warning(c, kv, ops[0].put.key, c->flag->body, arena);
+    if (dropped && !c->flag->create_only) /* Who sets a precondition has read the flag. */
+        rest_warn(c, dropped, arena);
     *detail = flag_pin_hash(kv, ops[0].put.key, arena, &ops[0].put.value);
     return *detail ? ERR_FLAG_INVALID : ERR_OK;
 }
@@ -667,8 +670,10 @@ void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct ro
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
     jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
-    jsonw_name(w, "definition");
     arena_open(&arena, w->out->alloc);
+    if (!v->tombstone)
+        jsonw_put_string(w, "audience", flagset_audience(kv_value(v), &arena));
+    jsonw_name(w, "definition");
     bool json = fval_read(kv_value(v), &arena, &any, why) == ERR_OK;
     arena_close(&arena);
     if (json)

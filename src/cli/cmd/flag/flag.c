@@ -1,6 +1,7 @@
 /* `confman flag`: over the REST door. */
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 #include "base/text.h"
 #include "cli/changes.h"
 #include "cli/client.h"
@@ -34,35 +35,20 @@ static const struct column list_columns[] = {
     { "VERSION", " %-8s", .field = "version", .kind = COLUMN_NUMBER },
     { "STATE", .pipe = " %-9s" },
     { "DEFAULT", .pipe = " %s" },
+    { "WHO GETS IT", NULL, .field = "audience", .optional = true },
     { "UPDATED", NULL, .field = "updated_at", .kind = COLUMN_TIME },
     { "FROM", "\t(from %s)", .field = "from", .optional = true },
     { 0 },
 };
-
-static bool is_killed(const json_t *definition)
-{
-    return jsonr_get_bool(definition, "kill") ||
-           json_is_false(json_object_get(definition, "enabled"));
-}
-
-/* A killed flag serves its default variant, which may be on. */
-static bool is_still_on(const json_t *definition)
-{
-    const char *name = jsonr_get_string(definition, "defaultVariant");
-    const json_t *value = json_object_get(json_object_get(definition, "variants"), name);
-    const char *off = jsonr_get_string(json_object_get(definition, "metadata"), "offVariant");
-    return strcmp(name, off) != 0 &&
-           (json_is_boolean(value) ? json_is_true(value) : strcmp(name, "on") == 0);
-}
 
 /* Scripts know only the three states that a pipe gets. */
 static const char *state_of(const json_t *definition)
 {
     if (span_is(jsonr_get_text(definition, "state"), "DISABLED"))
         return "DISABLED";
-    if (!is_killed(definition))
-        return "ENABLED";
-    return terminal_stdout_is_tty() && is_still_on(definition) ? "ON FOR ALL" : "KILLED";
+    bool killed = jsonr_get_bool(definition, "kill") ||
+                  json_is_false(json_object_get(definition, "enabled"));
+    return killed ? "KILLED" : "ENABLED";
 }
 
 static int run_list(const struct options *o, struct arena *arena)
@@ -194,20 +180,66 @@ static int suggest_definition(const struct options *o, const char *word)
     const char *environment = option_text(o, "environment");
     bool off = space_separated_list_contains("false off no 0 disabled", word);
     return cli_error(EXIT_USAGE,
-                     "flag set: \"%s\" is not a definition, which is a JSON object. To turn the "
-                     "flag %s for everybody: confman flag set %s '{\"enabled\": %s}'%s%s",
+                     "flag set: \"%s\" is neither a file nor a JSON object. Say who gets the flag "
+                     "with --percentage, --users or --rule. To turn it %s for everyone: "
+                     "confman flag set %s '{\"enabled\": %s}'%s%s",
                      word, off ? "off" : "on", o->args[1], off ? "false" : "true",
                      environment ? " --environment " : "", environment ? environment : "");
 }
 
-static json_t *change_of(const char *kind, const char *key, json_t *value)
+/* How a server before release 0.4 refuses the operations that switch a flag. */
+static const char UNKNOWN_OP[] = "must be set or delete";
+
+static json_t *operation(const struct options *o, const char *op, json_t *value)
 {
-    json_t *change = json_object();
-    json_object_set_new(change, "kind", json_string(kind));
-    if (key)
-        json_object_set_new(change, "key", json_string(key));
-    json_object_set(change, "value", value);
-    return change;
+    return json_pack("{s:s,s:s,s:s,s:O*}", "op", op, "kind", "flag", "key", o->args[1], "value", value);
+}
+
+/* Takes over `change`. */
+static void write_txn(const struct options *o, json_t *change, struct buf *path, struct buf *body)
+{
+    json_t *request = json_pack("{s:[o]}", "changes", change);
+    const char *why = option_text(o, "change-log");
+    if (why) /* The server refuses the false that stands for text which is not UTF-8. */
+        json_object_set_new(request, "change_log",
+                            utf8_valid(span_text(why)) ? json_string(why) : json_false());
+    buf_open(path, &cli_heap);
+    buf_open(body, &cli_heap);
+    buf_text(path, "/v1/txn");
+    path_query(path, "environment", option_text(o, "environment"));
+    path_query(path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
+    jsonr_write_lossless(request, body);
+    json_decref(request);
+}
+
+/* Takes over `change`. See door_post_expecting for `expected` and `met`. */
+static int send_change(const struct options *o, json_t *change, const char *expected, bool *met)
+{
+    struct buf path, body;
+    json_t *answer = NULL;
+    write_txn(o, change, &path, &body);
+    cli_clear_session_token_unless_user_set(o);
+    /* A region waits up to 15 s for a silent home before it switches the flag off locally. */
+    enum { OVERRIDE_TIMEOUT_MS = 20000 };
+    struct options waiting = *o;
+    bool has_timeout = o->timeout_given || (o->context && o->context->timeout_ms);
+    if (strcmp(o->args[0], "disable") == 0 && !has_timeout)
+        waiting.timeout_ms = OVERRIDE_TIMEOUT_MS;
+    *met = false;
+    int status = cli_change_way(o) ? cli_submit_change(o, &path, buf_all(&body))
+                 : door_post_expecting(&waiting, &path, buf_all(&body), expected, met, &answer);
+    if (status == EXIT_DONE && !jsonr_get_bool(answer, "local_override"))
+        cli_print_warning(answer);
+    if (status == EXIT_DONE && answer && o->json) {
+        door_print(answer, false);
+        putchar('\n');
+    } else if (status == EXIT_DONE && answer && !report_local_override(answer)) {
+        puts("OK");
+    }
+    json_decref(answer);
+    buf_close(&path);
+    buf_close(&body);
+    return status;
 }
 
 /* The route of a single flag has a dry run without a diff, so a transaction supplies that. A NULL
@@ -215,18 +247,9 @@ static json_t *change_of(const char *kind, const char *key, json_t *value)
 static void preview(const struct options *o, json_t *definition)
 {
     struct buf path, body;
-    json_t *change = change_of("flag", o->args[1], definition);
-    json_t *request = json_pack("{s:[o]}", "changes", change);
-    if (!definition)
-        json_object_set_new(change, "op", json_string("delete"));
-    buf_open(&path, &cli_heap);
-    buf_open(&body, &cli_heap);
-    buf_text(&path, "/v1/txn?dry_run=true");
-    path_query(&path, "environment", option_text(o, "environment"));
-    path_query(&path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
-    jsonr_write_lossless(request, &body);
+    write_txn(o, operation(o, definition ? "set" : "delete", definition), &path, &body);
+    path_query(&path, "dry_run", "true");
     dry_run_add_diff(door_try(o, "POST", &path, buf_all(&body)));
-    json_decref(request);
     buf_close(&path);
     buf_close(&body);
 }
@@ -285,11 +308,14 @@ static int put_definition(const struct options *o, struct buf *path, struct span
             warn_of_prerequisite(o, jsonr_get_string(one, "flag"),
                                  jsonr_get_string(one, "variant"));
     }
-    if (is_json && dry_run_is_active())
+    bool proposes = cli_change_way(o), unused;
+    if (is_json && dry_run_is_active() && !proposes)
         preview(o, definition);
+    int status = !proposes ? door_ask(o, "PUT", path, text, out)
+                 : is_json ? send_change(o, operation(o, "set", definition), NULL, &unused)
+                           : EXIT_REFUSED;
     json_decref(definition);
-    int status = door_ask(o, "PUT", path, text, out);
-    if (status == EXIT_REFUSED && !is_json && !strstr(why, "duplicate object key"))
+    if (status == EXIT_REFUSED && !is_json && (proposes || !strstr(why, "duplicate object key")))
         cli_error(status, "the definition is not JSON; write it like '{\"percentage\": 10}'");
     return status;
 }
@@ -342,8 +368,8 @@ static int read_definition(const struct options *o, struct cli_request *r)
 {
     const char *given = o->n_args > 2 ? o->args[2] : "-";
     int status = EXIT_DONE;
-    if (strcmp(given, "-") == 0)
-        status = cli_read_file_and_convert_to_json("-", &r->body);
+    if (strcmp(given, "-") == 0 || access(given, F_OK) == 0)
+        status = cli_read_document(o, 2, &r->body);
     else if (strchr(given, '{'))
         buf_text(&r->body, given);
     else
@@ -351,14 +377,55 @@ static int read_definition(const struct options *o, struct cli_request *r)
     return status == EXIT_DONE ? cli_check_environment_typo(o) : status;
 }
 
+/* Sets `field` to the values of an option that can be repeated, or empties it. */
+static void put_list(const struct options *o, json_t *change, const char *field, const char *option, const char *none, char separator)
+{
+    const struct option_list *given = option_list(o, option);
+    if (given->n || option_flag(o, none))
+        json_object_set_new(change, field, json_array());
+    for (size_t i = 0; i < given->n; i++)
+        for (struct span rest = span_text(given->items[i]); rest.data;) {
+            struct span item = http_trim(span_cut(&rest, separator));
+            json_array_append_new(json_object_get(change, field),
+                                  utf8_valid(item) ? json_stringn((const char *)item.data, item.len) : json_false());
+            rest = rest.len ? rest : SPAN_NONE;
+        }
+}
+
+static int run_update(const struct options *o)
+{
+    const char *share = option_text(o, "percentage");
+    char *end;
+    bool older;
+    if (o->n_args > 2)
+        return cli_error(EXIT_USAGE, "flag set: give a definition or options such as --percentage, not both; separate users with commas");
+    double percentage = strtod(share ? share : "0", &end);
+    if (end == share || (*end && strcmp(end, "%") != 0) || !(percentage >= 0 && percentage <= 100))
+        return cli_error(EXIT_USAGE, "flag set: --percentage must be a number from 0 to 100");
+    if (cli_check_environment_typo(o) != EXIT_DONE)
+        return EXIT_USAGE;
+    json_t *change = operation(o, "update", NULL);
+    if (share)
+        json_object_set_new(change, "percentage", json_real(percentage));
+    put_list(o, change, "users", "users", "no-users", ',');
+    put_list(o, change, "rules", "rule", "no-rules", 0);
+    int status = send_change(o, change, UNKNOWN_OP, &older);
+    if (status == EXIT_DONE && !cli_change_way(o))
+        cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
+    return older ? cli_error(status, "flag set: these options need a server of release 0.4; give the whole definition as JSON") : status;
+}
+
 static int run_set(const struct options *o, struct arena *arena)
 {
     struct cli_request r;
     json_t *f = NULL;
+    if (option_given(o, "percentage") || option_given(o, "users") || option_given(o, "rule") ||
+        option_flag(o, "no-users") || option_flag(o, "no-rules"))
+        return run_update(o);
     int status = request_open(o, arena, &r);
     if (status == EXIT_DONE)
         status = put_definition(o, &r.path, buf_all(&r.body), &f);
-    if (status == EXIT_DONE) {
+    if (status == EXIT_DONE && !cli_change_way(o)) {
         warn_of_missing_rule(o, buf_all(&r.body));
         if (!dry_run_is_active() && !switches_off(buf_all(&r.body)))
             cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
@@ -374,12 +441,14 @@ static int run_set(const struct options *o, struct arena *arena)
     return status;
 }
 
-static int preview_deletion(const struct options *o, struct cli_request *r)
+static int run_delete(const struct options *o, struct arena *arena)
 {
-    (void)r;
+    bool unused;
+    if (cli_change_way(o))
+        return send_change(o, operation(o, "delete", NULL), NULL, &unused);
     if (dry_run_is_active())
         preview(o, NULL);
-    return EXIT_DONE;
+    return request_run(o, arena);
 }
 
 /* ---- evaluating ---- */
@@ -451,74 +520,10 @@ static int evaluate(const struct options *o, struct arena *arena)
 
 /* ---- transactions ---- */
 
-static void print_success(const json_t *answer)
-{
-    long long draft = jsonr_get_integer(answer, "id");
-    if (draft)
-        printf("proposed as draft %lld; see confman draft show %lld\n", draft, draft);
-    else if (!report_local_override(answer))
-        puts("OK");
-}
-
-/* Takes over `change`, and proposes it if --draft is given.
- * See door_post_expecting for `expected` and `met`. */
-static int send_change(const struct options *o, json_t *change, const char *expected, bool *met)
-{
-    enum { TITLE_MAX = 200 };
-    struct buf path, body;
-    json_t *answer;
-    buf_open(&path, &cli_heap);
-    buf_open(&body, &cli_heap);
-    bool proposes = option_flag_if_declared(o, "draft");
-    buf_text(&path, proposes ? "/v1/drafts" : "/v1/txn");
-    path_query(&path, "environment", option_text(o, "environment"));
-    json_t *request = json_pack("{s:[o]}", "changes", change);
-    if (proposes) {
-        json_t *title = json_sprintf("Switch on %s", o->args[1]);
-        bool fits = title && json_string_length(title) <= TITLE_MAX;
-        json_object_set_new(request, "title", fits ? json_incref(title) : json_string("Switch on"));
-        json_decref(title);
-    }
-    const char *why = option_text(o, "change-log");
-    if (why) /* The server refuses the false that stands for text which is not UTF-8. */
-        json_object_set_new(request, "change_log",
-                            utf8_valid(span_text(why)) ? json_string(why) : json_false());
-    jsonr_write_lossless(request, &body);
-    json_decref(request);
-    cli_clear_session_token_unless_user_set(o);
-    /* A region waits up to 15 s for a silent home before it switches the flag off locally. */
-    enum { OVERRIDE_TIMEOUT_MS = 20000 };
-    struct options waiting = *o;
-    bool has_timeout = o->timeout_given || (o->context && o->context->timeout_ms);
-    if (strcmp(o->args[0], "disable") == 0 && !has_timeout)
-        waiting.timeout_ms = OVERRIDE_TIMEOUT_MS;
-    int status = door_post_expecting(&waiting, &path, buf_all(&body), expected, met, &answer);
-    if (status == EXIT_DONE && !jsonr_get_bool(answer, "local_override"))
-        cli_print_warning(answer);
-    if (status == EXIT_DONE && o->json) {
-        door_print(answer, false);
-        putchar('\n');
-    } else if (status == EXIT_DONE) {
-        print_success(answer);
-    }
-    json_decref(answer);
-    buf_close(&path);
-    buf_close(&body);
-    return status;
-}
-
 /* An inherited flag has no version in this environment yet. */
 static int64_t own_version(const json_t *flag)
 {
     return json_object_get(flag, "from") ? 0 : jsonr_get_integer(flag, "version");
-}
-
-/* How a server before release 0.4 refuses the operations that switch a flag. */
-static const char UNKNOWN_OP[] = "must be set or delete";
-
-static json_t *operation(const struct options *o, const char *op)
-{
-    return json_pack("{s:s,s:s,s:s}", "op", op, "kind", "flag", "key", o->args[1]);
 }
 
 /* For an older server: writes the flag with the new state, unless it has changed since it was
@@ -535,7 +540,7 @@ static int rewrite_state(const struct options *o, json_t *flag, bool enables, bo
     if (enables && json_is_false(json_object_get(definition, "enabled")))
         json_object_set_new(definition, "enabled", json_true());
     json_object_set_new(definition, "state", json_string(enables ? "ENABLED" : "DISABLED"));
-    json_t *change = change_of("flag", o->args[1], definition);
+    json_t *change = operation(o, "set", definition);
     json_object_set_new(change, "if_version", json_integer(own_version(flag)));
     return send_change(o, change, enables ? NULL : "another version than if_version", conflict);
 }
@@ -551,7 +556,7 @@ static int disable_on_older_server(const struct options *o, json_t **flag, struc
     int status = rewrite_state(o, *flag, false, &again);
     /* After any refusal, the conditional write either succeeds or reports the reason. */
     if (again)
-        status = send_change(o, operation(o, "disable"), "", &again);
+        status = send_change(o, operation(o, "disable", NULL), "", &again);
     for (int attempt = 1; again && attempt < ATTEMPTS_MAX; attempt++) {
         json_decref(*flag);
         status = read_stored(o, true, arena, flag);
@@ -581,41 +586,10 @@ static int run_disable(const struct options *o, struct arena *arena)
     bool older = false;
     int status = lacks_environment(o) ? EXIT_DONE : read_stored(o, true, arena, &flag);
     if (status == EXIT_DONE)
-        status = send_change(o, operation(o, "switch_off"), UNKNOWN_OP, &older);
+        status = send_change(o, operation(o, "switch_off", NULL), UNKNOWN_OP, &older);
     if (older)
         status = disable_on_older_server(o, &flag, arena);
     json_decref(flag);
-    return status;
-}
-
-/* A draft holds the change that reviewers approve, so the server first works out what `change`
- * would write. Takes over `change`. */
-static int propose_switch(const struct options *o, json_t *change, bool *older)
-{
-    struct buf path, body;
-    json_t *plan, *request = json_pack("[O]", change);
-    bool unused;
-    buf_open(&path, &cli_heap);
-    buf_open(&body, &cli_heap);
-    buf_text(&path, "/v1/txn?dry_run=draft");
-    path_query(&path, "environment", option_text(o, "environment"));
-    jsonr_write_lossless(request, &body);
-    int status = door_post_expecting(o, &path, buf_all(&body), UNKNOWN_OP, older, &plan);
-    const json_t *item = json_array_get(json_object_get(plan, "items"), 0);
-    json_t *value = json_object_get(json_object_get(item, "to"), "value");
-    if (status == EXIT_DONE && !item)
-        status = cli_error(EXIT_REFUSED, "flag enable %s: it is on already, so no draft is needed",
-                           o->args[1]);
-    if (status == EXIT_DONE) {
-        json_object_set_new(change, "op", json_string("set"));
-        json_object_set(change, "value", value);
-        status = send_change(o, json_incref(change), NULL, &unused);
-    }
-    json_decref(plan);
-    json_decref(request);
-    json_decref(change);
-    buf_close(&path);
-    buf_close(&body);
     return status;
 }
 
@@ -633,10 +607,9 @@ static int run_enable(const struct options *o, struct arena *arena)
                            "confman flag disable there, then enable it",
                            o->args[1]);
     if (status == EXIT_DONE) {
-        json_t *change = operation(o, "switch_on");
+        json_t *change = operation(o, "switch_on", NULL);
         json_object_set_new(change, "if_version", json_integer(own_version(flag)));
-        status = option_flag(o, "draft") ? propose_switch(o, change, &older)
-                                         : send_change(o, change, UNKNOWN_OP, &older);
+        status = send_change(o, change, UNKNOWN_OP, &older);
     }
     if (older)
         status = rewrite_state(o, flag, true, &conflict);
@@ -660,25 +633,31 @@ static const struct cli_option opt_format = { "format", OPTION_TEXT,
                                               .text = "the system that wrote the file (default: "
                                                       "flagd)" };
 
+static const struct cli_option
+    opt_percentage = { "percentage", OPTION_TEXT, "N", .text = "give the flag to this share of all users" },
+    opt_users = { "users", OPTION_LIST, "ID,...", .text = "give it to these users as well" },
+    opt_rule = { "rule", OPTION_LIST, "RULE", .text = "give it as well to users who match, such as 'country in DE,AT and plan = pro'; repeat it for alternatives" },
+    opt_no_users = { "no-users", OPTION_FLAG, .text = "remove its users", .excludes = "users" },
+    opt_no_rules = { "no-rules", OPTION_FLAG, .text = "remove its rules", .excludes = "rule" };
+
+#define WRITE_OPTIONS &opt_environment, &opt_change_log, &opt_now, &opt_draft, &opt_rollout, &opt_wait
+
 static const struct cli_verb flag_verbs[] = {
     { "list [PREFIX]", VERB_READS, run_list, .names = { NAMES_FLAG, .arg = 1, .or_all = true },
-      .text = "list flags. A KILLED flag serves its default variant; with a DISABLED one, "
-              "applications use the fallback in their code",
+      .text = "list flags, and on a terminal who gets each",
       .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
     { "get NAME", VERB_READS, run_get_one, .names = { NAMES_FLAG, .arg = 1 }, .method = "GET",
       .path = "/v1/flags/$1?environment&own", .text = "print a definition",
       .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
-    { "set NAME [DEFINITION|-]", VERB_WRITES, run_set, .names = { NAMES_FLAG, .arg = 1 },
+    { "set NAME [JSON|FILE|-]", VERB_WRITES, run_set, .names = { NAMES_FLAG, .arg = 1 },
       .method = "PUT", .path = "/v1/flags/$1?environment&change_log", .prepare = read_definition,
       .would = "set flag $1",
-      .text = "write a flag definition in JSON; standard input may also be YAML. The fields are "
-              "enabled, percentage, target_users, variants, defaultVariant, targeting, state, "
-              "kill, schedule, prerequisites, bucketing and metadata",
-      .options = { &opt_environment, &opt_change_log, &opt_now } },
-    { "delete NAME", VERB_WRITES, .names = { NAMES_FLAG, .arg = 1 }, .method = "DELETE",
-      .path = "/v1/flags/$1?environment&change_log&force", .prepare = preview_deletion,
+      .text = "create a flag, or change who gets it. Each option replaces only the part that it names; a definition in JSON or YAML replaces the whole flag",
+      .options = { &opt_percentage, &opt_users, &opt_rule, &opt_no_users, &opt_no_rules, &opt_file, WRITE_OPTIONS } },
+    { "delete NAME", VERB_WRITES, run_delete, .names = { NAMES_FLAG, .arg = 1 }, .method = "DELETE",
+      .path = "/v1/flags/$1?environment&change_log&force",
       .says = "OK", .would = "delete flag $1", .text = "delete a flag",
-      .options = { &opt_environment, &opt_delete_force, &opt_change_log, &opt_now },
+      .options = { WRITE_OPTIONS, &opt_delete_force },
       .ignores = "format" },
     { "eval NAME [MEMBER=VALUE...]", VERB_READS, evaluate, .names = { NAMES_FLAG, .arg = 1 },
       .method = "POST", .path = "/v1/flags/$1:evaluate?environment", .prepare = write_context,
@@ -690,11 +669,11 @@ static const struct cli_verb flag_verbs[] = {
       .ignores = "dry-run format" },
     { "enable NAME", VERB_WRITES, run_enable, .names = { NAMES_FLAG, .arg = 1 },
       .would = "enable flag $1", .text = "turn a flag on again, with its rules",
-      .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now, &opt_draft },
+      .options = { WRITE_OPTIONS, &opt_own },
       .ignores = "format" },
     { "disable NAME", VERB_WRITES, run_disable, .names = { NAMES_FLAG, .arg = 1 },
       .would = "disable flag $1", .text = "turn a flag off: everybody gets its off variant",
-      .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now }, .ignores = "format" },
+      .options = { WRITE_OPTIONS, &opt_own }, .ignores = "format" },
     { "history NAME", VERB_READS, run_history, .names = { NAMES_FLAG, .arg = 1 },
       .text = "list the versions, newest first",
       .options = { &opt_environment, &opt_history_revision } },
@@ -715,7 +694,7 @@ static const struct cli_verb flag_verbs[] = {
       .options = { &opt_environment, &opt_inherited, &opt_revision } },
     { "import [FILE|-]", VERB_WRITES, cli_run_flag_import_command,
       .text = "read a flagd file, or an export of another system",
-      .options = { &opt_environment, &opt_format, &opt_dry_run, &opt_change_log, &opt_now } },
+      .options = { WRITE_OPTIONS, &opt_format, &opt_dry_run } },
     { 0 },
 };
 

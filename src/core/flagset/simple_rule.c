@@ -1,0 +1,194 @@
+/* Translates between simple rules such as "country in DE,AT and plan = pro" and JSONLogic. It uses
+ * only operations that flagd's providers know too. */
+#include "base/format.h"
+#include "base/text.h"
+#include "base/time.h"
+#include "core/flagset/flagset_int.h"
+#include "wire/jdoc/jdoc.h"
+
+enum operand { ANY, ORDERED, TEXT, PART, LIST };
+
+/* A word comes before the words that it starts with. */
+static const struct comparison {
+    const char *word, *operation;
+    enum operand operand;
+    bool negated;
+} comparisons[] = {
+    { "!=", "!=", ANY, false },
+    { "<=", "<=", ORDERED, false },
+    { ">=", ">=", ORDERED, false },
+    { "<", "<", ORDERED, false },
+    { ">", ">", ORDERED, false },
+    { "=", "==", ANY, false },
+    { "in ", "in", LIST, false },
+    { "not-in ", "in", LIST, true },
+    { "contains ", "in", PART, false },
+    { "starts-with ", "starts_with", TEXT, false },
+    { "ends-with ", "ends_with", TEXT, false },
+    { 0 },
+};
+
+static struct span trimmed(struct span s)
+{
+    while (s.len && s.data[0] == ' ')
+        s = span_from(s, 1);
+    while (s.len && s.data[s.len - 1] == ' ')
+        s.len--;
+    return s;
+}
+
+/* Takes the text before the first separator outside of double quotes. After the last part,
+ * s->data is NULL. */
+static struct span cut(struct span *s, struct span separator)
+{
+    struct span part = *s;
+    bool quoted = false;
+    for (part.len = 0;
+         part.len < s->len && (quoted || !span_starts(span_from(*s, part.len), separator));)
+        quoted ^= s->data[part.len++] == '"';
+    *s = part.len < s->len ? span_from(*s, part.len + separator.len) : SPAN_NONE;
+    return trimmed(part);
+}
+
+static size_t length_before(struct span s, const char *stops)
+{
+    size_t n = 0;
+    while (n < s.len && !strchr(stops, s.data[n]))
+        n++;
+    return n;
+}
+
+/* Returns the value as JSON, or an empty span if it looks like syntax that these rules lack. */
+static struct span value_of(struct span s, bool typed, struct arena *arena)
+{
+    char why[FLAG_WHY_MAX];
+    struct fval v;
+    struct buf b;
+    if (fval_read(s, arena, &v, why) == ERR_OK &&
+        (v.type == FVAL_TEXT || (typed && v.type != FVAL_NULL && v.type < FVAL_TEXT)))
+        return s;
+    if (!s.len || length_before(s, " \t\n,=<>&|()[]*\"'") < s.len)
+        return SPAN_NONE;
+    buf_open(&b, arena->alloc);
+    jdoc_write_text(s, &b);
+    return arena_take(arena, &b);
+}
+
+/* "in" tells 7 from "7", and a context may have either, so the list gets both. */
+static struct span list_of(struct span s, struct arena *arena)
+{
+    struct buf b;
+    bool valid = true;
+    buf_open(&b, arena->alloc);
+    while (s.data && valid) {
+        struct span item = cut(&s, SPAN(",")), text = value_of(item, false, arena);
+        valid = text.len;
+        buf_format(&b, "%c%.*s", b.len ? ',' : '[', SPAN_ARG(text));
+        if (!span_equal(value_of(item, true, arena), text))
+            buf_format(&b, ",%.*s", SPAN_ARG(item));
+    }
+    buf_u8(&b, ']');
+    struct span list = arena_take(arena, &b);
+    return valid ? list : SPAN_NONE;
+}
+
+static bool is_date(struct span s, struct arena *arena)
+{
+    int64_t ms;
+    return rfc3339_parse(ARENA_JOIN(arena, s, SPAN("T00:00:00Z")), &ms);
+}
+
+static bool parse_condition(struct span s, struct arena *arena, struct buf *out)
+{
+    const struct comparison *c = comparisons;
+    struct span name = span_of(s.data, length_before(s, " !=<>"));
+    s = trimmed(span_from(s, name.len));
+    s = span_from(s, span_starts(s, SPAN("==")));
+    while (c->word && !span_starts(s, span_text(c->word)))
+        c++;
+    struct span attribute = value_of(name, false, arena);
+    if (!c->word || !attribute.len)
+        return false;
+    s = trimmed(span_from(s, strlen(c->word)));
+    struct span var = ARENA_JOIN(arena, SPAN("{\"var\":"), attribute, SPAN("}")),
+                value = c->operand == LIST ? list_of(s, arena)
+                                           : value_of(s, c->operand <= ORDERED, arena);
+    if (!value.len)
+        return false;
+    /* As a number, version 2.10 would come before 2.9. */
+    if (c->operand == ORDERED && !is_date(s, arena) &&
+        (value.data[0] == '"' || span_contains(name, SPAN("ersion"))))
+        buf_format(out, "{\"sem_ver\":[%.*s,\"%s\",%.*s]}", SPAN_ARG(var), c->operation,
+                   SPAN_ARG(value_of(s, false, arena)));
+    else
+        buf_format(out, "%s{\"%s\":[%.*s,%.*s]}%s", c->negated ? "{\"!\":" : "", c->operation,
+                   SPAN_ARG(c->operand == PART ? value : var),
+                   SPAN_ARG(c->operand == PART ? var : value), c->negated ? "}" : "");
+    return true;
+}
+
+const char *flagset_parse_rule(struct span text, struct arena *arena, struct buf *out)
+{
+    char why[FLAG_WHY_MAX];
+    struct fval rule;
+    struct buf b;
+    size_t n = 0;
+    bool valid = true;
+    buf_open(&b, arena->alloc);
+    for (struct span rest = text; rest.data && valid;) {
+        buf_text(&b, n++ ? "," : "");
+        valid = parse_condition(cut(&rest, SPAN(" and ")), arena, &b);
+    }
+    struct span json = arena_take(arena, &b);
+    json = n > 1 ? ARENA_JOIN(arena, SPAN("{\"and\":["), json, SPAN("]}")) : json;
+    buf_span(out, json);
+    if (valid && fval_read(json, arena, &rule, why) == ERR_OK &&
+        rule_validate(&rule, BUCKET_FLAGD2, arena, why) == ERR_OK)
+        return NULL;
+    return arena_format(
+        arena,
+        "\"%.*s\" is not a rule such as 'country in DE,AT and plan = pro'. Use =, !=, "
+        "in, not-in, contains, starts-with or ends-with, or < <= > >= with a number, "
+        "a version or a date such as 2030-01-31. Put a value with spaces or signs in "
+        "double quotes. For \"or\", give several rules",
+        SPAN_ARG(utf8_truncate(text, 100)));
+}
+
+static void describe_value(const struct fval *v, struct buf *out)
+{
+    if (v->type == FVAL_TEXT)
+        buf_span(out, fval_span(v));
+    else if (v->type != FVAL_LIST)
+        fval_write(v, out);
+    for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++) {
+        buf_text(out, i ? ", " : "");
+        describe_value(&v->items[i], out);
+    }
+}
+
+const char *flagset_describe_rule(const struct fval *rule, struct arena *arena)
+{
+    const struct fval *inner = fval_find(rule, SPAN("!"));
+    rule = inner ? inner : rule;
+    const struct fval *list =
+        rule->type == FVAL_OBJECT && rule->n == 1 ? &rule->members[0].value : NULL;
+    if (!list || list->type != FVAL_LIST ||
+        list->n != 2u + span_is(rule->members[0].name, "sem_ver"))
+        return NULL;
+    struct span operation = list->n == 3 ? fval_span(&list->items[1]) : rule->members[0].name;
+    for (const struct comparison *c = comparisons; c->word; c++) {
+        const struct fval *a = &list->items[0], *z = &list->items[list->n - 1];
+        const struct fval *name = fval_find(c->operand == PART ? z : a, SPAN("var")),
+                          *value = c->operand == PART ? a : z;
+        struct buf b;
+        if (!span_is(operation, c->operation) || c->negated != (inner != NULL) || !name ||
+            name->type != FVAL_TEXT)
+            continue;
+        buf_open(&b, arena->alloc);
+        buf_format(&b, "%.*s %.*s ", SPAN_ARG(fval_span(name)),
+                   SPAN_ARG(trimmed(span_text(c->word))));
+        describe_value(value, &b);
+        return arena_take_text(arena, &b);
+    }
+    return NULL;
+}

@@ -1,0 +1,418 @@
+/* Reads a flag's definition as steps, to describe it and to change its users, rules or share. */
+#include "core/flagset/targeting.h"
+#include "base/format.h"
+#include "base/text.h"
+#include "core/flagset/flagset_int.h"
+
+enum { WHOLE = 10000, WORDS_MAX = 60 /* bytes of a rule or a variant's name in a description */ };
+
+struct plan {
+    struct fval def;
+    const struct fval *variants;
+    struct span on, off, fallback; /* names of variants; empty if there is none */
+    bool shorthand;
+    struct span users, rules; /* the steps that give `on`, as JSON, each followed by a comma */
+    uint32_t n_users, n_rules, n_others;
+    const struct fval *rule, *rest; /* the last rule's condition; the result if no step matches */
+    const struct fval *split;       /* the arguments of `rest`, if that is a split */
+    double percentage;              /* of the remaining users; negative if it is unknown */
+    double total;                   /* of the split's weights */
+    uint32_t n_parts;
+};
+
+static const struct fval *field(const struct fval *object, const char *name)
+{
+    return fval_find(object, span_text(name));
+}
+
+static struct span text_of(const struct fval *v)
+{
+    return v ? fval_span(v) : SPAN_NONE;
+}
+
+/* Returns the list of arguments if the rule's operation is `name`, or NULL. */
+static const struct fval *arguments(const struct fval *rule, const char *name)
+{
+    const struct fval *list = field(rule, name);
+    return list && rule->n == 1 && list->type == FVAL_LIST ? list : NULL;
+}
+
+/* Unlike fval_write, this keeps the digits of a rule's numbers. */
+static struct span json_of(const struct fval *v, struct arena *arena)
+{
+    struct buf b;
+    if (v->type == FVAL_OBJECT)
+        return flagset_edit(v, NULL, 0, arena);
+    buf_open(&b, arena->alloc);
+    fval_write(v, &b);
+    return arena_take(arena, &b);
+}
+
+static struct span quoted(struct span text, struct arena *arena)
+{
+    return json_of(&(struct fval){ FVAL_TEXT, .n = (uint32_t)text.len, .text = text.data }, arena);
+}
+
+static bool means_on(const struct plan *p, struct span name)
+{
+    const struct fval *value = fval_find(p->variants, name);
+    return value && value->type <= FVAL_TRUE ? value->type == FVAL_TRUE : span_is(name, "on");
+}
+
+static void read_variants(struct plan *p)
+{
+    const struct fval *first = field(&p->def, "defaultVariant");
+    p->variants = field(&p->def, "variants");
+    if (!p->variants)
+        p->on = SPAN("on"), p->off = SPAN("off");
+    for (uint32_t i = 0; p->variants && p->variants->type == FVAL_OBJECT && i < p->variants->n;
+         i++) {
+        const struct fval_member *m = &p->variants->members[i];
+        if (means_on(p, m->name))
+            p->on = p->on.len ? p->on : m->name;
+        else if (m->value.type == FVAL_FALSE || span_is(m->name, "off"))
+            p->off = m->name;
+    }
+    p->fallback = first                                    ? fval_span(first)
+                  : p->shorthand && span_is(p->off, "off") ? p->off
+                                                           : SPAN_NONE;
+    if (p->fallback.len && !means_on(p, p->fallback))
+        p->off = p->fallback;
+}
+
+static void read_rest(struct plan *p)
+{
+    double on = 0;
+    bool named = !p->rest || p->rest->type == FVAL_TEXT;
+    p->percentage = !named ? -1 : means_on(p, p->rest ? fval_span(p->rest) : p->fallback) ? 100 : 0;
+    p->split = arguments(p->rest, "fractional");
+    for (uint32_t i = 0; p->split && i < p->split->n; i++) {
+        const struct fval *part = &p->split->items[i];
+        if (part->type != FVAL_LIST && i == 0)
+            continue; /* It is the value to hash. */
+        if (part->type != FVAL_LIST || part->n != 2 || part->items[0].type != FVAL_TEXT ||
+            part->items[1].type != FVAL_NUMBER || part->items[1].number < 0)
+            return;
+        p->n_parts++;
+        p->total += part->items[1].number;
+        on += means_on(p, fval_span(&part->items[0])) ? part->items[1].number : 0;
+    }
+    if (p->total > 0)
+        p->percentage = 100 * on / p->total;
+}
+
+static void read_step(struct plan *p, const struct fval *step, struct buf *users, struct buf *rules,
+                      struct arena *arena)
+{
+    const struct fval *in = arguments(step, "in");
+    bool listed = in && in->n == 2 && in->items[1].type == FVAL_LIST &&
+                  span_is(text_of(field(&in->items[0], "var")), "targetingKey");
+    if (!means_on(p, fval_span(&step[1]))) {
+        p->n_others++;
+        return;
+    }
+    p->n_users += listed ? in->items[1].n : 0;
+    p->n_rules += !listed;
+    p->rule = listed ? p->rule : step;
+    buf_span(listed ? users : rules, ARENA_JOIN(arena, json_of(step, arena), SPAN(","),
+                                                json_of(step + 1, arena), SPAN(",")));
+}
+
+static void read_steps(struct plan *p, struct arena *arena)
+{
+    struct buf users, rules;
+    buf_open(&users, arena->alloc);
+    buf_open(&rules, arena->alloc);
+    for (const struct fval *list; (list = arguments(p->rest, "if")) != NULL;) {
+        uint32_t i = 0;
+        for (; i + 1 < list->n && list->items[i].type != FVAL_TRUE; i += 2)
+            read_step(p, &list->items[i], &users, &rules, arena);
+        i += i + 1 < list->n;
+        p->rest = i < list->n && list->items[i].type != FVAL_NULL ? &list->items[i] : NULL;
+    }
+    p->users = arena_take(arena, &users);
+    p->rules = arena_take(arena, &rules);
+    read_rest(p);
+}
+
+static bool read_plan(struct span definition, struct arena *arena, struct plan *p)
+{
+    static const struct fval on = { FVAL_TEXT, .n = 2, .text = (const uint8_t *)"on" };
+    *p = (struct plan){ 0 };
+    if (!flagset_read(definition, arena, &p->def))
+        return false;
+    const struct fval *rule = field(&p->def, "targeting"), *users = field(&p->def, "target_users"),
+                      *share = field(&p->def, "percentage");
+    p->rest = rule && rule->n ? rule : NULL;
+    p->shorthand = users || share || (!p->rest && !field(&p->def, "variants"));
+    read_variants(p);
+    if (p->shorthand)
+        p->rest = !users && !share && field(&p->def, "enabled") ? &on : NULL;
+    read_steps(p, arena);
+    if (share && share->type == FVAL_NUMBER && p->percentage == 0)
+        p->percentage = share->number;
+    p->n_users += users ? users->n : 0;
+    return true;
+}
+
+/* ---- describing ---- */
+
+static const char *counted(uint32_t n, const char *noun, struct arena *arena)
+{
+    return n ? arena_format(arena, "%u %s%s", n, noun, n > 1 ? "s" : "") : NULL;
+}
+
+static const char *everyone_gets(struct span variant, struct arena *arena)
+{
+    return arena_format(arena, "everyone gets %.*s", SPAN_ARG(utf8_truncate(variant, WORDS_MAX)));
+}
+
+/* Describes the result for the users whom no step matches. Returns NULL if that is "off". */
+static const char *describe_rest(const struct plan *p, struct arena *arena)
+{
+    struct span name = p->rest ? fval_span(p->rest) : p->fallback;
+    if (p->percentage < 0)
+        return "a custom rule";
+    if (p->split && (!p->on.len || p->n_parts > 2))
+        return arena_format(arena, "a split of %u variants", p->n_parts);
+    if (p->percentage > 0)
+        return p->percentage < 100 ? arena_format(arena, "%.4g%%", p->percentage) : "everyone";
+    if (p->on.len)
+        return NULL;
+    return !name.len     ? "fallback in code"
+           : p->n_others ? arena_text(arena, utf8_truncate(name, WORDS_MAX))
+                         : everyone_gets(name, arena);
+}
+
+static void describe_steps(const struct plan *p, struct arena *arena, struct buf *out)
+{
+    const char *rule = p->n_rules == 1 ? flagset_describe_rule(p->rule, arena) : NULL;
+    const char *parts[4] = { describe_rest(p, arena) };
+    size_t n = parts[0] != NULL;
+    if (p->n_users && p->percentage < 100)
+        parts[n++] = counted(p->n_users, "user", arena);
+    if (p->n_rules && p->percentage < 100)
+        parts[n++] = rule && strlen(rule) <= WORDS_MAX ? rule : counted(p->n_rules, "rule", arena);
+    parts[n] = counted(p->n_others, n ? "exception" : "rule", arena);
+    n += p->n_others > 0;
+    for (size_t i = 0; i < n; i++)
+        buf_format(out, "%s%s", !i ? "" : i + 1 < n ? ", " : " and ", parts[i]);
+    buf_text(out, n ? "" : "nobody");
+}
+
+const char *flagset_audience(struct span definition, struct arena *arena)
+{
+    struct plan p;
+    struct buf b;
+    if (!read_plan(definition, arena, &p))
+        return "invalid";
+    bool killed = flagset_is_killed(&p.def);
+    if (span_is(text_of(field(&p.def, "state")), "DISABLED") || (killed && !p.fallback.len))
+        return "fallback in code";
+    if (killed)
+        return flagset_is_killed_but_on(definition, arena) ? everyone_gets(p.fallback, arena)
+                                                           : "off";
+    const struct fval *needs = field(&p.def, "prerequisites"), *period = field(&p.def, "schedule");
+    buf_open(&b, arena->alloc);
+    describe_steps(&p, arena, &b);
+    size_t len = b.len;
+    for (uint32_t i = 0; period && period->type == FVAL_OBJECT && i < period->n && i < 2; i++)
+        buf_format(&b, " %.*s %.*s", SPAN_ARG(utf8_truncate(period->members[i].name, 5)),
+                   SPAN_ARG(utf8_truncate(fval_span(&period->members[i].value), 10)));
+    if (needs && needs->n)
+        buf_format(&b, ", with %s", counted(needs->n, "prerequisite", arena));
+    if (b.len > len && means_on(&p, p.fallback))
+        buf_text(&b, ", otherwise everyone");
+    return arena_take_text(arena, &b);
+}
+
+const char *flagset_dropped(struct span before, struct span after, struct arena *arena)
+{
+    struct plan old, new;
+    struct buf b;
+    if (!read_plan(before, arena, &old) || !read_plan(after, arena, &new))
+        return NULL;
+    const struct fval *was = field(&old.def, "metadata"), *is = field(&new.def, "metadata");
+    bool ruled = field(&new.def, "targeting");
+    const struct {
+        const char *name;
+        bool had, has;
+    } parts[] = {
+        { "target users", old.n_users, new.n_users || field(&new.def, "target_users") },
+        { "rules", old.n_rules || old.n_others || old.percentage < 0, ruled },
+        { "percentage", old.percentage > 0 && old.percentage < 100,
+          ruled || new.percentage > 0 || field(&new.def, "percentage") },
+        { "schedule", field(&old.def, "schedule"), field(&new.def, "schedule") },
+        { "prerequisites", field(&old.def, "prerequisites"), field(&new.def, "prerequisites") },
+        { "kill switch", flagset_is_killed(&old.def),
+          field(&new.def, "kill") || field(&new.def, "enabled") || field(&new.def, "state") },
+        { "description", field(&old.def, "description"), field(&new.def, "description") },
+        { "owner", field(was, "owner"), field(is, "owner") },
+        { "tags", field(was, "tags"), field(is, "tags") },
+    };
+    buf_open(&b, arena->alloc);
+    for (size_t i = 0; i < sizeof(parts) / sizeof(parts[0]); i++)
+        if (parts[i].had && !parts[i].has)
+            buf_format(&b, "%s%s", b.len ? ", " : "", parts[i].name);
+    const char *names = arena_take_text(arena, &b);
+    return !names[0]
+               ? NULL
+               : arena_format(arena,
+                              "the new definition drops the flag's %s; to change only a part, "
+                              "use confman flag set with --percentage, --users or --rule",
+                              names);
+}
+
+/* ---- updating ---- */
+
+/* A split keeps its order and what it hashes, so that users keep their variant. Unleash's hashes
+ * take the total weight as their modulus, so the total changes only for the others. */
+static struct span split_for(const struct plan *p, double percentage, struct arena *arena)
+{
+    const struct fval *hash = field(&p->def, "bucketing");
+    const struct fval *first = p->split ? &p->split->items[p->split->n - 2] : NULL;
+    double total = first ? p->total : WHOLE, exact = percentage * total / 100;
+    hash = field(hash, "algorithm") ? field(hash, "algorithm") : hash;
+    if (first && (total > INT32_MAX || exact != (double)(int64_t)exact)) {
+        if (span_starts(text_of(hash), SPAN("unleash")))
+            return SPAN_NONE;
+        total = WHOLE, exact = percentage * 100;
+    }
+    /* This rounds up, as the shorthand does, but forgives the error of a binary fraction. */
+    double on = (double)(int64_t)(exact + 0.999999);
+    struct span a = first ? fval_span(first[0].items) : p->on,
+                b = first ? fval_span(first[1].items) : p->off;
+    struct span by = first && p->split->n > 2 ? json_of(p->split->items, arena) : SPAN_NONE;
+    if (!b.len || means_on(p, a) == means_on(p, b))
+        return SPAN_NONE;
+    double weight = means_on(p, a) ? on : total - on;
+    return arena_format_span(arena, "{\"fractional\":[%.*s%s[%.*s,%.15g],[%.*s,%.15g]]}",
+                             SPAN_ARG(by), by.len ? "," : "", SPAN_ARG(quoted(a, arena)), weight,
+                             SPAN_ARG(quoted(b, arena)), total - weight);
+}
+
+/* Returns the result for the remaining users as JSON, or an empty span if it cannot be made. */
+static struct span rest_for(const struct plan *p, double percentage, struct arena *arena)
+{
+    if (percentage == p->percentage && (p->rest || percentage == 0 || percentage == 100))
+        return p->rest ? json_of(p->rest, arena) : SPAN("null");
+    if (p->percentage < 0 || (p->split && p->n_parts != 2) || (p->shorthand && !p->fallback.len))
+        return SPAN_NONE;
+    if (!p->split && percentage == 0 && !means_on(p, p->fallback))
+        return SPAN("null");
+    return !p->split && percentage == 100 ? quoted(p->on, arena) : split_for(p, percentage, arena);
+}
+
+static bool is_list_of_texts(const struct jdoc *list)
+{
+    bool texts = list->type == JDOC_ARRAY;
+    for (uint32_t i = 0; texts && i < list->n; i++)
+        texts = list->items[i].type == JDOC_STRING && list->items[i].text.len;
+    return texts;
+}
+
+struct update {
+    struct fval share; /* a number, or null if the change names none */
+    const struct jdoc *users, *rules;
+};
+
+static const char *read_update(const struct jdoc *change, struct arena *arena, struct update *u)
+{
+    const struct jdoc *share = jdoc_get(change, "percentage");
+    char why[FLAG_WHY_MAX];
+    *u = (struct update){ .users = jdoc_get(change, "users"), .rules = jdoc_get(change, "rules") };
+    if (share &&
+        (share->type != JDOC_NUMBER || fval_read(share->text, arena, &u->share, why) != ERR_OK ||
+         u->share.number < 0 || u->share.number > 100))
+        return "the percentage must be a number from 0 to 100";
+    if ((u->users && !is_list_of_texts(u->users)) || (u->rules && !is_list_of_texts(u->rules)))
+        return "users and rules must be lists of strings, none of them empty";
+    return share || u->users || u->rules ? NULL : "an update needs percentage, users or rules";
+}
+
+/* Replaces the plan's steps by those that the update names. */
+static const char *update_steps(struct plan *p, const struct update *u, struct span users,
+                                struct arena *arena)
+{
+    struct span then = ARENA_JOIN(arena, SPAN(","), quoted(p->on, arena), SPAN(","));
+    const char *refusal = NULL;
+    struct buf b;
+    if (u->users || p->shorthand)
+        p->users = !users.len ? SPAN_NONE
+                              : ARENA_JOIN(arena, SPAN("{\"in\":[{\"var\":\"targetingKey\"},"),
+                                           users, SPAN("]}"), then);
+    if (!u->rules)
+        return NULL;
+    buf_open(&b, arena->alloc);
+    for (uint32_t i = 0; i < u->rules->n && !refusal; i++) {
+        refusal = flagset_parse_rule(u->rules->items[i].text, arena, &b);
+        buf_span(&b, then);
+    }
+    p->rules = arena_take(arena, &b);
+    return refusal;
+}
+
+#define EDIT_IT "; edit it in the web UI, or as JSON with confman flag get and confman flag set"
+
+/* Writes the plan out as a rule. A flag that is off keeps the default variant that it serves. */
+static const char *write_targeting(const struct plan *p, const struct fval *stored,
+                                   double percentage, struct arena *arena, struct span *out)
+{
+    struct span rest = rest_for(p, percentage, arena);
+    struct edit edits[5] = { { .name = "percentage" },
+                             { .name = "target_users" },
+                             { .name = "targeting" } };
+    size_t n = 3;
+    if (!rest.len)
+        return "this flag's split or rule cannot take that percentage" EDIT_IT;
+    if (p->users.len || p->rules.len)
+        edits[2].value = ARENA_JOIN(arena, SPAN("{\"if\":["), p->users, p->rules, rest, SPAN("]}"));
+    else if (!span_is(rest, "null"))
+        edits[2].value = rest.data[0] == '{'
+                             ? rest
+                             : ARENA_JOIN(arena, SPAN("{\"if\":[true,"), rest, SPAN("]}"));
+    if (!p->variants)
+        edits[n++] = (struct edit){ "variants", SPAN("{\"on\":true,\"off\":false}") };
+    if (p->fallback.len && !field(stored, "defaultVariant"))
+        edits[n++] = (struct edit){ "defaultVariant", quoted(p->fallback, arena) };
+    *out = flagset_edit(stored, edits, n, arena);
+    return NULL;
+}
+
+/* The shorthands hold no rules. They give "on" to nobody without a targeting key, and split users
+ * between "on" and the default variant. */
+static bool stays_short(const struct plan *p, double percentage)
+{
+    return p->shorthand && !p->rules.len && !(p->rest && percentage == 100) &&
+           !means_on(p, p->fallback);
+}
+
+const char *flagset_update(struct span *definition, const struct jdoc *change, struct arena *arena)
+{
+    struct span text = definition->len ? *definition : SPAN("{}");
+    struct update u;
+    struct fval stored;
+    struct plan p;
+    const char *refusal = read_update(change, arena, &u);
+    if (refusal)
+        return refusal;
+    if (!flagset_read(text, arena, &stored) ||
+        !read_plan(flagset_switch_on(text, arena), arena, &p))
+        return "the flag's definition is damaged; write it again";
+    if (!p.on.len || p.n_others)
+        return "this flag has exceptions, or variants other than on and off" EDIT_IT;
+    const struct fval_member *listed = flagset_member(&stored, "target_users");
+    struct span users = u.users  ? (u.users->n ? jdoc_serialize(u.users, arena) : SPAN_NONE)
+                        : listed ? listed->raw
+                                 : SPAN_NONE;
+    double percentage = u.share.type == FVAL_NUMBER ? u.share.number : p.percentage;
+    if ((refusal = update_steps(&p, &u, users, arena)) != NULL)
+        return refusal;
+    if (!stays_short(&p, percentage))
+        return write_targeting(&p, &stored, percentage, arena, definition);
+    struct edit edits[] = { { "percentage",
+                              json_of(&(struct fval){ FVAL_NUMBER, .number = percentage }, arena) },
+                            { "target_users", users } };
+    *definition = flagset_edit(&stored, edits, 2, arena);
+    return NULL;
+}

@@ -1,0 +1,18 @@
+/* targeting: says in words who gets a flag, and changes parts of that.
+ *
+ * Both see a definition as steps, of which the first that matches decides, and a result for all
+ * other users. The shorthands and a chain of "if" have this form. */
+#pragma once
+#include "core/flagset/flagset.h"
+#include "wire/jdoc/jdoc.h"
+
+/* Returns a few words such as "10% and 2 users", "country in DE, AT" or "off". They do not depend
+ * on the time or on other flags. `definition` need not be valid. */
+const char *flagset_audience(struct span definition, struct arena *arena);
+
+/* Applies the fields "percentage", "users" and "rules" of `change` to *definition, which is empty
+ * for a new flag. Returns why that is not possible, or NULL. */
+const char *flagset_update(struct span *definition, const struct jdoc *change, struct arena *arena);
+
+/* Returns a warning if `after` lacks parts of `before` and has no field for them, or NULL. */
+const char *flagset_dropped(struct span before, struct span after, struct arena *arena);
