@@ -1,6 +1,5 @@
 """The commands for flags: history, diff, rollback, export, and switching off and on."""
 import json
-import pty
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -402,7 +401,7 @@ def test_a_guarded_flag_is_switched_on_by_a_draft(node, name, own):
     drafts = node.rest.ask("GET", "drafts").json
     node.cli.must(*enable, "--draft", "--dry-run")
     assert node.rest.ask("GET", "drafts").json == drafts
-    draft = node.cli.expect(0, *enable, "--draft").stdout.split()[-1]
+    draft = node.cli.expect(0, *enable, "--draft").stdout.split()[3].strip(":;,.")
     assert served(node, name, prod) is False
     for verb in "approve", "publish":
         node.cli.must("draft", verb, draft)
@@ -417,7 +416,7 @@ def test_a_guard_that_requires_a_rollout_gets_a_draft_that_can_be_rolled_out(nod
     node.cli.must("flag", "disable", "waves", "-e", prod)
     assert "rollout start --draft" in node.cli.expect(1, "flag", "enable", "waves", "-e",
                                                       prod).stderr
-    draft = node.cli.expect(0, "flag", "enable", "waves", "-e", prod, "--draft").stdout.split()[-1]
+    draft = node.cli.expect(0, "flag", "enable", "waves", "-e", prod, "--draft").stdout.split()[3].strip(":;,.")
     node.cli.must("rollout", "start", "--draft", draft, "--dry-run")
 
 
@@ -429,11 +428,7 @@ def test_a_killed_flag_whose_default_is_on_is_not_presented_as_off(node):
     assert "flag disable" in switch(node, "set", "g", value=definition).json["warning"]
     assert served(node, "f", "seeming") is True
     assert "KILLED" in node.cli.expect(0, "flag", "list", "-e", "seeming").stdout
-    ours, theirs = pty.openpty()
-    with open(ours, "rb", buffering=0) as screen, open(theirs, "wb") as terminal:
-        subprocess.run([confman_bin(), "flag", "list", "-e", "seeming", "--own", "--endpoint",
-                        node.endpoint], stdout=terminal, check=True, timeout=120)
-        assert b"STATE" in screen.readline() and b"ON FOR ALL" in screen.readline()
+    assert "everyone gets on" in node.cli.on_terminal("flag", "list", "-e", "seeming", "--own")
     assert node.cli.expect(0, "flag", "disable", "f", "-e", "seeming").stderr == ""
     assert served(node, "f", "seeming") is False
 

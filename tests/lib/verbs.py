@@ -355,6 +355,7 @@ order descend
 owner ann
 parent child
 peer 127.0.0.1:7
+percentage 7
 preview siblings
 query up
 range-end z
@@ -366,6 +367,7 @@ restarts-percent 7
 review ''
 revision 2
 roles r
+rule a=b
 root-key password
 root-key-out root.key
 search zz
@@ -387,6 +389,7 @@ ttl 700
 type json
 unhealthy 7
 until 2020-01-01T00:00:00Z
+users ann
 uses 7
 verbs put
 version 1

@@ -1,4 +1,5 @@
 /* Flags: definitions as keys, evaluation, and OFREP (OpenFeature's remote evaluation, 0.3). */
+#include "api/rest/change/transaction.h"
 #include "api/rest/change/change.h"
 #include "api/rest/project_key.h"
 #include "api/rest/push/watch.h"

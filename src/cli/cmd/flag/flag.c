@@ -16,6 +16,7 @@
 #include "cli/output.h"
 #include "cli/request.h"
 #include "cli/table.h"
+#include "wire/http/http.h"
 
 static void path_of(struct buf *path, const struct options *o, const char *name, const char *verb)
 {
@@ -46,8 +47,8 @@ static const char *state_of(const json_t *definition)
 {
     if (span_is(jsonr_get_text(definition, "state"), "DISABLED"))
         return "DISABLED";
-    bool killed = jsonr_get_bool(definition, "kill") ||
-                  json_is_false(json_object_get(definition, "enabled"));
+    bool killed =
+        jsonr_get_bool(definition, "kill") || json_is_false(json_object_get(definition, "enabled"));
     return killed ? "KILLED" : "ENABLED";
 }
 
@@ -192,7 +193,8 @@ static const char UNKNOWN_OP[] = "must be set or delete";
 
 static json_t *operation(const struct options *o, const char *op, json_t *value)
 {
-    return json_pack("{s:s,s:s,s:s,s:O*}", "op", op, "kind", "flag", "key", o->args[1], "value", value);
+    return json_pack("{s:s,s:s,s:s,s:O*}", "op", op, "kind", "flag", "key", o->args[1], "value",
+                     value);
 }
 
 /* Takes over `change`. */
@@ -226,8 +228,9 @@ static int send_change(const struct options *o, json_t *change, const char *expe
     if (strcmp(o->args[0], "disable") == 0 && !has_timeout)
         waiting.timeout_ms = OVERRIDE_TIMEOUT_MS;
     *met = false;
-    int status = cli_change_way(o) ? cli_submit_change(o, &path, buf_all(&body))
-                 : door_post_expecting(&waiting, &path, buf_all(&body), expected, met, &answer);
+    int status = cli_change_way(o)
+                     ? cli_submit_change(o, &path, buf_all(&body))
+                     : door_post_expecting(&waiting, &path, buf_all(&body), expected, met, &answer);
     if (status == EXIT_DONE && !jsonr_get_bool(answer, "local_override"))
         cli_print_warning(answer);
     if (status == EXIT_DONE && answer && o->json) {
@@ -378,16 +381,18 @@ static int read_definition(const struct options *o, struct cli_request *r)
 }
 
 /* Sets `field` to the values of an option that can be repeated, or empties it. */
-static void put_list(const struct options *o, json_t *change, const char *field, const char *option, const char *none, char separator)
+static void put_list(const struct options *o, json_t *change, const char *field, const char *option,
+                     const char *none, char separator)
 {
     const struct option_list *given = option_list(o, option);
     if (given->n || option_flag(o, none))
         json_object_set_new(change, field, json_array());
-    for (size_t i = 0; i < given->n; i++)
+    for (int i = 0; i < given->n; i++)
         for (struct span rest = span_text(given->items[i]); rest.data;) {
             struct span item = http_trim(span_cut(&rest, separator));
             json_array_append_new(json_object_get(change, field),
-                                  utf8_valid(item) ? json_stringn((const char *)item.data, item.len) : json_false());
+                                  utf8_valid(item) ? json_stringn((const char *)item.data, item.len)
+                                                   : json_false());
             rest = rest.len ? rest : SPAN_NONE;
         }
 }
@@ -398,7 +403,8 @@ static int run_update(const struct options *o)
     char *end;
     bool older;
     if (o->n_args > 2)
-        return cli_error(EXIT_USAGE, "flag set: give a definition or options such as --percentage, not both; separate users with commas");
+        return cli_error(EXIT_USAGE, "flag set: give a definition or options such as --percentage, "
+                                     "not both; separate users with commas");
     double percentage = strtod(share ? share : "0", &end);
     if (end == share || (*end && strcmp(end, "%") != 0) || !(percentage >= 0 && percentage <= 100))
         return cli_error(EXIT_USAGE, "flag set: --percentage must be a number from 0 to 100");
@@ -412,7 +418,9 @@ static int run_update(const struct options *o)
     int status = send_change(o, change, UNKNOWN_OP, &older);
     if (status == EXIT_DONE && !cli_change_way(o))
         cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
-    return older ? cli_error(status, "flag set: these options need a server of release 0.4; give the whole definition as JSON") : status;
+    return older ? cli_error(status, "flag set: these options need a server of release 0.4; give "
+                                     "the whole definition as JSON")
+                 : status;
 }
 
 static int run_set(const struct options *o, struct arena *arena)
@@ -634,13 +642,17 @@ static const struct cli_option opt_format = { "format", OPTION_TEXT,
                                                       "flagd)" };
 
 static const struct cli_option
-    opt_percentage = { "percentage", OPTION_TEXT, "N", .text = "give the flag to this share of all users" },
+    opt_percentage = { "percentage", OPTION_TEXT, "N",
+                       .text = "give the flag to this share of all users" },
     opt_users = { "users", OPTION_LIST, "ID,...", .text = "give it to these users as well" },
-    opt_rule = { "rule", OPTION_LIST, "RULE", .text = "give it as well to users who match, such as 'country in DE,AT and plan = pro'; repeat it for alternatives" },
+    opt_rule = { "rule", OPTION_LIST, "RULE",
+                 .text = "give it as well to users who match, such as 'country in DE,AT and plan = "
+                         "pro'; repeat it for alternatives" },
     opt_no_users = { "no-users", OPTION_FLAG, .text = "remove its users", .excludes = "users" },
     opt_no_rules = { "no-rules", OPTION_FLAG, .text = "remove its rules", .excludes = "rule" };
 
-#define WRITE_OPTIONS &opt_environment, &opt_change_log, &opt_now, &opt_draft, &opt_rollout, &opt_wait
+#define WRITE_OPTIONS                                                                              \
+    &opt_environment, &opt_change_log, &opt_now, &opt_draft, &opt_rollout, &opt_wait
 
 static const struct cli_verb flag_verbs[] = {
     { "list [PREFIX]", VERB_READS, run_list, .names = { NAMES_FLAG, .arg = 1, .or_all = true },
@@ -652,12 +664,13 @@ static const struct cli_verb flag_verbs[] = {
     { "set NAME [JSON|FILE|-]", VERB_WRITES, run_set, .names = { NAMES_FLAG, .arg = 1 },
       .method = "PUT", .path = "/v1/flags/$1?environment&change_log", .prepare = read_definition,
       .would = "set flag $1",
-      .text = "create a flag, or change who gets it. Each option replaces only the part that it names; a definition in JSON or YAML replaces the whole flag",
-      .options = { &opt_percentage, &opt_users, &opt_rule, &opt_no_users, &opt_no_rules, &opt_file, WRITE_OPTIONS } },
+      .text = "create a flag, or change who gets it. Each option replaces only the part that it "
+              "names; a definition in JSON or YAML replaces the whole flag",
+      .options = { &opt_percentage, &opt_users, &opt_rule, &opt_no_users, &opt_no_rules, &opt_file,
+                   WRITE_OPTIONS } },
     { "delete NAME", VERB_WRITES, run_delete, .names = { NAMES_FLAG, .arg = 1 }, .method = "DELETE",
-      .path = "/v1/flags/$1?environment&change_log&force",
-      .says = "OK", .would = "delete flag $1", .text = "delete a flag",
-      .options = { WRITE_OPTIONS, &opt_delete_force },
+      .path = "/v1/flags/$1?environment&change_log&force", .says = "OK", .would = "delete flag $1",
+      .text = "delete a flag", .options = { WRITE_OPTIONS, &opt_delete_force },
       .ignores = "format" },
     { "eval NAME [MEMBER=VALUE...]", VERB_READS, evaluate, .names = { NAMES_FLAG, .arg = 1 },
       .method = "POST", .path = "/v1/flags/$1:evaluate?environment", .prepare = write_context,
@@ -669,8 +682,7 @@ static const struct cli_verb flag_verbs[] = {
       .ignores = "dry-run format" },
     { "enable NAME", VERB_WRITES, run_enable, .names = { NAMES_FLAG, .arg = 1 },
       .would = "enable flag $1", .text = "turn a flag on again, with its rules",
-      .options = { WRITE_OPTIONS, &opt_own },
-      .ignores = "format" },
+      .options = { WRITE_OPTIONS, &opt_own }, .ignores = "format" },
     { "disable NAME", VERB_WRITES, run_disable, .names = { NAMES_FLAG, .arg = 1 },
       .would = "disable flag $1", .text = "turn a flag off: everybody gets its off variant",
       .options = { WRITE_OPTIONS, &opt_own }, .ignores = "format" },

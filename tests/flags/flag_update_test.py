@@ -1,0 +1,85 @@
+"""Changing parts of a flag without JSON, and the words that say who gets it."""
+import json
+import shlex
+
+from lib.node import confman_only
+from lib.projects import ProjectTest
+from lib.web import curl
+
+ON_OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+# A rule, a context that it matches, and one that it does not.
+RULES = [("country in DE, AT", {"country": "AT"}, {"country": "A"}),
+         ("zip not-in 7,8", {"zip": 9}, {"zip": 7}),
+         ("version >= 2.9", {"version": "2.10.0"}, {"version": "2.8.9"}),
+         ("since < 2030-01-31", {"since": "2030-01-30T23:00:00Z"}, {}),
+         ("email ends-with @a.test", {"email": "b@a.test"}, {"email": "@a.test.b"}),
+         ('n>=9 and job="r and d"', {"n": 10, "job": "r and d"}, {"n": 8, "job": "r and d"})]
+
+
+@confman_only
+class UpdateTest(ProjectTest):
+    def flag(self, line, status=0, who="developer"):
+        return self.node.cli.expect(status, "flag", *shlex.split(line), "--project", "shop",
+                                    "--user", self.shop.user(who) + ":pw")
+
+    def stored(self, name, environment="dev"):
+        return self.root.get(f"flags/shop.{name}?environment={environment}")
+
+    def serves(self, name, context):
+        return json.loads(curl(
+            self.node.url + "/ofrep/v1/evaluate/flags/shop." + name, "-H",
+            "Authorization: Bearer " + self.shop.tokens["dev"],
+            body=json.dumps({"context": context}).encode()).body)["value"]
+
+    def test_rules(self):
+        for rule, matching, other in RULES:
+            self.flag(f"set ruled -e dev --rule '{rule}'")
+            self.assertEqual([self.serves("ruled", x) for x in (matching, other)], [True, False])
+        for rule in "plan", "a = b or c = d", "a in [b,c]", "a > b", "a = b and ", 'a = "b':
+            self.assertIn("is not a rule", self.flag(f"set ruled -e dev --rule '{rule}'", 1).stderr)
+
+    def test_only_the_named_parts_change(self):
+        self.shop.publish(dict(kind="flag", key="shop.f", environment="default", value={
+            "percentage": 5, "target_users": ["ann"], "metadata": {"owner": "bob"}}))
+        chosen = []
+        for options, audience in (("--percentage 30", "30% and 1 user"),
+                                  ("--rule 'country in DE,AT'", "30%, 1 user and country in DE, AT"),
+                                  ("--users ann,bob --no-rules", "30% and 2 users")):
+            self.assertEqual(self.flag("set f -e dev " + options).stderr, "")
+            self.assertEqual(self.stored("f")["audience"], audience)
+            chosen.append([self.serves("f", {"targetingKey": f"u{i}"}) for i in range(15)])
+        self.assertTrue(any(chosen[0]) and chosen == chosen[:1] * 3)
+        self.flag("disable f -e dev")
+        self.assertIn("still off", self.flag("set f -e dev --percentage 0.5").stderr)
+        self.assertEqual(self.stored("f")["audience"], "off")
+        self.flag("enable f -e dev")
+        self.assertIn("drops the flag's target users, owner;",
+                      self.flag("""set f '{"percentage": 25}' -e dev""").stderr)
+
+    def test_flags_of_other_shapes(self):
+        split = {"fractional": [{"var": "org"}, ["off", 2], ["on", 1]]}
+        for definition, audience, after in (
+                ({"enabled": True}, "everyone", "10%"),
+                (dict(ON_OFF, targeting=split), "33.33%", "10%"),
+                (dict(ON_OFF, targeting=split, bucketing="unleash"), "33.33%", None),
+                (dict(ON_OFF, targeting={"var": "v"}), "a custom rule", None),
+                ({"variants": {"a": 1, "b": 2}, "defaultVariant": "b"}, "everyone gets b", None)):
+            self.assertEqual(self.root.put("flags/shop.odd?environment=dev", definition)["audience"],
+                             audience)
+            said = self.flag("set odd -e dev --percentage 10", 0 if after else 1).stderr
+            self.assertEqual((self.stored("odd")["audience"], "web UI" in said),
+                             (after or audience, not after))
+
+    def test_review_is_waived_only_for_switching_off(self):
+        for name in "a", "b":
+            self.assertIn("draft", self.flag(f"set {name} -e prod --users ann", 1).stderr)
+            self.flag(f"set {name} -e prod --users ann --draft")
+            draft = "drafts/%d" % self.root.get("drafts?state=open")["items"][0]["id"]
+            for action in ":approve", ":publish":
+                self.shop.rest["approver"].post(draft + action, {})
+        a, b = (dict(op="switch_off", kind="flag", key="shop." + x) for x in "ab")
+        for other, status in (dict(b, op="update", percentage=9), 409), (b, 200):
+            self.shop.rest["approver"].expect(status, "POST", "txn?environment=prod", [a, other])
+        self.assertEqual([self.stored(x, "prod")["audience"] for x in "ab"], ["off", "off"])
+        for line in "enable a", "delete b", """set c '{"enabled": true}'""":
+            self.assertIn("draft", self.flag(line + " -e prod --draft").stdout)
