@@ -401,7 +401,7 @@ def test_a_guarded_flag_is_switched_on_by_a_draft(node, name, own):
     drafts = node.rest.ask("GET", "drafts").json
     node.cli.must(*enable, "--draft", "--dry-run")
     assert node.rest.ask("GET", "drafts").json == drafts
-    draft = node.cli.expect(0, *enable, "--draft").stdout.split()[3].strip(":;,.")
+    draft = node.cli.expect(0, *enable, "--draft").stdout.split()[-1]
     assert served(node, name, prod) is False
     for verb in "approve", "publish":
         node.cli.must("draft", verb, draft)
@@ -416,7 +416,7 @@ def test_a_guard_that_requires_a_rollout_gets_a_draft_that_can_be_rolled_out(nod
     node.cli.must("flag", "disable", "waves", "-e", prod)
     assert "rollout start --draft" in node.cli.expect(1, "flag", "enable", "waves", "-e",
                                                       prod).stderr
-    draft = node.cli.expect(0, "flag", "enable", "waves", "-e", prod, "--draft").stdout.split()[3].strip(":;,.")
+    draft = node.cli.expect(0, "flag", "enable", "waves", "-e", prod, "--draft").stdout.split()[-2]
     node.cli.must("rollout", "start", "--draft", draft, "--dry-run")
 
 

@@ -34,9 +34,9 @@ static void path_of(struct buf *path, const struct options *o, const char *name,
 static const struct column list_columns[] = {
     { "NAME", "%-32s", .field = "name" },
     { "VERSION", " %-8s", .field = "version", .kind = COLUMN_NUMBER },
-    { "STATE", .pipe = " %-9s" },
-    { "DEFAULT", .pipe = " %s" },
-    { "WHO GETS IT", NULL, .field = "audience", .optional = true },
+    { NULL, .pipe = " %-9s" },
+    { NULL, .pipe = " %s" },
+    { "WHO GETS IT", .pipe = NULL },
     { "UPDATED", NULL, .field = "updated_at", .kind = COLUMN_TIME },
     { "FROM", "\t(from %s)", .field = "from", .optional = true },
     { 0 },
@@ -69,13 +69,16 @@ static int run_list(const struct options *o, struct arena *arena)
         status = door_ask(o, "GET", &path, SPAN_NONE, &page);
         buf_close(&path);
         if (page && !t)
-            t = table_open(list_columns, TABLE_HEADINGS);
+            t = table_open(list_columns,
+                           "NAME                             VERSION  STATE     DEFAULT");
         after = NULL;
         json_array_foreach(json_object_get(page, "flags"), i, f)
         {
             const json_t *d = json_object_get(f, "definition");
             table_add_cell(t, "%s", state_of(d));
             table_add_cell(t, "%s", jsonr_get_string(d, "defaultVariant"));
+            const char *audience = jsonr_get_string(f, "audience"); /* since release 0.4 */
+            table_add_cell(t, "%s", audience[0] ? audience : state_of(d));
             table_end_row(t, f);
         }
         if (json_object_get(page, "next"))
