@@ -157,7 +157,7 @@ struct span flagset_disable(struct span definition, struct arena *arena)
 struct span flagset_keep_kill_switch(struct span now, struct span next, struct arena *arena)
 {
     struct fval def;
-    if (!read_definition(now, arena, &def))
+    if (!flagset_read(now, arena, &def))
         return SPAN_NONE;
     const struct fval *state = fval_find(&def, SPAN("state"));
     if (state && span_is(fval_span(state), "DISABLED"))
