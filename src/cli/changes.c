@@ -1,4 +1,4 @@
-/* Prints what a write changes and which environments it affects, checks the name of its
+/* Prints which environments a write affects, checks the name of its
  * environment for typing errors, and warns of local overrides that hide its effect. */
 #include "cli/changes.h"
 #include <string.h>
@@ -10,74 +10,6 @@
 #include "cli/output.h"
 
 /* ---- output ---- */
-
-static void print_value(const json_t *value)
-{
-    if (value)
-        door_print(value, false);
-}
-
-/* Prints the path of a change, then its old and new values on separate lines, like diff. */
-static void print_op(const json_t *op)
-{
-    const json_t *from = json_object_get(op, "from"), *to = json_object_get(op, "to");
-    printf("  %s\n",
-           jsonr_get_string(op, "path")[0] ? jsonr_get_string(op, "path") : "(all of it)");
-    if (from) {
-        fputs("  - ", stdout);
-        print_value(from);
-        putchar('\n');
-    }
-    if (to) {
-        fputs("  + ", stdout);
-        print_value(to);
-        putchar('\n');
-    }
-}
-
-static void print_side(const json_t *item, const char *side, const char *sign)
-{
-    const json_t *s = json_object_get(item, side);
-    if (!s)
-        return;
-    printf("  %s ", sign);
-    print_value(json_object_get(s, "value"));
-    putchar('\n');
-}
-
-static void print_item(const json_t *item)
-{
-    static const char *const signs[] = { "added", "+", "removed", "-", "changed", "~" };
-    const char *change = jsonr_get_string(item, "change"),
-               *environment = jsonr_get_string(item, "environment");
-    const char *sign = "?", *kind = jsonr_get_string(item, "kind");
-    const json_t *ops = json_object_get(item, "diff"), *op;
-    size_t i;
-    for (size_t k = 0; k < sizeof(signs) / sizeof(signs[0]); k += 2)
-        if (strcmp(change, signs[k]) == 0)
-            sign = signs[k + 1];
-    printf("%s %s%s", sign, kind[0] && strcmp(kind, "config") != 0 ? kind : "",
-           kind[0] && strcmp(kind, "config") != 0 ? " " : "");
-    printf("%s%s%s\n", environment, environment[0] ? "/" : "",
-           terminal_escape_single_line(jsonr_get_string(item, "key")));
-    if (json_object_get(item, "text")) {
-        fputs(jsonr_get_string(item, "text"), stdout);
-    } else if (ops) {
-        json_array_foreach(ops, i, op)
-        {
-            print_op(op);
-        }
-    } else {
-        print_side(item, "from", "-");
-        print_side(item, "to", "+");
-    }
-    json_array_foreach(json_object_get(item, "new_secret_references"), i, op)
-    {
-        if (isatty(STDOUT_FILENO)) /* Scripts rely on the layout of piped output. */
-            printf("! new reference to a secret: ${%s}\n",
-                   terminal_escape_single_line(json_string_value(op)));
-    }
-}
 
 static void print_reached_guard(FILE *to, const json_t *guard, bool waived)
 {
@@ -167,26 +99,6 @@ void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer)
         json_object_get(first, "waived_guards") ||
         json_array_size(json_object_get(first, "dependents")))
         cli_print_change_impact(to, answer);
-}
-
-void cli_print_changes(const json_t *answer)
-{
-    size_t i, n = json_array_size(json_object_get(answer, "items"));
-    long long all = jsonr_get_integer(answer, "changed");
-    json_t *item;
-    /* The response to a dry run of a single config, schema or guard has no "items" list. It
-     * describes the one change at its top level. */
-    if (json_object_get(answer, "change"))
-        print_item(answer);
-    json_array_foreach(json_object_get(answer, "items"), i, item)
-    {
-        print_item(item);
-    }
-    if (all > (long long)n)
-        printf("(and %lld more)\n", all - (long long)n);
-    else if (jsonr_get_bool(answer, "truncated"))
-        puts("(more changes are not shown)");
-    cli_print_change_impact_if_nontrivial(stdout, answer);
 }
 
 /* ---- mistyped environment names ---- */

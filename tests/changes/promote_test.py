@@ -89,6 +89,22 @@ class Promote(ProjectTest):
         self.flag("prod", "f", op="switch_on")
         self.assertEqual(users("prod"), users("staging"))
 
+    def test_command_line(self):
+        self.set("default", workers=50)
+        self.set("staging", workers=200)
+        self.flag("staging", "f", value=dict(percentage=10))
+        self.root.put(self.team.path, dict(review=["prod"]))
+        cli = self.node.cli.using(env=dict(CONFMAN_TOKEN=self.team.tokens["developer"],
+                                           CONFMAN_PROJECT=self.name))
+        words = "promote", "--from", "staging", "--to", "prod"
+        self.assertRegex(cli.on_terminal(*words), r"workers +200 +50 \(inherited from default\)")
+        self.assertIn("200 → 50 (inherited from default)",
+                      cli.on_terminal("diff", "", "--prefix", "-e", "staging", "--to-environment", "prod"))
+        self.assertIn("--all --draft", cli.expect(1, *words, "--all").stderr)
+        seen = cli.on_terminal(*words, "workers", "--flag", "f", "--draft")
+        self.assertIn("50 (inherited from default) → 200", seen)
+        self.assertIn("Promote command-line/workers and 1 more in prod", seen)
+
     def test_batch(self):
         for environment, count in (("default", 1500), ("staging", 5000)):
             self.root.post("import?format=json&prefix=%s/&environment=%s" % (self.name, environment),

@@ -76,6 +76,7 @@ environment set other --parent default
 environment delete child
 deliveries
 diff k --from 1
+promote k --from default --to child
 apply changes.json
 validate tree
 plan tree

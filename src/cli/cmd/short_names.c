@@ -309,6 +309,13 @@ static enum name_kind kind_of_resource(const struct options *o)
     return option_given(o, "services") ? NAMES_SERVICE : NAMES_CONFIG;
 }
 
+/* In most verbs, --flag says that the argument is a flag. In others it lists flags. */
+static int find_flag_list(const struct options *o)
+{
+    int i = verb_find_option(o->verb, "flag");
+    return i >= 0 && o->verb->options[i]->type == OPTION_LIST ? i : -1;
+}
+
 static enum name_kind kind_of_verb(const struct options *o)
 {
     enum name_kind kind = o->verb->names.kind;
@@ -316,6 +323,8 @@ static enum name_kind kind_of_verb(const struct options *o)
         return kind_of_resource(o);
     if (option_text_if_declared(o, "dir")) /* A directory holds more than configs. */
         return NAMES_FULL;
+    if (find_flag_list(o) >= 0)
+        return kind;
     return option_flag_if_declared(o, "flag") || option_flag_if_declared(o, "flags") ? NAMES_FLAG
                                                                                      : kind;
 }
@@ -404,6 +413,8 @@ static int expand(struct options *o, struct arena *arena)
         status = expand_arguments(o, kind, arena);
     else if (option_text_if_declared(o, "environment"))
         cli_error(EXIT_DONE, "warning: -e has no effect with --namespace");
+    if (status == EXIT_DONE && find_flag_list(o) >= 0)
+        status = expand_option(o, find_flag_list(o), arena);
     if (kind == NAMES_SECRET || kind == NAMES_SERVICE)
         drop_environment(o);
     return status;

@@ -17,25 +17,27 @@ static void begin_item(struct jsonw *w, const struct change *x)
     jsonw_put_string(w, "change", word_of(x));
 }
 
-static void sides_write(struct jsonw *w, const struct change *x, struct effective_view view,
-                        struct diff_budget *budget, struct arena *arena)
+static void sides_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                        const struct change *x, struct diff_budget *budget, struct arena *arena)
 {
     struct change_side from = { .there = x->there }, to = { x->value, x->type, !x->deletes };
     if (x->before) {
         from.value = kv_value(x->before);
         from.type = x->before->type;
         jsonw_put_object(w, "from");
-        config_write_value_and_type_json(w, from.value, from.type);
+        change_write_value(w, x->key, from, arena);
         jsonw_put_number(w, "version", kv_get_cumulative_version_number(x->before));
         jsonw_put_number(w, "revision", x->before->mod_revision);
         jsonw_object_end(w);
     }
     if (!x->deletes) {
         jsonw_put_object(w, "to");
-        config_write_value_and_type_json(w, to.value, to.type);
+        change_write_value(w, x->key, to, arena);
         jsonw_object_end(w);
     }
-    change_write_sides(w, view, x->key, from, to, budget, arena);
+    change_encode_diff_json(w, &from, &to, budget, arena);
+    struct effective sides[] = { { from, .key = x->key }, { to, x->key, .after = c } };
+    change_write_effective(w, c->world, kv, sides, budget, arena);
 }
 
 static void counts_write(struct jsonw *w, const struct change_set *c, int64_t revision)
@@ -98,14 +100,13 @@ void change_write(struct jsonw *w, const struct change_set *c, const struct kv *
 {
     struct diff_budget budget = { CHANGE_OPS_TOLD_MAX, DIFF_RESPONSE_STEPS_MAX };
     size_t start = w->out->len, n = told(c);
-    struct effective_view view = { c->world, kv, .after = c };
     bool whole = true;
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < n; i++) {
         begin_item(w, &c->items[i]);
         whole = whole && w->out->len - start < CHANGE_ANSWER_BYTES_MAX;
         if (whole)
-            sides_write(w, &c->items[i], view, &budget, arena);
+            sides_write(w, c, kv, &c->items[i], &budget, arena);
         if (c->draft)
             secret_refs_write_new(w, c->world, kv, &c->items[i], arena);
         jsonw_object_end(w);

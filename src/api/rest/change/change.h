@@ -78,27 +78,18 @@ void change_encode_key_json_fields(struct jsonw *w, struct span key);
 /* ---- effective.c ---- */
 
 struct effective {
-    struct change_side side;
-    struct span environment; /* the one that stores the value */
-    bool inherited;
-};
-struct effective_view {
-    const struct config_callbacks *world;
-    const struct kv *kv;
+    struct change_side side; /* the environment's own value of the store key */
+    struct span key;
     int64_t revision;               /* 0 for the current one */
     const struct change_set *after; /* Its sorted changes count as applied. May be NULL. */
 };
-/* If *out, the own value of the store key, is missing, replaces it with the value that the key's
- * environment inherits. It stays missing if the caller may not read that value. */
-void effective_inherit(struct effective *out, const struct effective_view *view, struct span key,
-                       struct arena *arena);
-/* Writes the field "effective" if the old or the new value is inherited. */
-void effective_write(struct jsonw *w, const struct effective sides[2], struct diff_budget *budget,
-                     struct arena *arena);
-/* Writes the diff of one key's change, and its effective values. */
-void change_write_sides(struct jsonw *w, struct effective_view view, struct span key,
-                        struct change_side from, struct change_side to, struct diff_budget *budget,
+/* Writes "value" and "type", and for a flag "audience". */
+void change_write_value(struct jsonw *w, struct span key, struct change_side s,
                         struct arena *arena);
+/* Writes the field "effective" if the old or the new value is inherited. */
+void change_write_effective(struct jsonw *w, const struct config_callbacks *world,
+                            const struct kv *kv, struct effective sides[2],
+                            struct diff_budget *budget, struct arena *arena);
 
 /* ---- promote.c ---- */
 

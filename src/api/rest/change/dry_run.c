@@ -15,8 +15,9 @@ static const struct kv_op *write_of(const struct request *r)
     return op;
 }
 
-static void sides_write(struct jsonw *w, struct effective_view view, const struct kv_op *op,
-                        const struct kv_version *now, int64_t version, struct arena *arena)
+static void sides_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
+                        const struct kv_op *op, const struct kv_version *now, int64_t version,
+                        struct arena *arena)
 {
     struct change_side from = { .there = now != NULL }, to = { .there = op->type == KV_OP_PUT };
     struct diff_budget budget = { DRY_OPS_MAX, DIFF_RESPONSE_STEPS_MAX };
@@ -33,7 +34,10 @@ static void sides_write(struct jsonw *w, struct effective_view view, const struc
         config_write_value_and_type_json(w, to.value, to.type);
         jsonw_object_end(w);
     }
-    change_write_sides(w, view, to.there ? op->put.key : op->del.key, from, to, &budget, arena);
+    change_encode_diff_json(w, &from, &to, &budget, arena);
+    struct span key = to.there ? op->put.key : op->del.key;
+    struct effective sides[] = { { from, .key = key }, { to, .key = key } };
+    change_write_effective(w, call->world, kv, sides, &budget, arena);
 }
 
 static void heirs_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
@@ -107,7 +111,7 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
     jsonw_put_bool(&w, "dry_run", true);
     jsonw_put_text(&w, "key", call->key);
     jsonw_put_text(&w, "change", !puts ? SPAN("removed") : now ? SPAN("changed") : SPAN("added"));
-    sides_write(&w, (struct effective_view){ call->world, .kv = kv }, op, now, version, arena);
+    sides_write(&w, call, kv, op, now, version, arena);
     if (call->route == ROUTE_CONFIG)
         write_config(&w, call, kv, key, arena);
     if (call->route == ROUTE_CONFIG || call->route == ROUTE_ENVIRONMENT)

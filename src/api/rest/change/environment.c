@@ -3,7 +3,6 @@
 #include "api/rest/change/change.h"
 #include "api/rest/change/rollout.h"
 #include "api/rest/change/transaction.h"
-#include "core/config/change/promote.h"
 #include "core/config/project.h"
 
 /* True if `a` and `b` are store keys in one environment whose names belong to one project. */
@@ -86,25 +85,14 @@ static const char *check_scope(const struct rest_call *call, const struct kv *kv
                  : strict_environment_error(call->world, kv, &x, call->names_environment, arena);
 }
 
-static const char *check_promotion(const struct rest_call *call, const struct kv *kv,
-                                   struct arena *arena)
-{
-    const struct promotion *p = call->change->promotion;
-    struct change to = { .key = promoted_key(p->names[0].item, call->change->environment, arena) };
-    struct change from = { .key = promoted_key(p->names[0].item, p->from, arena) };
-    const char *error = strict_environment_error(call->world, kv, &to, true, arena);
-    return error ? error : strict_environment_error(call->world, kv, &from, true, arena);
-}
-
 const char *rest_check_named_environments(const struct rest_call *call, const struct kv *kv,
                                           struct arena *arena)
 {
     const struct change_set *c = call->rollout ? call->rollout->start.set : call->change;
-    if (call->route == ROUTE_PROMOTE)
-        return check_promotion(call, kv, arena);
     if (c && c->list)
         return check_list(call, c, kv, arena);
-    if (call->route == ROUTE_IMPORT || call->route == ROUTE_ROLLBACK)
+    if (call->route == ROUTE_IMPORT || call->route == ROUTE_ROLLBACK ||
+        call->route == ROUTE_PROMOTE)
         return check_scope(call, kv, arena);
     if ((call->route != ROUTE_CONFIG && call->route != ROUTE_FLAG) ||
         !(call->writes || call->deletes))

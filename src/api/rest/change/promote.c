@@ -71,7 +71,7 @@ static const char *read_selection(struct change_set *c, const struct jdoc *body)
     const char *why = read_names(p, configs, KEYS_CONFIG);
     why = why ? why : read_names(p, flags, KEYS_FLAG);
     c->only_lists = !p->n_names;
-    if (c->only_lists && (c->as || p->prune || p->if_plan.len || c->log.len || configs || flags))
+    if (c->only_lists && (c->as || p->prune || p->if_plan.len || c->log.len))
         return why ? why : "name the configs or flags to promote";
     if (c->only_lists) {
         add_all(p, KEYS_CONFIG);
@@ -94,6 +94,10 @@ static void read_first(struct rest_call *call, struct arena *arena)
         ops[i] = (struct kv_op){ KV_OP_RANGE, .range = { key, .limit = 1, .keys_only = true } };
         ops[i].range.range_end = ends[i]->prefix ? kv_prefix_end(key, arena) : SPAN_NONE;
     }
+    /* These keys stand for both environments in rest_check_named_environments. */
+    call->change->keys = ARENA_ARRAY(arena, struct span, call->change->n_keys = 2);
+    call->change->keys[0] = ops[0].range.key;
+    call->change->keys[1] = promoted_key(ends[0], p->from, arena);
     for (p->scope = ops[0].range.key; !span_starts(ops[1].range.key, p->scope);)
         p->scope.len--;
     call->request.type = REQUEST_TXN;

@@ -1,5 +1,5 @@
 /* Comparing: a config or flag, or all below a prefix, between two revisions or two environments.
- * What an environment inherits counts only with own=false. */
+ * Only with own=false does what an environment inherits decide which keys are listed. */
 #include "api/rest/change/change.h"
 #include "core/flagset/flagset.h"
 
@@ -142,6 +142,7 @@ enum err rest_plan_diff(struct rest_call *c, const struct kv *kv, struct arena *
 
 struct writing {
     const struct diff_call *d;
+    const struct config_callbacks *world;
     const struct kv *kv;
     struct arena *arena;
     struct jsonw w;
@@ -155,7 +156,7 @@ static void version_write(struct writing *g, const char *name, const struct kv_v
     struct jsonw *w = &g->w;
     struct span by = kv_author(g->kv, v), why = change_log_get_message_for_key_version(g->kv, v);
     jsonw_put_object(w, name);
-    config_write_value_and_type_json(w, kv_value(v), v->type);
+    change_write_value(w, kv_key(v), (struct change_side){ kv_value(v), v->type, true }, g->arena);
     jsonw_put_number(w, "version", kv_get_cumulative_version_number(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
@@ -170,6 +171,14 @@ static struct change_side side_of(const struct kv_version *v)
              : (struct change_side){ .there = false };
 }
 
+static struct effective own_side(const struct diff_side *s, struct span rest,
+                                 const struct kv_version *v, struct arena *arena)
+{
+    struct span key = ARENA_JOIN(arena, s->walk.prefixes[0], rest);
+    return (struct effective){ side_of(v && span_equal(kv_key(v), key) ? v : NULL), key,
+                               .revision = s->revision };
+}
+
 static void item(void *context, struct span rest, const struct kv_version *from,
                  const struct kv_version *to)
 {
@@ -177,7 +186,6 @@ static void item(void *context, struct span rest, const struct kv_version *from,
     struct jsonw *w = &g->w;
     struct change_side a = side_of(from), b = side_of(to);
     struct span environment, key;
-    (void)rest;
     if (from == to || (from && to && a.type == b.type && span_equal(a.value, b.value)))
         return;
     if (g->items++ >= DIFF_ITEMS_MAX || w->out->len - g->start > CHANGE_ANSWER_BYTES_MAX) {
@@ -196,6 +204,9 @@ static void item(void *context, struct span rest, const struct kv_version *from,
     if (to)
         version_write(g, "to", to);
     change_encode_diff_json(w, &a, &b, &g->budget, g->arena);
+    struct effective sides[] = { own_side(&g->d->from, rest, from, g->arena),
+                                 own_side(&g->d->to, rest, to, g->arena) };
+    change_write_effective(w, g->world, g->kv, sides, &g->budget, g->arena);
     jsonw_object_end(w);
 }
 
@@ -238,9 +249,11 @@ void rest_build_diff_response(const struct rest_call *call, const struct kv *kv,
     const struct diff_call *d = call->diff;
     struct buf b;
     (void)reply;
-    struct writing g = {
-        .d = d, .kv = kv, .arena = arena, .budget = { CHANGE_OPS_TOLD_MAX, DIFF_RESPONSE_STEPS_MAX }
-    };
+    struct writing g = { .d = d,
+                         .world = call->world,
+                         .kv = kv,
+                         .arena = arena,
+                         .budget = { CHANGE_OPS_TOLD_MAX, DIFF_RESPONSE_STEPS_MAX } };
     buf_open(&b, arena->alloc);
     jsonw_open(&g.w, &b);
     jsonw_object(&g.w);

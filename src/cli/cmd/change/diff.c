@@ -1,4 +1,5 @@
 /* `confman diff`: compares revisions or environments. */
+#include <unistd.h>
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
@@ -26,26 +27,41 @@ static void explain_empty_diff(const struct options *o, const char *name)
         cli_print_no_history_message(o, EXIT_DONE, name);
 }
 
+/* A name that ends with a slash is a prefix, unless a config has had this very key. */
+static bool names_prefix(const struct options *o, const char *name)
+{
+    const char *to = option_text(o, "to-environment");
+    return name[0] && name[span_text(name).len - 1] == '/' &&
+           cli_config_or_flag_has_no_history(o, option_text(o, "environment"), name) &&
+           (!to || cli_config_or_flag_has_no_history(o, to, name));
+}
+
 /* Runs `confman diff KEY` and `confman flag diff NAME`. In the latter, args[0] is "diff", so the
  * name is in args[1]. */
 int cli_run_diff_command(const struct options *o, struct arena *arena)
 {
     int first = o->of == &flag_command;
-    bool all = option_flag(o, "prefix") || (o->of == &flag_command && o->n_args == first);
-    struct buf path;
-    json_t *a;
+    const char *name = o->n_args > first ? o->args[first] : "";
+    bool all = option_flag(o, "prefix") || (first ? o->n_args == first : names_prefix(o, name));
+    struct buf path, effective;
     if (!o->n_args && !all)
         return cli_error(EXIT_USAGE, "diff: name a KEY, or give --prefix to compare all configs");
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/diff");
-    path_query(&path, all ? "prefix" : "key", o->n_args > first ? o->args[first] : "");
+    path_query(&path, all ? "prefix" : "key", name);
     path_query(&path, "kind", o->of == &flag_command ? "flag" : NULL);
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "to_environment", option_text(o, "to-environment"));
-    path_query(&path, "own", option_flag(o, "inherited") ? "false" : NULL);
     path_number(&path, "from", option_number(o, "from"));
     path_number(&path, "to", option_number(o, "to"));
-    int status = door_ask(o, "GET", &path, SPAN_NONE, &a);
+    /* A terminal lists the keys whose effective values differ, if the user may read them all. */
+    buf_open(&effective, arena->alloc);
+    buf_format(&effective, "%.*s&own=false", SPAN_ARG(buf_all(&path)));
+    json_t *a =
+        !o->json && isatty(STDOUT_FILENO) ? door_try(o, "GET", &effective, SPAN_NONE) : NULL;
+    buf_close(&effective);
+    path_query(&path, "own", option_flag(o, "inherited") ? "false" : NULL);
+    int status = a ? EXIT_DONE : door_ask(o, "GET", &path, SPAN_NONE, &a);
     if (status == EXIT_DONE && a)
         cli_print_changes(a);
     if (status == EXIT_DONE && a && !json_array_size(json_object_get(a, "items")))
@@ -66,8 +82,9 @@ const struct cli_option opt_diff_to = { "to", OPTION_NUMBER, "REVISION",
 const struct cli_option opt_to_environment = { "to-environment", OPTION_TEXT, "NAME",
                                                .text = "the environment to compare to (default: "
                                                        "--environment)" };
-const struct cli_option opt_inherited = { "inherited", OPTION_FLAG,
-                                          .text = "include inherited configs" };
+const struct cli_option opt_inherited = {
+    "inherited", OPTION_FLAG, .text = "compare inherited values also if the output is piped or JSON"
+};
 
 static const struct cli_verb diff_verbs[] = {
     { "[KEY]", VERB_READS, cli_run_diff_command, .names = { NAMES_CONFIG, .arg = 0 },
@@ -82,6 +99,6 @@ const struct cli_command diff_command = {
     .summary = "compare revisions or environments",
     .text = "show the differences between two revisions or two environments, for one config or for "
             "all configs below a prefix",
-    .example = "confman diff app/ --prefix --environment staging --to-environment prod",
+    .example = "confman diff app/ --environment staging --to-environment prod",
     .verbs = diff_verbs,
 };

@@ -192,7 +192,7 @@ void change_set_record_unchanged_key(struct change_set *c, struct span key)
  * only in "replace" mode: those under its prefix that are not protected from deletion. */
 static bool covers_key(const struct change_set *c, struct span key, struct arena *arena)
 {
-    for (size_t i = 0; i < c->n_keys; i++)
+    for (size_t i = 0; i < c->n_keys && !c->promotion; i++)
         if (span_equal(key, c->keys[i]))
             return true;
     for (size_t i = 0; i < c->n_scopes; i++)

@@ -1,0 +1,142 @@
+/* Prints the items of a change, a draft or a diff. */
+#include <string.h>
+#include <unistd.h>
+#include "base/text.h"
+#include "cli/changes.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+enum { VALUE_SHOWN_MAX = 50 };
+
+static void print_value(const json_t *value)
+{
+    if (value)
+        door_print(value, false);
+}
+
+/* Prints the path of a change, then its old and new values on separate lines, like diff. */
+static void print_op(const json_t *op)
+{
+    const json_t *from = json_object_get(op, "from"), *to = json_object_get(op, "to");
+    printf("  %s\n",
+           jsonr_get_string(op, "path")[0] ? jsonr_get_string(op, "path") : "(all of it)");
+    if (from) {
+        fputs("  - ", stdout);
+        print_value(from);
+        putchar('\n');
+    }
+    if (to) {
+        fputs("  + ", stdout);
+        print_value(to);
+        putchar('\n');
+    }
+}
+
+static void print_side(const json_t *item, const char *side, const char *sign)
+{
+    const json_t *s = json_object_get(item, side);
+    if (!s)
+        return;
+    printf("  %s ", sign);
+    print_value(json_object_get(s, "value"));
+    putchar('\n');
+}
+
+static void print_difference(const json_t *item)
+{
+    const json_t *ops = json_object_get(item, "diff");
+    fputs(jsonr_get_string(item, "text"), stdout);
+    for (size_t i = 0; i < json_array_size(ops); i++)
+        print_op(json_array_get(ops, i));
+    if (!ops && !json_object_get(item, "text")) {
+        print_side(item, "from", "-");
+        print_side(item, "to", "+");
+    }
+}
+
+bool cli_describe_value(const json_t *item, const char *name, struct buf *out)
+{
+    const json_t *effective = json_object_get(item, "effective");
+    const json_t *side = json_object_get(effective ? effective : item, name);
+    size_t start = out->len;
+    const char *audience = json_string_value(json_object_get(side, "audience"));
+    if (audience)
+        buf_text(out, audience);
+    else if (side)
+        jsonr_write_lossless(json_object_get(side, "value"), out);
+    else
+        buf_text(out, "(none)");
+    bool whole = out->len - start <= VALUE_SHOWN_MAX;
+    out->len = start + utf8_truncate(span_from(buf_all(out), start), VALUE_SHOWN_MAX).len;
+    buf_text(out, whole ? "" : "...");
+    if (jsonr_get_bool(side, "inherited"))
+        buf_format(out, " (inherited from %s)", jsonr_get_string(side, "environment"));
+    return whole && !audience;
+}
+
+/* Prints a line such as "50 (inherited from default) → 200". Returns true if it says everything.
+ * Scripts rely on the layout of piped output, so the line then goes to standard error. */
+static bool print_effective(const json_t *item, bool terminal)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    bool whole = cli_describe_value(item, "from", &b);
+    buf_text(&b, " → ");
+    whole = cli_describe_value(item, "to", &b) && whole;
+    buf_u8(&b, 0);
+    fflush(stdout);
+    fprintf(terminal ? stdout : stderr, "  %s\n", terminal_escape_single_line((char *)b.data));
+    buf_close(&b);
+    return whole && terminal;
+}
+
+static void print_item(const json_t *item)
+{
+    static const char *const signs[] = { "added", "+", "removed", "-", "changed", "~" };
+    const char *change = jsonr_get_string(item, "change"),
+               *environment = jsonr_get_string(item, "environment");
+    const char *sign = "?", *kind = jsonr_get_string(item, "kind");
+    bool terminal = isatty(STDOUT_FILENO);
+    const json_t *effective = json_object_get(item, "effective");
+    const json_t *shown = terminal && effective ? effective : item;
+    const json_t *op;
+    size_t i;
+    for (size_t k = 0; k < sizeof(signs) / sizeof(signs[0]); k += 2)
+        if (strcmp(change, signs[k]) == 0)
+            sign = signs[k + 1];
+    if (json_object_get(shown, "from") && json_object_get(shown, "to"))
+        sign = "~";
+    printf("%s %s%s", sign, kind[0] && strcmp(kind, "config") != 0 ? kind : "",
+           kind[0] && strcmp(kind, "config") != 0 ? " " : "");
+    printf("%s%s%s\n", environment, environment[0] ? "/" : "",
+           terminal_escape_single_line(jsonr_get_string(item, "key")));
+    bool is_flag = json_object_get(json_object_get(item, "to"), "audience");
+    if (!(effective || (terminal && is_flag)) || !print_effective(item, terminal))
+        print_difference(shown);
+    json_array_foreach(json_object_get(item, "new_secret_references"), i, op)
+    {
+        if (terminal)
+            printf("! new reference to a secret: ${%s}\n",
+                   terminal_escape_single_line(json_string_value(op)));
+    }
+}
+
+void cli_print_changes(const json_t *answer)
+{
+    size_t i, n = json_array_size(json_object_get(answer, "items"));
+    long long all = jsonr_get_integer(answer, "changed");
+    json_t *item;
+    /* The response to a dry run of a single config, schema or guard has no "items" list. It
+     * describes the one change at its top level. */
+    if (json_object_get(answer, "change"))
+        print_item(answer);
+    json_array_foreach(json_object_get(answer, "items"), i, item)
+    {
+        print_item(item);
+    }
+    if (all > (long long)n)
+        printf("(and %lld more)\n", all - (long long)n);
+    else if (jsonr_get_bool(answer, "truncated"))
+        puts("(more changes are not shown)");
+    cli_print_change_impact_if_nontrivial(stdout, answer);
+}
