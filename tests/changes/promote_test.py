@@ -59,6 +59,16 @@ class Promote(ProjectTest):
             403, "POST", "promote", self.body()).text)
         self.team.rest["viewer"].expect(403, "POST", "promote", self.body("b"))
 
+    def test_unreadable_ancestor(self):
+        self.set("default", a="hidden")
+        grants = [dict(environment=e, prefix="", verbs=["write"]) for e in ("staging", "prod")]
+        self.root.put("roles/own", dict(grants=grants))
+        self.root.put("service-accounts/own", dict(roles=["own"]))
+        own = self.root.using(token=self.root.post("service-accounts/own?action=key", {})["key"])
+        own.expect(403, "POST", "promote", self.body("a"))
+        path = "config/%s/a?environment=prod&dry_run=true" % self.name
+        self.assertNotIn("effective", own.put(path, dict(value="")))
+
     def test_missing_secret(self):
         reference = "secret:%s/@env/db#password" % self.name
         path = "secrets/%s/db?namespace=" + self.name
@@ -98,8 +108,8 @@ class Promote(ProjectTest):
                                            CONFMAN_PROJECT=self.name))
         words = "promote", "--from", "staging", "--to", "prod"
         self.assertRegex(cli.on_terminal(*words), r"workers +200 +50 \(inherited from default\)")
-        self.assertIn("200 → 50 (inherited from default)",
-                      cli.on_terminal("diff", "", "--prefix", "-e", "staging", "--to-environment", "prod"))
+        self.assertIn("200 → 50 (inherited from default)", cli.on_terminal(
+            "diff", self.name + "/", "-e", "staging", "--to-environment", "prod"))
         self.assertIn("--all --draft", cli.expect(1, *words, "--all").stderr)
         seen = cli.on_terminal(*words, "workers", "--flag", "f", "--draft")
         self.assertIn("50 (inherited from default) → 200", seen)
@@ -107,7 +117,7 @@ class Promote(ProjectTest):
 
     def test_batch(self):
         for environment, count in (("default", 1500), ("staging", 5000)):
-            self.root.post("import?format=json&prefix=%s/&environment=%s" % (self.name, environment),
+            self.root.post("import?format=json&prefix=batch/&environment=" + environment,
                            {"k%d" % i: i for i in range(count)})
         listed = self.dev.post("promote", self.body())
         self.assertEqual((listed["changed"], listed["unchanged"]), (3500, 1500))

@@ -126,7 +126,7 @@ static const struct cli_verb promote_verbs[] = {
       .options = { options, options + 1, options + 2, options + 3, options + 4, &opt_draft,
                    &opt_rollout, &opt_wait, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
                    &opt_now },
-      .risk = "These changes will be promoted.", .confirms = true, .patient = true },
+      .risk = "This changes the target environment.", .confirms = true, .patient = true },
     { 0 },
 };
 
