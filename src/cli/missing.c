@@ -1,7 +1,9 @@
 /* Looks up why a config, flag or secret was not found. */
 #include "cli/missing.h"
 #include <string.h>
+#include <unistd.h>
 #include "base/nearest.h"
+#include "cli/client.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
@@ -59,6 +61,87 @@ int cli_print_no_history_message(const struct options *o, int exit_status, const
                      exit_status == EXIT_DONE ? "warning: " : "", kind, name,
                      environment ? environment : "default", kind,
                      environment ? " --environment " : "", environment ? environment : "");
+}
+
+/* Returns the body of a successful GET as JSON, or NULL. Resets `path`. */
+static json_t *read_on(struct client *c, struct buf *path)
+{
+    char why[JSONR_WHY_MAX];
+    struct span body;
+    json_t *answer = NULL;
+    buf_u8(path, 0);
+    if (client_http(c, "GET", (const char *)path->data, SPAN_NONE, &body) == EXIT_DONE &&
+        jsonr_read(body, &answer, why) != ERR_OK)
+        answer = NULL;
+    buf_reset(path);
+    return answer;
+}
+
+void cli_note_config_of_same_name(const struct options *o, const char *key)
+{
+    enum { ENVIRONMENTS_ASKED_MAX = 8 };
+    struct options quiet = *o;
+    struct buf path;
+    const char *found = NULL;
+    /* A script's lookups would use up its user's rate, and could be audited as denied requests. */
+    if (((o->user || o->token || o->cert) && !isatty(STDERR_FILENO)) || key[0] == '/' || !key[0])
+        return;
+    quiet.quiet = true;
+    quiet.consistency = "serializable";
+    quiet.confirm_deletions = 0;
+    bool muted = cli_mute_errors(true);
+    struct client *c = client_open(&quiet);
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/environments");
+    json_t *list = c ? read_on(c, &path) : NULL;
+    const json_t *items = json_object_get(list, "items");
+    for (size_t i = 0; !found && i < json_array_size(items) && i < ENVIRONMENTS_ASKED_MAX; i++) {
+        const char *environment = jsonr_get_string(json_array_get(items, i), "name");
+        buf_text(&path, "/v1/config/");
+        path_add(&path, key, "/");
+        path_query(&path, "environment", environment);
+        path_query(&path, "own", "true");
+        json_t *config = read_on(c, &path);
+        found = config ? environment : NULL;
+        json_decref(config);
+    }
+    if (c)
+        client_close(c);
+    cli_mute_errors(muted);
+    if (found)
+        cli_error(EXIT_DONE,
+                  "warning: %s works on raw keys, and changed no config; for the config %s in "
+                  "environment %s, use confman config %s",
+                  o->of->name, terminal_escape_single_line(key), found,
+                  strcmp(o->of->name, "put") == 0 ? "set" : "delete");
+    json_decref(list);
+    buf_close(&path);
+}
+
+/* Explains that the name is a prefix, or that an inherited config cannot be deleted here. */
+static bool explain_config(const struct options *o)
+{
+    struct buf path;
+    if (strcmp(o->of->name, "config") != 0 || o->n_args < 2 || !o->args[1][0])
+        return false;
+    if (o->args[1][strlen(o->args[1]) - 1] == '/')
+        return !cli_error(EXIT_DONE, "this verb takes one key; confman config list shows a prefix");
+    if (o->verb->effect == VERB_READS)
+        return false;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/config/");
+    path_add(&path, o->args[1], "/");
+    path_query(&path, "environment", option_text(o, "environment"));
+    json_t *config = door_try(o, "GET", &path, SPAN_NONE);
+    bool inherited = json_object_get(config, "from") != NULL;
+    if (inherited)
+        cli_error(EXIT_DONE,
+                  "the value is inherited from environment %s; change it there, or override it "
+                  "with confman config set",
+                  jsonr_get_string(config, "from"));
+    json_decref(config);
+    buf_close(&path);
+    return inherited;
 }
 
 /* ---- environments ---- */
@@ -197,6 +280,8 @@ bool cli_explain_not_found(const struct options *o, enum err e)
         return false;
     if (e == ERR_SECRET_NOT_FOUND && strcmp(o->of->name, "secret") == 0)
         return space_separated_list_contains("get patch", o->args[0]) && explain_secret(o);
+    if (e == ERR_CONFIG_NOT_FOUND && explain_config(o))
+        return true;
     return (e == ERR_CONFIG_NOT_FOUND || e == ERR_FLAG_NOT_FOUND) &&
            option_text_if_declared(o, "environment") &&
            cli_warn_if_unknown_environment(o, option_text(o, "environment"));

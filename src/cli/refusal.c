@@ -60,7 +60,7 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_DRAFT_STATE] = "`confman draft show ID` shows its state",
     [ERR_ROLLOUT_NOT_FOUND] = "`confman rollout list` shows the rollouts",
     [ERR_ROLLOUT_STATE] = "`confman rollout status ID` shows its state",
-    [ERR_ROLLOUT_UNDER_WAY] = "--now writes it for everybody, and ends the rollout",
+    [ERR_ROLLOUT_UNDER_WAY] = "--now writes it for all clients, and ends the rollout",
     [ERR_BATCH_NOT_FOUND] = "`confman batch list` shows the batches",
     [ERR_INSTANCE_NOT_FOUND] = "`confman service list NAME --any#` shows the IDs of the instances",
     [ERR_REGION_DELETIONS] = "add --confirm-deletions with that number to delete them",
@@ -319,6 +319,9 @@ int cli_print_server_error(const struct options *o, int status, const char *code
         err_translate(skip_pointer(text, &b), &b);
     if (o->verb && !hints[e] && !strstr(text, "see errors"))
         write_general_hint(o, e, text, &b);
+    const struct span field = SPAN(" see errors"); /* The response's errors are printed below. */
+    if (b.len > field.len && span_equal(span_from(buf_all(&b), b.len - field.len), field))
+        b.len -= field.len;
     cli_error(status, "%.*s", SPAN_ARG(buf_all(&b)));
     buf_close(&b);
     return status;

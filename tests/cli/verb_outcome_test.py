@@ -63,7 +63,7 @@ class Outcomes(unittest.TestCase):
         self.output("role grant r app/db/ -e prod --verbs write")
         self.assertIn("warning: role r keeps access",
                       self.stderr("role revoke r app/db/ -e prod --verbs write", 0))
-        self.assertEqual(self.stderr("role revoke r app/ -e prod --verbs write", 0), "")
+        self.assertIn("also loses read", self.stderr("role revoke r app/ -e prod --verbs write", 0))
         self.output("role grant r app/ -e prod --verbs write")
         self.assertIn("loses write too", self.stderr("role revoke r app/ -e prod --verbs put", 0))
         self.output("role grant r app/ -e prod --verbs put,delete")

@@ -55,6 +55,7 @@ SAMPLES = """
 project create other
 project list
 project show team
+project history team
 project set team --approvals 3
 project member add team ann --as viewer
 project member list team
@@ -72,6 +73,7 @@ config document
 config delete old
 environment list
 environment get child
+environment history child
 environment set other --parent default
 environment delete child
 deliveries
@@ -102,11 +104,13 @@ batch undo 1
 schema get typed
 schema set other schema.json
 schema list
+schema history
 schema check other schema.json
 schema delete typed
 guard get guarded
 guard set other guard.json
 guard list
+guard history
 guard delete guarded
 flag list
 flag get f
@@ -123,6 +127,7 @@ flag import flags.json
 flag delete f
 rollout start k 4
 rollout list
+rollout history
 rollout status 1
 rollout clients 1
 rollout pause 1
@@ -172,18 +177,21 @@ who-can read k
 user add bob --new-password-file password
 user get ann
 user list
+user history ann
 user passwd ann --new-password-file password
 user grant-role ann root
 user revoke-role ann r
 role add other
 role get r
 role list
+role history r
 role grant r --verbs write --environment default
 role revoke r --verbs read --environment default
 role grant-permission r write raw
 role revoke-permission r raw
 role delete r
 service-account list
+service-account history
 service-account show robot
 service-account set other
 service-account key add robot
@@ -199,6 +207,7 @@ approle delete ann
 quota set prefix p/ --max-keys 5
 quota set user root --rate 1000
 quota list
+quota history
 quota delete prefix q/
 quota delete user ann
 user delete ann
@@ -212,6 +221,7 @@ ca export
 ca rotate
 ca finish
 member list
+member history
 member promote {member}
 member update {member} --peer 127.0.0.1:{peer}
 member lead {member}

@@ -917,6 +917,8 @@ class CommandTest(Base):
         out = self.node.cli.expect(0, "rollout", "status", self.number).output
         self.assertIn("going in wave 1 of 4; 1 of 3 units have it, 1 run it; baking", out)
         self.assertIn("0 (max 0.5)", out)
+        self.assertRegex(self.node.cli.on_terminal("rollout", "get", self.number),
+                         r"(?s)running in wave 1 of 4; 1 of 3 hosts have it.* 1 host .* all ")
         self.assertEqual(self.node.cli.expect(0, "rollout", "clients",
                                               self.number).output.count("new\trunning"), 1)
         self.node.cli.must("rollout", "pause", self.number, "lunch")

@@ -24,6 +24,30 @@ static bool has_state(const json_t *r, const char *state)
     return strcmp(cell(r, "state"), state) == 0;
 }
 
+const char *cli_rollout_words(const json_t *r, const char *text)
+{
+    static const char *const words[][2] = { { "going", "running" },
+                                            { "undone", "rolled back" },
+                                            { "everybody", "all" } };
+    static char plain[256];
+    const json_t *by = json_object_get(r, "by");
+    const char *label = json_array_size(by) == 1 ? json_string_value(json_array_get(by, 0)) : NULL;
+    size_t count = strspn(text, "0123456789 ");
+    if (!terminal_stdout_is_tty())
+        return text;
+    for (size_t i = 0; i < sizeof(words) / sizeof(*words); i++)
+        if (strcmp(text, words[i][0]) == 0)
+            return words[i][1];
+    if (strncmp(text + count, "unit", 4) != 0 || (!count && strcmp(text, "units") != 0))
+        return text;
+    snprintf(plain, sizeof(plain), "%.*s%s%s", (int)count, text,
+             label                 ? label
+             : json_array_size(by) ? "group"
+                                   : "host",
+             text + count + 4);
+    return terminal_escape_single_line(plain);
+}
+
 static void print_value(const json_t *value, const char *otherwise)
 {
     struct buf b;
@@ -76,15 +100,16 @@ void cli_print_rollout_waves(const json_t *r)
         printf("%c %2zu  [%.*s%.*s]  ", ahead ? ' ' : '>', i + 1, full, "##########",
                BAR_WIDTH - full, "..........");
         if (json_object_get(w, "units"))
-            printf("%-20s %lld of %lld\n", cell(w, "name"), jsonr_get_integer(w, "running"), units);
+            printf("%-20s %lld of %lld\n", cli_rollout_words(r, cell(w, "name")),
+                   jsonr_get_integer(w, "running"), units);
         else
-            puts(cell(w, "name"));
+            puts(cli_rollout_words(r, cell(w, "name")));
     }
     for (size_t i = 0; i < json_array_size(json_object_get(r, "regions")); i++) {
         const json_t *g = json_array_get(json_object_get(r, "regions"), i);
-        printf("in region %s, %lld of %lld units have it, %lld run it\n", cell(g, "name"),
+        printf("in region %s, %lld of %lld %s have it, %lld run it\n", cell(g, "name"),
                jsonr_get_integer(g, "in"), jsonr_get_integer(g, "units"),
-               jsonr_get_integer(g, "running"));
+               cli_rollout_words(r, "units"), jsonr_get_integer(g, "running"));
     }
     if (json_object_get(r, "stopped_here"))
         puts("this region has gone back to the old values");
@@ -96,14 +121,16 @@ void cli_print_rollout_waves(const json_t *r)
                cell(clients, "silent_member"));
 }
 
-void cli_print_rollout_event(const json_t *e)
+void cli_print_rollout_event(const json_t *r, const json_t *e)
 {
-    printf("%s  %s", cell(e, "time"), cell(e, "what"));
-    if (strcmp(cell(e, "what"), "wave") == 0)
+    bool is_wave = strcmp(cell(e, "what"), "wave") == 0; /* Its reason is the wave's name. */
+    printf("%s  %s", cell(e, "time"), cli_rollout_words(r, cell(e, "what")));
+    if (is_wave)
         printf(" %lld", jsonr_get_integer(e, "wave"));
     if (*cell(e, "by"))
         printf(" by %s", cell(e, "by"));
-    printf("%s%s\n", *cell(e, "why") ? ": " : "", cell(e, "why"));
+    printf("%s%s\n", *cell(e, "why") ? ": " : "",
+           is_wave ? cli_rollout_words(r, cell(e, "why")) : cell(e, "why"));
 }
 
 /* Prints the rollout's log events that are newer than the event *last, and sets *last to the newest
@@ -120,7 +147,7 @@ static void print_new_events(const json_t *r, json_t **last)
         return; /* a lagging member sent an older log, so there is nothing new to print */
     for (; from < json_array_size(log); from++) {
         json_decref(*last);
-        cli_print_rollout_event(*last = json_incref(json_array_get(log, from)));
+        cli_print_rollout_event(r, *last = json_incref(json_array_get(log, from)));
     }
     fflush(stdout);
 }

@@ -56,6 +56,13 @@ extern const struct cli_option opt_lease, opt_prev_kv, opt_ignore_value, opt_ign
 /* diff.c */
 extern const struct cli_option opt_diff_from, opt_diff_to, opt_to_environment, opt_inherited;
 
+/* timeline.c: the verb "history" of a noun whose changes are in the timeline. */
+int cli_run_history(const struct options *o, struct arena *arena);
+#define HISTORY_VERB(argument)                                                                     \
+    "history " argument, VERB_READS, cli_run_history,                                              \
+        .text = "list the changes, newest first",                                                  \
+        .options = { &opt_by, &opt_since, &opt_until, &opt_limit }
+
 /* ---- handlers and helpers that are used outside their files ---- */
 
 int cli_run_pkcs11_command(int argc, char **argv);

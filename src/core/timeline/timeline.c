@@ -210,13 +210,18 @@ static bool is_in_project(const struct timeline_change *c, struct span project)
         return true;
     if (c->row == KEYS_SECRET)
         return span_equal(c->scope, project);
-    if (c->row == KEYS_NAMESPACE)
+    if (c->row == KEYS_NAMESPACE || c->row == KEYS_PROJECT)
         return span_equal(c->name, project);
     if (c->row == KEYS_GUARD && span_starts(c->name, SPAN(PROJECT_GUARD_PREFIX)))
         return span_equal(span_from(c->name, strlen(PROJECT_GUARD_PREFIX)), project);
     bool named = c->row == KEYS_CONFIG || c->row == KEYS_FLAG || c->row == KEYS_ROLLOUT_STATE ||
                  c->row == KEYS_SCHEMA || c->row == KEYS_GUARD;
     return named && span_equal(project_name_of(c->name), project);
+}
+
+static bool wants_name(const struct timeline_query *query, struct span name)
+{
+    return !query->name.len || span_equal(query->name, name);
 }
 
 /* Splits the key into scope and name. Returns false if the query does not match them. */
@@ -232,7 +237,8 @@ static bool split_and_match(const struct timeline_query *query, const struct sou
         out->scope = span_of(rest.data, len);
         out->name = span_from(rest, slash ? len + 1 : len);
     }
-    return span_starts(out->name, query->prefix) && is_in_project(out, query->project) &&
+    return span_starts(out->name, query->prefix) && wants_name(query, out->name) &&
+           is_in_project(out, query->project) &&
            (!query->has_scope || (s->scoped && span_equal(out->scope, query->scope)));
 }
 
@@ -415,7 +421,7 @@ static void add_rollout(struct timeline *t, const struct rollout *r,
     if (!r || !name_rollout(t->query, r, sight, &c))
         return;
     struct span id = arena_format_span(arena, "%lld", (long long)r->id);
-    for (; c.sub < r->state.n_log; c.sub++) {
+    for (; wants_name(t->query, id) && c.sub < r->state.n_log; c.sub++) {
         const struct rollout_event *e = &r->state.log[c.sub];
         c.place.at_ms = e->at_ms;
         c.place.rank = rank_of(id, c.sub);
@@ -528,6 +534,7 @@ void timeline_add_journal_entries(struct timeline *t, const struct journal *j)
         };
         if (in_time_range(t->query, c.place.at_ms, c.place) &&
             (!t->query->has_by || span_equal(l.who, t->query->by)) &&
+            wants_name(t->query, l.name) &&
             wants_kind(t->query, journal_event_object_type_name(l.what)))
             add_change(t, c);
     }

@@ -59,6 +59,7 @@ struct timeline_query {
     struct span prefix; /* name prefix; setting a prefix or scope excludes journal entries */
     /* If set, only the changes of this project's names and secrets; excludes journal entries. */
     struct span project;
+    struct span name; /* if set, only the object with this name, or the rollout with this ID */
     bool has_scope, has_by;
     struct span scope, by; /* `by` also matches the author of a published draft */
     struct span kinds;     /* names of kinds, separated by commas; empty for all */

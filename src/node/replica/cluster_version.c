@@ -42,7 +42,7 @@ static unsigned common_version(const struct node *n)
 
 void cluster_version_on_applied(struct node *n)
 {
-    slog(SLOG_INFO, "all members know this level; older releases are not let in any more",
+    slog(SLOG_INFO, "the cluster version was raised; older releases can no longer join",
          "cluster_level=%u", n->machine.level);
     cluster_version_refuse_older_peers(n);
 }

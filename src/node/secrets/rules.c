@@ -76,13 +76,13 @@ bool secrets_check_deletion(struct call *call)
     return check_loss(call, &(struct secret_loss){ .name_space = a->name_space, .path = a->path });
 }
 
-static bool drops_field(const struct jdoc *before, const struct jdoc *after)
+static size_t count_dropped(const struct jdoc *before, const struct jdoc *after)
 {
+    size_t n = 0;
     for (uint32_t i = 0; jdoc_is(before, JDOC_OBJECT) && i < before->n; i++)
-        if (before->items[i].type != JDOC_NULL &&
-            !secret_data_has_field(after, before->items[i].name))
-            return true;
-    return false;
+        n += before->items[i].type != JDOC_NULL &&
+             !secret_data_has_field(after, before->items[i].name);
+    return n;
 }
 
 bool secrets_check_fields(struct call *call, struct span data)
@@ -97,10 +97,19 @@ bool secrets_check_fields(struct call *call, struct span data)
     if (secrets_peek(n, a->name_space, a->path, &stored) != ERR_OK)
         return true;
     arena_open(&scratch, &n->alloc);
-    bool drops = jdoc_read(stored, &scratch, &before, &fault) == ERR_OK &&
-                 jdoc_read(data, &scratch, &after, &fault) == ERR_OK && drops_field(before, after);
+    bool read = jdoc_read(stored, &scratch, &before, &fault) == ERR_OK &&
+                jdoc_read(data, &scratch, &after, &fault) == ERR_OK;
+    size_t drops = read ? count_dropped(before, after) : 0;
     bool allowed =
         !drops || check_loss(call, &(struct secret_loss){ a->name_space, a->path, before, after });
+    /* Naming the fields would be a read of the secret without an audit record. */
+    if (drops && allowed && !call->rest->warning && call->api != CALL_API_VAULT &&
+        a->verb != SECRET_PATCH)
+        call->rest->warning =
+            arena_format(&call->arena,
+                         "this write drops %zu field%s of the previous version; confman secret "
+                         "patch keeps the fields that it does not name",
+                         drops, drops == 1 ? "" : "s");
     arena_close(&scratch);
     cipher_wipe((void *)(uintptr_t)stored.data, stored.len);
     return allowed;

@@ -646,6 +646,12 @@ static void refuse_sealed(struct call *call, const struct secret_work *w)
 {
     const struct node *n = call->node;
     struct buf text;
+    if (!w->responder && !call->from->relayed && seal_is_unconfigured(call->node)) {
+        secrets_refuse(
+            call, ERR_SEALED,
+            "secrets are sealed on this node, because it has no seal key; " SEAL_KEY_ADVICE);
+        return;
+    }
     if (!call->from->relayed) {
         fail_request(w, ERR_SEALED);
         return;

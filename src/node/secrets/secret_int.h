@@ -155,6 +155,12 @@ enum err seal_read_config(struct node *n, struct secret_seal *out) MUST_CHECK;
 /* Appends a human-readable line on what a sealed node is waiting for. Appends nothing if the node
  * is unsealed. */
 void seal_describe_why_sealed(struct node *n, struct buf *out);
+/* True if the store has no seal, and the node has no key or KMS with which to make one. */
+bool seal_is_unconfigured(struct node *n);
+#define SEAL_KEY_ADVICE                                                                            \
+    "create a key with (set -C; umask 077; head -c 32 /dev/urandom > seal.key), keep a copy of "   \
+    "it, "                                                                                         \
+    "and restart the server with --seal-key-file seal.key"
 /* Processes an unseal request. Returns ERR_SHARE if the share is malformed or the shares combine to
  * a wrong key, and ERR_SEAL_NONE if there is no seal yet. */
 enum err seal_unseal(struct node *n, const struct secret_ask *a) MUST_CHECK;

@@ -254,6 +254,14 @@ void seal_describe_why_sealed(struct node *n, struct buf *out)
         buf_format(out, "the transit that seals, at %s", n->params.seal_transit_address);
 }
 
+bool seal_is_unconfigured(struct node *n)
+{
+    struct secret_seal config;
+    return !n->params.seal_key_file[0] && !seal_of(n)->transit && !seal_of(n)->n_keys &&
+           !secrets_store_get(n, SPAN(SECRET_SEAL)) &&
+           seal_read_config(n, &config) == ERR_NOT_FOUND;
+}
+
 static struct span wait_description(struct node *n)
 {
     struct buf b;
@@ -495,7 +503,11 @@ static bool open(struct node *n)
     if (n->params.vault_listen[0] || n->params.seal_transit_address[0] ||
         seal_type_is_configured(&n->params, SECRET_SEAL_KMS))
         protect_memory(n);
-    return read_files(n) && transit_open(n);
+    bool opened = read_files(n) && transit_open(n);
+    if (opened && seal_is_unconfigured(n))
+        slog(SLOG_INFO, "this server has no seal key, so it cannot store secrets", "advice=%s",
+             slog_quote(SEAL_KEY_ADVICE));
+    return opened;
 }
 
 static void end(struct node *n)

@@ -54,6 +54,7 @@ struct access_request {
     bool cookie;          /* for ACCESS_LOGIN: return the token only in a cookie, not in the body */
     struct auth_goal goal; /* the desired state of the user or role, for a set, grant or revoke */
     struct grant *revoked; /* for ACCESS_ROLE_REVOKE: the permissions to revoke */
+    bool could_read;       /* before the revocation, the role could read what it concerns */
     /* Counts the attempts to apply the revocation. It is planned again if the role changes
      * concurrently. */
     unsigned attempts;
@@ -93,7 +94,7 @@ _Static_assert((int)REST_USER_ROLES_MAX <= (int)AUTH_GOAL_ITEMS_MAX &&
 bool access_revocation_is_ineffective(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena);
 /* Call after an ACCESS_ROLE_REVOKE. Returns a warning if the role still has one of the revoked
- * permissions, or else NULL. */
+ * permissions or has lost read with them, or else NULL. */
 const char *access_revocation_warning(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena);
 /* Sets a->goal, the role's desired state after an ACCESS_ROLE_REVOKE. Returns true if that goal

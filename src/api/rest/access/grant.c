@@ -376,6 +376,13 @@ static bool keeps_admin_without_read(const struct auth_permissions *held, const 
            find_admin_part(held, KEYS_ENV, g->place).held;
 }
 
+/* True if the role can read what the grant names, through this grant or a wider one. */
+static bool can_read(const struct auth_permissions *held, const struct grant *g,
+                     struct arena *arena)
+{
+    return holds_wider(held, g, g->of == GRANT_SECRETS ? VERB_REVEAL : VERB_READ, arena);
+}
+
 const char *access_revocation_warning(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena)
 {
@@ -392,6 +399,9 @@ const char *access_revocation_warning(const struct access_request *a, const stru
                "with the other prefixes whose schemas the role can write";
     if (keeps_admin_without_read(&held, g, arena))
         return "the role keeps admin, which does not depend on reading; revoke admin too";
+    if (a->could_read && !(g->verbs & (VERB_READ | VERB_REVEAL)) && !can_read(&held, g, arena))
+        return g->of == GRANT_SECRETS ? "the role also loses reveal here; to keep it, grant reveal"
+                                      : "the role also loses read here; to keep it, grant read";
     return NULL;
 }
 
@@ -430,7 +440,8 @@ bool access_plan_revocation(struct access_request *a, const struct auth *auth, s
     struct grant g = *a->revoked;
     struct auth_permissions held = { NULL, 0 };
     bool shares =
-        g.of == GRANT_CONFIGS && auth_role_permissions(auth, a->name, arena, &held) == ERR_OK;
+        auth_role_permissions(auth, a->name, arena, &held) == ERR_OK && g.of == GRANT_CONFIGS;
+    a->could_read = can_read(&held, &g, arena);
     if (shares)
         g.verbs |= verbs_that_include(&held, &g, arena);
     struct grants *taken = revoked_ranges(&held, &g, arena);

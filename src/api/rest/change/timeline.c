@@ -92,9 +92,11 @@ static enum err parse_query_param(void *context, struct span name, struct span v
                    : ERR_BAD_REQUEST;
     }
     *a->detail = "unknown query parameter; known are: around minutes since until prefix "
-                 "project environment by kind limit before";
+                 "name project environment by kind limit before";
     if (span_is(name, "prefix")) {
         q->prefix = value;
+    } else if (span_is(name, "name")) {
+        q->name = value;
     } else if (span_is(name, "project")) {
         q->project = value;
     } else if (span_is(name, "environment")) {

@@ -1,5 +1,6 @@
 /* Environments: what is asked of them, and the answers. */
 #include "api/rest/rest_int.h"
+#include "api/rest/config/rule.h"
 #include "core/keys/keys.h"
 
 /* ---- requests ---- */
@@ -85,7 +86,8 @@ enum err rest_plan_environment(struct rest_call *c, const struct kv *kv, struct 
 
 /* ---- answers ---- */
 
-static void record_write(struct jsonw *w, const struct kv_version *v, struct arena *arena)
+static void record_write(struct jsonw *w, const struct kv_version *v,
+                         const struct kv_version *replaced, struct arena *arena)
 {
     struct span parent = environment_parse_parent(kv_value(v), arena);
     jsonw_object(w);
@@ -97,6 +99,7 @@ static void record_write(struct jsonw *w, const struct kv_version *v, struct are
         jsonw_raw(w, SPAN("null"));
     jsonw_put_number(w, "version", kv_get_cumulative_version_number(v));
     jsonw_put_number(w, "revision", v->mod_revision);
+    rest_write_dropped_fields(w, replaced, kv_value(v), arena);
     jsonw_object_end(w);
 }
 
@@ -163,7 +166,7 @@ void rest_build_environments_response(const struct rest_call *call, const struct
     jsonw_object(&w);
     jsonw_put_array(&w, "items");
     for (size_t i = 0; i < reply->range.n; i++)
-        record_write(&w, reply->range.items[i], arena);
+        record_write(&w, reply->range.items[i], NULL, arena);
     bool all = others_write(&w, call, kv, KEYS_CONFIG, arena) &&
                others_write(&w, call, kv, KEYS_FLAG, arena);
     jsonw_array_end(&w);
@@ -204,12 +207,15 @@ void rest_build_environment_response(const struct rest_call *call, const struct 
     }
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
-    if (call->deletes)
+    if (call->deletes) {
         jsonw_raw(&w, SPAN("{\"deleted\":true}"));
-    else if (implicit)
+    } else if (implicit) {
         write_without_record(&w, call->key);
-    else
-        record_write(&w, (call->writes ? &reply->txn.ops[1].range : &reply->range)->items[0],
-                     arena);
+    } else if (call->writes) {
+        const struct kv_version *v = reply->txn.ops[1].range.items[0];
+        record_write(&w, v, kv_get(kv, kv_key(v), v->mod_revision - 1), arena);
+    } else {
+        record_write(&w, reply->range.items[0], NULL, arena);
+    }
     http_answer_set_body(out, 200, "application/json", &b, arena);
 }

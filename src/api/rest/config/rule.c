@@ -1,4 +1,5 @@
 /* Schemas and guards: what is asked of them, and the answers. */
+#include "api/rest/config/rule.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 
@@ -86,6 +87,28 @@ enum err rest_parse_rule_request(const struct http_request *http, struct arena *
 
 /* ---- answers ---- */
 
+void rest_write_dropped_fields(struct jsonw *w, const struct kv_version *before, struct span after,
+                               struct arena *arena)
+{
+    struct jdoc *was, *now;
+    struct jdoc_fault fault;
+    struct buf b;
+    if (!before || jdoc_read(kv_value(before), arena, &was, &fault) != ERR_OK ||
+        was->type != JDOC_OBJECT || jdoc_read(after, arena, &now, &fault) != ERR_OK)
+        return;
+    buf_open(&b, arena->alloc);
+    for (const struct jdoc *field = was->items; field < was->items + was->n; field++) {
+        const struct jdoc *kept = jdoc_member(now, field->name);
+        if (field->type == JDOC_NULL || (kept && kept->type != JDOC_NULL))
+            continue;
+        buf_format(&b, "%s%.*s ", b.len ? ", " : "this write removes ", SPAN_ARG(field->name));
+        jdoc_write(field, &b);
+    }
+    if (b.len)
+        buf_text(&b, "; to keep a setting, repeat the write with it");
+    jsonw_put_text_if_set(w, "warning", arena_take(arena, &b));
+}
+
 static struct span key_of(const struct rule_kind *kind, const struct kv_version *v)
 {
     return span_from(kv_key(v), keys_prefix(kind->keys).len);
@@ -151,6 +174,9 @@ static void one_answer(const struct rest_call *call, const struct kv *kv,
     item(&w, kind_of(call), kv, v, true);
     if (call->route == ROUTE_SCHEMA && call->writes)
         schema_report_write(call, kv, kv_value(v), arena, &w);
+    else if (call->writes)
+        rest_write_dropped_fields(&w, kv_get(kv, kv_key(v), v->mod_revision - 1), kv_value(v),
+                                  arena);
     jsonw_object_end(&w);
     http_answer_set_body(out, status, "application/json", &b, arena);
     http_answer_add_header(out, "etag", tag);

@@ -1,8 +1,10 @@
 /* `confman service-account`: programs with a key of ours, over the REST door. */
 #include <string.h>
 #include <time.h>
+#include "base/format.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -94,11 +96,10 @@ static int disable_missing(const struct options *o, const char *name)
                      name);
 }
 
-/* Reads the account if `needed`, and checks that --disabled names one that exists. */
-static int check_account(const struct options *o, const char *name, bool needed, json_t **stored)
+/* Reads the account, and checks that --disabled names one that exists. */
+static int check_account(const struct options *o, const char *name, json_t **stored)
 {
-    *stored = NULL;
-    int status = needed ? read_account(o, name, stored) : EXIT_DONE;
+    int status = read_account(o, name, stored);
     if (status != EXIT_DONE || *stored || !option_given(o, "disabled"))
         return status;
     if (option_flag(o, "disabled"))
@@ -167,6 +168,22 @@ static void write_account(const struct options *o, const json_t *stored, struct 
     jsonw_object_end(&w);
 }
 
+/* --roles replaces the account's roles. */
+static void warn_of_removed_roles(const struct options *o, const json_t *stored,
+                                  struct arena *arena)
+{
+    const json_t *roles = json_object_get(stored, "roles");
+    char *given = arena_format(arena, "%s", option_text(o, "roles"));
+    for (char *comma = given; (comma = strchr(comma, ',')) != NULL;)
+        *comma = ' ';
+    for (size_t i = 0; i < json_array_size(roles); i++) {
+        const char *role = json_string_value(json_array_get(roles, i));
+        if (role && !space_separated_list_contains(given, role))
+            cli_error(EXIT_DONE, "warning: --roles replaces all roles, so this removes the role %s",
+                      terminal_escape_single_line(role));
+    }
+}
+
 static int run_set(const struct options *o, struct arena *arena)
 {
     struct cli_request put;
@@ -174,9 +191,11 @@ static int run_set(const struct options *o, struct arena *arena)
     bool replaces = option_text(o, "roles") && option_given(o, "disabled");
     int status = request_open(o, arena, &put);
     if (status == EXIT_DONE)
-        status = check_account(o, o->args[1], !replaces || option_flag(o, "disabled"), &stored);
+        status = check_account(o, o->args[1], &stored);
     cli_clear_session_token_unless_user_set(o);
     bool checked = status == EXIT_DONE;
+    if (checked && dry_run_is_active() && option_text(o, "roles"))
+        warn_of_removed_roles(o, stored, arena);
     if (checked && !replaces)
         status = update_account(o, o->args[1], &replaces);
     if (checked && replaces) {
@@ -184,6 +203,8 @@ static int run_set(const struct options *o, struct arena *arena)
         cli_clear_session_token_unless_user_set(o);
         status = request_send(o, &put, NULL);
     }
+    if (status == EXIT_DONE && option_text(o, "roles"))
+        warn_of_removed_roles(o, stored, arena);
     json_decref(stored);
     request_close(&put);
     return status;
@@ -250,6 +271,7 @@ static const struct cli_verb service_account_verbs[] = {
     { "key revoke NAME ID", VERB_DESTROYS, .method = "DELETE",
       .path = "/v1/service-accounts/$2?key=$3", .prepare = check_names, .says = "OK",
       .text = "revoke a key", .would = "revoke key $3 of service account $2" },
+    { HISTORY_VERB("[NAME]") },
     { 0 },
 };
 

@@ -1,6 +1,7 @@
 /* `confman role grant|revoke`: rights as people say them, over the REST door. */
 #include <string.h>
 #include "base/text.h"
+#include "cli/changes.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
@@ -22,8 +23,8 @@ static bool path_of(const char *role, const char *action, char *out)
     return n < PATH_BYTES;
 }
 
-/* The name may be mistyped. */
-static void note_new_role(const char *role, struct span answer)
+/* A new role's name may be mistyped. The server's other warnings repeat check_revocation's. */
+static void note_side_effects(const char *role, struct span answer)
 {
     char why[JSONR_WHY_MAX];
     json_t *json;
@@ -31,6 +32,8 @@ static void note_new_role(const char *role, struct span answer)
         return;
     if (jsonr_get_bool(json, "created"))
         fprintf(stderr, "note: role %s did not exist and was created\n", role);
+    if (strstr(jsonr_get_string(json, "warning"), "also loses"))
+        cli_print_warning(json);
     json_decref(json);
 }
 
@@ -245,15 +248,8 @@ static void note_names(const struct options *o, const char *prefix)
     cli_warn_if_name_contains_asterisk(prefix);
 }
 
-int cli_grant(const struct options *o, struct arena *arena)
+static int check_options(const struct options *o)
 {
-    char path[PATH_BYTES];
-    struct buf b;
-    struct jsonw w;
-    struct span answer = SPAN_NONE;
-    const char *place = option_text(o, "environment")
-                            ? option_text(o, "environment")
-                            : option_text_or(o, "services", option_text(o, "namespace"));
     int places = (option_text(o, "environment") != NULL) + (option_text(o, "namespace") != NULL) +
                  (option_text(o, "services") != NULL);
     if (places != 1)
@@ -270,6 +266,20 @@ int cli_grant(const struct options *o, struct arena *arena)
     if (!option_text(o, "verbs"))
         return cli_error(EXIT_USAGE, "role %s: give the verbs, such as --verbs read,write",
                          o->args[0]);
+    return EXIT_DONE;
+}
+
+int cli_grant(const struct options *o, struct arena *arena)
+{
+    char path[PATH_BYTES];
+    struct buf b;
+    struct jsonw w;
+    struct span answer = SPAN_NONE;
+    const char *place = option_text(o, "environment")
+                            ? option_text(o, "environment")
+                            : option_text_or(o, "services", option_text(o, "namespace"));
+    if (check_options(o) != EXIT_DONE)
+        return EXIT_USAGE;
     if (!path_of(o->args[1], o->args[0], path))
         return cli_error(EXIT_USAGE, "role %s: the name is too long", o->args[0]);
     const char *prefix = o->n_args == 3 ? o->args[2] : "";
@@ -297,7 +307,7 @@ int cli_grant(const struct options *o, struct arena *arena)
     else if (status == EXIT_DONE)
         puts("OK");
     if (status == EXIT_DONE)
-        note_new_role(o->args[1], answer);
+        note_side_effects(o->args[1], answer);
     if (c)
         client_close(c);
     bool accepted = status == EXIT_DONE || status == EXIT_DRY_RUN;

@@ -343,6 +343,7 @@ static const struct cli_verb project_verbs[] = {
       .text = "revoke a key", .would = "revoke key $3 of project $2" },
     { "key list [PROJECT]", VERB_READS, run_list_part, .method = "GET", .path = "/v1/projects/$2",
       .names = { NAMES_PROJECT, .arg = 2 }, .print = print_keys, .text = "list the keys" },
+    { HISTORY_VERB("[PROJECT]"), .names = { NAMES_PROJECT, .arg = 1 } },
     { 0 },
 };
 

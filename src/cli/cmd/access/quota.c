@@ -147,6 +147,7 @@ static const struct cli_verb quota_verbs[] = {
     { "delete user NAME", VERB_WRITES, .method = "DELETE", .path = "/v1/quotas/user/$2",
       .prepare = check_length, .says = "OK", .text = "remove the quota of a user",
       .would = "delete the quota of user $2" },
+    { HISTORY_VERB("[NAME]") },
     { 0 },
 };
 

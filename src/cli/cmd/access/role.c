@@ -248,6 +248,7 @@ static const struct cli_verb role_verbs[] = {
     { "revoke-permission NAME KEY", VERB_WRITES, role_revoke, .text = "revoke a permission on keys",
       .options = { &opt_prefix, &opt_from_key, &opt_range_end },
       .would = "revoke the permission on key $2 from role $1" },
+    { HISTORY_VERB("[NAME]") },
     { 0 },
 };
 

@@ -271,6 +271,7 @@ static const struct cli_verb user_verbs[] = {
       .would = "grant role $2 to user $1" },
     { "revoke-role NAME ROLE", VERB_WRITES, user_revoke, .text = "revoke a role from a user",
       .would = "revoke role $2 from user $1" },
+    { HISTORY_VERB("[NAME]") },
     { 0 },
 };
 

@@ -28,15 +28,16 @@ static void print_state(const json_t *r)
 {
     const json_t *clients = json_object_get(r, "clients");
     long long left_s = (jsonr_get_integer(r, "bake_left_ms") + 999) / 1000;
-    fputs(has_state(r, "undone") ? "rolled back" : cell(r, "state"), stdout);
+    fputs(has_state(r, "undone") ? "rolled back" : cli_rollout_words(r, cell(r, "state")), stdout);
     if (jsonr_get_integer(r, "wave") && !has_state(r, "done"))
         printf(" in wave %lld of %lld", jsonr_get_integer(r, "wave"),
                jsonr_get_integer(r, "wave_count"));
     if (*cell(r, "why"))
         printf(": %s", cell(r, "why"));
     if (jsonr_get_integer(clients, "units"))
-        printf("; %lld of %lld units have it, %lld run it", jsonr_get_integer(clients, "in"),
-               jsonr_get_integer(clients, "units"), jsonr_get_integer(clients, "running"));
+        printf("; %lld of %lld %s have it, %lld run it", jsonr_get_integer(clients, "in"),
+               jsonr_get_integer(clients, "units"), cli_rollout_words(r, "units"),
+               jsonr_get_integer(clients, "running"));
     if (left_s)
         printf("; baking, %lld:%02lld left", left_s / 60, left_s % 60);
     putchar('\n');
@@ -64,7 +65,7 @@ static void print_status(const json_t *r)
         print_unstable(json_array_get(json_object_get(r, "regions"), i));
     if (has_state(r, "done") || has_state(r, "undone")) {
         for (size_t i = 0; i < json_array_size(log); i++)
-            cli_print_rollout_event(json_array_get(log, i));
+            cli_print_rollout_event(r, json_array_get(log, i));
         return;
     }
     cli_print_rollout_waves(r);
@@ -79,6 +80,7 @@ static void print_status(const json_t *r)
 static void rollout_cells(struct table *t, const json_t *r)
 {
     const json_t *changes = json_object_get(r, "changes"), *first = json_array_get(changes, 0);
+    table_add_cell(t, "%s", cli_rollout_words(r, jsonr_get_string(r, "state")));
     table_add_cell(t, "%lld of %lld", jsonr_get_integer(r, "wave"),
                    jsonr_get_integer(r, "wave_count"));
     struct buf *keys = table_add_cell_buffer(t);
@@ -92,7 +94,7 @@ static void print_list(const json_t *answer)
 {
     static const struct column columns[] = {
         { "ID", "%s", .field = "id", .kind = COLUMN_NUMBER },
-        { "STATE", "\t%s", .field = "state" },
+        { "STATE", .pipe = "\t%s" },
         { "WAVE", .pipe = "\twave %s" },
         { "KEYS", .pipe = "\t%s" },
         { "BY", "\t%s", .field = "started_by" },
@@ -169,7 +171,7 @@ static void print_step(const json_t *r)
 {
     const json_t *log = json_object_get(r, "log");
     if (json_array_size(log))
-        cli_print_rollout_event(json_array_get(log, json_array_size(log) - 1));
+        cli_print_rollout_event(r, json_array_get(log, json_array_size(log) - 1));
     else
         print_state(r);
 }
@@ -245,8 +247,9 @@ static const struct cli_option opt_approvals = {
 };
 static const struct cli_option opt_start_by = {
     "by", OPTION_TEXT, "LABEL,...",
-    .text = "clients with equal values for these labels form a unit, and get the change together "
-            "(default: client,host)"
+    .text =
+        "clients with equal values for these labels count as one host, and get the change together "
+        "(default: client,host)"
 };
 static const struct cli_option opt_hours = {
     "hours", OPTION_TEXT, "TEXT",
@@ -259,7 +262,7 @@ static const struct cli_option opt_beside = {
 };
 static const struct cli_option opt_errors_max = { "errors-max", OPTION_NUMBER, "N",
                                                   .text =
-                                                      "how many units (groups of clients; see "
+                                                      "how many hosts (see "
                                                       "--by) may report an error (default: 0)" };
 static const struct cli_option opt_reporters = {
     "reporters", OPTION_TEXT, "USER,...",
@@ -268,12 +271,12 @@ static const struct cli_option opt_reporters = {
 };
 static const struct cli_option opt_restarts_percent = {
     "restarts-percent", OPTION_NUMBER, "N",
-    .text = "percentage of an application's units (see --by) that may restart at the same time "
+    .text = "percentage of an application's hosts (see --by) that may restart at the same time "
             "(default: 25)"
 };
 static const struct cli_option opt_away = {
     "away", OPTION_SECONDS, "DURATION",
-    .text = "roll back when units (see --by) stay disconnected for this long (default: 60s)"
+    .text = "roll back when hosts (see --by) stay disconnected for this long (default: 60s)"
 };
 static const struct cli_option opt_unhealthy = {
     "unhealthy", OPTION_SECONDS, "DURATION",
@@ -281,7 +284,8 @@ static const struct cli_option opt_unhealthy = {
 };
 static const struct cli_option opt_state = {
     "state", OPTION_TEXT, "NAME",
-    .text = "only rollouts in this state: active, waiting, going, held, paused, done or undone"
+    .text = "only rollouts in this state: active, waiting, going (running), held, paused, done or "
+            "undone (rolled back)"
 };
 
 static const struct cli_verb rollout_verbs[] = {
@@ -328,6 +332,7 @@ static const struct cli_verb rollout_verbs[] = {
       .text = "roll the change back for all clients "
               "at once",
       .ignores = "environment", .would = "abort rollout $1" },
+    { HISTORY_VERB("[ID]"), .names = { .kind = NAMES_FULL } },
     { 0 },
 };
 

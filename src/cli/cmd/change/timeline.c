@@ -66,7 +66,9 @@ static void append_change(const json_t *c, struct buf *out)
         buf_format(out, "%s/", scope);
     if (jsonr_get_string(c, "name")[0])
         buf_format(out, "%s ", jsonr_get_string(c, "name"));
-    buf_text(out, jsonr_get_string(c, "action"));
+    bool is_version =
+        span_is(jsonr_get_text(c, "action"), "level raised") && terminal_stdout_is_tty();
+    buf_text(out, is_version ? "version raised" : jsonr_get_string(c, "action"));
     if (about[0])
         buf_format(out, ": %s", about);
     if (version)
@@ -222,29 +224,17 @@ static void add_event(const struct options *o, struct table *t, const json_t *e)
     add_undo(o, t, json_object_get(e, "undo"));
 }
 
-static int run_timeline(const struct options *o, struct arena *arena)
+/* Completes the query in `path`, which it closes, and prints the events. */
+static int print_events(const struct options *o, struct buf *path, struct arena *arena)
 {
-    struct buf path;
     json_t *a, *e;
     size_t i;
-    if (option_given(o, "minutes") && !option_given(o, "around"))
-        cli_error(EXIT_DONE, "warning: --minutes has no effect without --around");
-    if (option_flag(o, "prefix") && !o->n_args)
-        cli_error(EXIT_DONE, "warning: --prefix has no effect without PREFIX");
-    buf_open(&path, arena->alloc);
-    buf_text(&path, "/v1/timeline");
-    path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
-    path_query(&path, "environment", option_text(o, "environment"));
-    path_query(&path, "project", o->project);
-    path_query(&path, "by", option_text(o, "by"));
-    path_query(&path, "kind", option_text(o, "kind"));
-    path_query(&path, "around", cli_time_argument_to_unix_ms(option_text(o, "around"), arena));
-    path_number(&path, "minutes", option_number(o, "minutes"));
-    path_query(&path, "since", cli_time_argument_to_unix_ms(option_text(o, "since"), arena));
-    path_query(&path, "until", cli_time_argument_to_unix_ms(option_text(o, "until"), arena));
-    path_number(&path, "limit", option_number(o, "limit"));
-    int status = door_read(o, "GET", &path, SPAN_NONE, &a);
-    buf_close(&path);
+    path_query(path, "by", option_text(o, "by"));
+    path_query(path, "since", cli_time_argument_to_unix_ms(option_text(o, "since"), arena));
+    path_query(path, "until", cli_time_argument_to_unix_ms(option_text(o, "until"), arena));
+    path_number(path, "limit", option_number(o, "limit"));
+    int status = door_read(o, "GET", path, SPAN_NONE, &a);
+    buf_close(path);
     if (status != EXIT_DONE || !a)
         return status;
     if (o->json) {
@@ -261,6 +251,43 @@ static int run_timeline(const struct options *o, struct arena *arena)
     }
     json_decref(a);
     return status;
+}
+
+static int run_timeline(const struct options *o, struct arena *arena)
+{
+    struct buf path;
+    if (option_given(o, "minutes") && !option_given(o, "around"))
+        cli_error(EXIT_DONE, "warning: --minutes has no effect without --around");
+    if (option_flag(o, "prefix") && !o->n_args)
+        cli_error(EXIT_DONE, "warning: --prefix has no effect without PREFIX");
+    buf_open(&path, arena->alloc);
+    buf_text(&path, "/v1/timeline");
+    path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "project", o->project);
+    path_query(&path, "kind", option_text(o, "kind"));
+    path_query(&path, "around", cli_time_argument_to_unix_ms(option_text(o, "around"), arena));
+    path_number(&path, "minutes", option_number(o, "minutes"));
+    return print_events(o, &path, arena);
+}
+
+int cli_run_history(const struct options *o, struct arena *arena)
+{
+    const char *name = o->n_args > 1 ? o->args[1] : NULL;
+    bool of_project = o->of == &project_command;
+    struct buf path;
+    if (name && !name[0])
+        return cli_error(EXIT_USAGE, "%s history: the name is empty; leave it out to list all",
+                         o->of->name);
+    buf_open(&path, arena->alloc);
+    buf_text(&path, "/v1/timeline");
+    path_query(&path, "project", of_project ? name : o->project);
+    if (!of_project) {
+        path_query(&path, "kind",
+                   o->of == &service_account_command ? "service account" : o->of->name);
+        path_query(&path, "name", name);
+    }
+    return print_events(o, &path, arena);
 }
 
 /* ---- confman timeline ---- */

@@ -26,7 +26,7 @@ const char *health_member_state(const json_t *member);
 #define HEALTH_COLUMNS                                                                             \
     { "STATE", " state=%s", .optional = true },                                                    \
     { "LAG", " lag=%s", .optional = true },                                                        \
-    { "VERSION", " version=%s", .optional = true },                                                \
+    { "CLUSTER VERSION", " version=%s", .optional = true },                                        \
     { "DISK FREE", " disk_free_bytes=%s", .kind = COLUMN_SIZE, .optional = true }
 /* clang-format on */
 void health_add_member_cells_to_table(struct table *t, const json_t *member);

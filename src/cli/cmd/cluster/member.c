@@ -420,6 +420,7 @@ static const struct cli_verb member_verbs[] = {
     { "cancel", VERB_WRITES, cancel, .method = "DELETE", .path = "/v1/cluster/change",
       .text = "cancel a membership change that cannot complete because too few members are up",
       .would = "cancel the pending membership change" },
+    { HISTORY_VERB("[NAME]") },
     { 0 },
 };
 

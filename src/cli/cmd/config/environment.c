@@ -44,6 +44,7 @@ static int run_change(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE && !o->json)
         puts(option_flag(o, "dry-run") ? "would be changed" : "OK");
     print_affected(answer);
+    cli_print_warning(answer);
     json_decref(answer);
     return status;
 }
@@ -73,6 +74,7 @@ static const struct cli_verb environment_verbs[] = {
       .text = "detach an environment from its "
               "parent; no configs are deleted",
       .options = { &opt_dry_run, &opt_confirm, &opt_force_delete, &opt_now } },
+    { HISTORY_VERB("[NAME]") },
     { 0 },
 };
 

@@ -1,5 +1,6 @@
 /* `confman schema` and `confman guard`: what configs must hold, over the REST door. */
 #include <string.h>
+#include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/short_names.h"
 #include "cli/document.h"
@@ -130,14 +131,20 @@ static void print_values(const json_t *values)
 {
     size_t i;
     json_t *one;
+    long long broken = jsonr_get_integer(values, "broken"),
+              all = jsonr_get_integer(values, "checked");
     bool terminal = terminal_stdout_is_tty(); /* Scripts match the released wording. */
-    printf("%lld of %lld %s", jsonr_get_integer(values, "broken"),
-           jsonr_get_integer(values, "checked"),
-           terminal ? "existing values violate the schema" : "values are not so");
+    if (!terminal)
+        printf("%lld of %lld values are not so", broken, all);
+    else if (broken)
+        printf("The schema refuses %lld of the %lld existing value%s", broken, all,
+               all == 1 ? "" : "s");
+    else
+        printf("The schema accepts the %lld existing value%s", all, all == 1 ? "" : "s");
     if (json_is_false(json_object_get(values, "complete")))
         fputs(terminal ? "; further values were not checked" : "; there are more, not looked at",
               stdout);
-    putchar('\n');
+    puts(terminal ? "." : "");
     json_array_foreach(json_object_get(values, "errors"), i, one)
     {
         printf("  %s:%s %s: %s\n", json_string_value(json_object_get(one, "environment")),
@@ -158,6 +165,7 @@ static int set(const struct options *o, struct arena *arena)
     int status = request_ask(o, arena, &answer);
     if (answer) {
         const json_t *values = json_object_get(answer, "values");
+        cli_print_warning(answer);
         note_gaps(answer);
         note_spring(o->args[1], json_object_get(answer, "guard"));
         note_flag_waves(json_object_get(answer, "guard"));
@@ -186,6 +194,7 @@ static const struct cli_verb schema_verbs[] = {
     { "check NAME [JSON|FILE|-]", VERB_READS, set, .names = { NAMES_ANY, .arg = 1 },
       .method = "PUT", .path = "/v1/schemas/$1*?dry_run=true", .prepare = read_rule, .says = "OK",
       .options = { &opt_file }, .text = "report how many existing values would violate a schema" },
+    { HISTORY_VERB("[NAME]"), .names = { NAMES_ANY, .arg = 1 } },
     { 0 },
 };
 
@@ -215,6 +224,7 @@ static const struct cli_verb guard_verbs[] = {
     { "delete NAME", VERB_WRITES, .names = { NAMES_ANY, .arg = 1 }, .method = "DELETE",
       .path = "/v1/guards/$1*", .says = "OK", .text = "delete a guard",
       .would = "delete the guard of $1" },
+    { HISTORY_VERB("[NAME]"), .names = { NAMES_ANY, .arg = 1 } },
     { 0 },
 };
 
@@ -225,6 +235,6 @@ const struct cli_command guard_command = {
     .text = "a guard restricts how configs may be changed. It is a JSON object with the fields "
             "max_value_bytes, max_deleted_percent, approvals, author_may_approve, rollout, "
             "environments, flags, refuse_raw. NAME is a key, or a prefix that ends with a slash",
-    .example = "echo '{\"max_deleted_percent\": 20}' | confman guard set app/ -",
+    .example = "confman guard set app/ '{\"max_deleted_percent\": 20}'",
     .verbs = guard_verbs,
 };

@@ -6,6 +6,7 @@
 #include "cli/document.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/refusal.h"
@@ -49,6 +50,8 @@ static int run_put(const struct options *o, struct arena *arena)
     struct jsonw w;
     if (pb_put_response_decode(answer, arena, &r) != ERR_OK)
         return cli_report_malformed_response();
+    if (!m.lease)
+        cli_note_config_of_same_name(o, o->args[0]);
     if (!o->json) {
         puts("OK");
         if (r.prev_kv)
@@ -262,6 +265,8 @@ static int run_del(const struct options *o, struct arena *arena)
         status = delete_range(o, &m, arena, &r);
     if (status != EXIT_DONE)
         return status;
+    if (!end.len)
+        cli_note_config_of_same_name(o, o->args[0]);
     if (!r.deleted)
         cli_explain_empty_result(
             o, "no key found; check the name, or use confman config delete for a config");
@@ -293,7 +298,7 @@ static const struct cli_verb put_verbs[] = {
 const struct cli_command put_command = {
     .name = "put",
     .group = GROUP_KEYS,
-    .summary = "write a key",
+    .summary = "write a raw key, which is not a config",
     .text = "write a key; if VALUE is - or omitted, the value is read from standard input",
     .example = "confman put greeting hello",
     .verbs = put_verbs,
