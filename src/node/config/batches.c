@@ -37,6 +37,7 @@ struct running {
     int flying;
     int64_t again_ms; /* the batch is skipped until this time */
     struct batch_verification verification;
+    struct draft_permit permit;
 };
 
 struct batches {
@@ -116,10 +117,10 @@ static const char *rejection_text(struct node *n, const struct change_outcome *o
 /* Builds and validates the transaction for the batch's next step, in `r`. Returns NULL on success,
  * or the reason why the step is rejected.
  *
- * The batch's author needs permission for the step's changes. No permission is needed for the
- * transaction's compare and last two operations, which only track the batch's progress. */
-static const char *make_step(struct node *n, const struct batch *b, const struct kv_version *next,
-                             struct request *r)
+ * The batch's author needs permission to write the step's changes, or to publish them if they are a
+ * draft's. The transaction's compare and last two operations only track progress, and need none. */
+static const char *make_step(struct node *n, const struct batch *b, struct draft_permit *permit,
+                             const struct kv_version *next, struct request *r)
 {
     struct change_author requester = { n, kv_author(n->machine.kv, b->head) };
     struct config_callbacks callbacks = config_callbacks_as_author(&requester);
@@ -135,10 +136,17 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     r->txn.n_success -= 2;
     struct request unconditional = *r;
     unconditional.txn.n_compares = 0;
-    enum err e = authorize_request_as_change_author(&requester, &unconditional);
+    enum err e = b->draft ? ERR_OK : authorize_request_as_change_author(&requester, &unconditional);
     if (e != ERR_OK)
         return err_native_text(e);
-    out.err = batch_validate_step(&callbacks, b, n->machine.kv, &r->txn, &n->turn, &out.faults);
+    const char *why =
+        b->draft ? draft_permit_step(permit, &callbacks, b, next, n->machine.kv, &n->turn, &r->txn)
+                 : NULL;
+    if (why)
+        return why;
+    consent.approvals = b->draft ? permit->approvals : 0;
+    out.err = batch_validate_step(&callbacks, b, consent.approvals, n->machine.kv, &r->txn,
+                                  &n->turn, &out.faults);
     if (out.err != ERR_OK)
         return rejection_text(n, &out);
     /* Check the guards for each step, not only for the final result, because the batch may stop
@@ -181,6 +189,7 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
     next.state = state;
     next.why = why ? span_text(why) : SPAN_NONE;
     batch_build_txn_to_store_metadata(&next, &n->turn, &r.txn);
+    (void)draft_follow_batch(&next, NULL, n->machine.kv, &n->turn, &r.txn);
     if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return;
     audit_log_internal_write(n, &r, "batch");
@@ -237,6 +246,8 @@ static bool verify_and_end(struct node *n, struct running *r, const struct batch
     if (batch_verification_check_next_configs(&r->verification, &callbacks, b, n->machine.kv,
                                               &n->turn, &why))
         return true;
+    if (!why && b->draft)
+        why = draft_check_batch(NULL, &callbacks, b, n->machine.kv, &n->turn);
     put_state(n, b, why ? BATCH_STOPPED : BATCH_DONE, why);
     return false;
 }
@@ -264,7 +275,7 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
         buf_reset(&r->from);
         return !from_begin || verify_and_end(n, r, &b);
     }
-    const char *why = make_step(n, &b, next, &request);
+    const char *why = make_step(n, &b, &r->permit, next, &request);
     if (why) {
         if (!r->flying)
             put_state(n, &b, BATCH_STOPPED, why);

@@ -1,9 +1,10 @@
-/* Imports and rollbacks of any size, as one request.
+/* Imports, rollbacks and drafts of any size, as one request.
  *
  * A thread parses the file. The changes are then compared with the state and validated, a little in
  * each loop iteration. If they fit in one transaction, they are proposed as one. Otherwise they are
  * stored as a batch, which the leader applies (node/config/batches.c), and the response is sent
- * when it has finished. A client that does not want to wait polls the batch instead.
+ * when it has finished. A client that does not want to wait polls the batch instead. A draft
+ * arrives with its changes known. Its proposal is only validated here, and then runs again.
  *
  * The planned changes become outdated if another import or rollback writes the same keys first. A
  * request therefore waits for overlapping batches to finish, and plans again if another request has
@@ -165,8 +166,9 @@ static bool finish_job(struct large *x)
 static bool is_outdated(struct call *call, struct large_plan *plan)
 {
     struct node *n = call->node;
-    if (batch_overlaps_concurrent_bulk_write(call->rest->change, n->machine.kv, plan->revision,
-                                             &n->turn)) {
+    const struct change_set *c = call->rest->change;
+    if (batch_overlaps_concurrent_bulk_write(c, n->machine.kv, plan->revision, &n->turn) ||
+        (c->draft && draft_plan_is_outdated(c, n->machine.kv, plan->revision))) {
         plan->outdated++;
         return true;
     }
@@ -219,13 +221,18 @@ static void start_over(struct large *x)
     replan(detach(x));
 }
 
+static bool is_proposal(const struct change_set *c)
+{
+    return c->draft && c->draft->verb != DRAFT_PUBLISH;
+}
+
 /* Returns true if the request must wait for a running batch. */
 static bool queue_behind_batch(struct large *x)
 {
     const struct kv *kv = x->node->machine.kv;
     x->plan->revision = kv_revision(kv);
     x->awaited = batch_find_overlapping(x->call->rest->change, kv, INT64_MAX, &x->node->turn);
-    if (!x->awaited)
+    if (!x->awaited || is_proposal(x->call->rest->change))
         return false;
     x->phase = QUEUED;
     x->progress_ms = loop_now_ms(x->node->loop);
@@ -238,6 +245,11 @@ static void begin_gather(struct large *x)
         return;
     x->gather = batch_planner_open(x->call->rest->change, &x->arena);
     x->phase = GATHERING;
+    if (x->call->rest->change->draft) {
+        batch_planner_sort_changes(x->gather);
+        x->batch.validated_revision = x->plan->revision;
+        x->phase = VALIDATING;
+    }
 }
 
 static void read_done(struct job *job)
@@ -367,6 +379,7 @@ static bool exceeds_rate(struct large *x)
 
 static void validate_some(struct large *x)
 {
+    struct change_set *c = x->call->rest->change;
     bool more;
     enum err e = batch_planner_validate(x->gather, x->node->machine.kv, BATCH_VALIDATED_KEYS,
                                         &x->errors, &more);
@@ -375,6 +388,11 @@ static void validate_some(struct large *x)
                                     .kind = OUTCOME_RULE_VIOLATED, .err = e, .faults = x->errors });
     } else if (e != ERR_OK) {
         refuse(x, e, NULL);
+    } else if (!more && is_proposal(c) && c->dry_run) {
+        respond_with_outcome(x, &(struct change_outcome){ .kind = OUTCOME_PLANNED });
+    } else if (!more && is_proposal(c)) {
+        c->draft->validated = c->is_planned = true;
+        call_resume(detach(x));
     } else if (!more) {
         describe_batch(x);
         batch_quota_check_open(&x->quotas, &x->batch, &x->node->machine, &x->arena);
@@ -401,6 +419,8 @@ static void check_quotas_of_step(struct large *x)
                      "exceed a quota: send fewer changes at once, or raise the quota");
     } else if (c->dry_run) {
         respond_with_outcome(x, &(struct change_outcome){ .kind = OUTCOME_PLANNED });
+    } else if (x->call->waiter.dry_run) {
+        call_answer_dry_run(detach(x)->call, NULL, NULL);
     } else if (!exceeds_rate(x) && !deletes_too_much(x)) {
         begin_store(x);
     }
@@ -426,7 +446,8 @@ static void describe_batch(struct large *x)
     struct node *n = x->node;
     const struct rest_call *rest = x->call->rest;
     const struct change_set *c = rest->change;
-    struct span kind = c->import      ? SPAN("import")
+    struct span kind = c->draft       ? SPAN("draft")
+                       : c->import    ? SPAN("import")
                        : c->undoes    ? SPAN("undo")
                        : c->promotion ? SPAN("promote")
                                       : SPAN("rollback");
@@ -440,6 +461,7 @@ static void describe_batch(struct large *x)
                                .changes = (int64_t)c->n,
                                .unchanged = (int64_t)c->unchanged,
                                .validated_revision = x->batch.validated_revision,
+                               .draft = c->draft ? c->draft->id : 0,
                                .undoes = c->undoes };
     for (size_t i = 0; i < c->n; i++)
         x->batch.removed += c->items[i].deletes;
@@ -488,6 +510,7 @@ static bool store(struct large *x)
     x->batch.state = BATCH_RUNNING;
     x->batch.head = now.head;
     batch_build_txn_to_create_batch(&x->batch, n->machine.kv, &n->turn, &txn);
+    (void)draft_follow_batch(&x->batch, c, n->machine.kv, &n->turn, &txn);
     if (n->machine.level >= MACHINE_LEVEL_GUARDS) {
         config_txn_require_fence_key_unchanged(n->machine.kv, &txn, &n->turn);
         config_txn_add_fence(&txn, &n->turn);
@@ -639,7 +662,7 @@ void batch_handle_oversized_rest_write(struct call *call)
                          "the remaining slots are kept for other users: try again later");
         return;
     }
-    if (user.len && !c->dry_run && share_of_batches_is_used_up(n, user)) {
+    if (user.len && !c->dry_run && !is_proposal(c) && share_of_batches_is_used_up(n, user)) {
         call_refuse_http(call, ERR_TOO_MANY_REQUESTS,
                          "you have too many unfinished batches, and the remaining slots are kept "
                          "for other users: see confman batch list, and try again later");
@@ -651,7 +674,10 @@ void batch_handle_oversized_rest_write(struct call *call)
     alloc_heap(&x->heap);
     arena_open(&x->arena, &x->heap);
     x->user = arena_copy(&x->arena, user);
-    c->n = c->cap = c->n_faults = c->n_guards = 0;
+    if (c->draft)
+        c->large = false; /* Every attempt starts from the stored or proposed draft. */
+    else
+        c->n = c->cap = c->n_faults = c->n_guards = 0;
     x->plan = transaction_large_plan((struct call_request *)call->work);
     x->plan->set = *c;
     if (c->import)
@@ -855,6 +881,12 @@ static void resume(struct call_request *request, const struct batch *b)
     next.state = BATCH_RUNNING;
     next.why = SPAN_NONE;
     batch_build_txn_to_store_metadata(&next, &call->arena, &r.txn);
+    if (!draft_follow_batch(&next, NULL, call->node->machine.kv, &call->arena, &r.txn)) {
+        call_refuse_http(call, ERR_CONFLICT,
+                         "the batch's draft has changed since the batch stopped, so it cannot be "
+                         "resumed: undo it, or publish the draft");
+        return;
+    }
     request->keeps_author = true;
     call_commit(request, &r);
 }

@@ -40,19 +40,24 @@ static void sides_write(struct jsonw *w, const struct change_set *c, const struc
     change_write_effective(w, c->world, kv, sides, budget, arena);
 }
 
-static void counts_write(struct jsonw *w, const struct change_set *c, int64_t revision)
+void change_write_counts(struct jsonw *w, const struct change_set *c)
 {
     int64_t added = 0, removed = 0;
     for (size_t i = 0; i < c->n; i++) {
         removed += c->items[i].deletes;
         added += !c->items[i].deletes && !c->items[i].there;
     }
-    jsonw_put_number(w, "revision", revision);
-    jsonw_put_bool(w, "dry_run", c->dry_run);
     jsonw_put_number(w, "changed", (int64_t)c->n);
     jsonw_put_number(w, "unchanged", (int64_t)c->unchanged);
     jsonw_put_number(w, "added", added);
     jsonw_put_number(w, "removed", removed);
+}
+
+static void counts_write(struct jsonw *w, const struct change_set *c, int64_t revision)
+{
+    jsonw_put_number(w, "revision", revision);
+    jsonw_put_bool(w, "dry_run", c->dry_run);
+    change_write_counts(w, c);
     if (c->partial)
         jsonw_put_number(w, "left", 0);
     if (c->import && c->import->warnings.len)

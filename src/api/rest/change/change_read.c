@@ -140,7 +140,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return read_yes(a, value, &a->call->consent.forced);
     if (!a->c->draft && (span_is(name, "as") || span_is(name, "title")))
         return change_read_way(a->c, name, value, a->detail);
-    if (!a->c->draft && a->call->route != ROUTE_TXN && span_is(name, "wait")) {
+    if (a->call->route != ROUTE_DRAFTS && a->call->route != ROUTE_TXN && span_is(name, "wait")) {
         bool waits = false;
         enum err e = read_yes(a, value, &waits);
         a->call->returns = !waits;

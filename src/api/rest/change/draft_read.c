@@ -1,6 +1,7 @@
 /* What is asked of drafts. */
 #include "api/rest/change/change.h"
 #include "base/time.h"
+#include "core/config/change/batch.h"
 
 /* ---- times: RFC 3339, as jsonw_time has them, or milliseconds since 1970 ---- */
 
@@ -42,8 +43,8 @@ static enum err read_proposal(struct change_set *c, struct jdoc *body, struct ar
     *detail = "/changes: must be an array of changes, as of /v1/txn";
     if (!jdoc_is(c->list, JDOC_ARRAY))
         return ERR_BAD_REQUEST;
-    *detail = "one transaction takes 120 changes, or 60 with a change_log";
-    return c->list->n > CHANGES_MAX ? ERR_CHANGES : ERR_OK;
+    *detail = DRAFT_LIMIT_MESSAGE;
+    return c->list->n > DRAFT_CHANGES_MAX ? ERR_CHANGES : ERR_OK;
 }
 
 static enum err read_body(const struct http_request *http, struct change_set *c,
@@ -153,6 +154,8 @@ enum err draft_call(const struct http_request *http, struct arena *arena, struct
     d->limit = d->limit ? d->limit : REST_PAGE_DEFAULT;
     if (call->route == ROUTE_DRAFT)
         e = read_path(http, call->part, d, detail);
+    if (e == ERR_OK && call->returns && d->verb != DRAFT_PUBLISH)
+        e = http_refuse(detail, ERR_BAD_REQUEST, "only :publish takes wait");
     if (e == ERR_OK && call->route == ROUTE_DRAFT)
         e = read_match(http, d, detail);
     if (e == ERR_OK && d->verb != DRAFT_LIST && d->verb != DRAFT_GET && d->verb != DRAFT_DELETE)

@@ -23,6 +23,7 @@ static void head_write(struct jsonw *w, const struct rest_call *call, const stru
         jsonw_put_text(w, "state_by", draft_author(kv, d->state_key));
         jsonw_put_time(w, "state_at", kv_updated_ms(d->state_key));
     }
+    jsonw_put_number_if_set(w, "batch", d->batch);
     if (d->state == DRAFT_PUBLISHED)
         jsonw_put_number(w, "published_revision", d->state_key->mod_revision);
     if (d->state == DRAFT_SCHEDULED)
@@ -53,7 +54,10 @@ static void approvals_write(struct jsonw *w, const struct change_set *c, const s
     const struct draft_event *given[DRAFT_EVENTS_MAX];
     struct draft_required_approvals g = draft_required_approvals(c, kv, arena);
     bool author_too = g.author_too || !g.approvals;
-    size_t n = draft_collect_approvals(c, kv, d, author_too, given, arena);
+    struct draft counted = *d;
+    if (d->batch) /* Its own writes do not outdate its approvals. */
+        counted.state = DRAFT_PUBLISHED;
+    size_t n = draft_collect_approvals(c, kv, &counted, author_too, given, arena);
     jsonw_put_object(w, "approvals");
     jsonw_put_number(w, "needed", g.approvals);
     jsonw_put_bool(w, "author_may_approve", author_too);
@@ -61,6 +65,9 @@ static void approvals_write(struct jsonw *w, const struct change_set *c, const s
     for (size_t i = 0; i < n; i++)
         jsonw_text(w, given[i]->by);
     jsonw_array_end(w);
+    if (d->state != DRAFT_PUBLISHED && d->state != DRAFT_REJECTED &&
+        !draft_author_may_propose(c, d, &g, kv, arena))
+        jsonw_put_string(w, "blocked", DRAFT_AUTHOR_MESSAGE);
     jsonw_object_end(w);
 }
 
@@ -71,7 +78,7 @@ static void conflicts_write(struct jsonw *w, const struct change_set *c, const s
         d->state == DRAFT_PUBLISHED ? NULL : draft_find_conflicts(c, d, kv, arena).why;
     jsonw_put_array(w, "conflicts");
     for (size_t i = 0; why && i < c->n; i++) {
-        if (!why[i])
+        if (!why[i] || (d->batch && change_is_applied(&c->items[i], kv)))
             continue;
         jsonw_object(w);
         change_encode_key_json_fields(w, c->items[i].key);
@@ -100,6 +107,7 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
         c.items[i].has_version = c.items[i].must_exist = false;
     change_set_check_versions(&c, kv, arena);
     if (!c.n_faults && d->state != DRAFT_PUBLISHED) {
+        change_write_counts(w, &c);
         change_set_write_impact_json(w, &c, kv, arena);
         change_write(w, &c, kv, arena);
     }

@@ -1,5 +1,6 @@
 /* `confman draft`: changes that are proposed, reviewed and published, over the REST door. */
 #include <string.h>
+#include <unistd.h>
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/short_names.h"
@@ -9,6 +10,8 @@
 #include "cli/output.h"
 #include "cli/request.h"
 #include "cli/table.h"
+
+enum { ONE_TXN_CHANGES = 120 };
 
 static const char *text_in(const json_t *o, const char *name)
 {
@@ -54,15 +57,28 @@ static const char *why_not_counted(const json_t *d, const json_t *review)
            "the draft reaches";
 }
 
+static void print_heading(const json_t *d)
+{
+    print_template("Draft {id}: {title}\nauthor: {author} (edit {edit}, revision {revision})\n", d);
+    bool runs = json_object_get(d, "batch") && strcmp(text_in(d, "state"), "rolling") == 0;
+    print_template(runs ? "state: being published, as batch {batch}\n" : "state: {state}\n", d);
+    if (json_object_get(d, "changed"))
+        print_template("changes: {changed} ({added} added, {removed} removed)\n", d);
+}
+
 static void print_draft(const json_t *d)
 {
     const json_t *reviews = json_object_get(d, "reviews"), *r;
     const json_t *approvals = json_object_get(d, "approvals");
     const json_t *conflicts = json_object_get(d, "conflicts");
     size_t i;
-    table_print_single_row(draft_columns, d, NULL);
-    printf("edit %lld, of revision %lld\n", jsonr_get_integer(d, "edit"),
-           jsonr_get_integer(d, "revision"));
+    if (terminal_stdout_is_tty()) {
+        print_heading(d);
+    } else {
+        table_print_single_row(draft_columns, d, NULL);
+        printf("edit %lld, of revision %lld\n", jsonr_get_integer(d, "edit"),
+               jsonr_get_integer(d, "revision"));
+    }
     if (text_in(d, "publish_at")[0])
         printf("to be published at %s, by %s\n", text_in(d, "publish_at"), text_in(d, "state_by"));
     if (text_in(d, "why")[0])
@@ -75,6 +91,8 @@ static void print_draft(const json_t *d)
         printf("approvals: %zu (%lld needed)\n", given, needed);
     else if (needed)
         printf("approvals: %zu of %lld\n", given, needed);
+    if (text_in(approvals, "blocked")[0])
+        printf("it cannot be published: %s\n", text_in(approvals, "blocked"));
     json_array_foreach(reviews, i, r)
     {
         printf("%s %s %s (edit %lld): %s\n", text_in(r, "at"), text_in(r, "by"), text_in(r, "type"),
@@ -91,6 +109,8 @@ static void print_draft(const json_t *d)
         printf("conflict: %s/%s was changed since\n", text_in(r, "environment"), text_in(r, "key"));
     }
     cli_print_changes(d);
+    if (terminal_stdout_is_tty() && jsonr_get_bool(d, "truncated"))
+        print_template("all changes: confman draft show {id} --output json\n", d);
 }
 
 static void print_with_warning(const json_t *d)
@@ -107,23 +127,30 @@ static int read_proposal(const struct options *o, struct cli_request *r)
     return status;
 }
 
+static int get_draft(const struct options *o, const struct cli_request *r, json_t **out)
+{
+    struct options current = *o;
+    struct span target = buf_all(&r->path);
+    struct buf path;
+    current.consistency = "home"; /* A member that lags may not have the draft yet. */
+    buf_open(&path, &cli_heap);
+    struct span action = span_cut(&target, '?');
+    buf_span(&path, span_cut(&action, ':'));
+    int status = door_read(&current, "GET", &path, SPAN_NONE, out);
+    buf_close(&path);
+    return status;
+}
+
 /* An edit without an environment repeats the stored one, because older servers use `default`. */
 static int read_edit(const struct options *o, struct cli_request *r)
 {
-    struct buf stored;
     json_t *draft;
     int status = read_proposal(o, r);
     if (status != EXIT_DONE || option_given(o, "environment"))
         return status;
-    struct span target = buf_all(&r->path);
-    buf_open(&stored, &cli_heap);
-    buf_span(&stored, span_cut(&target, '?'));
-    struct options current = *o;
-    current.consistency = "home"; /* A member that lags may not have the draft yet. */
-    status = door_read(&current, "GET", &stored, SPAN_NONE, &draft);
+    status = get_draft(o, r, &draft);
     path_query(&r->path, "environment", jsonr_get_string(draft, "environment"));
     json_decref(draft);
-    buf_close(&stored);
     return status;
 }
 
@@ -155,12 +182,36 @@ static int run_list(const struct options *o, struct arena *arena)
     return status;
 }
 
+/* Publishes the draft. A terminal gets the progress of its batch, if it needs one. */
+static int publish(const struct options *o, struct cli_request *r, json_t **out)
+{
+    json_t *a = NULL;
+    bool watched = isatty(STDERR_FILENO) && !o->json && !o->dry_run;
+    int status = watched ? get_draft(o, r, &a) : EXIT_DONE;
+    bool large = jsonr_get_integer(a, "change_count") > ONE_TXN_CHANGES;
+    json_decref(a);
+    if (status != EXIT_DONE || !large)
+        return status == EXIT_DONE ? request_send(o, r, out) : status;
+    path_query(&r->path, "wait", "false");
+    status = door_read(o, "POST", &r->path, SPAN_NONE, &a);
+    if (status == EXIT_DONE && json_object_get(a, "left"))
+        status = cli_poll_batch_until_finished(o, &a);
+    json_decref(a);
+    if (status == EXIT_DONE && (status = get_draft(o, r, out)) == EXIT_DONE)
+        print_draft(*out);
+    return status;
+}
+
 static int run_publish(const struct options *o, struct arena *arena)
 {
-    json_t *a;
+    struct cli_request r;
+    json_t *a = NULL;
     if (option_flag(o, "rollout"))
         return cli_roll_out_draft(o, arena);
-    int status = request_ask(o, arena, &a);
+    int status = request_open(o, arena, &r);
+    if (status == EXIT_DONE)
+        status = publish(o, &r, &a);
+    request_close(&r);
     if (a) {
         cli_print_change_result_warnings(o, a);
         cli_warn_of_flag_overrides(o, json_object_get(a, "changes"),
@@ -215,8 +266,8 @@ static const struct cli_verb draft_verbs[] = {
       .body = "{text=$2}?", .print = print_with_warning, .text = "reject a draft",
       .options = { &opt_show_revision }, .ignores = "environment", .would = "reject draft $1" },
     { "publish ID", VERB_WRITES, run_publish, .method = "POST",
-      .path = "/v1/drafts/#1:publish?confirm&force&revision", .print = print_draft,
-      .text = "apply a draft's changes as one transaction",
+      .path = "/v1/drafts/#1:publish?confirm&force&revision", .print = print_draft, .patient = true,
+      .text = "apply a draft's changes as one transaction, or as a batch if it is large",
       .options = { &opt_show_revision, &opt_confirm, &opt_force, &opt_now, &opt_rollout,
                    &opt_wait },
       .would = "publish draft $1" },

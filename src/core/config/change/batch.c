@@ -133,6 +133,12 @@ int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv 
 struct span batch_key_prefix(const struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     struct batch undone;
+    if (c->draft && c->n) { /* the common prefix of its keys, which are sorted */
+        struct span prefix = c->items[0].key;
+        while (!span_starts(c->items[c->n - 1].key, prefix))
+            prefix.len--;
+        return prefix;
+    }
     if (c->import)
         return import_get_target_key_prefix(c, arena);
     if (c->promotion)
@@ -229,7 +235,7 @@ static struct span head_text(const struct batch *b, struct arena *arena)
     return arena_take(arena, &text);
 }
 
-static struct kv_compare mod_revision_equals(struct span key, int64_t revision)
+struct kv_compare mod_revision_equals(struct span key, int64_t revision)
 {
     return (struct kv_compare){
         .key = key, .target = KV_IF_MOD, .result = KV_IF_EQUAL, .number = revision
@@ -375,28 +381,35 @@ static bool read_change(struct span *data, struct change *x)
     return x->deletes || (x->type < KV_TYPE_COUNT && span_sized(data, data->len, &x->value));
 }
 
+size_t batch_read_step(const struct kv_version *step, struct change out[CHANGES_MAX])
+{
+    struct span data = kv_value(step);
+    size_t n = 0;
+    bool good = read_step_header(&data, &n);
+    for (size_t i = 0; i < n && good; i++)
+        good = read_change(&data, &out[i]);
+    return good && !data.len ? n : 0;
+}
+
 bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_version *next,
                                    const struct kv *kv, struct arena *arena, struct kv_txn *out)
 {
-    struct span data = kv_value(next), key = kv_key(next), all = keys_prefix(KEYS_BATCH);
+    struct change items[CHANGES_MAX];
+    struct span key = kv_key(next), all = keys_prefix(KEYS_BATCH);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, KV_OPS_MAX);
     struct change_set c = { .log = b->log };
-    size_t n, n_ops = 0;
+    size_t n = batch_read_step(next, items), n_ops = 0;
     struct buf done;
-    if (!span_equal(kv_author(kv, next), kv_author(kv, b->head)) || !read_step_header(&data, &n))
+    if (!span_equal(kv_author(kv, next), kv_author(kv, b->head)) || !n ||
+        n * (b->log.len ? 2 : 1) + 3 > KV_OPS_MAX)
         return false;
     buf_open(&done, arena->alloc);
     buf_u8(&done, FORMAT);
     buf_varint(&done, n);
-    bool good = true;
-    for (size_t i = 0; i < n && good; i++) {
-        struct change x;
-        good = read_change(&data, &x) && n_ops + 4 <= KV_OPS_MAX;
-        if (!good)
-            break;
-        n_ops += change_append_kv_ops(&c, &x, arena, ops + n_ops);
-        buf_u8(&done, x.deletes);
-        buf_sized(&done, x.key);
+    for (size_t i = 0; i < n; i++) {
+        n_ops += change_append_kv_ops(&c, &items[i], arena, ops + n_ops);
+        buf_u8(&done, items[i].deletes);
+        buf_sized(&done, items[i].key);
     }
     uint8_t *other = arena_alloc(arena, key.len); /* the key that records this step as done */
     memcpy(other, key.data, key.len);
@@ -406,7 +419,7 @@ bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_versio
                                    .put = { .key = span_of(other, key.len),
                                             .value = arena_take(arena, &done) } };
     build_txn(arena, mod_revision_equals(key, next->mod_revision), ops, n_ops, out);
-    return good;
+    return true;
 }
 
 /* Reads one entry of a completed step. An entry has the key and says whether it was deleted, but

@@ -1,6 +1,6 @@
 /* batch: changes that are applied in several transactions.
  *
- * A batch is an import, a rollback or an undo that needs more than one transaction. It is planned
+ * A batch is an import, rollback, undo or draft that needs more than one transaction. It is planned
  * and validated as a unit, in small steps so that other requests are not delayed (struct
  * batch_planner). It is then stored, and the leader applies it even if the client disconnects:
  *
@@ -111,6 +111,9 @@ size_t batch_build_txn_to_store_next_step(const struct batch *b, int64_t revisio
  * count. */
 size_t batch_list_pending_steps(const struct kv *kv, int64_t id, struct span from, size_t max,
                                 struct arena *arena, const struct kv_version **out);
+struct kv_compare mod_revision_equals(struct span key, int64_t revision);
+/* Decodes a pending step, and returns the number of its changes, or 0 if it is malformed. */
+size_t batch_read_step(const struct kv_version *step, struct change out[CHANGES_MAX]);
 /* Builds the transaction that applies a step. Returns false if the step is malformed or was not
  * stored by the batch's author. */
 bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_version *next,
@@ -119,8 +122,8 @@ bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_versio
  * plus all pending steps. Returns the errors of config_validate_txn. Also adds compares to `step`,
  * so that it fails if a key that its values refer to is changed concurrently. */
 enum err batch_validate_step(const struct config_callbacks *author, const struct batch *b,
-                             const struct kv *kv, struct kv_txn *step, struct arena *arena,
-                             struct config_errors *errors) MUST_CHECK;
+                             int64_t approvals, const struct kv *kv, struct kv_txn *step,
+                             struct arena *arena, struct config_errors *errors) MUST_CHECK;
 /* True if the completed steps of a stopped batch have been undone or overwritten, or are being
  * undone. Resuming such a batch would leave it incomplete, because only the remaining steps would
  * be written. */
@@ -173,3 +176,28 @@ void batch_planner_sort_changes(struct batch_planner *planner);
 enum err batch_planner_validate(struct batch_planner *planner, const struct kv *kv, size_t budget,
                                 struct config_errors *errors, bool *more) MUST_CHECK;
 void batch_planner_close(struct batch_planner *planner);
+
+/* ---- draft_batch.c: batches that publish a draft ---- */
+
+#define DRAFT_LIMIT_MESSAGE "a draft can have 10,000 changes, of 4 MiB in total: split it"
+/* True if the publication `c`, which was planned at `revision`, must be planned again. */
+bool draft_plan_is_outdated(const struct change_set *c, const struct kv *kv, int64_t revision);
+/* Extends the transaction that stores the batch's state, so that it stores the state of its draft
+ * too. `start` is the planned publication if the batch starts, and otherwise NULL. Returns false,
+ * and adds nothing, if the draft was edited, rejected, deleted or published again meanwhile. */
+bool draft_follow_batch(const struct batch *b, const struct change_set *start, const struct kv *kv,
+                        struct arena *arena, struct kv_txn *txn);
+/* The leader's finding that, at `revision`, a batch had exactly the unwritten changes of a draft
+ * with this many approvals. It starts zeroed, and is never stored. */
+struct draft_permit {
+    int64_t revision, approvals;
+};
+/* Compares a batch with its draft, and renews `permit` unless it is NULL. Returns why the batch
+ * must stop, or NULL. */
+const char *draft_check_batch(struct draft_permit *permit, const struct config_callbacks *author,
+                              const struct batch *b, const struct kv *kv, struct arena *arena);
+/* The same before one step, which is cheap while the permit holds. Adds compares to the step's
+ * transaction, so that it overwrites no concurrent write. */
+const char *draft_permit_step(struct draft_permit *permit, const struct config_callbacks *author,
+                              const struct batch *b, const struct kv_version *step,
+                              const struct kv *kv, struct arena *arena, struct kv_txn *txn);

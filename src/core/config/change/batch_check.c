@@ -4,6 +4,7 @@
  * Each step is validated against the state that the whole batch will produce, not the state after
  * that step. The reason is that a value can depend on several keys of the batch, and be invalid
  * until all of them are written. */
+#include "core/config/change/draft_conflicts.h"
 #include "core/config/check_int.h"
 
 /* A batch step gets one compare for each key that its values refer to, so that it fails if that key
@@ -19,22 +20,21 @@ static void compare_targets(const struct read_set *targets, struct kv_txn *step,
 {
     struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, step->n_compares + targets->n);
     step->compares = memcpy(all, step->compares, step->n_compares * sizeof(*all));
-    for (size_t i = 0; i < targets->n && i < TARGET_COMPARES_MAX; i++)
-        all[step->n_compares++] = (struct kv_compare){ .key = targets->items[i].key,
-                                                       .target = KV_IF_MOD,
-                                                       .result = KV_IF_EQUAL,
-                                                       .number = targets->items[i].mod_revision };
+    for (size_t i = 0; i < targets->n && step->n_compares <= TARGET_COMPARES_MAX; i++)
+        all[step->n_compares++] =
+            mod_revision_equals(targets->items[i].key, targets->items[i].mod_revision);
 }
 
 enum err batch_validate_step(const struct config_callbacks *author, const struct batch *b,
-                             const struct kv *kv, struct kv_txn *step, struct arena *arena,
-                             struct config_errors *errors)
+                             int64_t approvals, const struct kv *kv, struct kv_txn *step,
+                             struct arena *arena, struct config_errors *errors)
 {
     struct config_write_options options = { .confirmed = true,
                                             .forced = !b->without_force,
                                             .now = !b->without_now,
-                                            .accepted = !span_is(b->kind, "import") &&
-                                                        !span_is(b->kind, "promote"),
+                                            .approvals = approvals,
+                                            .accepted = span_is(b->kind, "rollback") ||
+                                                        span_is(b->kind, "undo"),
                                             .restores_all = span_is(b->kind, "rollback") };
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, step->n_success);
     struct kv_txn txn = { .success = ops,
@@ -52,7 +52,12 @@ enum err batch_validate_step(const struct config_callbacks *author, const struct
         e = config_validator_check_next_changes(validator, kv, BATCH_VALIDATED_KEYS, &more);
     config_validator_close(validator);
     compare_targets(&targets, step, arena);
-    return e;
+    if (e != ERR_OK || !approvals || !draft_step_inputs_changed(author, kv, &txn, arena))
+        return e;
+    struct config_error f = { .message = SPAN("a value that the draft refers to or inherits has "
+                                              "changed since it was approved: propose it again") };
+    config_error_add(errors, &f, arena);
+    return ERR_CONFLICT;
 }
 
 /* ---- detecting other clients' writes ---- */

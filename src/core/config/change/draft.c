@@ -53,77 +53,6 @@ struct span draft_state_name(enum draft_state s)
     return span_text(state_names[s]);
 }
 
-static struct jdoc *parse_object(const struct kv_version *v, struct arena *arena)
-{
-    struct jdoc *out;
-    struct jdoc_fault error;
-    bool good = v && jdoc_read(kv_value(v), arena, &out, &error) == ERR_OK;
-    return good && out->type == JDOC_OBJECT ? out : NULL;
-}
-
-/* Clients can write these keys through other APIs, so a malformed record is treated as missing. */
-bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct draft *out)
-{
-    const struct jdoc *state;
-    *out = (struct draft){ .id = id, .record = kv_get(kv, draft_key(arena, id, ""), 0) };
-    const struct jdoc *record = parse_object(out->record, arena);
-    if (!record)
-        return false;
-    out->title = jdoc_get_text(record, "title");
-    out->log = jdoc_get_text(record, "change_log");
-    out->environment = jdoc_get_text(record, "environment");
-    out->changes = jdoc_member(record, SPAN("changes"));
-    out->base = jdoc_member(record, SPAN("base"));
-    out->marks = jdoc_member(record, SPAN("marks"));
-    out->earlier_authors = jdoc_member(record, SPAN("earlier_authors"));
-    out->state_key = kv_get(kv, draft_key(arena, id, "/state"), 0);
-    state = parse_object(out->state_key, arena);
-    for (enum draft_state s = DRAFT_OPEN; state && s <= DRAFT_FAILED; s++)
-        if (span_is(jdoc_get_text(state, "state"), state_names[s]))
-            out->state = s;
-    if (state) {
-        out->at_ms = jdoc_get_uint(state, "at_ms", 0);
-        out->scheduled_edit = jdoc_get_uint(state, "edit", 0);
-        out->forced = jdoc_get_bool(state, "force");
-        out->now = jdoc_get_bool(state, "now");
-        out->why = jdoc_get_text(state, "why");
-        draft_refresh_state_from_its_rollout(kv, out, arena);
-    }
-    return jdoc_is(out->changes, JDOC_ARRAY) && jdoc_is(out->base, JDOC_ARRAY) &&
-           out->base->n == out->changes->n && out->changes->n <= CHANGES_MAX &&
-           environment_name_is_valid(out->environment);
-}
-
-struct span draft_author(const struct kv *kv, const struct kv_version *v)
-{
-    struct span by = kv_author(kv, v);
-    return by.len ? by : SPAN("anonymous");
-}
-
-void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena)
-{
-    struct kv_range r = { .key = draft_key(arena, d->id, "/0"),
-                          .range_end = draft_key(arena, d->id, "/:"),
-                          .limit = DRAFT_EVENTS_MAX };
-    struct kv_range_result found;
-    enum err e = kv_range(kv, &r, arena, &found);
-    CHECK(e == ERR_OK);
-    d->events = ARENA_ARRAY(arena, struct draft_event, found.n);
-    for (size_t i = 0; i < found.n; i++) {
-        const struct jdoc *o = parse_object(found.items[i], arena);
-        if (!o)
-            continue;
-        d->events[d->n_events++] = (struct draft_event){ .stands = found.items[i],
-                                                         .type = jdoc_get_text(o, "type"),
-                                                         .text = jdoc_get_text(o, "text"),
-                                                         .by = draft_author(kv, found.items[i]),
-                                                         .edit = jdoc_get_uint(o, "edit", 0),
-                                                         .at_ms = kv_updated_ms(found.items[i]) };
-        d->events[d->n_events - 1].dependencies = jdoc_get_text(o, "dependencies");
-        d->events[d->n_events - 1].reached = jdoc_member(o, SPAN("reached"));
-    }
-}
-
 /* Returns the strictest approval requirement among the guards that the draft reaches. */
 struct draft_required_approvals draft_required_approvals(const struct change_set *c,
                                                          const struct kv *kv, struct arena *arena)
@@ -218,10 +147,7 @@ static void add_delete(struct change_set *c, struct span key)
 static void add_compare(struct change_set *c, struct span key, const struct kv_version *seen)
 {
     CHECK(c->n_guards < CHANGE_GUARDS_MAX);
-    c->guards[c->n_guards++] = (struct kv_compare){ .key = key,
-                                                    .target = KV_IF_MOD,
-                                                    .result = KV_IF_EQUAL,
-                                                    .number = seen ? seen->mod_revision : 0 };
+    c->guards[c->n_guards++] = mod_revision_equals(key, seen ? seen->mod_revision : 0);
 }
 
 /* Makes the transaction fail if the draft or its state is written concurrently. */
@@ -279,6 +205,8 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
 static void put_record(struct change_set *c, int64_t id, const struct draft *old,
                        const struct kv *kv, struct arena *arena)
 {
+    struct jdoc_fault fault;
+    struct jdoc *stored;
     struct buf b;
     struct jsonw w;
     buf_open(&b, arena->alloc);
@@ -304,6 +232,8 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
     }
     jsonw_array_end(&w);
     jsonw_object_end(&w);
+    if (jdoc_read(buf_all(&b), arena, &stored, &fault) != ERR_OK)
+        change_set_add_error(c, ERR_CHANGES, SPAN_NONE, "it is too large for one draft: split it");
     add_put(c, draft_key(arena, id, ""), &b, arena);
 }
 
@@ -416,13 +346,24 @@ static struct change_set *copy_changed_items(const struct change_set *c, const s
 }
 
 /* Schemas and guards are checked now, so that a draft can be published once it is approved. */
-static bool validate_proposal(const struct change_set *c, const struct kv *kv, struct arena *arena,
+static bool validate_proposal(struct change_set *c, const struct kv *kv, struct arena *arena,
                               struct change_outcome *out)
 {
     struct change_set *tried = copy_changed_items(c, kv, arena);
     struct config_write_options consent = *c->consent;
     struct kv_txn guards;
     consent.as_draft = true;
+    bool large = !tried->n_faults && change_set_exceeds_one_txn(tried);
+    if ((large || c->n > CHANGES_MAX) && draft_is_too_large(c, out))
+        return false;
+    if (large && !c->draft->validated) {
+        *c = *tried;
+        c->cap = c->n;
+        c->consent = memcpy(arena_alloc(arena, sizeof(consent)), &consent, sizeof(consent));
+        draft_continue_in_steps(c, arena, out);
+    }
+    if (large)
+        return c->draft->validated;
     change_set_build_txn(tried, arena, out);
     if (out->kind == OUTCOME_PLANNED && !tried->n)
         change_outcome_set_error(out, ERR_BAD_REQUEST, "it would change nothing");
@@ -456,6 +397,13 @@ static void check_share_of_events(struct change_set *c, const struct draft *d, c
 static void check_may_propose(struct change_set *c, struct arena *arena)
 {
     struct change_set one = *c;
+    /* The request's first read covers only the keys that fit in one transaction. */
+    if (c->n > CHANGES_MAX && !(c->n_faults && c->faults[0].err == ERR_BAD_REQUEST) &&
+        draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) != ERR_OK) {
+        c->n_faults = 0;
+        add_error(c, ERR_PERMISSION_DENIED, "permission denied: a proposal needs read on its keys");
+        return;
+    }
     for (size_t i = 0; i < c->n; i++) {
         enum reference_kind kind;
         struct span environment, name, key = c->items[i].key;
@@ -519,7 +467,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
         if (old && old->state_key)
             add_delete(c, draft_key(arena, id, "/state"));
         c->draft->id = id;
-        c->n = 0;
+        c->n = c->unchanged = 0;
     }
     change_set_build_txn(c, arena, out);
 }
@@ -572,26 +520,20 @@ static void require_approvals_unchanged(struct change_set *c, const struct draft
     require_no_new_events(c, d, kv, arena);
 }
 
-/* Checks the approvals, and adds compares so that they still exist when the transaction is applied.
- * The draft's author must have permission to propose it. Otherwise a reviewer could have an
- * unprivileged user submit the reviewer's own change, and then approve it. */
+/* Checks the approvals, and adds compares so that they still exist at the commit. */
 static void check_approvals(struct change_set *c, struct draft *d, const struct kv *kv,
                             struct arena *arena)
 {
     const struct draft_event *approvals[DRAFT_EVENTS_MAX];
     struct draft_required_approvals g = draft_required_approvals(c, kv, arena);
-    struct span author = draft_author(kv, d->record);
     size_t given = draft_collect_approvals(c, kv, d, g.author_too, approvals, arena);
     c->consent->approvals = (int64_t)given;
     if (g.over)
         add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
     else if ((int64_t)given < g.approvals)
         add_approvals_error(c, d, given, &g, arena);
-    else if (g.approvals && !g.author_too &&
-             (draft_authorize_read_of_all_keys(c, author, arena) != ERR_OK ||
-              draft_check_permission_to_propose(c, author) != ERR_OK))
-        add_error(c, ERR_DRAFT_STATE,
-                  "who wrote it may not propose it (any more): propose it anew");
+    else if (!draft_author_may_propose(c, d, &g, kv, arena))
+        add_error(c, ERR_DRAFT_STATE, DRAFT_AUTHOR_MESSAGE);
     require_approvals_unchanged(c, d, kv, approvals,
                                 given < (size_t)g.approvals ? given : (size_t)g.approvals, arena);
 }
@@ -635,12 +577,21 @@ static void publish(struct change_set *c, struct draft *d, const struct kv *kv, 
     put_state(c, d, DRAFT_PUBLISHED, 0, SPAN_NONE, arena);
 }
 
+static void require_one_txn(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    if (!c->n_faults && change_set_exceeds_one_txn(copy_changed_items(c, kv, arena)))
+        add_error(c, ERR_CHANGES,
+                  "a draft of more than 120 changes, or 60 with a change_log, cannot be scheduled "
+                  "or rolled out: publish it directly, or split it");
+}
+
 void draft_mark_rolling(struct change_set *c, struct draft *d, const struct kv *kv, int64_t rollout,
                         struct arena *arena)
 {
     check_publishable(c, d, kv, arena);
     if (d->state == DRAFT_ROLLING)
         add_error(c, ERR_DRAFT_STATE, "it is being rolled out already");
+    require_one_txn(c, kv, arena);
     require_draft_unchanged(c, d, arena);
     put_state(c, d, DRAFT_ROLLING, 0, arena_format_span(arena, "rollout %lld", (long long)rollout),
               arena);
@@ -687,6 +638,7 @@ static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
 {
     struct buf b;
     check_publishable(c, d, kv, arena);
+    require_one_txn(c, kv, arena);
     if (!c->n_faults)
         check_schedulable(c, kv, arena);
     c->n = 0;
@@ -866,11 +818,14 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
     if (events >= DRAFT_EVENTS_MAX)
         add_error(c, ERR_DRAFT_STATE, "it has 200 comments and reviews, which is all it can have");
     /* The errors describe the draft's state, so only a caller who may read it gets them. */
-    enum err denial = c->n_faults ? draft_authorize_view(c, d, arena) : ERR_OK;
-    if (denial == ERR_OK)
-        change_set_build_txn(c, arena, out);
-    else
+    bool large = !c->n_faults && change_set_exceeds_one_txn(c);
+    enum err denial = c->n_faults || large ? draft_authorize_view(c, d, arena) : ERR_OK;
+    if (denial != ERR_OK)
         change_outcome_set_error(out, denial, NULL);
+    else if (!large)
+        change_set_build_txn(c, arena, out);
+    else if (!draft_is_too_large(c, out))
+        draft_continue_in_steps(c, arena, out);
 }
 
 static void refuse_rolling(const struct change_set *c, const struct draft *d, struct arena *arena,
@@ -879,7 +834,8 @@ static void refuse_rolling(const struct change_set *c, const struct draft *d, st
     enum err e = draft_authorize_view(c, d, arena);
     if (e == ERR_OK)
         change_outcome_set_error(out, ERR_DRAFT_STATE,
-                                 "it is being rolled out: abort the rollout first");
+                                 d->batch ? "it is being published: wait for its batch"
+                                          : "it is being rolled out: abort the rollout first");
     else
         change_outcome_set_error(out, e, NULL);
 }

@@ -21,6 +21,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/siphash.h"
+#include "core/config/change/draft_conflicts.h"
 #include "core/config/guard/impact.h"
 #include "core/config/guard/links.h"
 #include "core/flagset/flagset.h"
@@ -45,6 +46,7 @@ struct closure {
     struct impact *impact;
     enum impact_side side;
     bool any_guard; /* true to consider all guards, not only those that require approvals */
+    bool changed;   /* in a batch's step: another client has changed a key that was looked up */
     struct map by_name;
     struct map flag_targets; /* lists of struct flag_target, by the address of the definition */
     struct dependency *first, *last, *current;
@@ -193,6 +195,8 @@ static void look_up(struct closure *c, struct dependency *d)
         struct span key =
             impact_build_config_or_flag_store_key(d->kind, chain[i], d->name, c->scratch);
         bool found = config_lookup_after_txn(m->kv, txn, m->seen, key, 0, &d->written, &d->value);
+        if (txn && txn->pending && batch_key_changed_since_plan(txn->pending, key))
+            c->changed = true;
         if (found && d->kind == LINK_RULE)
             found = i < reader->levels[c->side] &&
                     impact_find_shared_targeting_rule(m, reader->chain[c->side][i], c->side,
@@ -310,11 +314,8 @@ static struct change_set effective_changes(const struct change_set *c, const str
     struct change_set changed = { .world = callbacks };
     callbacks->links = c->world->links;
     for (size_t i = 0; i < c->n; i++) {
-        const struct change *x = &c->items[i];
-        const struct kv_version *v = kv_get(kv, x->key, 0);
-        bool same = x->deletes ? !v : v && v->type == x->type && span_equal(kv_value(v), x->value);
-        if (!same)
-            *change_set_add_item(&changed, arena) = *x;
+        if (!change_is_applied(&c->items[i], kv))
+            *change_set_add_item(&changed, arena) = c->items[i];
     }
     return changed;
 }
@@ -560,6 +561,17 @@ void impact_collect_guard_inputs(struct impact *m)
     CHECK(m->seen);
     build_closure(&after);
     map_close(&after.by_name);
+}
+
+bool draft_step_inputs_changed(const struct config_callbacks *world, const struct kv *kv,
+                               const struct kv_txn *txn, struct arena *arena)
+{
+    struct impact m = { .world = world, .kv = kv, .txn = txn, .arena = arena };
+    struct closure after = { .impact = &m, .side = IMPACT_AFTER };
+    impact_find_values_affected_by_txn(&m, 0, txn->n_success);
+    build_closure(&after);
+    map_close(&after.by_name);
+    return after.changed || m.over;
 }
 
 /* ---- running rollouts ---- */

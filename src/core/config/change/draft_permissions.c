@@ -3,6 +3,7 @@
  * clients can write those keys through any API. */
 #include "base/check.h"
 #include "base/format.h"
+#include "core/config/change/draft_conflicts.h"
 #include "core/config/guard/impact.h"
 #include "core/config/project.h"
 
@@ -141,6 +142,16 @@ enum err draft_check_permission_to_propose(const struct change_set *c, struct sp
             may = has_permission(c, as, key, permissions[k]);
     }
     return may ? ERR_OK : ERR_PERMISSION_DENIED;
+}
+
+bool draft_author_may_propose(const struct change_set *c, const struct draft *d,
+                              const struct draft_required_approvals *needed, const struct kv *kv,
+                              struct arena *arena)
+{
+    struct span author = draft_author(kv, d->record);
+    return !needed->approvals || needed->author_too ||
+           (draft_authorize_read_of_all_keys(c, author, arena) == ERR_OK &&
+            draft_check_permission_to_propose(c, author) == ERR_OK);
 }
 
 struct change_set draft_stored_changes(const struct change_set *set, const struct draft *d,

@@ -35,7 +35,8 @@ struct batch_planner *batch_planner_open(struct change_set *c, struct arena *are
     g->n_given = c->n;
     arena_open(&g->scratch, arena->alloc);
     buf_open(&g->place, arena->alloc);
-    c->unchanged = c->n_faults = c->n_warnings = 0;
+    if (!c->draft) /* A draft's changes are known already. */
+        c->unchanged = c->n_faults = c->n_warnings = 0;
     if (c->promotion)
         c->promotion->done = (struct promotion_progress){ 0 };
     return g;
@@ -406,7 +407,8 @@ static enum err authorize_step(const struct batch_planner *g, size_t budget)
 enum err batch_planner_validate(struct batch_planner *planner, const struct kv *kv, size_t budget,
                                 struct config_errors *errors, bool *more)
 {
-    enum err e = authorize_step(planner, budget);
+    /* Proposing and publishing a draft have their own permissions, which were checked. */
+    enum err e = planner->c->draft ? ERR_OK : authorize_step(planner, budget);
     *more = false;
     if (e != ERR_OK)
         return e;

@@ -620,8 +620,14 @@ struct impact *impact_compute_for_change_set(const struct change_set *c, const s
     struct impact *m = ARENA_NEW(arena, struct impact);
     struct kv_txn *txn = ARENA_NEW(arena, struct kv_txn);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + 1);
+    struct change_set sorted = { .items = c->items, .n = c->n };
+    if (c->n > KV_OPS_MAX) { /* Lookups in so large a transaction are binary searches. */
+        size_t bytes = c->n * sizeof(*c->items);
+        sorted.items = memcpy(arena_alloc(arena, bytes), c->items, bytes);
+        change_set_sort_by_key(&sorted, arena);
+    }
     for (size_t i = 0; i < c->n; i++)
-        txn->n_success += change_append_kv_ops(&without_log, &c->items[i], arena, &ops[i]);
+        txn->n_success += change_append_kv_ops(&without_log, &sorted.items[i], arena, &ops[i]);
     txn->success = ops;
     *m = (struct impact){
         .world = c->world ? c->world : &unrestricted, .kv = kv, .txn = txn, .arena = arena
