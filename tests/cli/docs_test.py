@@ -37,6 +37,7 @@ DOCS = os.path.join(ROOT, "docs")
 # What a page says of the server, beyond what `make run` starts.
 SERVERS = {
     "projects.md": ["--seal-key-file", "seal.key"],
+    "first-week.md": ["--audit-log", "audit.log", "--seal-key-file", "seal.key"],
     "start.md": ["--seal-key-file", "seal.key"],
     "secrets.md": ["--seal-key-file", "seal.key"],
     "seal.md": ["--seal-key-file", "seal.key"],
@@ -312,9 +313,9 @@ class Page:
             except AssertionError as e:
                 self.wrong.append("%s:\n%s%s" % (self.name, body, e))
                 return
-            # Each block has a shell of its own, but a reader's choice of a project lasts.
-            for _, project in re.findall(r"^(export|unset) CONFMAN_PROJECT=?(\S*)", body, re.M):
-                env["CONFMAN_PROJECT"] = project
+            # Each block has a shell of its own, but a reader's project and user last.
+            lasting = r"^(?:export|unset) (CONFMAN_(?:PROJECT|USER))=?(\S*)"
+            env.update(re.findall(lasting, body, re.M))
 
     def type(self, mark, script, env, folder):
         process = subprocess.Popen(["bash", "-c", script], env=env, cwd=folder, text=True,
