@@ -22,7 +22,7 @@ import {
 } from "./flag_model.js";
 import { missingSegments } from "./flag_segments.js";
 import { trial } from "./flag_trial.js";
-import { switchFlag } from "./flags.js";
+import { switchFlags } from "./flags.js";
 import { history, shortChange, versions } from "./history.js";
 import { peek, queryOf } from "./http.js";
 import {
@@ -151,7 +151,7 @@ export async function flag(view) {
   }
   // With an unsaved edit, toggling the switch changes the edit instead of publishing.
   async function turn() {
-    if (!unsaved(id)) return switchFlag(store, name, environment);
+    if (!unsaved(id)) return switchFlags(store, [name], environment, !showsOn(now().value));
     const d = definition(),
       asked = text,
       next = await switched(item(d), d, !showsOn(d)).catch(complain);

@@ -6,6 +6,12 @@ import { parse, pretty, syntaxFaults } from "./value.js";
 
 /** @typedef {import("./flag_model.js").Row} Row */
 
+const PATTERN = {
+  pattern: "[^*]*(\\*[^*]*){0,2}",
+  placeholder: "qa-*@example.com",
+  title: "* stands for any text, at most twice",
+};
+
 /** @type {() => Row} */
 const newRow = () => ({ attribute: "", operator: "is", value: "" });
 export const newCondition = () => conditionOf([[newRow()]]);
@@ -35,7 +41,7 @@ export const showReason = (bad) => {
     { class: "hint bad reason", role: "alert" },
     bad.validity.valueMissing
       ? `${bad.getAttribute("aria-label")} cannot be empty.`
-      : bad.validationMessage,
+      : (bad.validity.patternMismatch && `${bad.title}.`) || bad.validationMessage,
   );
   (bad.closest(".condition, .line") || bad).after(reason);
   bad.setAttribute("aria-invalid", "true");
@@ -135,6 +141,8 @@ const valueControl = (row, segments, changed) => {
     "aria-label": "Value",
     required: !/^is not/.test(row.operator),
     ...(number && { type, step: "any" }),
+    ...(type === "date" && { type, max: "9998-12-31", title: "The attribute must be an ISO date" }),
+    ...(type === "pattern" && PATTERN),
   });
   box.oninput = () => set(number ? Number(box.value) : box.value);
   return box;
@@ -158,6 +166,8 @@ export const conditions = (when, segments, changed) => {
     const converted = {
       list: values,
       string: values.join(", "),
+      pattern: values[0] ?? "",
+      date: before === "date" ? row.value : "",
       number: Number(values[0]) || 0,
       segment: before === "segment" ? row.value : segments[0],
     };

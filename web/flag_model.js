@@ -265,6 +265,33 @@ export const withDefault = (d, defaultVariant) => {
 };
 
 /**
+ * Builds the rule for a pattern with up to two "*". It is always an "and", so that it reads back as
+ * a pattern. The ends come first, because Node's provider fails on a "substr" of nothing.
+ * @type {(a: any, pattern: string) => any}
+ */
+const patternRule = (a, pattern) => {
+  const [start, ...more] = pattern.split("*"),
+    [end, middle] = more.reverse(),
+    [from, to] = [start, end || ""].map((x) => [...x].length);
+  const after = from ? { substr: [a, from] } : a;
+  const tests = [
+    start && { starts_with: [a, start] },
+    (end || !start) && { ends_with: [after, end] },
+    middle && { in: [middle, to ? { substr: [a, from, -to] } : after] },
+  ];
+  return { and: more.length ? tests.filter(Boolean) : [{ "==": [a, start] }] };
+};
+/** @type {(rule: any) => Row | null} */
+const patternRow = (rule) => {
+  const tests = argumentsOf(rule, "and") || [],
+    { starts_with: start, ends_with: end, in: middle, "==": all } = Object.assign({}, ...tests);
+  const attribute = (start || end || all)?.[0]?.var,
+    value = all ? all[1] : `${start?.[1] ?? ""}*${middle ? `${middle[0]}*` : ""}${end?.[1] ?? ""}`;
+  const row = { attribute, operator: "matches", value };
+  return fits("list", [attribute, value]) && same(ruleOf(row), rule) ? row : null;
+};
+
+/**
  * For each operator: the type of its value, and a function that builds its rule from an attribute
  * and a value.
  * @type {Record<string, [string, (a: any, v: any) => any]>}
@@ -277,6 +304,10 @@ export const OPERATORS = {
   contains: ["string", (a, v) => ({ in: [v, a] })],
   "starts with": ["string", (a, v) => ({ starts_with: [a, v] })],
   "ends with": ["string", (a, v) => ({ ends_with: [a, v] })],
+  matches: ["pattern", patternRule],
+  // ISO dates compare as text. The bound excludes a missing attribute, which Python reads as "null".
+  "date before": ["date", (a, v) => ({ "<": [a, v] })],
+  "date on or after": ["date", (a, v) => ({ "<=": [v, a, "9999"] })],
   "is true": ["none", (a) => ({ "==": [a, true] })],
   "is false": ["none", (a) => ({ "==": [a, false] })],
   "in segment": ["segment", (_, v) => ({ $ref: v })],
@@ -303,14 +334,16 @@ const ruleOf = (row) => OPERATORS[row.operator][1]({ var: row.attribute }, row.v
 const fits = (type, v) =>
   type === "list"
     ? Array.isArray(v) && v.every((x) => typeof x === "string")
-    : type === "none" || typeof v === (type === "segment" ? "string" : type);
+    : type === "date"
+      ? typeof v === "string" && /^(\d{4}-\d\d-\d\d)?$/.test(v)
+      : type === "none" || typeof v === (type === "segment" ? "string" : type);
 
 /**
  * Converts a rule to a row. Returns null unless the row converts back to exactly the same rule.
  * @type {(rule: any) => Row | null}
  */
 const rowOf = (rule) => {
-  if (!rule) return null;
+  if (!rule || rule.and) return patternRow(rule);
   /** @type {any[]} */
   const operands = Object.values(rule["!"] || rule)
     .slice(0, 1)
@@ -328,7 +361,7 @@ const rowOf = (rule) => {
  * @type {(when: any) => Row[][] | null}
  */
 export const groupsOf = (when) => {
-  const groups = (argumentsOf(when, "and") || [when]).map((x) =>
+  const groups = ((!patternRow(when) && argumentsOf(when, "and")) || [when]).map((x) =>
     (argumentsOf(x, "or") || [x]).map(rowOf),
   );
   return groups.length && groups.every((x) => x.length && x.every(Boolean))
@@ -380,43 +413,6 @@ const describeRest = (d) => {
   if (split) return plural(new Set(split.parts.map(([name]) => name)).size, "variant");
   if (typeof rest !== "string") return rest === null ? "No value" : "Custom rule";
   return !on.length ? rest : variants[rest] ? "Everyone" : "Nobody";
-};
-
-/**
- * Summarizes in a few words which users get the flag.
- * @type {(d: any) => string}
- */
-export const audienceOf = (d) => {
-  if (!isFlag(d)) return "Invalid";
-  if (d.state === "DISABLED") return "Fallback in code";
-  const { from, until } = d.schedule || {};
-  const inactive =
-    (!isOn(d) && "Off") ||
-    (Date.parse(from) > Date.now() && `From ${clock(from)}`) ||
-    (Date.parse(until) < Date.now() && "Ended");
-  // An inactive flag serves its default variant, which can leave the feature on.
-  if (inactive === "Off" && defaultOf(d) === null) return "Fallback in code";
-  if (defaultValueOf(d) === true ? inactive : inactive === "Off" && showsOn(d))
-    return `Everyone gets ${defaultOf(d)}`;
-  if (inactive) return inactive;
-  const rest = describeRest(d);
-  /** @type {(step: Step) => boolean} */
-  const excludes = ({ then }) =>
-    (typeof then === "string" ? variantsOf(d)[then] : (then ?? defaultValueOf(d))) === false;
-  const steps = planOf(d).steps.filter((x) => !excludes(x)),
-    exceptions = planOf(d).steps.length - steps.length;
-  const users = steps.flatMap((x) => peopleOf(x.when) || []).length;
-  const rules = steps.filter((x) => !peopleOf(x.when)).length,
-    needs = (d.prerequisites || []).length;
-  return [
-    !(steps.length && rest === "Nobody") && rest,
-    users && plural(users, "person", "people"),
-    rules && plural(rules, "rule"),
-    exceptions && (steps.length || rest !== "Nobody") && plural(exceptions, "exception"),
-    needs && plural(needs, "prerequisite"),
-  ]
-    .filter(Boolean)
-    .join(", ");
 };
 
 /**

@@ -12,12 +12,12 @@ import {
   icon,
   menu,
   orStay,
+  plural,
   since,
 } from "./dom.js";
 import { currentEnvironment, environments, manageEntry } from "./environments.js";
 import { aboutFields, aboutOf } from "./flag_about.js";
 import {
-  audienceOf,
   blockerIn,
   defaultOf,
   isFlag,
@@ -46,7 +46,7 @@ import {
   toggle,
   update,
 } from "./parts.js";
-import { publishNow, switchOrReview, switched } from "./publish.js";
+import { publishNow, review, switchOrReview, switched } from "./publish.js";
 import { canFlag, canFlags, may } from "./rights.js";
 import { rollback } from "./rollback.js";
 import { activeRollouts } from "./rollout_marks.js";
@@ -67,29 +67,34 @@ const KINDS = {
 const switching = new Set(); // so that a double click does not open two reviews
 
 // Returns a sentence about the rollout that switching the flag off ends, or "" if there is none.
-async function describeEndedRollout(name, environment) {
-  const isThisFlag = (x) => x.kind === "flag" && x.key === name && x.environment === environment;
+async function describeEndedRollout(names, environment) {
+  const isThisFlag = (x) =>
+    x.kind === "flag" && names.includes(x.key) && x.environment === environment;
   const rollout = (await activeRollouts())?.find(
     (x) => x.state !== "waiting" && x.changes.some(isThisFlag),
   );
   return rollout ? ` This ends rollout ${rollout.id}, and Undo does not restart it.` : "";
 }
 
-export async function switchFlag(store, name, environment) {
-  const what = `${name} in ${environment}`;
-  if (switching.has(what)) return;
-  const { value } = store.at(name, environment),
-    on = !showsOn(value),
+/** Switches flags at once, unless that is in production or affects anything else. */
+export async function switchFlags(store, names, environment, on) {
+  const subject = names.length > 1 ? plural(names.length, "flag") : names[0],
+    what = `${subject} in ${environment}`,
     state = on ? "on" : "off";
+  if (switching.has(what)) return;
   switching.add(what);
-  const item = store.item(name, environment, { type: "json", value });
-  item.rebased = (mine, _, now) => switched(item, now, isOn(mine));
-  const said = `${name} is ${state} in ${environment}.`;
-  await switchOrReview(item, on, {
+  const items = names.map((name) => {
+    const { value } = store.at(name, environment),
+      item = store.item(name, environment, { type: "json", value });
+    item.rebased = (mine, _, now) => switched(item, now, isOn(mine));
+    return Object.assign(item, { op: `switch_${state}` });
+  });
+  const said = `${subject} ${names.length > 1 ? "are" : "is"} ${state} in ${environment}.`;
+  return switchOrReview(items, {
     verb: `Switch ${state}`,
     what,
     // Only the toast waits for the list of rollouts, so a slow read cannot delay a kill switch.
-    said: on ? said : describeEndedRollout(name, environment).then((x) => said + x),
+    said: on ? said : describeEndedRollout(names, environment).then((x) => said + x),
   })
     .finally(() => switching.delete(what))
     .catch(complain);
@@ -179,6 +184,7 @@ export async function flags(view) {
   const unused = (name) =>
     Date.now() - Date.parse(usage.get(name)?.quiet) > UNUSED_MS &&
     known.every((x) => may("read", `confman/flag/${x.name}/${name}`));
+  const sumOf = (name) => usage.get(name)?.hours.reduce((a, b) => a + b, 0);
   const abouts = (name) => across(name).map((x) => (x.about ||= aboutOf(x.value)));
   const valuesOf = {
     owner: (name) => abouts(name).flatMap((x) => x.owner || []),
@@ -201,14 +207,15 @@ export async function flags(view) {
     accepts: (name) =>
       Object.entries(valuesOf).every(([x, of]) => !view.get(x) || of(name).includes(view.get(x))),
     columns: () => [
-      { title: "Flag", width: phone.matches ? "1.6fr" : "1.8fr", cell: named },
+      { title: "Flag", width: phone.matches ? "1.6fr" : "1.8fr", cell: named, by: String },
       ...grid.shown.map((x) => ({
         title: cut(labelOf(project, x)),
         name: x,
         width: x === grid.shown.at(-1) ? "1.4fr" : "",
         cell: (name) => standing(name, x),
+        by: (name) => store.at(name, x)?.audience,
       })),
-      { title: "Evaluations, 24 h", width: "8.5rem", minor: true, cell: evaluations },
+      { title: "Evaluations, 24 h", width: "9.5rem", minor: true, cell: evaluations, by: sumOf },
       {
         title: "Changed",
         width: "5rem",
@@ -278,15 +285,17 @@ export async function flags(view) {
       split = isOn(d) && !blocker && !rolling && splitOf(planOf(d).rest),
       fallback = defaultOf(d),
       blocked = blocker && (fallback === null || variantsOf(d)[fallback] === false),
-      words = rolling ? "Rollout" : audienceOf(d);
+      words = rolling ? "rollout" : item.audience;
     return [
       h(
         "span",
-        { class: (blocker ? blocked : words === "Nobody") ? "with dormant" : "with" },
+        { class: (blocker ? blocked : words === "nobody") ? "with dormant" : "with" },
         toggle(
           `${name} in ${environment}`,
           showsOn(d),
-          canFlag("propose", environment, name) ? () => switchFlag(store, name, environment) : null,
+          canFlag("propose", environment, name)
+            ? () => switchFlags(store, [name], environment, !showsOn(d))
+            : null,
           item.environment !== environment,
         ),
       ),
@@ -294,7 +303,7 @@ export async function flags(view) {
         ? icon("clock")
         : split &&
           !isIgnored(d, planOf(d).rest) &&
-          !words.includes(",") &&
+          words.endsWith("%") &&
           meter(
             split.parts
               .map(([v, weight]) => [weight / split.total, toneOf(d, v)])
@@ -304,9 +313,9 @@ export async function flags(view) {
         ? h(
             "span",
             { class: "wrap warn toned", title: `Nobody meets the prerequisite ${blocker}` },
-            blocked ? `Blocked by ${blocker}` : `Everyone gets ${fallback}`,
+            blocked ? `blocked by ${blocker}` : `everyone gets ${fallback}`,
           )
-        : cut(words, /^(Off|Everyone|Nobody)$/.test(words) ? "hint" : ""),
+        : cut(words, /^(off|everyone|nobody)$/.test(words) ? "hint" : ""),
       item.local_override ? chip("this region only", "bad") : null,
       grid.marks(name, environment),
     ];
@@ -314,7 +323,7 @@ export async function flags(view) {
   function evaluations(name) {
     if (!usage.has(name)) return null;
     const { hours, quiet } = usage.get(name),
-      sum = hours.reduce((a, b) => a + b, 0);
+      sum = sumOf(name);
     return unused(name)
       ? chip(`Unused for ${ago(quiet)}`, "warn")
       : sum
@@ -323,6 +332,29 @@ export async function flags(view) {
   }
   const make = () => create(project, store, writable, grid.firstShown(writable)),
     bring = () => importFile("flag", writable, current());
+  // Returns a menu with an entry for each environment in which some of the flags pass the test.
+  function bulk(label, chosen, test, act) {
+    const entries = grid.shown.map((x) => {
+      const some = chosen.filter((name) => canFlag("propose", x, name) && test(name, x));
+      const run = async () => (await act(some, x)) && list.select();
+      return some.length > 0 && [`${plural(some.length, "flag")} in ${x}`, run];
+    });
+    return entries.some(Boolean) && menu(label, entries);
+  }
+  const switcher = (chosen, on) =>
+    bulk(
+      on ? "Switch on" : "Switch off",
+      chosen,
+      (name, x) => isFlag(store.at(name, x)?.value) && showsOn(store.at(name, x).value) !== on,
+      (some, x) => switchFlags(store, some, x, on),
+    );
+  const remove = (some, x) =>
+    review({ items: some.map((name) => store.item(name, x, null)), verb: "Delete" });
+  if (writes)
+    list.selectable((chosen) => [
+      ...[false, true].map((on) => switcher(chosen, on)),
+      bulk("Delete", chosen, (name, x) => store.own(name, x), remove),
+    ]);
   grid.filters.after(pickers);
   list.node.classList.add("tall");
   view.root.append(

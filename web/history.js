@@ -1,7 +1,7 @@
 // The versions of a config or flag, what differs between any two, and the way back to one.
 import { valueDiff } from "./diff.js";
 import { h, button, complain, refill, since } from "./dom.js";
-import { audienceOf, describeChange } from "./flag_model.js";
+import { describeChange } from "./flag_model.js";
 import { get } from "./http.js";
 import { chip, empty, failure, hint, line, link, select } from "./parts.js";
 import { review } from "./publish.js";
@@ -33,7 +33,7 @@ export function shortChange(kind, before, after) {
   if (kind === "flag")
     return alive(before)
       ? describeChange(before.value, after.value).join(", ")
-      : `set to ${audienceOf(after.value)}`;
+      : `set to ${after.audience}`;
   if (!alive(before)) return `set to ${previewOf(after)}`;
   const [a, b] = [before.value, after.value],
     json = (x) => JSON.stringify(x) ?? "none";

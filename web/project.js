@@ -2,7 +2,6 @@
 import { h, complain, count, menu, plural, since } from "./dom.js";
 import { pendingDrafts } from "./drafts.js";
 import { environmentPicker, environments, shownEnvironments } from "./environments.js";
-import { audienceOf, isFlag } from "./flag_model.js";
 import { get, peek, renew } from "./http.js";
 import { bar, card, chip, cut, failure, hint, link, padded, table, update } from "./parts.js";
 import { keysCard, membersCard } from "./project_access.js";
@@ -113,9 +112,8 @@ function valuesCard(page, kind, known) {
       query = { project: project.name, environment };
     if (!item) return hint("–");
     const own = item.environment === environment ? "own" : "hint";
-    const flagText = () => (isFlag(item.value) ? audienceOf(item.value) : "invalid");
     return kind === "flag"
-      ? link(cut(flagText(), own), address("flag", { ...query, name: key }), "plain")
+      ? link(cut(item.audience, own), address("flag", { ...query, name: key }), "plain")
       : link(cut(previewOf(item), `mono ${own}`), address("configs", { ...query, key }), "plain");
   }
   function draw() {

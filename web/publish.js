@@ -238,20 +238,26 @@ export async function publishNow(items, said, undoable = true) {
 }
 
 /**
- * Switches a flag at once if that affects nothing else. Otherwise the review opens.
- * @param {Item} item has the current definition as `to` @param {boolean} on
+ * Switches one flag at once, unless that affects anything else or production: an environment that
+ * is guarded or named like it. Otherwise the review opens.
+ * @param {Item[]} items have `op`, and the current definition as `to`
  * @param {{said: string | Promise<string>, verb: string, what: string}} words as for the review
  */
-export async function switchOrReview(item, on, words) {
-  item.op = on ? "switch_on" : "switch_off";
-  const plan = await transact([item], { dry_run: "true" }).catch((e) =>
-    e.status ? null : Promise.reject(e),
-  );
-  const value = plan?.items[0]?.to.value ?? (await switched(item, item.to.value, on));
-  item.to = { ...item.to, value };
-  return plan && !affectsOthers(plan, item.environment)
-    ? publishNow([item], words.said)
-    : review({ items: [item], summary: plan && warningOf(plan), ...words });
+export async function switchOrReview(items, words) {
+  const [{ environment, op }] = items;
+  const dryRun = (dry_run) =>
+    transact(items, { dry_run }).catch((e) => (e.status ? null : Promise.reject(e)));
+  const plan = await dryRun("true"),
+    planned = (plan || (await dryRun("draft")))?.items;
+  for (const x of items)
+    x.to.value =
+      planned?.find((y) => y.key === x.key)?.to?.value ??
+      (await switched(x, x.to.value, op === "switch_on"));
+  const guarded = plan?.reaches?.some((x) => x.guards.length || x.waived_guards?.length),
+    asks = !plan || guarded || /^prod/i.test(environment) || items.length > 1;
+  return asks || affectsOthers(plan, environment)
+    ? review({ items, summary: plan && warningOf(plan), ...words })
+    : publishNow(items, words.said);
 }
 
 // By error code: the query parameter that gets past the refusal, and the label of its checkbox.

@@ -59,7 +59,7 @@ export function reachSentences(reach, written = []) {
   for (const x of all) {
     const texts = x.guards.map(describeGuard);
     for (const { name } of x.waived_guards || [])
-      texts.push(`${nameGuard(name)} does not delay switching a flag off`);
+      texts.push(`${nameGuard(name)} lets users with write permission switch a flag off at once`);
     if (x.dependents.length) texts.push(describeDependents(x));
     texts.push(...(x.inherited || []).map(describeInherited));
     if (x.more_inherited)

@@ -25,7 +25,6 @@ static struct {
     bool reported;
     char detail[DETAIL_BYTES];
     char *description; /* set by dry_run_set_description, or NULL */
-    json_t *changes;
 } state;
 
 bool dry_run_is_active(void)
@@ -97,12 +96,6 @@ enum dry_run_action dry_run_classify_grpc(const char *path, const struct span *r
 }
 
 /* ---- the report ---- */
-
-void dry_run_add_diff(json_t *changes)
-{
-    CHECK(state.options && !state.changes);
-    state.changes = changes;
-}
 
 void dry_run_add_detail(const char *format, ...)
 {
@@ -196,7 +189,6 @@ static int report(const char *unchecked, json_t *changes)
     CHECK(state.options);
     if (state.reported)
         return EXIT_DRY_RUN;
-    changes = changes ? changes : state.changes;
     if (jsonr_get_bool(changes, "local_override"))
         dry_run_add_detail("%s", jsonr_get_string(changes, "warning"));
     else if (!state.confirming)
@@ -266,8 +258,6 @@ static int run_dry(const struct options *o, struct arena *arena, bool confirming
     state.detail[0] = 0;
     int status = run(o, arena);
     state.options = NULL;
-    json_decref(state.changes);
-    state.changes = NULL;
     free(state.description);
     state.description = NULL;
     cli_mute_errors(false);

@@ -58,9 +58,6 @@ int cli_prompt_confirmation(const struct options *o);
 int cli_confirm_file_overwrite(const struct options *o, const char *path,
                                const char *expected_content,
                                bool (*has_expected_content)(struct span start));
-/* Adds a diff to the dry run's report, for a route that does not return one. Steals the reference
- * to `changes`. */
-void dry_run_add_diff(json_t *changes);
 /* Replaces the subcommand's fixed description (cli_verb.would) in the dry run's report. Use it if
  * the effect depends on options or data. */
 void dry_run_set_description(const char *format, ...) __attribute__((format(printf, 1, 2)));

@@ -1,6 +1,6 @@
 // Flags as forms.
 const assert = require("node:assert");
-const { accessible, api, becomes, close, open } = require("./browser.js");
+const { accessible, api, becomes, close, inspect, open } = require("./browser.js");
 
 const ON_OFF = { variants: { on: true, off: false }, defaultVariant: "off" };
 const stored = async (path) => (await api("GET", `flags/${path}`)).definition;
@@ -100,6 +100,49 @@ module.exports = {
     await page.confirm("Roll back");
     await page.see("rolled back to version 2");
     assert.strictEqual(await variant("made", { age: 20 }), "on");
+    await close(page);
+  },
+
+  async flags_take_dates_and_patterns() {
+    const targeting = { if: [{ "==": [{ var: "a" }, "x"] }, "on"] };
+    const page = await opened("dated", { ...ON_OFF, targeting });
+    for (const [operator, value, matching, other] of [
+      ["date before", "2030-01-31", "2030-01-30T23:00:00Z", "2030-01-31"],
+      ["date on or after", "2030-01-31", "2030-01-31T01:00:00Z", "2030-01-30"],
+      ["matches", "ab*ba", "abba", "aba"],
+      ["matches", "*@*.test", "a@b.test", "a.test"],
+    ]) {
+      await page.choose("Operator", operator);
+      await page.enter("Value", value);
+      await page.publish();
+      await page.see("is published as version");
+      const results = [matching, other, null].map((a) => variant("dated", { a }));
+      assert.deepStrictEqual(await Promise.all(results), ["on", "off", "off"], value);
+      await page.reload();
+      assert.strictEqual(await page.field("Value").inputValue(), value);
+      await inspect(page, "flag-" + operator);
+    }
+    await close(page);
+    await api("DELETE", "flags/dated");
+  },
+
+  async flags_are_sorted_switched_and_deleted_together() {
+    for (const [name, percentage] of Object.entries({ a: 20, b: 5, c: 10 }))
+      await api("PUT", `flags/${name}?environment=production`, { percentage });
+    const page = await open("#/flags?show=production&sort=production");
+    await page.see("20%");
+    assert.deepStrictEqual(await page.locator(".row .name").allTextContents(), ["b", "c", "a"]);
+    await page.hit("a in production", "switch");
+    await page.confirm("Switch off");
+    await page.getByRole("switch", { checked: false }).waitFor();
+    for (const [verb, n] of Object.entries({ "Switch off": 2, "Switch on": 3, Delete: 3 })) {
+      await page.getByRole("checkbox").first().check();
+      await inspect(page, "flags-" + verb);
+      await page.menu(verb, `${n} flags in production`);
+      await page.confirm(verb);
+      await page.getByRole("checkbox", { checked: true }).first().waitFor({ state: "detached" });
+    }
+    assert.deepStrictEqual((await api("GET", "flags?environment=production")).flags, []);
     await close(page);
   },
 
@@ -379,24 +422,15 @@ module.exports = {
     const wrong = await page.evaluate(async (plain) => {
       const m = await import("/ui/flag_model.js");
       const split = (...names) => ({ fractional: names.map((x) => [x, 1]) });
-      const on = { ...plain, defaultVariant: "on" },
-        targeting = { if: [m.people(["ann"]), "off"] },
-        variants = { a: true, b: true },
+      const variants = { a: true, b: true },
         small = { percentage: 1.1 };
       const store = {
         follow: () => [],
         at: () => ({ value: { ...plain, targeting: split("on") } }),
       };
       return [
-        [m.audienceOf({ enabled: true, targeting: {} }), "Everyone"],
-        [m.audienceOf({ ...on, schedule: { until: "2001-01-01T00:00:00Z" } }), "Everyone gets on"],
-        [m.audienceOf({ ...plain, targeting }), "Nobody"],
-        [m.audienceOf({ ...on, targeting }), "Everyone, 1 exception"],
-        [m.audienceOf({ variants, targeting: split("a", "b") }), "100%"],
         [m.flagInWords({ variants, targeting: split("a", "a") }).slice(-12), "50% a, 50% a"],
         [m.describeChange({ kill: true }, { state: "DISABLED" })[0], "disabled"],
-        [m.audienceOf({ ...plain, kill: true }), "Off"],
-        [m.audienceOf({ ...plain, state: "DISABLED" }), "Fallback in code"],
         [m.blockerIn({ prerequisites: [{ flag: "x", variant: "off" }] }, store), undefined],
         [m.planOf({ target_users: [] }).steps.length, 0],
         [m.withPlan(small, m.planOf(small)).percentage, 1.1],

@@ -38,14 +38,15 @@ module.exports = {
     await page.hit("sw-base in sw", "switch");
     await page.see("It also applies to sw-prod.");
     await page.see("it also changes flag sw-a.");
-    await page.see("In sw-prod, the guard “sw-” does not delay switching a flag off.");
+    await page.see("the guard “sw-” lets users with write permission switch a flag off at once.");
     assert.deepStrictEqual(await flagIn("sw-base", "sw"), ON);
     await inspect(page, "review-switch");
     await page.confirm("Switch off");
     await page.see("sw-base is off in sw.");
     assert.strictEqual((await flagIn("sw-base", "sw-prod")).kill, true);
 
-    await page.hit("sw-a in sw-prod", "switch"); // nothing depends on this one
+    await page.hit("sw-a in sw-prod", "switch");
+    await page.confirm("Switch off");
     await page.see("sw-a is off in sw-prod.");
 
     await page.getByRole("switch", { name: "sw-base in sw-prod", checked: false }).waitFor();
@@ -73,6 +74,7 @@ module.exports = {
       if (guarded) await guard("back-", { flags: true, approvals: 1, author_may_approve: true });
       await page.getByRole("switch", { name: "back-a in back-prod", checked: true }).waitFor();
       await page.hit("back-a in back-prod", "switch");
+      if (guarded) await page.confirm("Switch off");
       await page.getByRole("switch", { name: "back-a in back-prod", checked: false }).waitFor();
       await page.hit("back-a in back-prod", "switch");
       if (guarded) {
@@ -104,7 +106,7 @@ module.exports = {
     await page.hit("big-id in big", "switch");
     await page.see("the flag has no off variant");
     await page.confirm("Switch off");
-    await page.see("Fallback in code");
+    await page.see("fallback in code");
     assert.ok((await (await fetch(url)).text()).includes(variants));
     await close(page);
     await remove("big", "big-");

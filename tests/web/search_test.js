@@ -79,12 +79,12 @@ module.exports = {
     assert.strictEqual(description, "The top one");
     assert.deepStrictEqual(metadata, { n: 1, owner: "growth", tags: "web, q3" });
     await page.visit("#/flags?show=default&find=tagged-");
-    await row(page, "tagged-top").getByText("Blocked by tagged-middle").waitFor();
+    await row(page, "tagged-top").getByText("blocked by tagged-middle").waitFor();
     const { prerequisites } = needing("tagged-base");
     await api("PUT", "flags/tagged-on", { ...OFF, defaultVariant: "on", prerequisites });
-    await row(page, "tagged-on").getByText("Everyone gets on").waitFor();
+    await row(page, "tagged-on").getByText("everyone gets on").waitFor();
     await api("PUT", "flags/tagged-killed", { ...OFF, defaultVariant: "on", kill: true });
-    await row(page, "tagged-killed").getByText("Everyone gets on").waitFor();
+    await row(page, "tagged-killed").getByText("everyone gets on").waitFor();
     await page.choose("Tag", "q3");
     await becomes(() => names(page), ["tagged-top"]);
     await api("PUT", "flags/tagged-base", { enabled: true });

@@ -92,12 +92,6 @@ static struct span list_of(struct span s, struct arena *arena)
     return valid ? list : SPAN_NONE;
 }
 
-static bool is_date(struct span s, struct arena *arena)
-{
-    int64_t ms;
-    return rfc3339_parse(ARENA_JOIN(arena, s, SPAN("T00:00:00Z")), &ms);
-}
-
 static bool parse_condition(struct span s, struct arena *arena, struct buf *out)
 {
     const struct comparison *c = comparisons;
@@ -115,16 +109,20 @@ static bool parse_condition(struct span s, struct arena *arena, struct buf *out)
                                            : value_of(s, c->operand <= ORDERED, arena);
     if (!value.len)
         return false;
-    /* As a number, version 2.10 would come before 2.9. */
-    if (c->operand == ORDERED && !is_date(s, arena) &&
-        (value.data[0] == '"' || span_contains(name, SPAN("ersion"))))
+    int64_t ms;
+    bool dated =
+        c->operand == ORDERED && rfc3339_parse(ARENA_JOIN(arena, s, SPAN("T00:00:00Z")), &ms);
+    if (dated && strcmp(c->word, ">=") == 0) /* Python compares a missing attribute as "null". */
+        buf_format(out, "{\"<=\":[%.*s,%.*s,\"9999\"]}", SPAN_ARG(value), SPAN_ARG(var));
+    else if (c->operand == ORDERED && !dated &&
+             (value.data[0] == '"' || span_contains(name, SPAN("ersion")))) /* 2.10 > 2.9 */
         buf_format(out, "{\"sem_ver\":[%.*s,\"%s\",%.*s]}", SPAN_ARG(var), c->operation,
                    SPAN_ARG(value_of(s, false, arena)));
     else
         buf_format(out, "%s{\"%s\":[%.*s,%.*s]}%s", c->negated ? "{\"!\":" : "", c->operation,
                    SPAN_ARG(c->operand == PART ? value : var),
                    SPAN_ARG(c->operand == PART ? var : value), c->negated ? "}" : "");
-    return true;
+    return !dated || strcmp(c->word, ">=") == 0 || strcmp(c->word, "<") == 0;
 }
 
 const char *flagset_parse_rule(struct span text, struct arena *arena, struct buf *out)
@@ -147,10 +145,9 @@ const char *flagset_parse_rule(struct span text, struct arena *arena, struct buf
         return NULL;
     return arena_format(
         arena,
-        "\"%.*s\" is not a rule such as 'country in DE,AT and plan = pro'. Use =, !=, "
-        "in, not-in, contains, starts-with or ends-with, or < <= > >= with a number, "
-        "a version or a date such as 2030-01-31. Put a value with spaces or signs in "
-        "double quotes. For \"or\", give several rules",
+        "\"%.*s\" is not a rule such as 'country in DE,AT and plan = pro'. Use =, !=, in, not-in, "
+        "contains, starts-with, ends-with, or < <= > >= for numbers and versions (dates: < >=). "
+        "Put a value with spaces or signs in double quotes. For \"or\", give several rules",
         SPAN_ARG(utf8_truncate(text, 100)));
 }
 

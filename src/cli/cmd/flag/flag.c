@@ -200,29 +200,23 @@ static json_t *operation(const struct options *o, const char *op, json_t *value)
                      value);
 }
 
-/* Takes over `change`. */
-static void write_txn(const struct options *o, json_t *change, struct buf *path, struct buf *body)
-{
-    json_t *request = json_pack("{s:[o]}", "changes", change);
-    const char *why = option_text(o, "change-log");
-    if (why) /* The server refuses the false that stands for text which is not UTF-8. */
-        json_object_set_new(request, "change_log",
-                            utf8_valid(span_text(why)) ? json_string(why) : json_false());
-    buf_open(path, &cli_heap);
-    buf_open(body, &cli_heap);
-    buf_text(path, "/v1/txn");
-    path_query(path, "environment", option_text(o, "environment"));
-    path_query(path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
-    jsonr_write_lossless(request, body);
-    json_decref(request);
-}
-
 /* Takes over `change`. See door_post_expecting for `expected` and `met`. */
 static int send_change(const struct options *o, json_t *change, const char *expected, bool *met)
 {
     struct buf path, body;
     json_t *answer = NULL;
-    write_txn(o, change, &path, &body);
+    json_t *request = json_pack("{s:[o]}", "changes", change);
+    const char *why = option_text(o, "change-log");
+    if (why) /* The server refuses the false that stands for text which is not UTF-8. */
+        json_object_set_new(request, "change_log",
+                            utf8_valid(span_text(why)) ? json_string(why) : json_false());
+    buf_open(&path, &cli_heap);
+    buf_open(&body, &cli_heap);
+    buf_text(&path, "/v1/txn");
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
+    jsonr_write_lossless(request, &body);
+    json_decref(request);
     cli_clear_session_token_unless_user_set(o);
     /* A region waits up to 15 s for a silent home before it switches the flag off locally. */
     enum { OVERRIDE_TIMEOUT_MS = 20000 };
@@ -248,16 +242,10 @@ static int send_change(const struct options *o, json_t *change, const char *expe
     return status;
 }
 
-/* The route of a single flag has a dry run without a diff, so a transaction supplies that. A NULL
- * definition deletes the flag. */
-static void preview(const struct options *o, json_t *definition)
+/* The route of a single flag has no other ways than "now", and its dry run has no diff. */
+static bool needs_txn(const struct options *o)
 {
-    struct buf path, body;
-    write_txn(o, operation(o, definition ? "set" : "delete", definition), &path, &body);
-    path_query(&path, "dry_run", "true");
-    dry_run_add_diff(door_try(o, "POST", &path, buf_all(&body)));
-    buf_close(&path);
-    buf_close(&body);
+    return cli_change_way(o) || dry_run_is_active();
 }
 
 /* A flag without "variants" has "on" and "off". */
@@ -315,11 +303,10 @@ static int put_definition(const struct options *o, struct buf *path, struct span
                                  jsonr_get_string(one, "variant"));
     }
     bool proposes = cli_change_way(o), unused;
-    if (is_json && dry_run_is_active() && !proposes)
-        preview(o, definition);
-    int status = !proposes ? door_ask(o, "PUT", path, text, out)
-                 : is_json ? send_change(o, operation(o, "set", definition), NULL, &unused)
-                           : EXIT_REFUSED;
+    int status = is_json && needs_txn(o)
+                     ? send_change(o, operation(o, "set", definition), NULL, &unused)
+                 : proposes ? EXIT_REFUSED
+                            : door_ask(o, "PUT", path, text, out);
     json_decref(definition);
     if (status == EXIT_REFUSED && !is_json && (proposes || !strstr(why, "duplicate object key")))
         cli_error(status, "the definition is not JSON; write it like '{\"percentage\": 10}'");
@@ -455,11 +442,8 @@ static int run_set(const struct options *o, struct arena *arena)
 static int run_delete(const struct options *o, struct arena *arena)
 {
     bool unused;
-    if (cli_change_way(o))
-        return send_change(o, operation(o, "delete", NULL), NULL, &unused);
-    if (dry_run_is_active())
-        preview(o, NULL);
-    return request_run(o, arena);
+    return needs_txn(o) ? send_change(o, operation(o, "delete", NULL), NULL, &unused)
+                        : request_run(o, arena);
 }
 
 /* ---- evaluating ---- */
