@@ -307,7 +307,7 @@ export const OPERATORS = {
   matches: ["pattern", patternRule],
   // ISO dates compare as text. The bound excludes a missing attribute, which Python reads as "null".
   "date before": ["date", (a, v) => ({ "<": [a, v] })],
-  "date on or after": ["date", (a, v) => ({ "<=": [v, a, "9999"] })],
+  "date from": ["date", (a, v) => ({ "<=": [v, a, "9999"] })],
   "is true": ["none", (a) => ({ "==": [a, true] })],
   "is false": ["none", (a) => ({ "==": [a, false] })],
   "in segment": ["segment", (_, v) => ({ $ref: v })],

@@ -57,6 +57,7 @@ import { address } from "./view.js";
 
 const USAGE_MS = 60000,
   UNUSED_MS = 86400e3;
+const SAME_FOR_ALL = /^(off|nobody|everyone( gets .*)?|fallback in code|invalid)$/;
 const KINDS = {
   "On or off": { on: true, off: false },
   Text: { b: "b", a: "a" },
@@ -270,11 +271,8 @@ export async function flags(view) {
   }
   /** @param {string} name @param {string} environment */
   function isPartlyOn(name, environment) {
-    const d = store.at(name, environment)?.value;
-    if (!isFlag(d) || !isOn(d) || blockerIn(d, store, environment)) return false;
-    const { steps, rest } = planOf(d);
-    const parts = splitOf(rest)?.parts ?? [];
-    return steps.length > 0 || parts.filter(([, weight]) => weight).length > 1;
+    const { value, audience = "off" } = store.at(name, environment) || {};
+    return !SAME_FOR_ALL.test(audience) && !blockerIn(value, store, environment);
   }
   function standing(name, environment) {
     const item = store.at(name, environment),

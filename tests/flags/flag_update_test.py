@@ -9,9 +9,9 @@ from lib.web import curl
 ON_OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 # A rule, a context that it matches, and one that it does not.
 RULES = [("country in DE, AT", {"country": "AT"}, {"country": "A"}),
-         ("zip not-in 7,8", {"zip": 9}, {"zip": 7}),
+         ("zip in 7,8", {"zip": 7}, {"zip": 9}),
          ("version >= 2.9", {"version": "2.10.0"}, {"version": "2.8.9"}),
-         ("since < 2030-01-31", {"since": "2030-01-30T23:00:00Z"}, {}),
+         ("since >= 2030-01-31", {"since": "2030-01-31T23:00:00Z"}, {}),
          ("email ends-with @a.test", {"email": "b@a.test"}, {"email": "@a.test.b"}),
          ('n>=9 and job="r and d"', {"n": 10, "job": "r and d"}, {"n": 8, "job": "r and d"})]
 
@@ -43,7 +43,7 @@ class UpdateTest(ProjectTest):
             "percentage": 5, "target_users": ["ann"], "metadata": {"owner": "bob"}}))
         chosen = []
         for options, audience in (("--percentage 30", "30% and 1 user"),
-                                  ("--rule 'country in DE,AT'", "30%, 1 user and country in DE, AT"),
+                                  ("--rule 'land in DE,AT'", "30%, 1 user and land in DE, AT"),
                                   ("--users ann,bob --no-rules", "30% and 2 users")):
             self.assertEqual(self.flag("set f -e dev " + options).stderr, "")
             self.assertEqual(self.stored("f")["audience"], audience)
@@ -64,15 +64,15 @@ class UpdateTest(ProjectTest):
                 (dict(ON_OFF, targeting=split, bucketing="unleash"), "33.33%", None),
                 (dict(ON_OFF, targeting={"var": "v"}), "a custom rule", None),
                 ({"variants": {"a": 1, "b": 2}, "defaultVariant": "b"}, "everyone gets b", None)):
-            self.assertEqual(self.root.put("flags/shop.odd?environment=dev", definition)["audience"],
-                             audience)
+            written = self.root.put("flags/shop.odd?environment=dev", definition)
+            self.assertEqual(written["audience"], audience)
             said = self.flag("set odd -e dev --percentage 10", 0 if after else 1).stderr
             self.assertEqual((self.stored("odd")["audience"], "web UI" in said),
                              (after or audience, not after))
 
     def test_review_is_waived_only_for_switching_off(self):
         for name in "a", "b":
-            self.assertIn("draft", self.flag(f"set {name} -e prod --users ann", 1).stderr)
+            self.assertIn("--draft", self.flag(f"set {name} -e prod --users ann", 1).stderr)
             self.flag(f"set {name} -e prod --users ann --draft")
             draft = "drafts/%d" % self.root.get("drafts?state=open")["items"][0]["id"]
             for action in ":approve", ":publish":

@@ -108,7 +108,7 @@ module.exports = {
     const page = await opened("dated", { ...ON_OFF, targeting });
     for (const [operator, value, matching, other] of [
       ["date before", "2030-01-31", "2030-01-30T23:00:00Z", "2030-01-31"],
-      ["date on or after", "2030-01-31", "2030-01-31T01:00:00Z", "2030-01-30"],
+      ["date from", "2030-01-31", "2030-01-31T01:00:00Z", "2030-01-30"],
       ["matches", "ab*ba", "abba", "aba"],
       ["matches", "*@*.test", "a@b.test", "a.test"],
     ]) {
@@ -129,7 +129,7 @@ module.exports = {
   async flags_are_sorted_switched_and_deleted_together() {
     for (const [name, percentage] of Object.entries({ a: 20, b: 5, c: 10 }))
       await api("PUT", `flags/${name}?environment=production`, { percentage });
-    const page = await open("#/flags?show=production&sort=production");
+    const page = await open("#/flags?show=production&sort=%2Bproduction");
     await page.see("20%");
     assert.deepStrictEqual(await page.locator(".row .name").allTextContents(), ["b", "c", "a"]);
     await page.hit("a in production", "switch");

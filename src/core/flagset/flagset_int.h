@@ -84,8 +84,10 @@ struct span flagset_edit(const struct fval *object, const struct edit *edits, si
                          struct arena *arena);
 bool flagset_read(struct span text, struct arena *arena, struct fval *def); /* False: no object. */
 
-/* ---- simple_rule.c ---- */
+/* ---- targeting.c, simple_rule.c ---- */
 
+/* Returns the list of arguments if the rule's operation is `name`, or NULL. */
+const struct fval *flagset_arguments(const struct fval *rule, const char *name);
 /* Appends the rule `text` as JSONLogic. Returns what is wrong with it, or NULL. */
 const char *flagset_parse_rule(struct span text, struct arena *arena, struct buf *out);
 /* Returns a single comparison in such words, or NULL. */

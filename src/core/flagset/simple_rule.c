@@ -6,27 +6,19 @@
 #include "core/flagset/flagset_int.h"
 #include "wire/jdoc/jdoc.h"
 
-enum operand { ANY, ORDERED, TEXT, PART, LIST };
-
 /* A word comes before the words that it starts with. */
 static const struct comparison {
     const char *word, *operation;
-    enum operand operand;
-    bool negated;
-} comparisons[] = {
-    { "!=", "!=", ANY, false },
-    { "<=", "<=", ORDERED, false },
-    { ">=", ">=", ORDERED, false },
-    { "<", "<", ORDERED, false },
-    { ">", ">", ORDERED, false },
-    { "=", "==", ANY, false },
-    { "in ", "in", LIST, false },
-    { "not-in ", "in", LIST, true },
-    { "contains ", "in", PART, false },
-    { "starts-with ", "starts_with", TEXT, false },
-    { "ends-with ", "ends_with", TEXT, false },
-    { 0 },
-};
+} comparisons[] = { { "!=", "!=" },
+                    { "<=", "<=" },
+                    { ">=", ">=" },
+                    { "<", "<" },
+                    { ">", ">" },
+                    { "=", "==" },
+                    { "in ", "in" },
+                    { "starts-with ", "starts_with" },
+                    { "ends-with ", "ends_with" },
+                    { 0 } };
 
 static struct span trimmed(struct span s)
 {
@@ -104,25 +96,21 @@ static bool parse_condition(struct span s, struct arena *arena, struct buf *out)
     if (!c->word || !attribute.len)
         return false;
     s = trimmed(span_from(s, strlen(c->word)));
-    struct span var = ARENA_JOIN(arena, SPAN("{\"var\":"), attribute, SPAN("}")),
-                value = c->operand == LIST ? list_of(s, arena)
-                                           : value_of(s, c->operand <= ORDERED, arena);
-    if (!value.len)
-        return false;
     int64_t ms;
-    bool dated =
-        c->operand == ORDERED && rfc3339_parse(ARENA_JOIN(arena, s, SPAN("T00:00:00Z")), &ms);
-    if (dated && strcmp(c->word, ">=") == 0) /* Python compares a missing attribute as "null". */
+    bool ordered = strchr("<>", c->word[0]), from = strcmp(c->word, ">=") == 0;
+    bool dated = ordered && rfc3339_parse(ARENA_JOIN(arena, s, SPAN("T00:00:00Z")), &ms);
+    /* As a number, version 2.10 would be 2.1. */
+    bool typed = strchr("<>!=", c->word[0]) && !span_contains(name, SPAN("ersion"));
+    struct span var = ARENA_JOIN(arena, SPAN("{\"var\":"), attribute, SPAN("}"));
+    struct span value = c->word[0] == 'i' ? list_of(s, arena) : value_of(s, typed, arena);
+    if (dated && from) /* Python's provider compares a missing attribute as the text "null". */
         buf_format(out, "{\"<=\":[%.*s,%.*s,\"9999\"]}", SPAN_ARG(value), SPAN_ARG(var));
-    else if (c->operand == ORDERED && !dated &&
-             (value.data[0] == '"' || span_contains(name, SPAN("ersion")))) /* 2.10 > 2.9 */
-        buf_format(out, "{\"sem_ver\":[%.*s,\"%s\",%.*s]}", SPAN_ARG(var), c->operation,
-                   SPAN_ARG(value_of(s, false, arena)));
+    else if (ordered && !dated && span_starts(value, SPAN("\"")))
+        buf_format(out, "{\"sem_ver\":[%.*s,\"%s\",%.*s]}", SPAN_ARG(var), c->word,
+                   SPAN_ARG(value));
     else
-        buf_format(out, "%s{\"%s\":[%.*s,%.*s]}%s", c->negated ? "{\"!\":" : "", c->operation,
-                   SPAN_ARG(c->operand == PART ? value : var),
-                   SPAN_ARG(c->operand == PART ? var : value), c->negated ? "}" : "");
-    return !dated || strcmp(c->word, ">=") == 0 || strcmp(c->word, "<") == 0;
+        buf_format(out, "{\"%s\":[%.*s,%.*s]}", c->operation, SPAN_ARG(var), SPAN_ARG(value));
+    return value.len && (!dated || from || strcmp(c->word, "<") == 0);
 }
 
 const char *flagset_parse_rule(struct span text, struct arena *arena, struct buf *out)
@@ -145,47 +133,30 @@ const char *flagset_parse_rule(struct span text, struct arena *arena, struct buf
         return NULL;
     return arena_format(
         arena,
-        "\"%.*s\" is not a rule such as 'country in DE,AT and plan = pro'. Use =, !=, in, not-in, "
-        "contains, starts-with, ends-with, or < <= > >= for numbers and versions (dates: < >=). "
+        "\"%.*s\" is not a rule such as 'country in DE,AT and plan = pro'. Use =, !=, in, "
+        "starts-with, ends-with, or < <= > >= for numbers and versions (dates: < >=). "
         "Put a value with spaces or signs in double quotes. For \"or\", give several rules",
         SPAN_ARG(utf8_truncate(text, 100)));
 }
 
-static void describe_value(const struct fval *v, struct buf *out)
-{
-    if (v->type == FVAL_TEXT)
-        buf_span(out, fval_span(v));
-    else if (v->type != FVAL_LIST)
-        fval_write(v, out);
-    for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++) {
-        buf_text(out, i ? ", " : "");
-        describe_value(&v->items[i], out);
-    }
-}
-
 const char *flagset_describe_rule(const struct fval *rule, struct arena *arena)
 {
-    const struct fval *inner = fval_find(rule, SPAN("!"));
-    rule = inner ? inner : rule;
-    const struct fval *list =
-        rule->type == FVAL_OBJECT && rule->n == 1 ? &rule->members[0].value : NULL;
-    if (!list || list->type != FVAL_LIST ||
-        list->n != 2u + span_is(rule->members[0].name, "sem_ver"))
+    const struct fval *versions = flagset_arguments(rule, "sem_ver"), *list = versions, *name;
+    const struct comparison *c = comparisons;
+    struct buf b;
+    while (c->word && !(versions ? list->n == 3 && span_is(fval_span(&list->items[1]), c->word)
+                                 : (list = flagset_arguments(rule, c->operation)) && list->n == 2))
+        c++;
+    if (!c->word || !(name = fval_find(list->items, SPAN("var"))) || name->type != FVAL_TEXT)
         return NULL;
-    struct span operation = list->n == 3 ? fval_span(&list->items[1]) : rule->members[0].name;
-    for (const struct comparison *c = comparisons; c->word; c++) {
-        const struct fval *a = &list->items[0], *z = &list->items[list->n - 1];
-        const struct fval *name = fval_find(c->operand == PART ? z : a, SPAN("var")),
-                          *value = c->operand == PART ? a : z;
-        struct buf b;
-        if (!span_is(operation, c->operation) || c->negated != (inner != NULL) || !name ||
-            name->type != FVAL_TEXT)
-            continue;
-        buf_open(&b, arena->alloc);
-        buf_format(&b, "%.*s %.*s ", SPAN_ARG(fval_span(name)),
-                   SPAN_ARG(trimmed(span_text(c->word))));
-        describe_value(value, &b);
-        return arena_take_text(arena, &b);
+    const struct fval *last = &list->items[list->n - 1];
+    bool many = last->type == FVAL_LIST;
+    buf_open(&b, arena->alloc);
+    buf_format(&b, "%.*s %.*s", SPAN_ARG(fval_span(name)), SPAN_ARG(trimmed(span_text(c->word))));
+    for (uint32_t i = 0; i < (many ? last->n : 1); i++) {
+        const struct fval *v = many ? &last->items[i] : last;
+        buf_text(&b, i ? ", " : " ");
+        v->type == FVAL_TEXT ? buf_span(&b, fval_span(v)) : fval_write(v, &b);
     }
-    return NULL;
+    return arena_take_text(arena, &b);
 }

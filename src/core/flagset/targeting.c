@@ -30,8 +30,7 @@ static struct span text_of(const struct fval *v)
     return v ? fval_span(v) : SPAN_NONE;
 }
 
-/* Returns the list of arguments if the rule's operation is `name`, or NULL. */
-static const struct fval *arguments(const struct fval *rule, const char *name)
+const struct fval *flagset_arguments(const struct fval *rule, const char *name)
 {
     const struct fval *list = field(rule, name);
     return list && rule->n == 1 && list->type == FVAL_LIST ? list : NULL;
@@ -85,7 +84,7 @@ static void read_rest(struct plan *p)
     double on = 0;
     bool named = !p->rest || p->rest->type == FVAL_TEXT;
     p->percentage = !named ? -1 : means_on(p, p->rest ? fval_span(p->rest) : p->fallback) ? 100 : 0;
-    p->split = arguments(p->rest, "fractional");
+    p->split = flagset_arguments(p->rest, "fractional");
     for (uint32_t i = 0; p->split && i < p->split->n; i++) {
         const struct fval *part = &p->split->items[i];
         if (part->type != FVAL_LIST && i == 0)
@@ -104,7 +103,7 @@ static void read_rest(struct plan *p)
 static void read_step(struct plan *p, const struct fval *step, struct buf *users, struct buf *rules,
                       struct arena *arena)
 {
-    const struct fval *in = arguments(step, "in");
+    const struct fval *in = flagset_arguments(step, "in");
     bool listed = in && in->n == 2 && in->items[1].type == FVAL_LIST &&
                   span_is(text_of(field(&in->items[0], "var")), "targetingKey");
     if (!means_on(p, fval_span(&step[1]))) {
@@ -123,7 +122,7 @@ static void read_steps(struct plan *p, struct arena *arena)
     struct buf users, rules;
     buf_open(&users, arena->alloc);
     buf_open(&rules, arena->alloc);
-    for (const struct fval *list; (list = arguments(p->rest, "if")) != NULL;) {
+    for (const struct fval *list; (list = flagset_arguments(p->rest, "if")) != NULL;) {
         uint32_t i = 0;
         for (; i + 1 < list->n && list->items[i].type != FVAL_TRUE; i += 2)
             read_step(p, &list->items[i], &users, &rules, arena);
@@ -255,12 +254,8 @@ const char *flagset_dropped(struct span before, struct span after, struct arena 
         if (parts[i].had && !parts[i].has)
             buf_format(&b, "%s%s", b.len ? ", " : "", parts[i].name);
     const char *names = arena_take_text(arena, &b);
-    return !names[0]
-               ? NULL
-               : arena_format(arena,
-                              "the new definition drops the flag's %s; to change only a part, "
-                              "use confman flag set with --percentage, --users or --rule",
-                              names);
+    const char *advice = "to change only a part, use --percentage, --users or --rule";
+    return names[0] ? arena_format(arena, "this drops the flag's %s; %s", names, advice) : NULL;
 }
 
 /* ---- updating ---- */
@@ -298,8 +293,8 @@ static struct span rest_for(const struct plan *p, double percentage, struct aren
         return p->rest ? json_of(p->rest, arena) : SPAN("null");
     if (p->percentage < 0 || (p->split && p->n_parts != 2) || (p->shorthand && !p->fallback.len))
         return SPAN_NONE;
-    if (!p->split && percentage == 0 && !means_on(p, p->fallback))
-        return SPAN("null");
+    if (!p->split && percentage == 0)
+        return means_on(p, p->fallback) ? quoted(p->off, arena) : SPAN("null");
     return !p->split && percentage == 100 ? quoted(p->on, arena) : split_for(p, percentage, arena);
 }
 
@@ -359,18 +354,16 @@ static const char *write_targeting(const struct plan *p, const struct fval *stor
                                    double percentage, struct arena *arena, struct span *out)
 {
     struct span rest = rest_for(p, percentage, arena);
+    struct span steps = ARENA_JOIN(arena, p->users, p->rules);
     struct edit edits[5] = { { .name = "percentage" },
                              { .name = "target_users" },
-                             { .name = "targeting" } };
+                             { "targeting", rest } };
     size_t n = 3;
     if (!rest.len)
         return "this flag's split or rule cannot take that percentage" EDIT_IT;
-    if (p->users.len || p->rules.len)
-        edits[2].value = ARENA_JOIN(arena, SPAN("{\"if\":["), p->users, p->rules, rest, SPAN("]}"));
-    else if (!span_is(rest, "null"))
-        edits[2].value = rest.data[0] == '{'
-                             ? rest
-                             : ARENA_JOIN(arena, SPAN("{\"if\":[true,"), rest, SPAN("]}"));
+    if (steps.len || rest.data[0] != '{')
+        edits[2].value = ARENA_JOIN(arena, SPAN("{\"if\":["), steps.len ? steps : SPAN("true,"),
+                                    rest, SPAN("]}"));
     if (!p->variants)
         edits[n++] = (struct edit){ "variants", SPAN("{\"on\":true,\"off\":false}") };
     if (p->fallback.len && !field(stored, "defaultVariant"))
@@ -402,9 +395,8 @@ const char *flagset_update(struct span *definition, const struct jdoc *change, s
     if (!p.on.len || p.n_others)
         return "this flag has exceptions, or variants other than on and off" EDIT_IT;
     const struct fval_member *listed = flagset_member(&stored, "target_users");
-    struct span users = u.users  ? (u.users->n ? jdoc_serialize(u.users, arena) : SPAN_NONE)
-                        : listed ? listed->raw
-                                 : SPAN_NONE;
+    struct span users = listed && !u.users ? listed->raw : SPAN_NONE;
+    users = u.users && u.users->n ? jdoc_serialize(u.users, arena) : users;
     double percentage = u.share.type == FVAL_NUMBER ? u.share.number : p.percentage;
     if ((refusal = update_steps(&p, &u, users, arena)) != NULL)
         return refusal;
