@@ -18,9 +18,9 @@ RULES = [("country in DE, AT", {"country": "AT"}, {"country": "A"}),
 
 @confman_only
 class UpdateTest(ProjectTest):
-    def flag(self, line, status=0, who="developer"):
+    def flag(self, line, status=0, **options):
         return self.node.cli.expect(status, "flag", *shlex.split(line), "--project", "shop",
-                                    "--user", self.shop.user(who) + ":pw")
+                                    "--user", "shop-developer:pw", **options)
 
     def stored(self, name, environment="dev"):
         return self.root.get(f"flags/shop.{name}?environment={environment}")
@@ -70,7 +70,7 @@ class UpdateTest(ProjectTest):
             self.assertEqual((self.stored("odd")["audience"], "web UI" in said),
                              (after or audience, not after))
 
-    def test_review_is_waived_only_for_switching_off(self):
+    def test_drafts_rollouts_and_kill_switches(self):
         for name in "a", "b":
             self.assertIn("--draft", self.flag(f"set {name} -e prod --users ann", 1).stderr)
             self.flag(f"set {name} -e prod --users ann --draft")
@@ -83,3 +83,9 @@ class UpdateTest(ProjectTest):
         self.assertEqual([self.stored(x, "prod")["audience"] for x in "ab"], ["off", "off"])
         for line in "enable a", "delete b", """set c '{"enabled": true}'""":
             self.assertIn("draft", self.flag(line + " -e prod --draft").stdout)
+        self.flag("set a -e dev --percentage 5")
+        self.flag("set a -e dev --percentage 50 --rollout")
+        self.assertEqual(self.stored("a")["audience"], "changing in a rollout")
+        for name, status in ("i", 2), ("shop.i", 0):
+            self.flag("import -e prod --draft", status,
+                      stdin=json.dumps({"flags": {name: {"percentage": 1}}}))

@@ -7,6 +7,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "core/project/project.h"
 
 static void build_path(struct buf *path, const struct options *o, bool dry_run)
 {
@@ -162,6 +163,14 @@ static int import(const struct options *o, struct arena *arena, const json_t *fi
     int left_out = flag_convert(format, file, known, flags, &shared);
     json_decref(known);
     int status = left_out < 0 ? EXIT_USAGE : EXIT_DONE;
+    for (void *at = json_object_iter(flags); at && o->project && status == EXIT_DONE;
+         at = json_object_iter_next(flags, at))
+        if (!span_equal(project_name_of(span_text(json_object_iter_key(at))),
+                        span_text(o->project)))
+            status = cli_error(
+                EXIT_USAGE,
+                "flag import: %s is not in project %s; begin each name in the file with \"%s.\"",
+                terminal_escape_single_line(json_object_iter_key(at)), o->project, o->project);
     if (status == EXIT_DONE) {
         drop_rejected_flags(o, arena, flags, shared, gone);
         left_out += (int)json_object_size(gone) + flag_heirs(flags, gone);

@@ -672,7 +672,9 @@ void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct ro
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
     jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
     arena_open(&arena, w->out->alloc);
-    if (!v->tombstone)
+    if (rollout_get_served_version_info(view, v).staged) /* It is a blend of two definitions. */
+        jsonw_put_string(w, "audience", "changing in a rollout");
+    else if (!v->tombstone)
         jsonw_put_string(w, "audience", flagset_audience(kv_value(v), &arena));
     jsonw_name(w, "definition");
     bool json = fval_read(kv_value(v), &arena, &any, why) == ERR_OK;

@@ -691,7 +691,7 @@ static const struct cli_verb flag_verbs[] = {
       .names = { NAMES_FLAG, .arg = 1, .or_all = true },
       .text = "print flags as a file for import; without PREFIX, include the shared rules",
       .options = { &opt_environment, &opt_inherited, &opt_revision } },
-    { "import [FILE|-]", VERB_WRITES, cli_run_flag_import_command,
+    { "import [FILE|-]", VERB_WRITES, cli_run_flag_import_command, .names = { .kind = NAMES_FULL },
       .text = "read a flagd file, or an export of another system",
       .options = { WRITE_OPTIONS, &opt_format, &opt_dry_run } },
     { 0 },
