@@ -397,7 +397,7 @@ def test_a_guarded_flag_is_switched_on_by_a_draft(node, name, own):
                                             "author_may_approve": True, "environments": [prod]})
     enable = "flag", "enable", name, "-e", where
     node.cli.must("flag", "disable", name, "-e", where)
-    assert "add --draft" in node.cli.expect(1, *enable).stderr
+    assert f"-e {where} --draft" in node.cli.expect(1, *enable).stderr
     drafts = node.rest.ask("GET", "drafts").json
     node.cli.must(*enable, "--draft", "--dry-run")
     assert node.rest.ask("GET", "drafts").json == drafts
@@ -414,8 +414,7 @@ def test_a_guard_that_requires_a_rollout_gets_a_draft_that_can_be_rolled_out(nod
     prod = family(node, "waves", FLAGS["static"][0])
     node.rest.ask("PUT", "guards/waves", {"flags": True, "rollout": True, "environments": [prod]})
     node.cli.must("flag", "disable", "waves", "-e", prod)
-    assert "rollout start --draft" in node.cli.expect(1, "flag", "enable", "waves", "-e",
-                                                      prod).stderr
+    assert "--rollout" in node.cli.expect(1, "flag", "enable", "waves", "-e", prod).stderr
     draft = node.cli.expect(0, "flag", "enable", "waves", "-e", prod, "--draft").stdout.split()[-2]
     node.cli.must("rollout", "start", "--draft", draft, "--dry-run")
 
