@@ -305,7 +305,7 @@ export const OPERATORS = {
   "starts with": ["string", (a, v) => ({ starts_with: [a, v] })],
   "ends with": ["string", (a, v) => ({ ends_with: [a, v] })],
   matches: ["pattern", patternRule],
-  // ISO dates compare as text. The bound excludes a missing attribute, which Python reads as "null".
+  // ISO dates sort as text. The bound excludes a missing attribute, which is "null" in Python.
   "date before": ["date", (a, v) => ({ "<": [a, v] })],
   "date from": ["date", (a, v) => ({ "<=": [v, a, "9999"] })],
   "is true": ["none", (a) => ({ "==": [a, true] })],

@@ -38,7 +38,7 @@ module.exports = {
     await page.hit("sw-base in sw", "switch");
     await page.see("It also applies to sw-prod.");
     await page.see("it also changes flag sw-a.");
-    await page.see("the guard “sw-” lets users with write permission switch a flag off at once.");
+    await page.see("“sw-” lets users with write permission switch a flag off at once.");
     assert.deepStrictEqual(await flagIn("sw-base", "sw"), ON);
     await inspect(page, "review-switch");
     await page.confirm("Switch off");
