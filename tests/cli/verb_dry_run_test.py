@@ -29,7 +29,7 @@ DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "
            "member remove", "region remove", "region discard", "region discard-all", "seal init",
            "ca finish", "project delete", "project key rotate", "project key remove",
            "seal migrate", "sink delete", "secret configure", "region share", "region rejoin",
-           "secret import", "txn", "auth disable", "snapshot save", "ca export"}
+           "secret import", "txn", "auth disable", "snapshot save", "ca export", "promote"}
 
 
 def keys(node):

@@ -172,7 +172,8 @@ def places_of(action: Action) -> list[Place]:
     one, kind = action.row, action.kind
     if kind in ("", "review") and not re.search(r"{(t|p|project)}|\bteam\b", repr(one[:5])):
         return PLACES[:1]
-    places = CONFIG_PLACES if kind in CONFIG_KINDS else PLACES
+    # PARENT is the source of the promotion, so it cannot be its target.
+    places = CONFIG_PLACES if kind in CONFIG_KINDS and one.route != "PROMOTE" else PLACES
     if one in ENVIRONMENT_WIDE:
         return [place for place in places if place.project == A]
     if kind == "raw" and one.first not in ((), (routes.CONFIG,)):   # A guarded key has no lease.
