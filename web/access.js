@@ -250,7 +250,7 @@ export function access(view) {
             }),
           ),
       ],
-      "No rights",
+      "No permissions",
     );
   }
   const userRow = (u) => [

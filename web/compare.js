@@ -1,15 +1,28 @@
 // The grid shared by the config and flag views: environments as columns, filters, and a search that
 // reports what it did not cover.
-import { h, button, count, icon } from "./dom.js";
+import { h, button, count, icon, plural } from "./dom.js";
 import { openDrafts } from "./drafts.js";
 import { environmentPicker, readable, shownEnvironments } from "./environments.js";
 import { List } from "./list.js";
-import { banner, bar, chip, empty, failure, hint, search, segments, update } from "./parts.js";
+import {
+  banner,
+  bar,
+  chip,
+  empty,
+  failure,
+  hint,
+  line,
+  search,
+  segments,
+  update,
+} from "./parts.js";
 import { followRollouts } from "./rollout_marks.js";
 import { prefixesOf } from "./scope.js";
-import { LIST_MAX, Store } from "./store.js";
+import { Store } from "./store.js";
 import { unsaved } from "./unsaved.js";
 import { flatText } from "./value.js";
+
+const BATCH = 2000; // configs of each environment that are read at a time
 
 /**
  * @typedef {object} Options
@@ -20,8 +33,12 @@ import { flatText } from "./value.js";
  * @property {(key: string) => boolean} [accepts] applies the filters "owner" and "tag"
  * @property {(partial: boolean) => any} none the content to show if there are no readable items
  * @property {(text: string) => any} [unfound] an extra action for a search without results
- * @property {(keys: string[]) => any} drawn receives the matching keys, ignoring the prefix filter
+ * @property {(keys: string[], isPartial: (prefix: string) => boolean) => any} drawn receives the
+ *   matching keys, ignoring the prefix filter
  */
+
+/** @type {(n: number, partial: boolean) => HTMLElement} */
+export const tally = (n, partial) => hint(count(n), partial && "+");
 
 export class Comparison {
   /** @param {import("./view.js").View} view @param {any[]} known @param {Options} options */
@@ -47,7 +64,10 @@ export class Comparison {
       keys.forEach((key) => this.list.touch(key));
       this.draw();
     };
-    this.store = new Store(view, kind, known, changed, prefixesOf(view.project, kind));
+    // A flag's row depends on its prerequisites, so flags are read before any is shown.
+    const lazy = kind === "config";
+    this.store = new Store(view, kind, known, changed, prefixesOf(view.project, kind), lazy);
+    this.list.onEnd = () => this.store.want(view.get("prefix"), this.list.ids.length + BATCH);
     this.rolloutOf = followRollouts(view, this.store, () => this.draw());
     this.filters = h("div", { class: "contents" });
     this.notice = h("div", { class: "group" });
@@ -69,7 +89,7 @@ export class Comparison {
         queueMicrotask(() => dispatchEvent(new Event("viewstale")));
     });
     this.view.watch(
-      ["find", "filter", "prefix", "show", "environment", "everywhere", "owner", "tag"],
+      ["find", "filter", "prefix", "show", "environment", "everywhere", "owner", "tag", "sort"],
       () => this.draw(),
     );
     this.view.listen({ topic: "drafts" }, async () => {
@@ -122,7 +142,8 @@ export class Comparison {
   nothing(sources) {
     const { view, options } = this,
       text = view.get("find").trim();
-    if (sources.some((x) => x.loading)) return h("p", { class: "empty hint" }, "Loading…");
+    if (this.list.partial || sources.some((x) => x.loading))
+      return h("p", { class: "empty hint" }, "Loading…");
     if (sources.every((x) => x.error))
       return failure(sources[0].error, `the ${options.kind}s of ${this.shown.join(", ")}`, () =>
         this.store.loadAll(),
@@ -130,7 +151,7 @@ export class Comparison {
     const elsewhere = this.names.some((name) => !sources.some((x) => x.name === name));
     const filtered = view.get("filter") || view.get("owner") || view.get("tag"),
       narrowed = view.get("prefix") || filtered;
-    const partly = sources.some((x) => x.more || x.error || x.prefixes);
+    const partly = sources.some((x) => x.error || x.prefixes);
     if (!text && !narrowed && !elsewhere) return options.none(partly);
     const where = [
       view.project && `the project ${view.project.name}`,
@@ -165,8 +186,7 @@ export class Comparison {
         .filter(test)
         .map((x) => x.name)
         .join(", ");
-    const cutOff = named((x) => x.more),
-      failed = named((x) => x.error && x.error.status !== 403),
+    const failed = named((x) => x.error && x.error.status !== 403),
       denied = named((x) => x.error && x.error.status === 403),
       filtered = named((x) => x.prefixes && !x.error);
     const load = (/** @type {string} */ text) =>
@@ -179,13 +199,12 @@ export class Comparison {
           !named((x) => x.prefixes?.length === 0 && !x.error) && "Live updates are interrupted. ",
           "The list is read again every few seconds.",
         ),
-      cutOff
-        ? banner(
-            "warn",
-            `Only the first ${count(LIST_MAX)} of ${cutOff} are listed.`,
-            load("Read all"),
-          )
-        : null,
+      this.list.partial &&
+        this.list.ids.length > 0 &&
+        line(
+          hint(`The first ${plural(this.list.ids.length, this.options.kind)} are listed.`),
+          load("Read all"),
+        ),
       failed ? banner("bad", `${failed} could not be read.`, load("Try again")) : null,
       filtered ? hint(`This list is partial: you can read only part of ${filtered}.`) : null,
       denied
@@ -199,7 +218,10 @@ export class Comparison {
     if (view.closed) return;
     this.shown = shownEnvironments(view, this.names);
     const searched = view.get("everywhere") ? this.names : this.shown;
-    if (find && store.limit < Infinity) store.loadAll(); // a search needs the complete list
+    const prefix = view.get("prefix");
+    // A search, a filter and an order are right only once they have seen every row.
+    store.want("", find ? Infinity : BATCH);
+    store.want(prefix, view.get("filter") || view.get("sort") ? Infinity : BATCH);
     /** @type {any[]} */
     const sources = store.follow(searched);
     /** @type {(item: any) => boolean} */
@@ -214,8 +236,11 @@ export class Comparison {
         key.toLowerCase().includes(find) ||
         searched.some((x) => contains(store.at(key, x))),
     );
-    const prefix = view.get("prefix"),
-      below = found.filter((key) => key.startsWith(prefix) && (options.accepts?.(key) ?? true));
+    const horizon = store.horizon(sources, prefix),
+      partial = horizon !== undefined;
+    const below = found.filter(
+      (key) => key.startsWith(prefix) && !(key > horizon) && (options.accepts?.(key) ?? true),
+    );
     /** @type {Options["filters"]} */
     const filters = [
       ["", "All", () => true],
@@ -233,20 +258,24 @@ export class Comparison {
       keys: below.filter(test),
     }));
     const chosen = results.find((x) => x.value === view.get("filter")) || results[0];
-    const offered = results.filter((x) => x.keys.length || !x.value || x === chosen);
+    const offered = results.filter((x) => x.keys.length || (partial && !loading) || !x.value || x === chosen);
     update(
       this.filters,
       segments(
         "Filter",
-        offered.map((x) => [x.value, x.label, loading ? undefined : x.keys.length]),
+        offered.map(({ value, label, keys }) => [
+          value,
+          [label, (!partial || keys.length > 0) && [" ", tally(keys.length, partial)]],
+        ]),
         chosen.value,
         (filter) => view.set({ filter }),
       ),
     );
-    this.notices(sources);
+    this.list.partial = partial;
     this.list.show(chosen.keys, () => this.nothing(sources));
-    options.drawn(found);
-    const idle = !all.length && !loading;
+    this.notices(sources);
+    options.drawn(found, (folder) => store.horizon(sources, folder) !== undefined);
+    const idle = !all.length && !loading && !partial;
     if (idle && searched.length < this.names.length) view.set({ everywhere: "1" });
   }
   /**

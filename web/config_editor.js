@@ -302,9 +302,9 @@ export function configDrawer(view, grid, key, environment) {
   }
   function changed() {
     /** @type {any[]} */
-    const sources = store.follow([environment]);
-    if (sources.some((x) => x.loading)) return;
-    if (sources.some((x) => x.more) && !store.own(key, environment)) return store.loadAll();
+    const sources = store.follow([environment, ...grid.shown]);
+    store.want(key, 1);
+    if (sources.some((x) => x.loading) || store.horizon(sources, key) < key) return;
     if (!editor || (!sameVersion(base, now()) && (tab || !unsaved(id)))) draw();
     else surroundings();
   }

@@ -1,10 +1,10 @@
 // Configs: a tree of prefixes, and a grid with a column for each environment.
-import { Comparison } from "./compare.js";
+import { Comparison, tally } from "./compare.js";
 import { configDrawer, createConfig } from "./config_editor.js";
 import { h, button, complain, count, icon, menu, plural } from "./dom.js";
 import { currentEnvironment, environments, manageEntry } from "./environments.js";
 import { marked, wrapped } from "./list.js";
-import { addButton, cut, empty, head, hint, phone, toggle, update } from "./parts.js";
+import { addButton, cut, empty, head, hint, phone, rowButton, toggle, update } from "./parts.js";
 import { publishNow, review } from "./publish.js";
 import { canConfig, canConfigs } from "./rights.js";
 import { rollback } from "./rollback.js";
@@ -17,7 +17,7 @@ const FOLDERS_MAX = 200; // shown below one prefix
 const sortKeyOf = (item) => item && (item.type === "number" ? Number : String)(previewOf(item));
 
 // The folders below a prefix. Those on the way to the chosen one are open.
-function folders(view, keys, prefix) {
+function folders(view, keys, prefix, isPartial) {
   const chosen = view.get("prefix"),
     below = new Map();
   for (const key of keys) {
@@ -39,10 +39,10 @@ function folders(view, keys, prefix) {
             view,
             folder,
             folder.slice(prefix.length),
-            inside.length,
+            tally(inside.length, isPartial(folder)),
             deep && (open ? "down" : "right"),
           ),
-          open && folders(view, inside, folder),
+          open && folders(view, inside, folder, isPartial),
         );
       }),
       below.size > FOLDERS_MAX &&
@@ -51,7 +51,7 @@ function folders(view, keys, prefix) {
   );
 }
 const folderButton = (view, prefix, text, n, sign) =>
-  button([icon(sign), cut(text, "grow"), hint(count(n))], () => view.go({ prefix }), {
+  button([icon(sign), cut(text, "grow"), n], () => view.go({ prefix }), {
     class: "quiet",
     "aria-current": prefix === view.get("prefix") && "true",
   });
@@ -98,11 +98,16 @@ export async function configs(view) {
         "Look for a deleted config",
         () => (location.hash = `#/timeline?find=${encodeURIComponent(key)}`),
       ),
-    drawn(keys) {
+    drawn(keys, isPartial) {
       const inside = keys.filter((key) => key.startsWith(root)),
-        all = folders(view, inside, root);
+        all = folders(view, inside, root, isPartial);
       tree.hidden = !all && !view.get("prefix");
-      update(tree, folderButton(view, "", "All configs", keys.length), all);
+      update(
+        tree,
+        folderButton(view, "", "All configs", tally(keys.length, isPartial(""))),
+        all,
+        isPartial("") && rowButton("Show all prefixes", () => store.loadAll()),
+      );
       drawer?.changed();
     },
   });

@@ -93,7 +93,7 @@ export class List {
     sizes.observe(view.root);
     view.onClose(() => sizes.disconnect());
     view.keys.j = view.keys.k = () => this.grid.focus();
-    view.watch(["sort"], () => this.given.length && this.arrange());
+    view.watch(["sort"], () => this.given.length && ((this.grid.scrollTop = 0), this.arrange()));
   }
   /**
    * Lets the user select rows. The bar below the list shows the buttons that `actions` returns.
@@ -166,10 +166,7 @@ export class List {
     const { size } = this.selected,
       all = size === this.ids.length;
     const tickAll = () => this.select(this.selected.size < this.ids.length ? this.ids : []);
-    const sort = (id) => {
-      this.grid.scrollTop = 0;
-      this.view.set({ sort: nextOrder(this.view.get("sort"), id) });
-    };
+    const sort = (id) => this.view.set({ sort: nextOrder(this.view.get("sort"), id) });
     update(
       this.heads,
       this.columns.map(({ id, title, right, by }, k) =>

@@ -264,7 +264,7 @@ export async function switchOrReview(items, words) {
 const WAIVERS = {
   guard_deletes: ["confirm", "Delete it anyway"],
   referred: ["force", "Delete it anyway"],
-  rollout_under_way: ["now", "End that rollout, and publish this to everybody"],
+  rollout_under_way: ["now", "End that rollout, and publish this to all clients"],
   guard_rollout: ["now", "Publish it without a rollout"],
 };
 /** The query parameter that would get past a refusal, if there is one. */
@@ -442,7 +442,7 @@ export function review({
           verdict("warn", `It needs ${approvals ? plural(approvals, "approval") : "approval"}.`),
         );
     }
-    if (consent.now && direct && !e) lines.push(verdict("warn", "Everybody gets it at once."));
+    if (consent.now && direct && !e) lines.push(verdict("warn", "All clients get it at once."));
     const [waiver, offer] = WAIVERS[e?.code] || [];
     refill(
       verdicts,

@@ -1,5 +1,5 @@
 // The dialog that starts a rollout, with a preview of the clients that each wave would reach.
-import { h, debounced, dialog, explain, field, note, plural, refill } from "./dom.js";
+import { h, count, debounced, dialog, explain, field, note, plural, refill } from "./dom.js";
 import { call, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
 import { consentFor } from "./publish.js";
@@ -30,10 +30,37 @@ function waveOf(word) {
   };
 }
 
+/**
+ * What a rollout counts: hosts, or the labels that its plan names.
+ * @param {any} r
+ */
+export const nounOf = (r) => r.by?.join(" and ") || "host";
+
+/**
+ * The server's names of waves are released, and use older words.
+ * @type {(r: any, wave: any) => string}
+ */
+export const waveName = (r, wave) =>
+  wave.name.replace(/^(\d+) unit/, `$1 ${nounOf(r)}`).replace(/^everybody$/, "all");
+
+/**
+ * Who has the change once a wave has started, as in "2 of 3 hosts".
+ * @type {(r: any, i: number) => string}
+ */
+function reachOf(r, i) {
+  const sum = (/** @type {any[]} */ waves) => waves.reduce((n, w) => n + (w.units ?? 0), 0);
+  const n = sum(r.waves.slice(0, i + 1)),
+    total = sum(r.waves),
+    { flags, where } = r.waves[i];
+  if (flags || !total) return waveName(r, r.waves[i]);
+  const share = i ? `${count(n)} of ${plural(total, nounOf(r))}` : plural(n, nounOf(r));
+  return where ? `${share}, with ${waveName(r, r.waves[i])}` : share;
+}
+
 /** @param {any} r the response to a dry run */
 const preview = (r) => [
-  r.waves.map((/** @type {any} */ w) =>
-    verdict("idle", w.name, " ", w.units > 0 && hint(`adds ${plural(w.units, "unit")}`)),
+  r.waves.map((/** @type {any} */ _, /** @type {number} */ i) =>
+    verdict("idle", `Wave ${i + 1}: ${reachOf(r, i)}.`),
   ),
   h("li", {}, hint(`Each wave is watched for ${duration(r.bake_s)}.`)),
   reachVerdicts(r),

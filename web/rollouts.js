@@ -36,7 +36,7 @@ import {
 } from "./parts.js";
 import { WAYS } from "./publish.js";
 import { activeRollouts } from "./rollout_marks.js";
-import { duration, startRollout } from "./rollout_start.js";
+import { duration, nounOf, startRollout, waveName } from "./rollout_start.js";
 import { address } from "./view.js";
 
 /** @typedef {Record<string, any> & Record<"waves" | "gates" | "changes" | "log", any[]>} Rollout */
@@ -49,7 +49,7 @@ const POLL_MS = 1000,
 /** @type {Record<string, [tone: string, words: string]>} */
 const STATES = {
   waiting: ["idle", "Waiting"],
-  going: ["good", "Under way"],
+  going: ["good", "Running"],
   held: ["hold", "On hold"],
   paused: ["hold", "Paused"],
   done: ["good", "Done"],
@@ -177,7 +177,7 @@ const waves = (r) =>
       return h(
         "li",
         { class: tone, "aria-current": current ? "step" : null },
-        stated(tone, h("b", { class: "cut", title: w.name }, w.name)),
+        stated(tone, h("b", { class: "cut", title: waveName(r, w) }, waveName(r, w))),
         w.units ? share(w) : meter([[Number(i < r.wave), tone === "bad" ? "bad" : "good"]]),
         line(
           h("span", {}, w.units > 0 && `${count(w.running)} of ${count(w.units)}`),
@@ -259,14 +259,14 @@ function changes(r) {
 }
 
 /** @param {Rollout} r @param {import("./view.js").View} view */
-const whoHasIt = ({ clients, zones, regions = [] }, view) =>
+const whoHasIt = ({ clients, zones, by, regions = [] }, view) =>
   card(
     "Who has it",
     h(
       "ul",
       { class: "rows reach" },
       [
-        { ...clients, title: regions.length ? "This region" : "All units" },
+        { ...clients, title: regions.length ? "This region" : `All ${nounOf({ by })}s` },
         ...zones,
         ...regions,
       ].map((z) =>
@@ -370,7 +370,7 @@ function actions(r, send) {
   return [
     button(
       "Roll back…",
-      asking("Roll back", "abort", "Everybody gets the old value back at once."),
+      asking("Roll back", "abort", "All clients get the old value back at once."),
       { class: "danger-text" },
     ),
     button(paused ? "Resume" : "Pause", () => send(paused ? "resume" : "pause").catch(complain), {

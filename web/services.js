@@ -25,6 +25,7 @@ import {
   chip,
   cut,
   empty,
+  facts,
   failure,
   group,
   head,
@@ -58,7 +59,7 @@ import { address } from "./view.js";
  *   of_host?: boolean}} Check
  * @typedef {{id: string, host: string, port: number, health: Health, zone: string, tags: string[],
  *   why: string, notice?: string, provisional?: boolean, checks: Check[],
- *   changes: Change[]}} Instance
+ *   changes: Change[], node: string, metadata: Record<string, string>}} Instance
  * @typedef {{check: string, status: Health, output: string, since: string}} Change
  */
 
@@ -324,6 +325,7 @@ function instanceRow(x, _, shown) {
     x.provisional && hint("This member accepted it without a quorum. It is not committed yet."),
     tone !== "good" && h("p", {}, sentence(reasonOf(x))),
     x.notice && !x.why.includes(x.notice) ? hint(x.notice) : null,
+    facts([["Node", x.node], ...Object.entries(x.metadata)]),
     x.checks.map((c) => [
       hint(
         `${c.name || c.id}${c.of_host ? " (host)" : ""}: ${c.status}`,
@@ -357,7 +359,9 @@ function partition() {
 
 /** @type {(x: Instance) => string[]} */
 const filterFields = (x) =>
-  [endpointOf(x), x.zone, WORDS[TONES[x.health]], x.health, ...x.tags].map((y) => y.toLowerCase());
+  [endpointOf(x), x.zone, x.node, WORDS[TONES[x.health]], x.health, ...x.tags]
+    .concat(Object.entries(x.metadata).map((pair) => pair.join("=")))
+    .map((y) => y.toLowerCase());
 
 /**
  * Returns the instances that contain the whole filter or match each of its terms. Among several

@@ -4,9 +4,10 @@ import { get, peek, queryOf } from "./http.js";
 import { grantedPrefixes } from "./rights.js";
 import { subscribe } from "./stream.js";
 
-const PAGE = 1000;
+const FIRST_PAGE = 200,
+  PAGE = 1000;
 const POLL_MS = 5000;
-export const LIST_MAX = 50000; // of one environment, until the user asks for all
+const LIST_MAX = 50000; // of one environment, until the user asks for all
 
 // Browsers would resolve "." and ".." between slashes.
 export const escapePath = (key) =>
@@ -36,15 +37,17 @@ export function chainOf(known, name) {
 export class Store {
   /**
    * changed(keys) is called after changes; the keys are those that others have just changed. Only
-   * the names with one of the prefixes are read.
+   * the names with one of the prefixes are read. A lazy store reads only what `want` asks for, and
+   * shows each page as it arrives.
    */
-  constructor(view, kind, known, changed, prefixes = [""]) {
-    this.prefixes = prefixes;
+  constructor(view, kind, known, changed, prefixes = [""], lazy = false) {
+    Object.assign(this, { prefixes, lazy });
     Object.assign(this, { view, kind, known, changed, touched: [] });
-    this.limit = LIST_MAX;
+    this.wanted = new Map(prefixes.map((x) => [x, lazy ? 1 : LIST_MAX])); // how many, by prefix
     this.chains = new Map();
-    this.sources = new Map(); // by environment: {items, loading, more, error, ends}
-    view.onClose(() => this.sources.forEach((x) => x.ends.forEach((end) => end())));
+    this.sources = new Map(); // by environment: {items, cursors, loading, more, error, ends}
+    this.newest = new Map(); // the same, but with the sources that are replacing others
+    view.onClose(() => this.newest.forEach((x) => this.end(x)));
     view.every(POLL_MS, () => this.readParents());
   }
   // A subscription to an environment's own values does not report a change of its parent.
@@ -67,11 +70,34 @@ export class Store {
     for (const name of all) if (!this.sources.has(name)) this.load(name);
     return all.map((x) => this.sources.get(x));
   }
-  /** Reads again what was cut off or has failed, without a limit. */
+  /** Reads everything, and tries again what has failed. */
   loadAll() {
-    this.limit = Infinity;
-    for (const [name, x] of this.sources) if (x.more || x.error) this.load(name);
+    this.want("", Infinity);
+    for (const [name, x] of this.sources) if (x.error) this.load(name);
     this.notify();
+  }
+  // The parts of a prefix that this store covers.
+  within(prefix) {
+    return this.covers(prefix) ? [prefix] : this.prefixes.filter((x) => x.startsWith(prefix));
+  }
+  /** Reads at least this many names with the prefix in each environment, if there are so many. */
+  want(prefix, limit) {
+    for (const x of this.within(prefix))
+      if (!(this.wanted.get(x) >= limit)) this.wanted.set(x, limit);
+    for (const source of this.newest.values()) this.read(source);
+  }
+  /**
+   * The name up to which all of the sources have read the prefix, or undefined if they have read
+   * all of it. Beyond this name, a missing value may only be unread.
+   */
+  horizon(sources, prefix) {
+    const of = (source, part) => {
+      const wider = [...source.cursors].filter(([x]) => part.startsWith(x)).map(([, c]) => c);
+      const isPast = ({ next, last }) => !next || (last > part && !last.startsWith(part));
+      if (source.error || wider.some(isPast)) return [];
+      return ["", ...wider.map((c) => c.last)].sort().pop();
+    };
+    return sources.flatMap((x) => this.within(prefix).flatMap((part) => of(x, part))).sort()[0];
   }
   covers(key) {
     return this.prefixes.some((x) => key.startsWith(x));
@@ -109,34 +135,64 @@ export class Store {
       if (!this.view.closed) this.changed(this.touched.splice(0));
     }, 50);
   }
-  // Returns the revision of the first page.
-  async readPrefix(source, items, prefix) {
+  // All pages of a prefix show the revision of its first page, which may be older than what the
+  // subscription has delivered.
+  async readPage(source, prefix) {
     const { kind } = this,
-      environment = source.name;
-    let next = "",
-      revision;
-    do {
-      const page = await get(
-        kind === "flag"
-          ? `/v1/flags?${queryOf({ environment, prefix, own: true, stable: true, after: next })}`
-          : `/v1/config?stable=true&` +
-              `${queryOf({ environment, prefix, own: true, limit: PAGE, page_token: next })}`,
-      );
-      for (const x of page.items || page.flags)
-        items.set(x.key ?? x.name, normalized(kind, x, environment));
-      revision ??= page.revision;
-      if (page.filtered) source.prefixes = grantedPrefixes(environment);
-      next = page.next_page_token || page.next || "";
-    } while (next && items.size < this.limit && !this.view.closed);
-    source.more ||= Boolean(next);
-    return revision;
+      { name: environment, items, deleted } = source;
+    const { next, count = 0, last = "" } = source.cursors.get(prefix) || {},
+      limit = this.lazy && !next ? FIRST_PAGE : PAGE,
+      query = { environment, prefix, own: true, stable: true };
+    const page = await get(
+      kind === "flag"
+        ? `/v1/flags?${queryOf({ ...query, after: next })}`
+        : `/v1/config?${queryOf({ ...query, limit, page_token: next })}`,
+    );
+    const all = (page.items || page.flags).map((x) => normalized(kind, x, environment));
+    for (const x of all)
+      if (!deleted.has(x.key) && !(items.get(x.key)?.revision >= x.revision)) items.set(x.key, x);
+    if (page.filtered) source.prefixes = grantedPrefixes(environment);
+    source.cursors.set(prefix, {
+      next: page.next_page_token || page.next,
+      count: count + all.length,
+      last: all.at(-1)?.key ?? last,
+    });
+    return page.revision;
   }
-  async read(source, items) {
+  due(source) {
+    const isDue = ([x, limit]) =>
+      (source.cursors.get(x)?.count ?? 0) < limit && this.horizon([source], x) !== undefined;
+    return source.ended ? [] : [...this.wanted].filter(isDue).map(([x]) => x);
+  }
+  async read(source) {
+    if (source.reading || !this.due(source).length) return;
+    source.reading = true;
+    try {
+      for (let due; (due = this.due(source)).length; ) {
+        const isFirst = !source.cursors.size;
+        const revisions = await Promise.all(due.map((x) => this.readPage(source, x)));
+        if (isFirst && !source.ended) this.subscribe(source, Math.min(...revisions));
+        if (this.lazy && this.sources.get(source.name) === source) this.show(source);
+      }
+    } catch (e) {
+      if (e.code === "compacted" && !source.ended) return this.load(source.name);
+      source.error = e;
+    }
+    source.reading = false;
+    if (source.ended) return;
+    if (source.error && source.replaces) this.connection(source.replaces, false); // old rows stay
+    else this.show(source);
+  }
+  show(source) {
+    Object.assign(source, { loading: false, replaces: null });
+    source.more = this.horizon([source], "") !== undefined;
+    this.sources.set(source.name, source);
+    this.sorted = null;
+    this.notify();
+  }
+  subscribe(source, revision) {
     const { kind } = this,
       environment = source.name;
-    const revisions = this.prefixes.map((x) => this.readPrefix(source, items, x));
-    const revision = Math.min(...(await Promise.all(revisions)));
-    if (this.view.closed || this.sources.get(environment) !== source) return;
     // A subscription needs permission on its whole prefix.
     if (source.prefixes?.length === 0) this.connection(source, false);
     for (const prefix of source.prefixes || this.prefixes)
@@ -146,7 +202,7 @@ export class Store {
           revision,
           {
             changes: (all) =>
-              all.forEach((x) => this.apply(items, normalized(kind, x, environment))),
+              all.forEach((x) => this.apply(source, normalized(kind, x, environment))),
             again: () => this.load(environment),
             state: (s) => this.connection(source, s === "live"),
           },
@@ -169,30 +225,28 @@ export class Store {
           this.load(source.name, true);
       }, POLL_MS);
   }
-  async load(name, quietly = false) {
-    const before = this.sources.get(name),
-      items = new Map();
-    const source = { name, items: before?.items || new Map(), loading: !quietly, ends: [] };
-    source.polling = quietly;
-    before?.ends.forEach((end) => end());
-    this.sources.set(name, source);
-    try {
-      await this.read(source, items);
-    } catch (e) {
-      if (quietly) return this.connection(source, false); // the old rows stay
-      source.error = e;
-    }
-    Object.assign(source, { items, loading: false });
-    this.sorted = null;
-    this.notify();
+  end(source) {
+    source.ended = true;
+    source.ends.splice(0).forEach((end) => end());
   }
-  apply(items, item) {
+  // The old source is shown until the new one has been read.
+  load(name, quietly = false) {
+    const before = this.sources.get(name);
+    const source = { name, items: new Map(), deleted: new Set(), cursors: new Map(), ends: [] };
+    Object.assign(source, { loading: true, polling: quietly, replaces: quietly && before });
+    if (before) this.end(this.newest.get(name));
+    else this.sources.set(name, source);
+    this.newest.set(name, source);
+    this.read(source);
+  }
+  apply({ items, deleted, more, loading }, item) {
     if (!this.covers(item.key)) return;
     if (item.staged) return; // editors work on stored values, not on what a rollout serves
     const known = items.get(item.key);
     if (known?.revision > item.revision || (this.kind === "flag" && item.key === "$evaluators"))
       return;
     if (item.deleted || !known) this.sorted = null;
+    if (item.deleted && (more || loading)) deleted.add(item.key);
     if (item.deleted) items.delete(item.key);
     else items.set(item.key, item);
     this.touched.push(item.key);

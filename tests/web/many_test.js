@@ -1,6 +1,7 @@
 // Ten thousand of what is listed.
 const assert = require("node:assert");
-const { BASE, accessible, close, open, row, rows, until, becomes } = require("./browser.js");
+const browser = require("./browser.js");
+const { BASE, accessible, api, close, open, put, row, rows, until, becomes } = browser;
 
 const base64 = (text) => Buffer.from(text).toString("base64");
 
@@ -29,6 +30,7 @@ module.exports = {
         window.long.push(...l.getEntries().map((x) => x.duration)),
       ).observe({ type: "longtask", buffered: true });
     });
+    await page.hit("Read all");
     await page.see(/^All 10,\d{3}$/);
     assert.ok((await rows(page).count()) < 60, "only what is seen is in the document");
     const reading = await page.evaluate(() => window.long.splice(0));
@@ -82,12 +84,46 @@ module.exports = {
     await close(page);
   },
 
+  async a_long_grid_reads_only_what_it_needs() {
+    const name = (i) => `long/${i < 19000 ? "a" : "z"}/${100000 + i}`;
+    await putAll(Array.from({ length: 20000 }, (_, i) => [`confman/config/long/${name(i)}`, "x"]));
+    await put(name(19998), "own", "string", "long-2");
+    const page = await open("#/drafts");
+    let asked = 0;
+    page.on("request", (r) => {
+      const { pathname, searchParams } = new URL(r.url());
+      if (pathname === "/v1/config" && searchParams.get("environment") === "long")
+        asked += Number(searchParams.get("limit"));
+    });
+    await page.visit("#/configs?show=long/long-2");
+    await page.see("The first 2,200 configs are listed.");
+    assert.strictEqual(asked, 2200);
+    // The next page is read at the old revision, and must not take these changes back.
+    await api("DELETE", `config/${name(2200)}?environment=long`);
+    await put(name(2201), "newer", "string", "long");
+    await put(name(2199), "seen", "string", "long");
+    await page.getByRole("grid").press("End");
+    await row(page, name(2199)).getByText("seen").waitFor();
+    await page.see("The first 4,199 configs are listed.");
+    await page.keys("j");
+    await page.locator(`[data-id="${name(2201)}"]:has(.cursor)`).getByText("newer").waitFor();
+    await page.visit(`#/configs?show=long/long-2&environment=long&key=${name(18000)}`);
+    await page.see("in long, version 1");
+    await page.visit("#/configs?show=long/long-2&prefix=long/z/");
+    await page.see("All 1,000");
+    assert.ok(asked < 7000, `${asked} configs were asked for`);
+    await page.visit("#/configs?show=long/long-2&sort=-1");
+    await becomes(() => rows(page).first().getAttribute("data-id"), name(19999));
+    await page.see("All 19,999");
+    await close(page);
+  },
+
   async a_search_looks_beyond_what_is_listed() {
     await putAll(
       Array.from({ length: 50100 }, (_, i) => [`confman/config/huge/${100000 + i}`, "x"]),
     );
     const page = await open("#/configs?show=huge");
-    await page.see("Only the first 50,000 of huge are listed.");
+    await page.see("The first 2,200 configs are listed.");
     await page.getByRole("searchbox").fill("150099");
     await row(page, "150099").waitFor();
     await page.visit("#/configs?show=default&find=150099");

@@ -24,7 +24,7 @@ module.exports = {
     await press("Start");
     await page.getByRole("link", { name: "See the rollout" }).click();
     await press("Approve");
-    await page.getByText("Under way in wave 1 of 3.").waitFor();
+    await page.getByText("Running in wave 1 of 3.").waitFor();
     assert.equal(await value(), true);
     await press("Pause");
     await page.getByText("Paused in wave 1 of 3.").waitFor();

@@ -14,6 +14,7 @@ module.exports = {
         ttl_s: 3600,
         tags: ["v1"],
         zone: "a",
+        metadata: { build: `<b>${host.at(-1)}</b>` },
       });
     const { instance_id } = await register("127.0.0.5");
     await register("127.0.0.6");
@@ -24,6 +25,8 @@ module.exports = {
     await page.getByRole("img", { name: /^2 states since/ }).waitFor(); // it passed before
     await accessible(page);
     const other = page.getByRole("listitem", { name: "127.0.0.6" });
+    const details = await other.locator("dt, dd").allTextContents();
+    assert.deepStrictEqual(details, ["Node", "ip-127-0-0-6", "build", "<b>6</b>"]);
     await other.getByRole("button", { name: "Take out" }).click();
     await page.getByLabel("Reason").fill("new kernel");
     await page.getByRole("dialog").getByRole("button", { name: "Take out" }).click();

@@ -84,7 +84,7 @@ module.exports = {
     await page.enter("Waves", "plan=staff, 5%, 25%");
     await page.hit("Start");
     await page.hit("See the rollout", "link");
-    await inspectEveryLook(page, "rollout", "Under way in wave");
+    await inspectEveryLook(page, "rollout", "Running in wave");
     await page.hit("Roll back…");
     await page.hit("Roll back");
     await page.see("Rolled back in wave");

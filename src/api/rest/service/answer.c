@@ -296,6 +296,8 @@ static void explain(struct response_writer *t, const struct catalog_instance *i)
         catalog_read_instance_record(itself, t->arena, &host);
     jsonw_object(w);
     write_instance(w, summarize(i, &r, &t->from, t->arena), &r);
+    char node[CATALOG_NODE_NAME];
+    jsonw_put_text(w, "node", catalog_node_name(i->agent, node));
     jsonw_put_text(w, "why", explanation(t, i, &r, &host));
     jsonw_put_bool(w, "hidden", i->hidden);
     jsonw_put_number(w, "registered_revision", catalog_instance_mod_revision(i));
