@@ -27,6 +27,8 @@ export async function whole(answer, tell) {
   return now;
 }
 
+export const OUTDATED = "Values have changed since this review opened. Cancel it and review again.";
+
 /** @type {(plan: any) => string} */
 const basisOf = ({ changed, added, removed, items }) =>
   JSON.stringify([
@@ -46,7 +48,7 @@ export async function requireCurrent(plan, send, scope) {
   // A truncated plan does not list every key, so any change in its scope counts.
   const recent = plan.truncated && (await get(`/v1/timeline?${queryOf({ ...scope, limit: 1 })}`));
   if (basisOf(now) !== basisOf(plan) || recent?.items[0]?.revision > plan.revision)
-    throw new Error("Values have changed since this review opened. Cancel it and review again.");
+    throw new Error(OUTDATED);
 }
 
 /**

@@ -258,7 +258,9 @@ export class Comparison {
       keys: below.filter(test),
     }));
     const chosen = results.find((x) => x.value === view.get("filter")) || results[0];
-    const offered = results.filter((x) => x.keys.length || (partial && !loading) || !x.value || x === chosen);
+    const offered = results.filter(
+      (x) => x.keys.length || (partial && !loading) || !x.value || x === chosen,
+    );
     update(
       this.filters,
       segments(

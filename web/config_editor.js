@@ -3,7 +3,6 @@ import { readBy } from "./deliveries.js";
 import { h, button, clock, debounced, dialog, field, orStay, refill, since } from "./dom.js";
 import { meshFaults } from "./mesh.js";
 import { draftBanners } from "./drafts.js";
-import { withInherited } from "./environments.js";
 import { difference, history } from "./history.js";
 import { find } from "./http.js";
 import {
@@ -19,6 +18,7 @@ import {
   select,
   update,
 } from "./parts.js";
+import { promote } from "./promote.js";
 import { objections, publishNow, review } from "./publish.js";
 import { canConfig } from "./rights.js";
 import { rolloutBanner } from "./rollout_marks.js";
@@ -86,9 +86,11 @@ export async function createConfig(view, store, names, environment) {
       if (!faults.length) faults.push(...(await objections(item())));
       editor.faults(faults);
       if (faults.length) return orStay(null);
-      const items = await withInherited([item()]),
+      // The grid may not have read what the environment inherits for this key.
+      const inherited = await find(urlOf("config", full(), where.value, { stable: true })),
+        items = [{ ...item(), inherited }],
         said = `${full()} is created in ${where.value}.`;
-      return orStay(items[0].inherited ? review({ items, said }) : publishNow(items, said));
+      return orStay(inherited ? review({ items, said }) : publishNow(items, said));
     },
   });
   if (!done) return;
@@ -201,7 +203,8 @@ export function configDrawer(view, grid, key, environment) {
   function other(name) {
     const there = store.at(key, name),
       own = there && there.environment === name;
-    const take = () => replace(store.at(key, name).type, textOf(store.at(key, name)));
+    const take = () =>
+      promote({ view, names: grid.names, shown: [name, environment], configs: [key] });
     return h(
       "li",
       {},
@@ -209,7 +212,7 @@ export function configDrawer(view, grid, key, environment) {
       own
         ? cut(previewOf(there), "mono grow")
         : hint(there ? `inherits from ${there.environment}` : "not set"),
-      own && writes && rowButton("Use this value", take, `Use this value of ${name}`),
+      own && writes && rowButton("Promote…", take, `Promote from ${name}`),
     );
   }
   function surroundings() {

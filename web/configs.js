@@ -5,6 +5,7 @@ import { h, button, complain, count, icon, menu, plural } from "./dom.js";
 import { currentEnvironment, environments, manageEntry } from "./environments.js";
 import { marked, wrapped } from "./list.js";
 import { addButton, cut, empty, head, hint, phone, rowButton, toggle, update } from "./parts.js";
+import { promote } from "./promote.js";
 import { publishNow, review } from "./publish.js";
 import { canConfig, canConfigs } from "./rights.js";
 import { rollback } from "./rollback.js";
@@ -161,7 +162,14 @@ export async function configs(view) {
     });
     return entries.some(Boolean) && menu("Delete", entries);
   }
-  if (writes) list.selectable((keys) => [deleters(keys)]);
+  const promotes = writes && names.length > 1;
+  const forward = async (configs) =>
+    (await promote({ view, names, shown: grid.shown, configs })) && list.select();
+  if (writes)
+    list.selectable((keys) => [
+      promotes && button("Promote…", () => forward(keys), { "aria-label": "Promote selected…" }),
+      deleters(keys),
+    ]);
   list.grid.classList.toggle("ruled", !phone.matches);
   list.node.classList.add("tall");
   view.root.append(
@@ -170,6 +178,7 @@ export async function configs(view) {
       "",
       menu("More", [
         writes && phone.matches && ["Roll back…", back],
+        promotes && phone.matches && ["Promote…", () => forward()],
         writes && ["Import…", bring],
         ["Export…", () => exportFile(names, current(), prefix())],
         ["Download document…", () => downloadDocument(names, current(), prefix())],
@@ -177,6 +186,7 @@ export async function configs(view) {
       ]),
       writes && [
         button("Roll back…", back, { class: "wide-only" }),
+        promotes && button("Promote…", () => forward(), { class: "wide-only" }),
         addButton("New config", create),
       ],
     ),

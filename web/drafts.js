@@ -1,6 +1,18 @@
 // Drafts: proposed changes, their reviews, and their publishing.
-import { h, button, clock, complain, dialog, field, note, plural, since } from "./dom.js";
-import { withInherited } from "./environments.js";
+import { kindsOf } from "./batch.js";
+import {
+  h,
+  button,
+  clock,
+  complain,
+  count,
+  dialog,
+  field,
+  note,
+  plural,
+  sentence,
+  since,
+} from "./dom.js";
 import { recheck } from "./health.js";
 import { versions } from "./history.js";
 import { call, get, peek, queryOf, who } from "./http.js";
@@ -24,14 +36,16 @@ import {
   update,
 } from "./parts.js";
 import {
+  TXN_MAX,
   canRollOut,
-  consentFor,
-  plannedChange,
+  plannedChanges,
   reasonsOf,
+  warningVerdicts,
   withFaults,
   writtenBy,
 } from "./publish.js";
 import { demanding, reachVerdicts } from "./reach.js";
+import { consentFor } from "./refusal.js";
 import { can, canConfigs, canFlags } from "./rights.js";
 import { startRollout } from "./rollout_start.js";
 import { titleIn } from "./scope.js";
@@ -100,6 +114,11 @@ export const draftBanners = (all) =>
     ),
   );
 
+const firstOf = (names, shown = 5) =>
+  names.slice(0, shown).join(", ") +
+  (names.length > shown ? ` and ${count(names.length - shown)} more` : "");
+const isLarge = (d) => d.change_count > (d.change_log ? TXN_MAX : 2 * TXN_MAX);
+
 // Everyone who proposed or edited the draft.
 const authors = (d) => [...new Set([...(d.earlier_authors ?? []), d.author])];
 
@@ -121,6 +140,8 @@ function discounted(d, r) {
 function standing(d, renew, mustRoll) {
   const { needed, given } = d.approvals,
     missing = needed - given.length;
+  if (d.state === "rolling" && d.batch)
+    return banner("hold", `It is being published in several transactions, as batch ${d.batch}.`);
   if (d.state === "rolling")
     return banner(
       "hold",
@@ -133,11 +154,12 @@ function standing(d, renew, mustRoll) {
   if (d.conflicts?.length)
     return banner(
       "bad",
-      `${d.conflicts.map((c) => c.key).join(", ")} changed after this was proposed. ` +
+      `${firstOf(d.conflicts.map((c) => c.key))} changed after this was proposed. ` +
         `Proposing it again resets its approvals.`,
       renew,
     );
   if (d.state === "failed") return banner("bad", `Publishing failed: ${d.why}`, renew);
+  if (d.approvals.blocked) return banner("bad", sentence(d.approvals.blocked), renew);
   if (missing > 0)
     return banner(
       "warn",
@@ -185,7 +207,7 @@ const nameOf = (d, x) =>
     ? `the parent of ${x.key}`
     : `${x.key ?? "segments"} in ${x.environment || d.environment}`;
 const changesOf = (d) =>
-  d.changes?.map((x) => nameOf(d, x)).join(", ") ?? plural(d.change_count, "change");
+  d.changes ? firstOf(d.changes.map((x) => nameOf(d, x))) : plural(d.change_count, "change");
 
 // A new reference hands a secret to the applications that read the config.
 const newReferences = (d) =>
@@ -277,16 +299,16 @@ function drawDraft(view, d, changed) {
     { needed, given, author_may_approve } = d.approvals;
   const live = ["open", "failed", "scheduled"].includes(d.state),
     owns = me === d.author || able("approve");
-  const ready = given.length >= needed && !d.conflicts?.length;
+  const ready = given.length >= needed && !d.conflicts?.length && !d.approvals.blocked;
   // The right to approve in the guarded environments is enough, wherever the draft writes.
   const guarded = demanding(d, "approvals");
   const reviews =
     able("approve") ||
     (guarded.length > 0 &&
       guarded.every((x) => canConfigs("approve", x) || canFlags("approve", x)));
-  const rolls = canRollOut(d.items || []),
+  const rolls = !isLarge(d) && canRollOut(d.items || []),
     mustRoll = rolls && demanding(d, "rollout").length > 0;
-  const reach = reachVerdicts(d, writtenBy(d.items || []));
+  const reach = [...warningVerdicts(d), ...reachVerdicts(d, writtenBy(d.items || []))];
   const approves =
     live && reviews && !given.includes(me) && (!authors(d).includes(me) || author_may_approve);
   view.drawer({
@@ -297,12 +319,17 @@ function drawDraft(view, d, changed) {
       standing(d, owns && action("Propose again", renew, "is proposed again", "small"), mustRoll),
       d.change_log && d.change_log !== d.title ? h("p", {}, `“${d.change_log}”`) : null,
       newReferences(d),
-      d.items?.length
-        ? d.items.map(plannedChange)
-        : d.changes.map((x) =>
-            group(nameOf(d, x), h("pre", {}, JSON.stringify(x.value, null, 2) ?? x.op ?? x.path)),
-          ),
+      d.change_count > 1 &&
+        h("p", {}, plural(d.change_count, "change"), d.changed > 0 && `: ${kindsOf(d)}`, "."),
       reach.length > 0 && h("ul", { class: "verdicts" }, reach),
+      d.items?.length
+        ? plannedChanges(d.items, d.changed || d.items.length)
+        : d.changes
+            .slice(0, PAGE)
+            .map((x) =>
+              group(nameOf(d, x), h("pre", {}, JSON.stringify(x.value, null, 2) ?? x.op ?? x.path)),
+            ),
+      !d.items?.length && d.change_count > PAGE && hint(`and ${count(d.change_count - PAGE)} more`),
       d.reviews.length > 0 &&
         h(
           "ul",
@@ -403,6 +430,7 @@ export function drafts(view) {
       await Promise.all(
         found
           .slice(0, DETAILED_MAX)
+          .filter((d) => !isLarge(d))
           .map(async (d) => Object.assign(d, await peek(`/v1/drafts/${d.id}`))),
       );
       if (state !== view.get("state")) return;
@@ -426,8 +454,7 @@ export function drafts(view) {
     if (!id) return view.closeDrawer();
     try {
       const d = await get(`/v1/drafts/${encodeURIComponent(id)}`);
-      if (d.state === "published") d.items = await publishedItems(d);
-      await withInherited(d.items || []);
+      if (d.state === "published") d.items = isLarge(d) ? [] : await publishedItems(d);
       if (id !== view.get("id") || seen === JSON.stringify(d)) return;
       seen = JSON.stringify(d);
       drawDraft(view, d, () => (recheck(), open()));

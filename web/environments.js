@@ -4,13 +4,12 @@ import { call, find, get, peek, queryOf, who } from "./http.js";
 import { checkbox, input, phone, redraw, rowButton, segments, select, table } from "./parts.js";
 import { review } from "./publish.js";
 import { mayBelow } from "./rights.js";
-import { chainOf, normalized, urlOf } from "./store.js";
+import { chainOf, urlOf } from "./store.js";
 
 const KEPT = "confman.environment"; // the one that was used last
 const DEFAULT = "default";
 const COLUMNS = 4,
-  SEGMENTS_MAX = 5,
-  LOOKED_UP_MAX = 20;
+  SEGMENTS_MAX = 5;
 const stage = (name) => (name === DEFAULT ? 0 : /^(prod|live)/i.test(name) ? 2 : 1);
 
 /**
@@ -112,21 +111,6 @@ export function environmentPicker(view, names) {
     });
   });
   return menu(label, [...boxes, manageEntry()]);
-}
-
-/** Adds to the items of a short plan what each inherits where it has no value of its own. */
-export async function withInherited(items) {
-  for (const x of items) if (x.kind === "flagset") x.environment = x.key;
-  const open = items.filter((x) => !(x.from && x.to) && /^(config|flag)$/.test(x.kind));
-  const known = open.length ? await environments() : [];
-  await Promise.all(
-    open.slice(0, LOOKED_UP_MAX).map(async (x) => {
-      const parent = chainOf(known, x.environment)[1],
-        found = parent && (await peek(urlOf(x.kind, x.key, parent, { stable: true })));
-      if (found) x.inherited = normalized(x.kind, found, parent);
-    }),
-  );
-  return items;
 }
 
 /** An environment, and its heirs that have no value of their own for the key. */

@@ -46,6 +46,7 @@ import {
   toggle,
   update,
 } from "./parts.js";
+import { promote } from "./promote.js";
 import { publishNow, review, switchOrReview, switched } from "./publish.js";
 import { canFlag, canFlags, may } from "./rights.js";
 import { rollback } from "./rollback.js";
@@ -350,6 +351,8 @@ export async function flags(view) {
     review({ items: some.map((name) => store.item(name, x, null)), verb: "Delete" });
   if (writes)
     list.selectable((chosen) => [
+      names.length > 1 &&
+        button("Promote…", () => promote({ view, names, shown: grid.shown, flags: chosen })),
       ...[false, true].map((on) => switcher(chosen, on)),
       bulk("Delete", chosen, (name, x) => store.own(name, x), remove),
     ]);

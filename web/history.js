@@ -4,8 +4,8 @@ import { h, button, complain, refill, since } from "./dom.js";
 import { describeChange } from "./flag_model.js";
 import { get } from "./http.js";
 import { chip, empty, failure, hint, line, link, select } from "./parts.js";
-import { review } from "./publish.js";
 import { can } from "./rights.js";
+import { restore } from "./rollback.js";
 import { normalized, urlOf } from "./store.js";
 import { previewOf } from "./value.js";
 
@@ -70,13 +70,7 @@ export function history(kind, key, environment) {
       body = h("div", { class: "group" });
     const compare = (k) => refill(compared, difference(all[Math.max(i, k)], all[Math.min(i, k)]));
     const item = { kind, key, environment, from: alive(all[0]), to: v };
-    const back = () =>
-      review({
-        items: [item],
-        verb: "Roll back",
-        reason: `Back to version ${v.version}`,
-        said: `${key} is rolled back to version ${v.version}.`,
-      });
+    const back = () => restore(kind, key, environment, v).catch(complain);
     function unfold() {
       const others = [...all.map(named), "Nothing"]
         .map((x, k) => [String(k), x])

@@ -64,7 +64,7 @@ export class List {
    * @param {(id: string, column: string) => any} open
    */
   constructor(view, label, columns, open) {
-    Object.assign(this, { view, columnsOf: columns, open, ids: [], columns: [], column: "" });
+    Object.assign(this, { view, columnsOf: columns, open, columns: [], column: "" });
     this.drawn = new Map();
     this.touched = new Map();
     this.heads = h("div", { role: "row", "aria-rowindex": 1 });
@@ -77,6 +77,8 @@ export class List {
     );
     this.instead = h("div");
     this.foot = h("footer");
+    /** @type {string[]} */
+    this.ids = [];
     this.given = [];
     /** The view sets this while there are rows that it has not read. */
     this.partial = false;
@@ -135,8 +137,8 @@ export class List {
   }
   /** Marks the row that is open; "" for none. */
   choose(id, column = "") {
-    this.chosen = id;
-    if (id) Object.assign(this, { cursor: id, column, unrevealed: true });
+    Object.assign(this, { chosen: id, unrevealed: Boolean(id) });
+    if (id) Object.assign(this, { cursor: id, column });
     if (this.ids.includes(id)) this.move(0);
     else this.draw();
   }

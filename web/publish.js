@@ -1,19 +1,34 @@
 // The review: what a change does, whom it reaches and what it needs; then publish or propose.
-// Edits, deletions, copies, imports and rollbacks all pass through it.
-import { kindsOf, requireCurrent, whole } from "./batch.js";
+// Edits, deletions, promotions, imports and rollbacks all pass through it. The server plans the
+// change, and says in which way it works.
+import { OUTDATED, kindsOf, requireCurrent, whole } from "./batch.js";
 import { clientsOf } from "./deliveries.js";
 import { valueDiff } from "./diff.js";
-import { h, button, clock, complain, count, dialog, field, note, plural, refill } from "./dom.js";
+import {
+  h,
+  button,
+  clock,
+  complain,
+  count,
+  dialog,
+  field,
+  note,
+  orStay,
+  plural,
+  refill,
+  sentence,
+} from "./dom.js";
 import { recheck } from "./health.js";
 import { call, find, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
-import { affectsOthers, demanding, reachSentences, reachVerdicts } from "./reach.js";
-import { faultsOf, placedFaults } from "./refusal.js";
-import { can } from "./rights.js";
+import { affectsOthers, reachSentences, reachVerdicts } from "./reach.js";
+import { WAIVERS, faultsOf, placedFaults } from "./refusal.js";
+import { startRollout } from "./rollout_start.js";
 import { urlOf } from "./store.js";
 
-export const DRAFT_MAX = 60; // changes of one transaction or draft that has a reason
-const SHOWN_MAX = 200;
+export const TXN_MAX = 60; // changes of one transaction that has a reason
+const SHOWN_MAX = 200,
+  TITLE_MAX = 200; // bytes
 
 /**
  * One change, in the form of a dry run's items.
@@ -25,20 +40,15 @@ const SHOWN_MAX = 200;
  * @property {any} [to] {value, type}; none deletes it
  * @property {string} [change] added, changed or removed; a large plan may have it without values
  * @property {any} [inherited] what counts while the environment has none of its own
+ * @property {{from?: any, to?: any}} [effective] the server's form of that
  * @property {string} [op] switch_off or switch_on: a transaction sends it in place of `to`
  * @property {(value: any, before: any, now: any) => any} [rebased] returns the value to write if
  *   somebody has changed the stored value from `before` to `now`
  */
 
-/**
- * Other ways to publish than at once.
- * @type {{label: string, submit: (changes: any[], reason: string, consent: any) => Promise<any>}[]}
- */
-export const WAYS = [];
-
 const changeOf = ({ kind, environment, key, from, to }) => ({
   kind,
-  environment,
+  environment: environment ?? (kind === "flagset" ? key : undefined),
   key: kind === "flagset" ? undefined : key,
   if_version: kind === "environment" ? undefined : (from?.version ?? 0),
   ...(to ? { value: to.value, type: kind === "config" ? to.type : undefined } : { op: "delete" }),
@@ -107,7 +117,9 @@ function plannedParent(name, from, to) {
 }
 
 /** @param {Item} item */
-export function plannedChange({ kind, key, environment, from, to, inherited, change }) {
+export function plannedChange({ kind, key, environment, from, to, inherited, effective, change }) {
+  if (effective) inherited = [effective.from, effective.to].find((x) => x?.inherited);
+  if (kind === "flagset") environment ??= key;
   if (change && !from && !to)
     return h(
       "p",
@@ -145,6 +157,19 @@ export function plannedChange({ kind, key, environment, from, to, inherited, cha
     valueDiff(before, after, kind === "flag"),
   );
 }
+
+/** @param {Item[]} items @param {number} total */
+export const plannedChanges = (items, total) => [
+  items.slice(0, SHOWN_MAX).map(plannedChange),
+  total > SHOWN_MAX && hint(`and ${count(total - SHOWN_MAX)} more`),
+];
+
+/** The warnings of a plan or a draft, as items for a list with the class "verdicts". */
+export const warningVerdicts = (plan) =>
+  [
+    ...(plan?.warnings ?? []).map(sentence),
+    ...(plan?.missing_secrets ?? []).map((x) => `The secret of \${${x}} is missing.`),
+  ].map((x) => verdict("warn", x));
 
 // The subscribed clients that get the changes.
 async function audience(items) {
@@ -204,7 +229,7 @@ const reversed = (items, done) =>
       (y) =>
         y.kind === x.kind &&
         (x.kind === "flagset"
-          ? y.environment === x.key
+          ? (y.environment ?? y.key) === x.key
           : y.environment === x.environment && y.key === x.key),
     );
     const from = item.to && { ...item.to, version: x.version };
@@ -260,16 +285,6 @@ export async function switchOrReview(items, words) {
     : publishNow(items, words.said);
 }
 
-// By error code: the query parameter that gets past the refusal, and the label of its checkbox.
-const WAIVERS = {
-  guard_deletes: ["confirm", "Delete it anyway"],
-  referred: ["force", "Delete it anyway"],
-  rollout_under_way: ["now", "End that rollout, and publish this to all clients"],
-  guard_rollout: ["now", "Publish it without a rollout"],
-};
-/** The query parameter that would get past a refusal, if there is one. */
-export const consentFor = (e) => WAIVERS[e.code]?.[0];
-
 // A rollout needs a flag to start from. Guards allow an unchanged copy, or one that is off.
 const lacksBase = (x) => x.kind === "flag" && x.to && !x.from;
 async function createBase(item) {
@@ -294,39 +309,37 @@ export function reasonsOf(e) {
 /**
  * Resolves with the server's answer, {draft: id}, or undefined if it was cancelled.
  * @param {object} of
- * @param {Item[]} of.items
+ * @param {Item[]} [of.items] the changes of a transaction, if there is no plan
  * @param {string} [of.verb]
  * @param {string} [of.what] is named in the title
  * @param {string | Promise<string>} [of.said] the toast afterwards
  * @param {string} [of.summary]
  * @param {string} [of.reason] is filled in at first
  * @param {() => void} [of.check] throws if the items must no longer be published
- * @param {any} [of.plan] the dry run that the items come from
- * @param {(query: object, reason?: string) => Promise<any>} [of.bulk] sends a plan that does not
- *   fit one transaction
- * @param {Record<string, string>} [of.scope] a filter of the timeline that covers the plan
- * @param {(query: object, reason?: string) => Promise<any>} [of.write] publishes the items, in
- *   place of a transaction
+ * @param {any} [of.plan] a dry run of `send`
+ * @param {(query: object, reason?: string) => Promise<any>} [of.send] requests the change from a
+ *   route that plans it, in place of a transaction
+ * @param {Record<string, string>} [of.scope] a filter of the timeline that covers the plan, if the
+ *   route does not check that the plan is current
+ * @param {(query: object) => Promise<any>} [of.write] publishes the items at once, through a route
+ *   that makes no drafts
  */
 export function review({
-  items,
+  plan,
+  items = plan.items,
   verb = "Publish",
   what,
   said,
   summary,
   reason: suggested,
   check,
-  plan,
-  bulk,
+  send: planned,
   scope,
-  write = (query, reason) => transact(items, query, reason),
+  write,
 }) {
-  const total = plan?.changed ?? items.length;
-  const large =
-    total > DRAFT_MAX ||
-    plan?.truncated ||
-    (bulk && items.some((x) => !/^(config|flag)/.test(x.kind)));
-  const send = large ? bulk : write;
+  const total = plan?.changed ?? items.length,
+    large = total > TXN_MAX || plan?.truncated;
+  const send = planned ?? ((query, reason) => transact(items, query, reason));
   const subject = what || (total === 1 ? items[0].key : plural(total, "change"));
   const changes = h("div", { class: "stack" }),
     verdicts = h(
@@ -353,24 +366,25 @@ export function review({
     "",
     () => label(),
   );
-  const how = select("", [["", "All at once"], ...WAYS.map((x) => x.label)], "", () => label());
+  const how = select("", [["", "All at once"], "In waves"], "", () => label());
   const whenField = field("When", when),
     howField = field("How", how),
     options = h("div", { class: "fields" }, whenField, howField);
   const passed = verdict("good", "It passes all checks.");
   const consent = {},
     clients = large ? [] : audience(items);
-  const tone = ["Publish", "Import", "Add", "Switch on"].includes(verb) ? "primary" : "danger";
+  const tone = /^(Publish|Promote|Import|Add|Switch on)$/.test(verb) ? "primary" : "danger";
   let go,
     second,
     direct = true,
     approvals,
     reach,
+    rebased = 0,
     judging;
 
   function label() {
-    options.hidden = second.hidden = !direct || Boolean(large);
-    howField.hidden = !canRollOut(items);
+    options.hidden = second.hidden = !direct;
+    howField.hidden = large || !canRollOut(items);
     whenField.hidden = Boolean(how.value || consent.now);
     atField.hidden = options.hidden || whenField.hidden || !when.value;
     const action = how.value ? "Roll out…" : atField.hidden ? verb : "Schedule";
@@ -381,22 +395,20 @@ export function review({
     go.className = direct ? tone : "primary";
   }
   const draw = () =>
-    refill(
-      changes,
-      items.slice(0, SHOWN_MAX).map(plannedChange),
-      total > SHOWN_MAX && hint(`and ${count(total - SHOWN_MAX)} more`),
-      Boolean(plan?.warning) && hint(warningOf(plan)),
-    );
-  // A draft is always a transaction, however the items would be published directly.
-  const dryRun = (dry_run) =>
-    dry_run === "draft" && !large
-      ? transact(items, { ...consent, dry_run })
-      : send({ ...consent, dry_run });
-  const refusal = (dry_run) =>
-    dryRun(dry_run).then(
+    refill(changes, plannedChanges(items, total), Boolean(plan?.warning) && hint(warningOf(plan)));
+  const refusal = (route, as) =>
+    route({ ...consent, as, dry_run: true }).then(
       (answer) => ((approvals = answer.approvals_needed), (reach = answer), null),
       (e) => ((approvals = 0), (reach = e.body), e),
     );
+  // A transaction follows what others have changed. A plan must be made again.
+  async function catchUp() {
+    if (planned) return OUTDATED;
+    const text = await rebase(items);
+    rebased++;
+    draw();
+    return text;
+  }
   const baseOffer = (item) =>
     h(
       "li",
@@ -409,47 +421,34 @@ export function review({
     );
   async function judge() {
     const lines = [];
-    let e = await refusal("true");
-    if (e?.status === 412) {
-      lines.push(verdict("warn", await rebase(items)));
-      draw();
-      e = await refusal("true");
+    let e = await refusal(write ?? send);
+    if (e?.status === 412 && !planned) {
+      lines.push(verdict("warn", await catchUp()));
+      e = await refusal(send);
     }
-    // A refusal has one code, so a second guard may still require approvals.
-    const unapproved = e?.code === "guard_rollout" && demanding(reach, "approvals").length > 0;
-    if (e?.code === "guard_rollout" && !unapproved && !large && canRollOut(items)) {
+    const denied = e?.status === 403,
+      way = (e && write ? await refusal(send) : e)?.body?.works_as;
+    direct = way !== "draft";
+    if (way) e = await refusal(send, "draft");
+    if (way === "rollout") {
       lines.push(verdict("warn", "A guard requires a rollout for this change."));
       Object.assign(how, { value: "In waves", disabled: true });
-      e = await refusal("draft");
     }
-    direct = e?.status !== 403 && e?.code !== "guard_approvals" && !unapproved;
-    if (!direct) {
-      const proposes = items.every((x) => can("propose", x));
-      const denied = e.status === 403;
-      if (denied)
-        lines.push(
-          verdict(
-            "warn",
-            `You can read ${writtenBy(items)[0]} but not change it.`,
-            proposes && " Propose it for approval instead.",
-          ),
-        );
-      e = large
-        ? new Error(`A draft holds up to ${DRAFT_MAX} configs or flags. Choose a narrower prefix.`)
-        : await refusal("draft");
-      if (approvals || !denied)
-        lines.push(
-          verdict("warn", `It needs ${approvals ? plural(approvals, "approval") : "approval"}.`),
-        );
+    if (!direct && denied) {
+      const text = `You can read ${writtenBy(items)[0]} but not change it.`;
+      lines.push(verdict("warn", text, " Propose it for approval instead."));
     }
+    if (!direct && approvals)
+      lines.push(verdict("warn", `It needs ${plural(approvals, "approval")}.`));
     if (consent.now && direct && !e) lines.push(verdict("warn", "All clients get it at once."));
     const [waiver, offer] = WAIVERS[e?.code] || [];
     refill(
       verdicts,
       e ? reasonsOf(e).map((x) => verdict("bad", x)) : passed,
+      warningVerdicts(plan),
       reachVerdicts(reach, writtenBy(items)),
       lines,
-      e?.code === "guard_rollout" && total === 1 && items.filter(lacksBase).map(baseOffer),
+      e?.code === "guard_rollout" && total === 1 && !plan && items.filter(lacksBase).map(baseOffer),
       waiver &&
         !consent[waiver] &&
         h(
@@ -477,18 +476,19 @@ export function review({
     if (e.shown || (isLasting(e) && ![401, 412].includes(e.status))) await (judging = judge());
     if (!e.shown) passed.remove();
     if (e.status !== 412) return withFaults(e);
-    const text = await rebase(items);
-    draw();
-    throw new Error(text);
+    throw new Error(await catchUp());
   }
+  async function requireFresh() {
+    requireUnchanged();
+    if (scope)
+      await requireCurrent(plan, send, scope).catch((e) => (passed.remove(), withFaults(e)));
+  }
+  const reason = () => why.value.trim() || undefined;
   async function propose(time) {
-    const reason = why.value.trim();
-    const title = reason || `${verb === "Publish" ? "Change" : verb} ${subject}`;
-    const { id } = await call("POST", `/v1/drafts?${queryOf(consent)}`, {
-      title: title.slice(0, 100),
-      change_log: reason || undefined,
-      changes: items.map(changeOf),
-    }).catch(refused);
+    // The user's own words make a better title than the server's.
+    const isTitle = reason() !== suggested && new Blob([why.value]).size <= TITLE_MAX,
+      query = { ...consent, as: "draft", title: isTitle ? reason() : "" };
+    const { id } = await send(query, reason()).catch(refused);
     recheck();
     const schedule = `/v1/drafts/${id}:schedule?${queryOf({ force: consent.force })}`;
     if (time)
@@ -502,23 +502,22 @@ export function review({
     return { draft: id };
   }
   async function submit() {
-    const seen = changes.textContent + go.textContent;
+    const seen = rebased + go.textContent;
     await judging;
-    requireUnchanged();
-    if (go.disabled || seen !== changes.textContent + go.textContent)
+    await requireFresh();
+    if (go.disabled || seen !== rebased + go.textContent)
       throw new Error("Read the results of the checks first.");
-    const reason = why.value.trim(),
-      time = new Date(at.value);
+    const time = new Date(at.value);
     if (!direct) return propose();
-    if (how.value)
-      return WAYS.find((x) => x.label === how.value)
-        .submit(items.map(changeOf), reason, consent)
-        .catch(refused);
+    if (how.value) {
+      const start = (query) => send({ ...query, as: "rollout" }, reason()),
+        listed = { changes: items.map(changeOf), change_log: reason() };
+      return orStay(startRollout(planned ? start : listed, consent)).catch(refused);
+    }
     if (!atField.hidden)
       return time > Date.now() ? propose(time) : atField.refuse("Choose a time in the future.");
-    if (large)
-      await requireCurrent(plan, bulk, scope).catch((e) => (passed.remove(), withFaults(e)));
-    const answer = await send({ ...consent, wait: large ? "false" : "" }, reason).catch(refused);
+    const query = { ...consent, wait: large && planned ? "false" : "" };
+    const answer = await (write ?? send)(query, reason()).catch(refused);
     const done = await whole(answer ?? {}, (text) => refill(verdicts, verdict("idle", text)));
     const version = total === 1 && done.items?.[0]?.version;
     note(
@@ -550,7 +549,7 @@ export function review({
         ),
       total > 3 ? [form, changes] : [changes, form],
     ],
-    other: { action: "Save as draft", submit: () => (requireUnchanged(), propose()) },
+    other: { action: "Save as draft", submit: () => requireFresh().then(() => propose()) },
     begun(...buttons) {
       [go, second] = buttons;
       label();

@@ -69,3 +69,19 @@ export function messageOf(status, body) {
     return faultsOf({ body })[0];
   return sentence(reworded(summary || `the server answered ${status}`));
 }
+
+/**
+ * By error code: the query parameter that gets past the refusal, and the label of its checkbox.
+ * @type {Record<string, string[]>}
+ */
+export const WAIVERS = {
+  guard_deletes: ["confirm", "Delete it anyway"],
+  referred: ["force", "Delete it anyway"],
+  rollout_under_way: ["now", "End that rollout, and publish this to all clients"],
+  guard_rollout: ["now", "Publish it without a rollout"],
+};
+/**
+ * The query parameter that would get past a refusal, if there is one.
+ * @type {(e: any) => string}
+ */
+export const consentFor = (e) => WAIVERS[e.code]?.[0];

@@ -2,8 +2,7 @@
 import { h, clock, dialog, field, localTime, note, orStay } from "./dom.js";
 import { call, queryOf } from "./http.js";
 import { checkbox, input, select } from "./parts.js";
-import { DRAFT_MAX, review, warningOf, withFaults } from "./publish.js";
-import { withInherited } from "./environments.js";
+import { TXN_MAX, review, warningOf, withFaults } from "./publish.js";
 import { prefixesOf } from "./scope.js";
 
 const HOUR_MS = 3600e3;
@@ -18,7 +17,7 @@ const TARGETS = [
 const sender = (body) => (query, reason) =>
   call("POST", `/v1/rollback?${queryOf({ ...query, consistency: "local" })}`, {
     ...body,
-    change_log: reason || undefined,
+    change_log: reason,
   });
 const scopeOf = ({ kind = "config,flag,flagset,environment", environment, prefix }) => ({
   kind,
@@ -34,12 +33,11 @@ export async function undo(event) {
   // If a key has changed since the event, the review says so.
   const { keys = [], environment = event.changes[0].environment } = event.undo,
     plan = await planOf(event.undo);
-  if (!plan.changed) return note(warningOf(plan) || "This change is already undone.");
+  if (!plan.changed) return note(warningOf(plan) || "This change is already rolled back.");
   const newer = !event.batch && plan.items.some((x) => x.from?.revision > event.revision);
   return review({
-    items: await withInherited(plan.items),
     plan,
-    bulk: sender(event.undo),
+    send: sender(event.undo),
     scope: scopeOf(event.undo),
     verb: "Roll back",
     reason: event.batch ? `Undo of batch ${event.batch}` : `Undo of revision ${event.revision}`,
@@ -47,6 +45,21 @@ export async function undo(event) {
       `This undoes what ${event.by || "anonymous"} changed at ` +
       `${clock(event.time)}${newer ? ", and newer changes too" : ""}.`,
     said: `${keys.length === 1 ? keys[0] : "The change"} is rolled back in ${environment}.`,
+  });
+}
+
+/** Restores one version of a config or flag. */
+export async function restore(kind, key, environment, { version, revision }) {
+  const body = { kind, key, environment, revision },
+    plan = await planOf(body);
+  if (!plan.changed) return note(warningOf(plan) || `${key} has this value already.`);
+  return review({
+    plan,
+    send: sender(body),
+    scope: scopeOf(body),
+    verb: "Roll back",
+    reason: `Back to version ${version}`,
+    said: `${key} is rolled back to version ${version}.`,
   });
 }
 
@@ -74,7 +87,7 @@ export async function rollback(kind, names, environment, below = "", project = n
     const more = both && (await planOf({ ...body, ...scope }).catch((e) => e));
     plan.warning ||= more.warning;
     if (more.changed === 0) return "";
-    if (!more.items || more.truncated || plan.truncated || plan.changed + more.changed > DRAFT_MAX)
+    if (!more.items || more.truncated || plan.truncated || plan.changed + more.changed > TXN_MAX)
       return (
         ` Its ${other}s are not rolled back.` +
         (more ? ` ${more.message || "There are too many changes for one step."}` : "")
@@ -118,7 +131,8 @@ export async function rollback(kind, names, environment, below = "", project = n
       };
       const plan = await planOf(body),
         then = body.time ? clock(body.time) : `revision ${body.revision}`;
-      const leftOut = await addOther(plan, body);
+      const own = plan.items.length,
+        leftOut = await addOther(plan, body);
       if (!plan.changed)
         targetField.refuse(
           warningOf(plan) ||
@@ -132,10 +146,9 @@ export async function rollback(kind, names, environment, below = "", project = n
         `Back to ${then}.` + `${plan.removed ? " Anything created since will be deleted." : ""}`;
       return orStay(
         review({
-          items: await withInherited(plan.items),
           plan,
-          bulk: sender(body),
-          scope: scopeOf(body),
+          // A rollback covers one kind, so the two plans together are sent as a transaction.
+          ...(plan.items.length === own && { send: sender(body), scope: scopeOf(body) }),
           verb: "Roll back",
           what,
           summary: summary + leftOut,

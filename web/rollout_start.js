@@ -2,8 +2,8 @@
 import { h, count, debounced, dialog, explain, field, note, plural, refill } from "./dom.js";
 import { call, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
-import { consentFor } from "./publish.js";
 import { reachVerdicts } from "./reach.js";
+import { consentFor } from "./refusal.js";
 
 /** @type {import("./parts.js").Choice[]} */
 const BAKES = [
@@ -76,13 +76,19 @@ export const duration = (s) =>
 
 /**
  * Opens the dialog. Resolves with the new rollout, or with undefined if the user cancels.
- * @param {object} what {changes, change_log} or {draft}
+ * @param {object | ((query: object) => Promise<any>)} what {changes, change_log}, {draft}, or a
+ *   request that starts the rollout with the default or the guard's plan
  * @param {{confirm?: boolean, force?: boolean}} given the refusals that the user has waived
  */
 export function startRollout(what, { confirm, force } = {}) {
   /** @type {Record<string, boolean | undefined>} */
   const consent = { confirm, force };
-  const url = (dry_run = "") => `/v1/rollouts?${queryOf({ ...consent, dry_run })}`;
+  const isFixed = typeof what === "function";
+  /** @type {(body: object, dry_run?: boolean) => Promise<any>} */
+  const post = (body, dry_run) =>
+    typeof what === "function"
+      ? what({ ...consent, dry_run })
+      : call("POST", `/v1/rollouts?${queryOf({ ...consent, dry_run })}`, body);
   const waves = input("", { placeholder: "1, 10%, zone, all" }),
     bake = select("", BAKES, ""),
     query = input("", { class: "mono" }),
@@ -100,7 +106,7 @@ export function startRollout(what, { confirm, force } = {}) {
     const mine = ++asked;
     let shown;
     try {
-      shown = preview(await call("POST", url("true"), plan()));
+      shown = preview(await post(plan(), true));
     } catch (e) {
       const { body } = /** @type {any} */ (e);
       const waiver = consentFor(e),
@@ -121,7 +127,7 @@ export function startRollout(what, { confirm, force } = {}) {
       hook.value.trim() && { hook: hook.value.trim() },
       approves && { person: 1 },
     ].filter(Boolean);
-    const r = await call("POST", url(), { ...plan(), gates });
+    const r = await post({ ...plan(), gates });
     dispatchEvent(new Event("rolloutstart"));
     note(`Rollout ${r.id} has started.`, ["Open", () => (location.hash = `#/rollouts?id=${r.id}`)]);
     return r;
@@ -133,12 +139,17 @@ export function startRollout(what, { confirm, force } = {}) {
     action: "Start",
     submit,
     body: [
-      h("div", { class: "fields" }, field("Waves", waves), field("Watch each for", bake)),
+      !isFixed &&
+        h("div", { class: "fields" }, field("Waves", waves), field("Watch each for", bake)),
       reach,
       h("p", { class: "hint" }, "Client errors and failing health checks always roll it back."),
-      field("Prometheus query", query, "Optional. $in matches the hosts with the new value."),
-      h("div", { class: "fields" }, field("Maximum value", max), field("Webhook name", hook)),
-      checkbox("Somebody else approves each wave", false, (on) => (approves = on)),
+      isFixed
+        ? hint("To choose other waves or gates, save it as a draft and roll that out.")
+        : [
+            field("Prometheus query", query, "Optional. $in matches the hosts with the new value."),
+            h("div", { class: "fields" }, field("Maximum value", max), field("Webhook name", hook)),
+            checkbox("Somebody else approves each wave", false, (on) => (approves = on)),
+          ],
     ],
   });
 }

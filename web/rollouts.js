@@ -9,7 +9,6 @@ import {
   dialog,
   field,
   note,
-  orStay,
   plural,
   sentence,
   since,
@@ -34,9 +33,8 @@ import {
   table,
   update,
 } from "./parts.js";
-import { WAYS } from "./publish.js";
 import { activeRollouts } from "./rollout_marks.js";
-import { duration, nounOf, startRollout, waveName } from "./rollout_start.js";
+import { duration, nounOf, waveName } from "./rollout_start.js";
 import { address } from "./view.js";
 
 /** @typedef {Record<string, any> & Record<"waves" | "gates" | "changes" | "log", any[]>} Rollout */
@@ -86,12 +84,6 @@ const EVENTS = {
   approved: "Approved",
   skipped: "Skipped ahead",
 };
-
-WAYS.push({
-  label: "In waves",
-  submit: (changes, reason, consent) =>
-    orStay(startRollout({ changes, change_log: reason || undefined }, consent)),
-});
 
 /** @param {Rollout} r */
 const titleOf = ({ changes }) =>

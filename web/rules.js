@@ -34,7 +34,7 @@ import {
   select,
   verdict,
 } from "./parts.js";
-import { withFaults } from "./publish.js";
+import { warningOf, withFaults } from "./publish.js";
 import { faultsOf, placedFaults } from "./refusal.js";
 import { may, mayBelow } from "./rights.js";
 import { escapePath } from "./store.js";
@@ -272,7 +272,7 @@ function drawRule(view, kind, rule, names, changed) {
           }),
       }));
     if (!done) return;
-    note(`The ${kind} of ${named(key())} is saved.`);
+    note(`The ${kind} of ${named(key())} is saved. ${warningOf(done) ?? ""}`.trim());
     view.set({ key: key(), new: "" });
     discard();
   }

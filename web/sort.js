@@ -35,7 +35,8 @@ export function keyOfCell(content) {
 export function sorted(rows, keyOf, descending) {
   /** @type {(a: SortKey, b: SortKey) => number} */
   const order = (a, b) => {
-    if (a === undefined || b === undefined) return Number(a === undefined) - Number(b === undefined);
+    if (a === undefined || b === undefined)
+      return Number(a === undefined) - Number(b === undefined);
     const sign = descending ? -1 : 1;
     if (typeof a === "number") return sign * (typeof b === "number" ? a - b : -1);
     return sign * (typeof b === "number" ? 1 : compare(a, b));

@@ -1,6 +1,5 @@
 // Import and export of files. An import goes through the review.
 import { h, dialog, field, orStay } from "./dom.js";
-import { withInherited } from "./environments.js";
 import { call, documentWithoutSecrets, queryOf, textFrom } from "./http.js";
 import { checkbox, hint, input, select } from "./parts.js";
 import { review, warningOf } from "./publish.js";
@@ -130,7 +129,7 @@ export function importFile(kind, names, environment, below = "") {
     );
     format.value = formatOfFile(one.name, text.value) || format.value;
   };
-  const bulk = (query, change_log) =>
+  const send = (query, change_log) =>
     call(
       "POST",
       "/v1/import?" +
@@ -188,16 +187,14 @@ export function importFile(kind, names, environment, below = "") {
     ],
     async submit() {
       if (!text.value.trim()) textField.refuse("Choose a file or paste its content.");
-      const plan = await bulk({ dry_run: "draft", confirm: true }).catch((e) =>
+      const plan = await send({ dry_run: "draft", confirm: true }).catch((e) =>
         textField.refuse(faultsOf(e).join("\n") || e.message),
       );
       if (!plan.changed)
         textField.refuse(warningOf(plan) || `${where.value} has all of these values already.`);
-      const items = await withInherited(plan.items),
-        summary = plan.warnings && `Warning: ${plan.warnings.join("; ")}.`;
       const kinds = flags ? "flag,flagset" : "config",
         scope = { kind: kinds, environment: where.value, prefix: prefix.value };
-      return orStay(review({ items, summary, plan, bulk, scope, verb: "Import" }));
+      return orStay(review({ plan, send, scope, verb: "Import" }));
     },
   });
 }

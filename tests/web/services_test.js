@@ -26,7 +26,9 @@ module.exports = {
     await accessible(page);
     const other = page.getByRole("listitem", { name: "127.0.0.6" });
     const details = await other.locator("dt, dd").allTextContents();
-    assert.deepStrictEqual(details, ["Node", "ip-127-0-0-6", "build", "<b>6</b>"]);
+    const catalog = await fetch(`${process.env.PAGE_CONSUL}catalog/service/Web`),
+      [{ Node }] = await catalog.json();
+    assert.deepStrictEqual(details, ["Node", Node, "build", "<b>6</b>"]);
     await other.getByRole("button", { name: "Take out" }).click();
     await page.getByLabel("Reason").fill("new kernel");
     await page.getByRole("dialog").getByRole("button", { name: "Take out" }).click();
