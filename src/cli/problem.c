@@ -62,8 +62,9 @@ static void print_next_step(const struct options *o, const json_t *problem, cons
     else
         cli_print_change_impact_if_nontrivial(stderr, problem);
     fflush(stdout);
-    if (!cli_print_working_command(o, jsonr_get_string(problem, "works_as")))
-        cli_print_server_error_hint(o, code, detail);
+    const char *way = jsonr_get_string(problem, "works_as");
+    if (!cli_print_working_command(o, way))
+        cli_print_server_error_hint(o, strcmp(way, "draft") ? code : "guard_approvals", detail);
 }
 
 int cli_print_http_error(const struct options *o, int http_status, const char *request_id,

@@ -58,7 +58,7 @@ class Messages(unittest.TestCase):
                            ("status -w table", "--output"), ("status --write-out=json", "--output"),
                            ("endpoint health", "confman status"),
                            ("config set k=1", "replace the = by a space"),
-                           ("flag rollback f", "requires the version"),
+                           ("flag rollback v1", "requires the version"),
                            ("role grant r p/ --verbs read", "exactly one of --environment"),
                            ("role grant r p/ --environment e", "--verbs read"),
                            ("config set k 1 --change-log --dry-run=true", "nothing was done"),

@@ -98,7 +98,9 @@ class Options(unittest.TestCase):
             baselines = {}
             for option in table[name].options:
                 # verb_names_test.py checks --file, which replaces an argument.
-                if option not in ("dry-run", "file") and (name, option) not in NEED_STATE:
+                # A dry run starts no rollout to wait for; ways_test.py checks --wait.
+                waits = option == "wait" and "rollout" in table[name].options
+                if not (waits or option in ("dry-run", "file") or (name, option) in NEED_STATE):
                     with self.subTest(name, option=option):
                         self.assert_effect(table[name], sample, option, baselines)
 

@@ -249,7 +249,7 @@ class Outcomes(unittest.TestCase):
                 ("get none --prefix --stream", 1, "no key found in this range"),
                 ("config get there -e stgae", 1, "stgae does not exist yet; did you mean stage?"),
                 ("flag enable f -e stgae", 1, "did you mean stage?"),
-                ("rollback app/timeout", 2, '"app/timeout" matches no revision'),
+                ("rollback app/timeout v1", 2, '"app/timeout" matches no revision'),
                 ("apply bad.yaml", 2, "; correct the text at or before that place"),
                 ("secret get m", 1, "`confman secret undelete m --versions 3` restores it"),
                 ("secret get m --version 1", 1, "its version 1 is destroyed"),

@@ -364,13 +364,13 @@ static enum err error_of(const struct http_answer *a)
     return a->status == 404 ? ERR_NOT_FOUND : ERR_BAD_REQUEST;
 }
 
-static void count_rule_violation(struct call *call, const struct http_answer *a)
+/* Counts the refusal of a REST request if it violates a rule, and adds the way that would work. */
+static const struct http_answer *note_rest_refusal(struct call *call, const struct http_answer *a)
 {
     const struct rest_call *rest = call->rest;
-    if (!a->rule_violated || !rest)
-        return;
     bool dry_run = call->waiter.dry_run || rest->dry_run || (rest->change && rest->change->dry_run);
-    call->node->metrics.checks_refused += !dry_run;
+    call->node->metrics.checks_refused += a->rule_violated && !dry_run;
+    return rest_add_works_as(rest, call->node->machine.kv, a, dry_run, &call->arena);
 }
 
 void call_answer_http(struct call *call, const struct http_answer *a)
@@ -387,10 +387,9 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     bool succeeded = a->status < 400;
     if (!succeeded) {
         call_count_refusal(call, error_of(a));
-        count_rule_violation(call, a);
         call_audit_refusal(call, error_of(a));
         a = call_name_missing_grant(call, a);
-        a = call->rest ? rest_add_works_as(call->rest, call->node->machine.kv, a, &call->arena) : a;
+        a = call->rest ? note_rest_refusal(call, a) : a;
     }
     if (call_mcp(call))
         a = call_wrap_as_mcp_result(call, a);

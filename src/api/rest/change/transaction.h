@@ -78,7 +78,8 @@ void rest_respond_change_applied(const struct rest_call *call, const struct kv *
 /* Returns the error response `a` with the field "works_as", and for a dry run the preview, if the
  * refused change would work as a draft or a rollout. Otherwise returns `a`. */
 const struct http_answer *rest_add_works_as(const struct rest_call *call, const struct kv *kv,
-                                            const struct http_answer *a, struct arena *arena);
+                                            const struct http_answer *a, bool dry_run,
+                                            struct arena *arena);
 
 /* Adds a warning to the response of a write of configs. */
 void rest_warn(struct rest_call *call, const char *text, struct arena *arena);

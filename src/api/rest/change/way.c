@@ -83,7 +83,8 @@ static struct span make_title(const struct rest_call *call, const struct change_
                               struct arena *arena)
 {
     const struct jdoc *first = &c->list->items[0];
-    struct span op = call->flag_switch ? jdoc_get_text(call->flag_switch->items, "op") : SPAN_NONE;
+    const struct jdoc *ops = call->flag_switch;
+    struct span op = ops && ops->n == 1 ? jdoc_get_text(ops->items, "op") : SPAN_NONE;
     const char *verb = c->verb                          ? c->verb
                        : span_is(op, "switch_on")       ? "Switch on"
                        : span_is(op, "switch_off")      ? "Switch off"

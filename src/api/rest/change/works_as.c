@@ -4,7 +4,7 @@
 #include "api/rest/change/transaction.h"
 
 /* Copies the changes of the refused request, with their current versions. Returns false if there
- * are none that a draft could hold, or if the caller may not read them all. */
+ * are none that a draft could hold, or if the caller may not read and propose them all. */
 static bool copy_changes(const struct rest_call *call, const struct kv *kv, struct arena *arena,
                          struct change_set *c)
 {
@@ -13,7 +13,7 @@ static bool copy_changes(const struct rest_call *call, const struct kv *kv, stru
                                  ? call->request.txn.success
                                  : NULL;
     struct change one = { .deletes = op && op->type == KV_OP_DELETE };
-    *c = set ? *set : (struct change_set){ .items = &one, .dry_run = call->dry_run };
+    *c = set ? *set : (struct change_set){ .items = &one };
     if (!set && op && (call->route == ROUTE_CONFIG || call->route == ROUTE_FLAG)) {
         c->n = one.deletes || op->type == KV_OP_PUT;
         one = one.deletes
@@ -28,7 +28,7 @@ static bool copy_changes(const struct rest_call *call, const struct kv *kv, stru
     for (struct change *x = c->items; x < c->items + c->n; x++) {
         x->before = kv_get(kv, x->key, 0);
         x->there = x->before != NULL;
-        if (!config_caller_may_read(c->world, x->key))
+        if (draft_authorize_action_on_key(c->world, kv, DRAFT_PROPOSE, x->key, arena) != ERR_OK)
             return false;
     }
     return true;
@@ -37,14 +37,12 @@ static bool copy_changes(const struct rest_call *call, const struct kv *kv, stru
 static const char *find_way(const struct rest_call *call, const struct change_set *c, enum err e,
                             const struct kv *kv, struct arena *arena)
 {
-    bool writable = true, proposes = true, rolls = !call->rollout && !change_set_exceeds_one_txn(c);
+    bool writable = true, rolls = !call->rollout && !change_set_exceeds_one_txn(c);
     for (const struct change *x = c->items; x < c->items + c->n; x++) {
         struct request r = { .type = REQUEST_PUT, .put.key = x->key };
         if (x->deletes)
             r = (struct request){ .type = REQUEST_DELETE, .del.key = x->key };
         writable = writable && config_authorize(c->world, &r) == ERR_OK;
-        proposes = proposes && draft_authorize_action_on_key(c->world, kv, DRAFT_PROPOSE, x->key,
-                                                             arena) == ERR_OK;
         rolls = rolls && (span_starts(x->key, keys_prefix(KEYS_CONFIG)) ||
                           (span_starts(x->key, keys_prefix(KEYS_FLAG)) && x->there && !x->deletes));
     }
@@ -54,13 +52,13 @@ static const char *find_way(const struct rest_call *call, const struct change_se
         return e == ERR_GUARD_ROLLOUT && c->draft->verb == DRAFT_PUBLISH ? "rollout" : NULL;
     if (e == ERR_GUARD_ROLLOUT && !draft_required_approvals(c, kv, arena).approvals)
         return "rollout";
-    if (e == ERR_PERMISSION_DENIED && writable) /* A draft would be denied for the same reason. */
-        return NULL;
-    return proposes ? "draft" : NULL;
+    /* If a caller who may write is denied, a draft would be denied for the same reason. */
+    return e == ERR_PERMISSION_DENIED && writable ? NULL : "draft";
 }
 
 const struct http_answer *rest_add_works_as(const struct rest_call *call, const struct kv *kv,
-                                            const struct http_answer *a, struct arena *arena)
+                                            const struct http_answer *a, bool dry_run,
+                                            struct arena *arena)
 {
     enum err e = a->problem;
     struct change_set c;
@@ -76,7 +74,7 @@ const struct http_answer *rest_add_works_as(const struct rest_call *call, const 
     buf_open(&b, arena->alloc);
     buf_put(&b, a->body.data, a->body.len - 1); /* without the closing brace */
     jsonw_put_string(&w, "works_as", way);
-    if (c.dry_run || call->dry_run) {
+    if (dry_run) {
         if (!span_contains(a->body, SPAN("\"reaches")))
             change_set_write_impact_json(&w, &c, kv, arena);
         jsonw_put_number(&w, "changed", (int64_t)c.n);

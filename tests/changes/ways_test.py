@@ -1,0 +1,121 @@
+"""Every verb that changes configs or flags works as a draft and as a rollout, and a guard's refusal
+prints the command that works."""
+import contextlib
+import os
+import re
+import subprocess
+
+from lib.fleet import Program
+from lib.node import confman_bin
+from lib.projects import FLAG, ProjectTest, Team
+
+# The command line, its standard input, and the value of k afterwards. It was 1, and then 2.
+VERBS = (("config set k 3 --change-log \"it's $(late)\"", "", 3), ("config delete k", "", None),
+         ("config set k -", "3", 3), ("rollback k", "", 1), ("rollback v1 k", "", 1),
+         ("import - --format json", '{"k": 3}', 3))
+
+
+class Ways(ProjectTest):
+    def sh(self, who, line, status=0, stdin=""):
+        path = os.path.dirname(confman_bin()) + os.pathsep + os.environ["PATH"]
+        env = dict(PATH=path, CONFMAN_ENDPOINT=self.node.endpoint, CONFMAN_PROJECT=self.team.name,
+                   CONFMAN_TOKEN=self.team.tokens.get(who, ""), HOME=self.node.folder)
+        done = subprocess.run(["sh", "-c", line], input=stdin, text=True, capture_output=True,
+                              env=env, timeout=60, check=False)
+        self.assertEqual(done.returncode, status, done)
+        return done
+
+    def value(self, environment):
+        path = f"config/{self.key}?environment={environment}"
+        return self.root.ask("GET", path).json.get("value")
+
+    def prepare(self, name, environment):
+        self.team, self.key = Team(self.root, name), name + "/k"
+        for value in 1, 2:
+            self.team.publish(dict(key=self.key, value=value, environment=environment))
+
+    def test_the_printed_command_proposes_a_draft(self):
+        for i, (line, stdin, value) in enumerate(VERBS * 2):
+            who, line = "developer" if i < len(VERBS) else "approver", f"confman {line} -e prod"
+            with self.subTest(line, who=who):
+                self.prepare("d%d" % i, "prod")
+                preview = self.sh(who, line + " --dry-run", 1, stdin)
+                self.assertRegex(preview.stdout, r"(?s)prod/%s\n.*- 2\n.*approvals: 1" % self.key)
+                printed = self.sh(who, line, 1, stdin).stderr
+                self.assertEqual("standard input" in printed, bool(stdin), printed)
+                works = printed.splitlines()[-1]
+                self.assertEqual(preview.stderr.splitlines()[-1], works)
+                self.assertIn("needed: 1", self.sh(who, works + " --dry-run", 0, stdin).stdout)
+                steps = re.findall(r": (confman draft .*)", self.sh(who, works, 0, stdin).stdout)
+                self.assertEqual((self.value("prod"), len(steps)), (2, 2))
+                self.assertEqual(len(self.root.get("drafts?project=d%d" % i)["items"]), 3)
+                for step in steps:
+                    self.sh("owner", step)
+                self.assertEqual(self.value("prod"), value)
+
+    def test_the_printed_command_starts_a_rollout(self):
+        for i, (line, stdin, value) in enumerate((*VERBS, ("draft publish", "", 3))):
+            with self.subTest(line), contextlib.ExitStack() as stack:
+                self.prepare("r%d" % i, "dev")
+                self.root.put(f"guards/r{i}/", dict(rollout=dict(waves=[{}], bake_s=0)))
+                program = Program([self.node.endpoint], "dev", "app; instance=1", user="root")
+                stack.callback(program.close)
+                if line == "draft publish":
+                    proposed = self.sh("developer", "confman config set k 3 -e dev --draft").stdout
+                    line += " " + re.search(r"publish (\d+) --rollout", proposed)[1]
+                else:
+                    line += " -e dev"
+                works = self.sh("developer", "confman " + line, 1, stdin).stderr.splitlines()[-1]
+                self.assertIn("-> ", self.sh("developer", works + " --dry-run", 0, stdin).stdout)
+                self.assertEqual(self.value("dev"), 2)
+                self.assertIn("done", self.sh("developer", works + " --wait", 0, stdin).stdout)
+                self.assertEqual(self.value("dev"), value)
+
+    def test_the_flag_verbs_preview_and_propose(self):
+        self.prepare("flags", "prod")
+        for share in 1, 2:
+            self.team.publish(dict(kind="flag", key="flags.f", value=dict(percentage=share),
+                                   environment="prod"))
+        for verb in "set f '{\"percentage\": 3}'", "delete f", "rollback f", "disable f":
+            done = self.sh("developer", f"confman flag {verb} -e prod --dry-run", 1)
+            self.assertIn("flag prod/flags.f\n", done.stdout)
+            self.assertIn("publish", self.sh("developer", done.stderr.splitlines()[-1]).stdout)
+
+    def test_no_credential_is_printed_and_no_advice_is_wrong(self):
+        self.prepare("advice", "prod")
+        token, user = self.team.tokens["developer"], "--user advice-developer"
+        for who, line, ending in (
+                ("", f"--token {token} config set k 3", "config set k 3 -e prod --draft"),
+                ("", f"config set k 3 {user}:pw", f"{user} -e prod --draft"),
+                ("developer", "config set u db://a:pw@host", "repeat the command with --draft"),
+                ("developer", "rollout start k 3", "with --rollout in waves"),
+                ("viewer", "config set k 3", "project member add`"),
+                ("developer", "config set k 2 --draft", "it would change nothing")):
+            printed = self.sh(who, f"confman {line} -e prod", 1).stderr
+            self.assertRegex(printed, re.escape(ending) + "(; see .*)?\n$")
+            self.assertNotRegex(printed, ":pw|" + re.escape(token))
+
+    def test_a_rollback_of_any_size_restores_exactly_through_a_draft(self):
+        before = self.root.post("import?format=json", dict(n=0))["revision"]
+        self.root.post("import?format=json", {"n%d" % i: i for i in range(200)})
+        then = self.root.post("txn?environment=qa", [
+            dict(kind="flag", key="late.f", value=FLAG), dict(key="j", value="1", type="json"),
+            dict(kind="flagset", value={"$evaluators": {"r": {"var": "a"}}}),
+            dict(kind="environment", key="qa", value=dict(parent="default")),
+            dict(key="b", value="/wA=", type="bytes"), dict(key="t", value="YQ==", type="bytes")])
+        self.root.post("rollback", dict(revision=before, everything=True))
+        self.root.put("projects/late", dict(environments=["dev"]))  # Its new flags get a hash.
+        back = dict(revision=then["revision"], everything=True)
+        draft = self.root.post("rollback?as=draft&title=Back", back)
+        self.assertEqual((draft["title"], draft["change_count"]), ("Back", 206))
+        self.root.post("drafts/%d:publish" % draft["id"], {})
+        self.assertEqual(self.root.post("rollback?dry_run=true", back)["items"], [])
+
+    def test_what_cannot_be_a_draft_or_a_rollout_is_refused(self):
+        service, many = [dict(kind="register", service="s", host="h", port=1)], range(121)
+        for path, body, said in (
+                ("txn?as=draft", service, "services"), ("txn?as=later", [], "as must be"),
+                ("txn?title=t", [], "needs as=draft"), ("txn?as=rollout&now=true", [], "excludes"),
+                ("import?format=json&as=rollout", {"m%d" % i: i for i in many}, "at most 120"),
+                ("rollback?as=draft", dict(key="none", version="previous"), "no previous")):
+            self.assertIn(said, self.root.ask("POST", path, body).json["detail"])
