@@ -57,13 +57,18 @@ int cli_map_http_error_to_exit_status(const struct options *o, int http_status, 
 static void print_next_step(const struct options *o, const json_t *problem, const char *code,
                             const char *detail)
 {
-    if (o->dry_run && !o->json && json_object_get(problem, "items"))
+    const char *way = jsonr_get_string(problem, "works_as");
+    FILE *out = stdout;
+    stdout = stderr; /* Scripts rely on a refused command printing nothing to standard output. */
+    if (o->dry_run && json_object_get(problem, "items"))
         cli_print_changes(problem);
     else
         cli_print_change_impact_if_nontrivial(stderr, problem);
-    fflush(stdout);
-    const char *way = jsonr_get_string(problem, "works_as");
-    if (!cli_print_working_command(o, way))
+    stdout = out;
+    if (code && option_flag_if_declared(o, "rollout") &&
+        space_separated_list_contains("rollout_invalid rollout_reaches_nobody", code))
+        cli_error(EXIT_DONE, "unless a guard requires a rollout, leave out --rollout");
+    else if (!cli_print_working_command(o, way))
         cli_print_server_error_hint(o, strcmp(way, "draft") ? code : "guard_approvals", detail);
 }
 
@@ -87,6 +92,8 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
     }
     if (!detail)
         detail = json_string_value(json_array_get(errors, 0));
+    else if (json_object_get(json, "works_as") && strcmp(detail, "permission denied") == 0)
+        detail = "permission denied: this change needs a review";
     if (detail)
         status = cli_print_server_error(o, failure, code, detail);
     else if (http_status == 404 && json_is_array(errors) && !json_array_size(errors))

@@ -53,7 +53,6 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_GUARD_APPROVALS] = ("propose it with --draft of `confman config set`, `flag set`, "
                              "`import` or `apply`; once it is approved, `confman draft publish ID` "
                              "applies it, with --rollout in waves"),
-    [ERR_ROLLOUT_REACHES_NOBODY] = "start the application first, or write the change with --now",
     [ERR_GUARD_RAW] = "`confman config set` and `confman flag set` apply the guard",
     [ERR_GUARD_DELETES] = "add --confirm to delete them anyway",
     [ERR_DRAFT_NOT_FOUND] = "`confman draft list` shows the drafts",

@@ -40,7 +40,7 @@ class Ways(ProjectTest):
             with self.subTest(line, who=who):
                 self.prepare("d%d" % i, "prod")
                 preview = self.sh(who, line + " --dry-run", 1, stdin)
-                self.assertRegex(preview.stdout, r"(?s)prod/%s\n.*- 2\n.*approvals: 1" % self.key)
+                self.assertRegex(preview.stderr, r"(?s)prod/%s\n.*- 2\n.*approvals: 1" % self.key)
                 printed = self.sh(who, line, 1, stdin).stderr
                 self.assertEqual("standard input" in printed, bool(stdin), printed)
                 works = printed.splitlines()[-1]
@@ -78,7 +78,7 @@ class Ways(ProjectTest):
                                    environment="prod"))
         for verb in "set f '{\"percentage\": 3}'", "delete f", "rollback f", "disable f":
             done = self.sh("developer", f"confman flag {verb} -e prod --dry-run", 1)
-            self.assertIn("flag prod/flags.f\n", done.stdout)
+            self.assertIn("flag prod/flags.f\n", done.stderr)
             self.assertIn("publish", self.sh("developer", done.stderr.splitlines()[-1]).stdout)
 
     def test_no_credential_is_printed_and_no_advice_is_wrong(self):

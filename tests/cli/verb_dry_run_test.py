@@ -4,6 +4,7 @@ import json
 import os
 import pathlib
 import pty
+import re
 import unittest
 from unittest import mock
 
@@ -85,7 +86,8 @@ class DryRuns(unittest.TestCase):
             with self.subTest(" ".join(words)):
                 dry, real = self.fixture.run([*words, "--dry-run"]), self.fixture.run(words)
                 self.assertEqual((dry.returncode, dry.stdout), (1, ""), dry)
-                self.assertEqual((real.returncode, real.stderr), (1, dry.stderr))
+                without_preview = re.sub(r"(?m)^ *[-+~] .*\n", "", dry.stderr)
+                self.assertEqual((real.returncode, real.stderr), (1, without_preview))
         succeeded = 0
         for name, words in writes(self.fixture).items():
             with self.subTest(name):

@@ -55,6 +55,7 @@ bool cli_print_working_command(const struct options *o, const char *way)
     if ((!rolls && strcmp(way, "draft") != 0) || !typed || cli_errors_are_muted() ||
         !cli_verb_has_option(o, rolls ? &opt_rollout : &opt_draft))
         return false;
+    const char *aim = rolls ? "roll it out" : "propose it";
     struct arena arena;
     struct buf b;
     arena_open(&arena, &cli_heap);
@@ -66,12 +67,12 @@ bool cli_print_working_command(const struct options *o, const char *way)
     for (const char *at = line; *at; at++)
         exact = exact && !iscntrl((unsigned char)*at);
     if (exact) {
-        cli_error(EXIT_DONE, "this needs a %s; run%s%s:", way,
+        cli_error(EXIT_DONE, "to %s, run%s%s:", aim,
                   feof(stdin) ? ", with the same standard input" : "",
                   hidden ? ", with your password or token" : "");
         cli_print_error_detail("%s", line);
     } else {
-        cli_error(EXIT_DONE, "this needs a %s; repeat the command with --%s", way, way);
+        cli_error(EXIT_DONE, "to %s, repeat the command with --%s", aim, way);
     }
     buf_close(&b);
     arena_close(&arena);

@@ -10,7 +10,8 @@
 #include "cli/options.h"
 #include "cli/output.h"
 
-/* Writes the target of a rollback: a revision, a version such as v3 or "previous", a duration such as 1h, or a time, which the server parses. Returns false for anything else. */
+/* Writes the target of a rollback: a revision, a version such as v3 or "previous", a duration such
+ * as 1h, or a time, which the server parses. Returns false for anything else. */
 static bool rollback_target(struct jsonw *w, const char *word, struct arena *arena)
 {
     int64_t number;
