@@ -109,6 +109,9 @@ int cli_read_value(const struct options *o, const char *word, struct buf *value)
 {
     if (strcmp(word, "-") == 0)
         return door_file(input_path(o), value);
+    if (word[0] == '@' && strcmp(o->of->name, "secret") != 0 && access(word + 1, F_OK) == 0)
+        cli_error(EXIT_DONE,
+                  "warning: the value is the text with the @; to read a file, use --file");
     buf_text(value, word);
     return EXIT_DONE;
 }

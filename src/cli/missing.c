@@ -118,32 +118,6 @@ void cli_note_config_of_same_name(const struct options *o, const char *key)
     buf_close(&path);
 }
 
-/* Explains that the name is a prefix, or that an inherited config cannot be deleted here. */
-static bool explain_config(const struct options *o)
-{
-    struct buf path;
-    if (strcmp(o->of->name, "config") != 0 || o->n_args < 2 || !o->args[1][0])
-        return false;
-    if (o->args[1][strlen(o->args[1]) - 1] == '/')
-        return !cli_error(EXIT_DONE, "this verb takes one key; confman config list shows a prefix");
-    if (o->verb->effect == VERB_READS)
-        return false;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/config/");
-    path_add(&path, o->args[1], "/");
-    path_query(&path, "environment", option_text(o, "environment"));
-    json_t *config = door_try(o, "GET", &path, SPAN_NONE);
-    bool inherited = json_object_get(config, "from") != NULL;
-    if (inherited)
-        cli_error(EXIT_DONE,
-                  "the value is inherited from environment %s; change it there, or override it "
-                  "with confman config set",
-                  jsonr_get_string(config, "from"));
-    json_decref(config);
-    buf_close(&path);
-    return inherited;
-}
-
 /* ---- environments ---- */
 
 /* True if the environment has flags. The server's list of environments omits those that have only
@@ -280,8 +254,9 @@ bool cli_explain_not_found(const struct options *o, enum err e)
         return false;
     if (e == ERR_SECRET_NOT_FOUND && strcmp(o->of->name, "secret") == 0)
         return space_separated_list_contains("get patch", o->args[0]) && explain_secret(o);
-    if (e == ERR_CONFIG_NOT_FOUND && explain_config(o))
-        return true;
+    if (e == ERR_CONFIG_NOT_FOUND && strcmp(o->verb->usage, "delete KEY") == 0)
+        cli_error(EXIT_DONE, "delete takes one key, in the environment that sets it rather than "
+                             "one that inherits it");
     return (e == ERR_CONFIG_NOT_FOUND || e == ERR_FLAG_NOT_FOUND) &&
            option_text_if_declared(o, "environment") &&
            cli_warn_if_unknown_environment(o, option_text(o, "environment"));

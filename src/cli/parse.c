@@ -234,16 +234,9 @@ static int bad_value(const struct cli_option *option, const char *text)
 static const char *advise(const struct cli_command *c, const char *word)
 {
     static const char *const advice[][3] = {
-        /* The commands (NULL for all), the words, and the advice. */
-        { "config", "rollback", "use confman rollback" },
-        { "config", "diff", "use confman diff" },
-        { "config", "apply", "use confman apply" },
-        { "config", "import", "use confman import" },
-        { "config", "export", "use confman export" },
-        { "config flag", "promote copy", "use confman promote" },
-        { NULL, "login", "use confman login" },
-        { NULL, "logout", "use confman logout" },
-        { NULL, "whoami", "use confman whoami" },
+        /* The commands (NULL for all), the words, and the advice ("" if the word is a command). */
+        { "config flag", "rollback diff apply import export promote", "" },
+        { NULL, "login logout whoami", "" },
         { NULL, "use-context", "use confman context use" },
         { NULL, "set-context", "use confman context add" },
         { NULL, "get-contexts", "use confman context list" },
@@ -312,9 +305,10 @@ static int unknown_verb(const struct options *o)
     if (begun || !o->n_args)
         return cli_error(EXIT_USAGE, "%s: wants one of %s; see confman %s --help", name, list,
                          name);
-    if (advise(o->of, o->args[0]))
-        return cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; %s", name, o->args[0],
-                         advise(o->of, o->args[0]));
+    const char *advice = advise(o->of, o->args[0]);
+    if (advice)
+        return cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; %s%s", name, o->args[0],
+                         *advice ? advice : "use confman ", *advice ? "" : o->args[0]);
     const char *suggestion = suggest_verb(o->of, o->args[0], known, n);
     return suggestion ? cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; did you mean \"%s\"?",
                                   name, o->args[0], suggestion)

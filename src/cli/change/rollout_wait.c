@@ -40,10 +40,7 @@ const char *cli_rollout_words(const json_t *r, const char *text)
             return words[i][1];
     if (strncmp(text + count, "unit", 4) != 0 || (!count && strcmp(text, "units") != 0))
         return text;
-    snprintf(plain, sizeof(plain), "%.*s%s%s", (int)count, text,
-             label                 ? label
-             : json_array_size(by) ? "group"
-                                   : "host",
+    snprintf(plain, sizeof(plain), "%.*s%s%s", (int)count, text, label ? label : "host",
              text + count + 4);
     return terminal_escape_single_line(plain);
 }

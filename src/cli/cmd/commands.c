@@ -105,6 +105,7 @@ static int unknown(const char *name)
                 "raw keys" },
         { "endpoint",
           "use confman status or confman doctor for health, or confman hash for hashkv" },
+        { "env envs", "use confman environment" },
         { "start serve ui web", "confman server runs a server, with the web UI at its address" },
     };
     const char *names[COMMANDS + 1] = { "help" };
@@ -123,9 +124,6 @@ static int unknown(const char *name)
     for (int i = 0; i < COMMANDS; i++)
         names[i + 1] = cli_commands[i]->name;
     const char *suggestion = nearest_word(name, names, COMMANDS + 1);
-    for (int i = 0; i <= COMMANDS && !suggestion && strlen(name) > 2; i++)
-        if (strncmp(names[i], name, strlen(name)) == 0) /* an abbreviation, such as env */
-            suggestion = names[i];
     const struct cli_command *c = suggestion ? cli_find_command(suggestion) : NULL;
     if (c && c->verbs && !command_has_verbs(c) && verb_is_destructive(c, c->verbs))
         suggestion = NULL;

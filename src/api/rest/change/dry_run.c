@@ -2,7 +2,7 @@
  * it, who hears of it. Nothing is written. */
 #include "api/rest/change/change.h"
 #include "api/rest/rest_int.h"
-#include "api/rest/config/rule.h"
+#include "api/rest/config/item.h"
 #include "base/check.h"
 
 enum { DRY_OPS_MAX = 1000 /* told of a diff */ };

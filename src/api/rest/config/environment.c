@@ -1,6 +1,6 @@
 /* Environments: what is asked of them, and the answers. */
 #include "api/rest/rest_int.h"
-#include "api/rest/config/rule.h"
+#include "api/rest/config/item.h"
 #include "core/keys/keys.h"
 
 /* ---- requests ---- */

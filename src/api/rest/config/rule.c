@@ -1,5 +1,5 @@
 /* Schemas and guards: what is asked of them, and the answers. */
-#include "api/rest/config/rule.h"
+#include "api/rest/config/item.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 
