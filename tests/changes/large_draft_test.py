@@ -65,13 +65,14 @@ class LargeDraftTest(ProjectTest):
         text = dict(key=self.prefix + "z", environment="prod", value="x")
         self.shop.publish(dict(text, key=self.prefix + "k0007", value=1))
         other = self.approved("drafts", changes(self.prefix, 200))
-        for status, path, body in ((413, "drafts", changes(self.prefix, 10001)),
+        for status, path, body in ((413, IMPORT + self.prefix, dict.fromkeys(range(10001), 1)),
                                    (422, "drafts", changes(self.prefix, 200, text)),
-                                   (403, "drafts", changes(self.prefix, 200, dict(text, key="z"))),
                                    (413, other + ":schedule", dict(at="2200-01-01T00:00:00Z")),
                                    (413, "rollouts", dict(draft=int(other[7:]))),
                                    (409, draft + ":publish", {})):
             self.approver.expect(status, "POST", path, body)
+        self.assertIn("needs read", self.dev.expect(
+            403, "POST", "drafts", changes("shop/", 200, dict(text, key="z"))).json["detail"])
 
     def test_stopped_and_resumed(self):
         draft, batch = self.interrupted()

@@ -315,6 +315,9 @@ static void arrange_done(struct job *job)
         respond_with_outcome(x, &(struct change_outcome){ .kind = OUTCOME_PLANNED });
     else if (refusal)
         refuse(x, ERR_ENVIRONMENT_MISSING, refusal);
+    else if (x->call->rest->change->as == CHANGE_AS_DRAFT &&
+             x->call->rest->change->n > DRAFT_CHANGES_MAX)
+        refuse(x, ERR_CHANGES, DRAFT_LIMIT_MESSAGE);
     else if (is_outdated(x->call, x->plan))
         start_over(x);
     else if (x->call->rest->change->as || !change_set_exceeds_one_txn(x->call->rest->change))

@@ -236,6 +236,8 @@ size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
                                const struct draft *d, bool include_author,
                                const struct draft_event **out, struct arena *arena)
 {
+    if (!d->n_events)
+        return 0;
     struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
     size_t n = 0;
     if (!demands.over)

@@ -30,10 +30,7 @@ static void remove_txn(const struct kv_version *state, struct arena *arena, stru
     int64_t id = id_of_state(kv_key(state));
     struct kv_compare *same = ARENA_NEW(arena, struct kv_compare);
     struct kv_op *all = ARENA_NEW(arena, struct kv_op);
-    *same = (struct kv_compare){ .key = arena_copy(arena, kv_key(state)),
-                                 .target = KV_IF_MOD,
-                                 .result = KV_IF_EQUAL,
-                                 .number = state->mod_revision };
+    *same = mod_revision_equals(arena_copy(arena, kv_key(state)), state->mod_revision);
     all->type = KV_OP_DELETE;
     all->del.key = draft_key(arena, id, "");
     all->del.range_end = draft_key(arena, id, "0"); /* '0' sorts right after '/' */
