@@ -15,60 +15,41 @@ import {
   table,
   update,
 } from "./parts.js";
+import { titleIn } from "./scope.js";
 
 const PAGE = 100,
   KEYS_SHOWN = 3, // of one line, until it is expanded
   PAUSE_MS = 250;
+const COLUMNS = ["When", "What happened", "API", "Result", ">Revision"];
 
 const textOf = (x) => (typeof x === "string" ? x : `base64 ${x.base64}`);
-const short = (key) => textOf(key).replace(/^confman\//, "");
 
-// Only a secret has a namespace. Other paths belong to HTTP requests or external references.
-const pathOf = (line) =>
-  line.namespace === undefined
-    ? [line.method, line.provider, line.path].filter(Boolean).map(textOf).join(" ")
-    : `secret/${textOf(line.namespace)}/${textOf(line.path)}`;
-
-// What it was about: the keys that it wrote, or what it names.
-function about(line) {
-  const put = (line.put || line.asked || []).filter((k) => !textOf(k).startsWith("confman/log/"));
-  const keys = [
-    ...put.map((k) => h("span", { class: "chip" }, short(k))),
-    ...(line.deleted || []).map((k) => h("span", { class: "chip bad" }, `deleted ${short(k)}`)),
-  ];
-  const folded = keys.splice(KEYS_SHOWN),
-    omitted = (line.put_more || 0) + (line.deleted_more || 0),
-    deleted = (line.deleted?.length || 0) + (line.deleted_more || 0);
-  return [
-    keys,
-    folded.length + omitted > 0 &&
-      h(
-        "details",
-        {},
-        h(
-          "summary",
-          {},
-          `and ${count(folded.length + omitted)} more`,
-          deleted > 0 && ` (${count(deleted)} deleted in all)`,
-        ),
-        h("div", { class: "chips" }, folded, omitted > 0 && hint(`${count(omitted)} not logged`)),
-      ),
-    line.path === undefined ? null : h("span", { class: "chip" }, pathOf(line)),
-    ["about_user", "about_role", "about_member", "key", "prefix"].map((n) =>
-      line[n] === undefined || put.some((k) => textOf(k) === textOf(line[n]))
-        ? null
-        : h("span", { class: "chip" }, short(line[n])),
-    ),
-    line.reason ? h("span", {}, `“${textOf(line.reason)}”`) : null,
-  ];
+// The names that a record lists, folded because a transaction can have a hundred.
+function names(line) {
+  const all = line.objects || [...(line.put || line.asked || []), ...(line.deleted || [])];
+  const omitted = line.objects ? 0 : (line.put_more || 0) + (line.deleted_more || 0);
+  if (line.summary && !line.objects && !(line.action.startsWith("key.") && all.length > 1))
+    return null;
+  const chips = all.map((x) => h("span", { class: "chip" }, textOf(x)));
+  const folded = chips.splice(KEYS_SHOWN);
+  const more = h("summary", {}, `and ${count(folded.length + omitted)} more`);
+  const lost = omitted > 0 && hint(`${count(omitted)} not logged`);
+  const rest = h("div", { class: "chips" }, folded, lost);
+  return h("div", { class: "chips" }, chips, folded.length > 0 && h("details", {}, more, rest));
 }
 
+// A record that release 0.3 wrote has no summary.
 const row = (line) => [
-  h("time", { class: "hint" }, clock(line.time, true)),
-  h("b", { title: line.from }, textOf(line.user) || "anonymous"),
-  h("span", {}, line.request.replace(/_/g, " "), hint(` ${line.door}`)),
-  h("div", { class: "chips" }, about(line)),
-  line.result === "ok" ? hint("ok") : chip(line.result, "bad unbroken"),
+  h("time", { class: "hint", datetime: line.time }, clock(line.time, true)),
+  h(
+    "div",
+    { title: line.from },
+    line.summary || `${textOf(line.user)}: ${line.request} ${textOf(line.key || "")}`,
+    line.reason ? ` “${textOf(line.reason)}”` : null,
+    names(line),
+  ),
+  hint(line.door),
+  line.result === "ok" || line.dry_run ? hint(line.result) : chip(line.result, "bad unbroken"),
   line.revision,
 ];
 
@@ -88,20 +69,21 @@ export function audit(view) {
     exporter = h("a", { class: "button", download: "audit.jsonl" }, "Export");
   const filters = () => ({
     user: view.get("user"),
-    prefix: view.get("find"),
+    text: view.get("find"),
+    project: view.project?.name,
     since: new Date(view.get("since")).toJSON() || "",
   });
   let lines = [],
     asked = 0;
   view.root.append(
     head(
-      "Audit",
-      "Requests to this member; each member keeps its own log",
+      titleIn(view, "Audit"),
+      "Who did what",
       button("Refresh", () => read()),
       exporter,
     ),
     bar(
-      search(view, "Full key starts with"),
+      search(view, "Name, or words of a row"),
       user,
       h("label", { class: "with" }, hint("Since"), since),
     ),
@@ -111,22 +93,21 @@ export function audit(view) {
   async function read(until) {
     const mine = ++asked;
     try {
-      const page = await get(`/v1/audit?${queryOf({ ...filters(), limit: PAGE, until })}`);
+      const query = queryOf({ ...filters(), brief: true, limit: PAGE, until });
+      const page = await get(`/v1/audit?${query}`);
       if (mine !== asked) return;
       lines = [...(until ? lines : []), ...page.items];
       update(
         body,
+        page.members > 1 &&
+          hint(`Only 1 of ${page.members} members was searched; use confman audit --all-members.`),
         card(
           "",
           lines.length
-            ? table(
-                "Audit log",
-                ["When", "Who", "Request", "About", "Result", ">Revision"],
-                lines.map(row),
-              )
+            ? table("Audit log", COLUMNS, lines.map(row))
             : empty(
                 `No ${page.next_until ? "recent " : ""}line matches on this member`,
-                "Keys of configs start with confman/config/ENVIRONMENT/.",
+                "Search for the start of a name, or for words such as approved.",
                 link("See the timeline", "#/timeline", "button"),
               ),
         ),

@@ -11,6 +11,7 @@ import { canConfig, canFlag, mayAll } from "./rights.js";
 import {
   isInProject,
   labelOf,
+  mayManage,
   prefixesOf,
   projectPath,
   secretEnvironments,
@@ -38,6 +39,7 @@ const TABS = {
   secrets: "Secrets",
   services: "Services",
   drafts: "Drafts",
+  audit: "Audit",
 };
 
 /**
@@ -59,6 +61,7 @@ export async function enterProject(view) {
   view.project = project;
   if (!Object.keys(TABS).includes(view.name)) return true; // a flag has tabs of its own
   const tabs = Object.entries(TABS)
+    .filter(([x]) => x !== "audit" || mayManage(project))
     .filter(([x]) => x !== "secrets" || secretEnvironments(project, "read").length)
     .map(([x, title]) => {
       const href = address(x, { project: name });

@@ -128,6 +128,7 @@ export const VIEWS = {
     group: "Govern",
     letter: "a",
     open: audit,
+    narrows: true,
     may: () => mayBelow("read", "confman/audit/"),
   },
   access: {

@@ -74,7 +74,8 @@ void resolved_view_reload_after_error(struct confman_copy *copy, const struct to
     struct span code = jdoc_is(field, JDOC_STRING) ? field->text : SPAN_NONE;
     copy->too_large = span_is(code, err_code(ERR_VIEW_TOO_LARGE));
     follow_reload(copy);
-    if (copy->too_large || span_is(code, err_code(ERR_SEALED)))
+    if (copy->too_large || span_is(code, err_code(ERR_SEALED)) ||
+        span_is(code, err_code(ERR_AUDIT_FAILING)))
         return;
     error_set(&error, CONFMAN_UNAVAILABLE, "%.*s", SPAN_ARG(utf8_truncate(t->detail, 200)));
     copy_failed(copy, &error);

@@ -10,9 +10,9 @@ module.exports = {
     await put("audited/two", 2);
     const page = await open("#/audit"),
       lines = page.locator("tbody tr");
-    await page.see("audited/two");
+    await page.see("anonymous set config audited/two in default");
     await lines.filter({ hasText: "POST /v1/txn" }).first().waitFor();
-    await page.getByRole("searchbox").fill("confman/config/default/audited/o");
+    await page.getByRole("searchbox").fill("config audited/o");
     await lines.filter({ hasText: "audited/two" }).waitFor({ state: "detached" });
     await becomes(() => lines.count(), 1);
     const [file] = await Promise.all([page.waitForEvent("download"), page.hit("Export", "link")]);

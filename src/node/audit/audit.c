@@ -1,29 +1,31 @@
-/* The audit log: formats one JSON line per audited request, and writes and rotates the file on a
- * worker thread. */
+/* The audit log: formats one JSON line per audited request. */
+#include "node/audit/action.h"
 #include "node/audit/audit_int.h"
 #include "api/rest/rest.h"
+#include "api/rest/access/access.h"
 #include "api/rest/change/rollout.h"
 #include "api/rest/config/export.h"
 #include <stdio.h>
 #include <time.h>
-#include <unistd.h>
 #include "base/check.h"
 #include "base/format.h"
 #include "base/text.h"
-#include "io/file/file.h"
 #include "node/call/pipeline.h"
 #include "wire/json/json.h"
 #include "wire/protobuf/protobuf.h"
 
-enum { PATH_BYTES = PARAM_TEXT_MAX + 16 };
 /* A proposal that has no outcome after this long gets a first record with the result "asked". It
  * can still be committed if this member is killed, and would then be in no audit log. */
 enum { SLOW_WRITE_MS = 1000 };
 
 struct audit_note {
     struct proposal_observer note;
-    struct buf text;     /* JSON fields that are known when the request starts */
-    struct buf asked;    /* JSON fields that are omitted if the request has succeeded */
+    struct buf text;  /* JSON fields that are known when the request starts */
+    struct buf asked; /* JSON fields that are omitted if the request has succeeded */
+    struct summary summary;
+    struct span user;    /* valid only until the summary is set */
+    bool of_keys;        /* the request does nothing but write keys */
+    bool branches;       /* a client's transaction may write other keys than the summary names */
     size_t caller_bytes; /* length of the start of `text` that describes the caller */
     bool nobody;         /* the caller is anonymous */
     bool is_public;      /* the request can succeed without any permission */
@@ -38,7 +40,9 @@ struct audit_note {
 
 /* What the audit log knows about a call. It is in the call's arena, and made at its first use. */
 struct call_audit {
-    bool logged; /* the current attempt has a record */
+    bool vault_login;
+    bool provisional; /* the write was accepted without a quorum, whatever its proposal comes to */
+    bool logged;      /* the current attempt has a record */
     /* The keys that the call writes, as JSON fields; may be NULL. If the write is refused, for
      * example by another region, the record falls back on these keys. */
     const char *keys;
@@ -63,6 +67,12 @@ void audit_end_attempt(struct call *call)
 {
     if (call->node->state.audit)
         audit_of(call)->logged = true;
+}
+
+void audit_mark_vault_login(struct call *call)
+{
+    if (call->node->state.audit)
+        audit_of(call)->vault_login = true;
 }
 
 bool audit_awaits_outcome(const struct call *call)
@@ -174,6 +184,8 @@ static struct audit_note *note_open(struct node *n, const char *protocol, const 
         return NULL;
     struct audit_note *note = mem_zero(&n->alloc, sizeof(*note));
     note->nobody = !user.len;
+    note->user = user;
+    buf_open(&note->summary.text, &n->alloc);
     buf_open(&note->text, &n->alloc);
     buf_open(&note->asked, &n->alloc);
     jsonw_open(&w, &note->text);
@@ -189,7 +201,39 @@ static void note_close(struct node *n, struct audit_note *note)
 {
     buf_close(&note->text);
     buf_close(&note->asked);
+    buf_close(&note->summary.text);
     mem_free(&n->alloc, note, sizeof(*note));
+}
+
+static struct action action_begin(struct node *n, const struct call *call, struct span actor)
+{
+    bool login = call && call->audit && call->audit->vault_login;
+    return (struct action){ n->machine.kv, &n->turn, .actor = actor, .vault_login = login };
+}
+
+/* Sets the summary of a request, or of an event if r is NULL. `key` may be empty. */
+static void describe(struct node *n, struct audit_note *note, const struct call *call,
+                     const char *name, const struct request *r, struct span key, bool proposed)
+{
+    struct action a = action_begin(n, call, note->user);
+    if (r && (r->type == REQUEST_PUT || r->type == REQUEST_DELETE || r->type == REQUEST_TXN))
+        action_of_request(&a, call, r, proposed);
+    else if (keys_is_reserved(key))
+        action_add_key(&a, key, SPAN_NONE, false);
+    else
+        a.object = key;
+    note->of_keys = a.id && r && !r->goal;
+    note->branches = r && r->type == REQUEST_TXN && r->plain && (a.nested || r->txn.n_failure);
+    if (!a.id)
+        action_of_name(&a, r && r->type == REQUEST_TXN ? "write" : name, call, r);
+    summary_set(&note->summary, &a);
+}
+
+static bool is_preview(const struct call *call)
+{
+    const struct rest_call *rest = call->rest;
+    return call->waiter.dry_run ||
+           (rest && (rest->dry_run || (rest->change && rest->change->dry_run)));
 }
 
 /* A call that is refused early has no protocol yet, but its listener or method may have one. */
@@ -276,6 +320,8 @@ void audit_log_internal_write_with_fields(struct node *n, const struct request *
     write_subject(&w, r);
     for (size_t i = 0; i < count; i++)
         write_named(&w, names[i], values[i]);
+    note->user = SPAN("the server");
+    describe(n, note, NULL, request_name(r->type), r, SPAN_NONE, true);
     note->is_attempt = r->type == REQUEST_TXN;
     if (r->type == REQUEST_TXN)
         write_requested_keys(&(struct jsonw){ .out = &note->asked, .comma = true }, &r->txn);
@@ -291,7 +337,7 @@ static void write_secret_reason(struct jsonw *w, const struct call *call)
         write_named(w, "reason", call->rest->secret->reason);
 }
 
-static struct audit_note *begin_record(struct call *call, const struct request *r)
+static struct audit_note *begin_record(struct call *call, const struct request *r, bool proposed)
 {
     struct audit_note *note = name_of(r) ? note_begin(call, r) : NULL;
     if (!note)
@@ -301,6 +347,8 @@ static struct audit_note *begin_record(struct call *call, const struct request *
     jsonw_put_string(&w, "request", name_of(r));
     write_secret_reason(&w, call);
     write_subject(&w, r);
+    describe(call->node, note, call, name_of(r), r, SPAN_NONE, proposed);
+    note->summary.preview = !proposed && r->type != REQUEST_AUTHENTICATE && is_preview(call);
     if (r->type == REQUEST_TXN) {
         w = (struct jsonw){ .out = &note->asked, .comma = true };
         write_requested_keys(&w, &r->txn);
@@ -383,12 +431,16 @@ static void write_line(struct node *n, const struct audit_note *note, enum err e
     } else if (a->lines.len >= AUDIT_WAITING_BYTES_MAX) {
         n->metrics.audit_dropped++;
     } else {
+        if (a->outlet.syslog)
+            buf_text(&a->lines, "<86>confman: "); /* the facility authpriv, at the level info */
         jsonw_open(&w, &a->lines);
         jsonw_object(&w);
         write_time(&w, loop_wall_ms(n->loop));
         write_id(&w, "member", (int64_t)n->header.member_id);
         buf_u8(&a->lines, ',');
         buf_span(&a->lines, buf_all(&note->text));
+        summary_write(&note->summary, e, reply != NULL, !note->of_keys || (done && done->n_changes),
+                      &a->lines);
         if (e != ERR_OK || !reply)
             buf_span(&a->lines, buf_all(&note->asked));
         jsonw_put_string(&w, "result", reply || e != ERR_OK ? err_code(e) : "asked");
@@ -422,6 +474,7 @@ void audit_log_refused_merge(struct node *n, struct span user, struct span key, 
     struct jsonw w = { .out = &note->text, .comma = true };
     jsonw_put_string(&w, "request", "provisional");
     write_named(&w, "key", key);
+    describe(n, note, NULL, "provisional", NULL, key, false);
     audit_end(n, note, e, NULL, NULL);
 }
 
@@ -443,6 +496,8 @@ void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_
     jsonw_number(&w, version);
     jsonw_name(&w, "reason");
     write_bytes(&w, a->reason);
+    describe(n, note, call, "secret_read", NULL, secret_store_key(a->name_space, a->path, &n->turn),
+             false);
     struct reply reply = { .err = e, .revision = kv_revision(n->machine.kv) };
     audit_end(n, note, e, &reply, NULL);
 }
@@ -456,24 +511,25 @@ void audit_event(struct call *call, const char *request, const char *const *name
     struct jsonw w = { .out = &note->text, .comma = true };
     if (e != ERR_OK)
         audit_end_attempt(call);
+    else if (strcmp(request, "provisional") == 0)
+        audit_of(call)->provisional = true;
     jsonw_put_string(&w, "request", request);
-    for (size_t i = 0; i < n; i++)
+    note->is_public = strcmp(request, "unseal") == 0;
+    struct span object = SPAN_NONE;
+    for (size_t i = 0; i < n; i++) {
         write_named(&w, names[i], values[i]);
+        if (!object.len && strstr("key name path prefix tool", names[i]))
+            object = values[i];
+    }
+    describe(call->node, note, call, request, NULL, object, false);
     struct reply reply = { .err = e, .revision = kv_revision(call->node->machine.kv) };
     audit_end(call->node, note, e, &reply, NULL);
 }
 
 void audit_log_seal_action(struct call *call, bool unseals, enum err e)
 {
-    struct audit_note *note = note_begin_for_caller(call);
-    if (!note)
-        return;
     audit_end_attempt(call);
-    note->is_public = unseals;
-    jsonw_put_string(&(struct jsonw){ .out = &note->text, .comma = true }, "request",
-                     unseals ? "unseal" : "seal");
-    struct reply reply = { .err = e, .revision = kv_revision(call->node->machine.kv) };
-    audit_end(call->node, note, e, &reply, NULL);
+    audit_event(call, unseals ? "unseal" : "seal", NULL, NULL, 0, e);
 }
 
 void audit_log_provider_read(struct call *call, struct span provider, struct span path, enum err e)
@@ -492,15 +548,8 @@ void audit_log_if_export(struct call *call, enum err e)
 
 void audit_log_failed_login(struct call *call, struct span user, enum err e)
 {
-    struct request r = { 0 };
-    struct audit_note *note = note_begin(call, &r);
-    if (!note)
-        return;
-    struct jsonw w = { .out = &note->text, .comma = true };
-    audit_end_attempt(call);
-    jsonw_put_string(&w, "request", request_name(REQUEST_AUTHENTICATE));
-    write_named(&w, "about_user", user);
-    audit_end(call->node, note, e, NULL, NULL);
+    audit_log_request_outcome(
+        call, &(struct request){ .type = REQUEST_AUTHENTICATE, .auth.user = user }, e);
 }
 
 void audit_log_if_secret_denied(struct call *call, enum err e)
@@ -519,14 +568,26 @@ static void log_auth_change(struct node *n, const struct audit_note *update,
                             const struct auth_change *change, const struct reply *reply)
 {
     struct request r = request_for_auth_change(change);
-    struct audit_note *note = mem_zero(&n->alloc, sizeof(*note));
+    struct audit_note *note = note_open(n, "", "", summary_actor(&update->summary));
     struct jsonw w = { .out = &note->text, .comma = true };
-    buf_open(&note->text, &n->alloc);
-    buf_open(&note->asked, &n->alloc);
+    buf_reset(&note->text);
     buf_put(&note->text, update->text.data, update->caller_bytes);
     jsonw_put_string(&w, "request", request_name(r.type));
     write_subject(&w, &r);
+    describe(n, note, NULL, request_name(r.type), &r, SPAN_NONE, true);
+    note->summary.step = !update->summary.step && !change->user.len;
     audit_end(n, note, ERR_OK, reply, NULL);
+}
+
+static void describe_changes(struct node *n, struct audit_note *note, const struct machine_done *d)
+{
+    struct action a = action_begin(n, NULL, arena_copy(&n->turn, summary_actor(&note->summary)));
+    a.raw = true;
+    for (const struct kv_change *c = d->changes; c < d->changes + d->n_changes; c++)
+        if (d->n_changes == 1 || !span_equal(kv_key(c->now), keys_prefix(KEYS_FENCE)))
+            action_add_key(&a, kv_key(c->now), SPAN_NONE, c->now->tombstone);
+    action_of_keys(&a, NULL, true);
+    summary_set(&note->summary, &a);
 }
 
 /* True if the proposal failed a compare and changed nothing. If the call is still open, its retry
@@ -576,12 +637,15 @@ static void on_outcome(struct node *n, struct proposal_observer *observer, enum 
             audit_end(n, note, ERR_REQUEST_CANCELED, NULL, NULL);
         return;
     }
+    note->summary.superseded = note->call && note->call->audit->provisional;
+    if (note->branches && reply && reply->err == ERR_OK && done->n_changes)
+        describe_changes(n, note, done);
     for (size_t i = 0; reply && i < reply->auth_changes.n; i++)
         log_auth_change(n, note, &reply->auth_changes.items[i], reply);
     audit_end(n, note, e, reply, done);
 }
 
-static void log_slow_writes(void *context)
+void audit_log_slow_writes(void *context)
 {
     struct audit *a = context;
     struct node *n = a->node;
@@ -610,7 +674,7 @@ static struct proposal_observer *await_outcome(struct audit *a, struct audit_not
 struct proposal_observer *audit_begin_write_record(struct call *call, const struct request *r,
                                                    bool overrides_guard)
 {
-    struct audit_note *note = begin_record(call, r);
+    struct audit_note *note = begin_record(call, r, true);
     if (!note)
         return NULL;
     if (call->rest && call->rest->consent.now)
@@ -626,7 +690,7 @@ struct proposal_observer *audit_begin_write_record(struct call *call, const stru
 
 void audit_log_request_outcome(struct call *call, const struct request *r, enum err e)
 {
-    audit_end(call->node, begin_record(call, r), e, NULL, NULL);
+    audit_end(call->node, begin_record(call, r, false), e, NULL, NULL);
 }
 
 static void write_resources(struct jsonw *w, const struct call_resource *resources, size_t count)
@@ -720,6 +784,34 @@ static struct span without_consul_token(struct span path)
     return span_of(path.data, prefix.len + span_cut(&rest, '/').len);
 }
 
+static void describe_unproposed(struct call *call, struct audit_note *note, const char *name,
+                                const struct call_resource *resources, size_t count,
+                                struct span path)
+{
+    struct action a = action_begin(call->node, call, note->user);
+    const struct request *r = call->rest ? &call->rest->request : NULL;
+    /* Vault's API names a request by its path if it has no key. */
+    if (call_vault(call) && count && !keys_is_reserved(resources->key))
+        path = resources->key, count = 0;
+    for (size_t i = 0; i < count && !(call->rest && call->rest->route >= 0); i++)
+        if (resources[i].verb != CALL_READ && resources[i].key.len)
+            action_add_key(&a, resources[i].key, SPAN_NONE, resources[i].verb == CALL_DELETE);
+    if (r && call->rest->access && call->rest->route >= ROUTE_USERS)
+        action_of_name(
+            &a, "auth_update", call,
+            &(struct request){ .type = REQUEST_AUTH_UPDATE, .goal = &call->rest->access->goal });
+    else
+        action_of_request(&a, call, r ? r : &(struct request){ 0 }, false);
+    if (!a.id) {
+        action_of_name(&a, name, call, NULL);
+        a.object = path.len ? ARENA_JOIN(a.arena, call->http.method, SPAN(" "), path) : path;
+    }
+    a.step = false;
+    summary_set(&note->summary, &a);
+    note->summary.preview = is_preview(call);
+    note->of_keys = true;
+}
+
 static void log_unproposed(struct call *call, const char *request,
                            const struct call_resource *resources, size_t count, enum err e)
 {
@@ -743,6 +835,8 @@ static void log_unproposed(struct call *call, const char *request,
         jsonw_put_string(&w, "path", call->method->path);
     }
     write_unproposed_keys(&w, call, resources, count);
+    describe_unproposed(call, note, request, resources, count,
+                        vault ? SPAN_NONE : without_consul_token(path));
     const struct reply unchanged = { .revision = kv_revision(call->node->machine.kv) };
     audit_end(call->node, note, e, e == ERR_OK ? &unchanged : NULL, NULL);
 }
@@ -764,183 +858,3 @@ void audit_log_oversized(struct call *call, enum err e)
 {
     log_unproposed(call, "oversized", NULL, 0, e);
 }
-
-/* ---- the file ---- */
-
-/* Opens the file at a->path. If that fails, the current file stays open. */
-static enum err open_file(struct audit *a)
-{
-    struct file *fresh;
-    if (a->file && file_is_at(a->file, a->path))
-        return ERR_OK;
-    enum err e = file_open(a->path, FILE_LOCK, &fresh);
-    if (e != ERR_OK)
-        return e;
-    if (a->file)
-        file_close(a->file);
-    a->file = fresh;
-    return file_size(a->file, &a->size);
-}
-
-/* Rotates the files; audit.log.1 is the newest of the older files. */
-static enum err rotate(struct audit *a)
-{
-    char from[PATH_BYTES], to[PATH_BYTES];
-    file_close(a->file);
-    a->file = NULL;
-    for (int i = a->files - 1; i >= 0; i--) {
-        snprintf(to, sizeof(to), "%s.%d", a->path, i + 1);
-        snprintf(from, sizeof(from), i ? "%s.%d" : "%s", a->path, i);
-        enum err e = file_rename(from, to);
-        if (e != ERR_OK && e != ERR_NOT_FOUND)
-            return e;
-    }
-    return open_file(a);
-}
-
-static enum err write_lines(struct audit *a)
-{
-    /* The size is read each time, because logrotate's copytruncate empties the file. */
-    enum err e = a->file ? file_size(a->file, &a->size) : open_file(a);
-    if (e == ERR_OK && a->size && a->size + a->writing.len > a->bytes_max)
-        e = rotate(a);
-    if (e != ERR_OK)
-        return e;
-    e = file_write(a->file, a->size, buf_all(&a->writing));
-    if (e == ERR_OK)
-        a->size += a->writing.len;
-    else if (file_is_at(a->file, a->path)) /* a full disk may have accepted part of a line */
-        (void)!truncate(a->path, (off_t)a->size);
-    return e;
-}
-
-static void run_job(struct job *job)
-{
-    struct audit *a = (struct audit *)job;
-    a->err = a->reopening ? open_file(a) : write_lines(a);
-    if (a->err != ERR_OK)
-        snprintf(a->why, sizeof(a->why), "%s", file_why());
-}
-
-static size_t count_lines(struct span s)
-{
-    size_t n = 0;
-    for (size_t i = 0; i < s.len; i++)
-        n += s.data[i] == '\n';
-    return n;
-}
-
-static void done(struct job *job)
-{
-    struct audit *a = (struct audit *)job;
-    struct node *n = a->node;
-    a->busy = false;
-    if (a->err != ERR_OK) {
-        n->metrics.audit_dropped += count_lines(buf_all(&a->writing));
-        if (!a->failed)
-            slog(SLOG_ERROR, "the audit log cannot be written; lines are lost until it can",
-                 "error=%s", slog_quote(a->why));
-    }
-    a->failed = a->err != ERR_OK;
-    buf_shrink(&a->writing, KEEP_BYTES);
-}
-
-static void on_reopened(struct job *job)
-{
-    struct audit *a = (struct audit *)job;
-    a->busy = a->reopening = false;
-    if (a->err == ERR_OK)
-        slog(SLOG_INFO, "reopened the audit log", "file=%s", slog_quote(a->path));
-    else
-        slog(SLOG_ERROR, "cannot reopen the audit log; still writing to the old file", "error=%s",
-             slog_quote(a->why));
-}
-
-void audit_reopen_file(struct node *n)
-{
-    if (n->state.audit)
-        n->state.audit->reopen_wanted = true;
-}
-
-static void submit_lines(struct node *n)
-{
-    struct audit *a = n->state.audit;
-    if (!a || a->busy)
-        return;
-    if (a->reopen_wanted) {
-        a->reopen_wanted = false;
-        a->busy = a->reopening = true;
-        a->job = (struct job){ .run = run_job, .done = on_reopened };
-        thread_submit(a->worker, &a->job);
-        return;
-    }
-    if (a->lines.len) {
-        struct buf empty = a->writing;
-        a->writing = a->lines;
-        a->lines = empty;
-        a->busy = true;
-        a->job = (struct job){ .run = run_job, .done = done };
-        thread_submit(a->worker, &a->job);
-    }
-    audit_submit_searches(a);
-}
-
-static bool on_iteration(struct node *n)
-{
-    submit_lines(n);
-    return false;
-}
-
-static bool audit_open(struct node *n)
-{
-    if (!n->params.audit_log[0])
-        return true;
-    struct audit *a = mem_zero(&n->alloc, sizeof(*a));
-    a->node = n;
-    a->pending_end = &a->pending;
-    a->slow_timer = (struct loop_timer){ .callback = log_slow_writes, .context = a };
-    snprintf(a->path, sizeof(a->path), "%s", n->params.audit_log);
-    a->bytes_max = (uint64_t)n->params.audit_log_bytes;
-    a->files = (int)n->params.audit_log_files;
-    buf_open(&a->lines, &n->alloc);
-    buf_open(&a->writing, &n->alloc);
-    if (open_file(a) != ERR_OK) {
-        slog(SLOG_ERROR, "the audit log cannot be opened", "error=%s", slog_quote(file_why()));
-        if (a->file)
-            file_close(a->file);
-        mem_free(&n->alloc, a, sizeof(*a));
-        return false;
-    }
-    /* Not background priority: mq-deadline lets such I/O wait up to 10 s, which is too long for
-     * audit lines. */
-    a->worker = thread_open(&n->alloc, n->loop, "confman-audit", THREAD_NORMAL);
-    n->state.audit = a;
-    return true;
-}
-
-static void audit_close(struct node *n)
-{
-    struct audit *a = n->state.audit;
-    if (!a)
-        return;
-    loop_timer_clear(n->loop, &a->slow_timer);
-    thread_drain(a->worker);
-    a->reopen_wanted = false;
-    submit_lines(n);
-    thread_drain(a->worker);
-    thread_close(a->worker);
-    if (a->file)
-        file_close(a->file);
-    buf_close(&a->lines);
-    buf_close(&a->writing);
-    n->state.audit = NULL;
-    mem_free(&n->alloc, a, sizeof(*a));
-}
-
-const struct subsystem audit_subsystem = {
-    .name = "audit",
-    .begin = audit_open,
-    .close = audit_close,
-    .runs_while_loading = true,
-    .iteration = on_iteration,
-};

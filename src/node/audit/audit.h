@@ -45,8 +45,14 @@ struct call_request;
 void audit_refusal(struct call *call, const struct call_request *running, enum err e);
 void audit_cancellation(struct call *call, const struct call_request *running);
 
+/* Returns ERR_AUDIT_FAILING if --audit-required is set and records cannot be written now. Whatever
+ * reveals or writes a secret for a caller must ask first. */
+enum err audit_permits_secrets(const struct node *n) MUST_CHECK;
+
 /* ---- records ---- */
 
+/* Notes that the call is a login through Vault's API, which its keys do not show. */
+void audit_mark_vault_login(struct call *call);
 /* Reopens the file, for log rotation. If that fails, the old file stays in use. */
 void audit_reopen_file(struct node *n);
 /* Starts the record of a write that is about to be proposed. Returns NULL if the audit log is
@@ -91,7 +97,8 @@ struct audit_found {
 typedef void audit_done(void *context, const struct audit_found *f);
 struct audit_query;
 /* audit_start_search searches the audit log on the thread that writes it. The query must stay valid
- * until the done callback is called. Fails with ERR_AUDIT_OFF or ERR_OVERLOADED. */
+ * until the done callback is called. Fails with ERR_AUDIT_OFF, ERR_AUDIT_STREAM or
+ * ERR_OVERLOADED. */
 enum err audit_start_search(struct node *n, const struct audit_query *query, audit_done *done,
                             void *context) MUST_CHECK;
 /* Logs a write that has not been proposed: as rejected with e, or as "asked" if e is ERR_OK. */

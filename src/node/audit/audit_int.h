@@ -2,6 +2,7 @@
 #pragma once
 #include "base/buf.h"
 #include "base/vec.h"
+#include "io/file/outlet.h"
 #include "io/thread/thread.h"
 #include "node/audit/audit.h"
 #include "node/host/host.h"
@@ -21,6 +22,10 @@ struct audit {
     struct buf lines; /* Log lines not yet handed to the writer thread; owned by the event loop. */
     /* Log lines being written; owned by the writer thread while `busy` is set. */
     struct buf writing;
+    size_t sent;      /* bytes of `writing` that have been written */
+    int64_t retry_ms; /* when to try the rest again after an error */
+    bool streams;     /* The lines go to `outlet`, and not to `file`. */
+    struct outlet outlet;
     struct file *file; /* owned by the worker; NULL if it must be opened */
     uint64_t size;
     uint64_t bytes_max;
@@ -47,3 +52,4 @@ struct audit {
 /* Hands the queued audit log searches to the writer thread. Call it after all pending log lines
  * have been handed over, so that the searches see them. */
 void audit_submit_searches(struct audit *a);
+void audit_log_slow_writes(void *audit);

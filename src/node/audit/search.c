@@ -2,6 +2,7 @@
  * that writes the log, so all lines from before the request are in the file by then. */
 #include <stdio.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "api/rest/access/audit.h"
 #include "core/secret/secret.h"
 #include "io/file/file.h"
@@ -48,15 +49,46 @@ static struct span key_of(const struct jdoc *line, struct arena *arena)
     return secret_store_key(jdoc_get_text(line, "namespace"), jdoc_get_text(line, "path"), arena);
 }
 
+static bool is_about(const struct jdoc *line, struct span prefix, struct arena *arena)
+{
+    return span_starts(key_of(line, arena), prefix) ||
+           span_starts(jdoc_get_text(line, "object"), prefix) ||
+           any_starts(jdoc_member(line, SPAN("objects")), prefix) ||
+           any_starts(jdoc_member(line, SPAN("put")), prefix) ||
+           any_starts(jdoc_member(line, SPAN("asked")), prefix) ||
+           any_starts(jdoc_member(line, SPAN("deleted")), prefix);
+}
+
+static bool is_by(const struct jdoc *line, struct span user)
+{
+    bool login = span_is(jdoc_get_text(line, "request"), "authenticate");
+    return span_equal(jdoc_get_text(line, "user"), user) ||
+           (user.len &&
+            span_equal(jdoc_get_text(line, login ? "about_user" : "token_owner"), user));
+}
+
+/* A record that spans several projects names none, and is hidden from their owners. */
+static bool is_in_project(const struct audit_query *q, const struct jdoc *line, struct arena *arena)
+{
+    const struct jdoc *objects = q->as_owner ? NULL : jdoc_member(line, SPAN("objects"));
+    return span_equal(jdoc_get_text(line, "project"), q->project) ||
+           any_starts(objects, ARENA_JOIN(arena, q->project, SPAN("/"))) ||
+           any_starts(objects, ARENA_JOIN(arena, q->project, SPAN(".")));
+}
+
 static bool matches(const struct audit_query *q, const struct jdoc *line, struct arena *arena)
 {
-    bool owns_token = q->user.len && span_equal(jdoc_get_text(line, "token_owner"), q->user);
-    if (q->has_user && !owns_token && !span_equal(jdoc_get_text(line, "user"), q->user))
+    /* The step of a batch is the only record of most of its configs, so a search for a name inside
+     * the batch's folder needs it. */
+    struct span name = q->prefix.len ? q->prefix : q->text;
+    bool inside = name.len && name.data[name.len - 1] != '/' && jdoc_get(line, "batch");
+    if ((q->brief && jdoc_get_bool(line, "step") && !(inside && is_about(line, name, arena))) ||
+        (q->has_user && !is_by(line, q->user)) ||
+        (q->project.len && !is_in_project(q, line, arena)))
         return false;
-    return !q->prefix.len || span_starts(key_of(line, arena), q->prefix) ||
-           any_starts(jdoc_member(line, SPAN("put")), q->prefix) ||
-           any_starts(jdoc_member(line, SPAN("asked")), q->prefix) ||
-           any_starts(jdoc_member(line, SPAN("deleted")), q->prefix);
+    return is_about(line, q->prefix, arena) &&
+           (span_contains(jdoc_get_text(line, "summary"), q->text) ||
+            is_about(line, q->text, arena));
 }
 
 /* Parses a line. Returns NULL if it is malformed, for example truncated by a crash. */
@@ -229,6 +261,8 @@ enum err audit_start_search(struct node *n, const struct audit_query *ask, audit
     struct audit *a = n->state.audit;
     if (!a || a->searches >= AUDIT_SEARCHES_MAX)
         return a ? ERR_OVERLOADED : ERR_AUDIT_OFF;
+    if (a->streams && !a->outlet.regular)
+        return ERR_AUDIT_STREAM;
     struct audit_search *s = mem_zero(&n->alloc, sizeof(*s));
     s->job = (struct job){ .run = run_search, .done = done };
     s->done = found;

@@ -62,7 +62,7 @@ void doctor_collect_facts(struct node *n, const struct facts_history *h, struct 
         .files_max = (uint64_t)g.max_fds,
         .elections = now.elections - h->older.elections,
         .overloaded = now.overloaded - h->older.overloaded,
-        .audit_dropped = now.audit_dropped - h->older.audit_dropped,
+        .audit_dropped = now.audit_dropped - h->older.audit_dropped + (g.audit_failing != 0),
     };
     uint64_t quota = (uint64_t)n->params.quota_backend_bytes;
     if (quota && quota < out->store_bytes_max)

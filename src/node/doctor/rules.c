@@ -466,9 +466,10 @@ static void check_load(struct doctor_report *r, const struct doctor_member *m)
             ->action = "Limit the user or prefix that sends too many: confman quota set";
     if (f->audit_dropped)
         add(r, DOCTOR_LOAD, DOCTOR_WARNING, m,
-            "%s could not write its audit log in the last minutes (records lost: %llu)", m->name,
-            (unsigned long long)f->audit_dropped)
-            ->action = "Check the disk that --audit-log is written to.";
+            "%s could not write its audit log in the last minutes (records lost or waiting: at "
+            "least %llu)",
+            m->name, (unsigned long long)f->audit_dropped)
+            ->action = "Check the disk or the reader that --audit-log is written to.";
     if (f->files_max && (double)f->files * 100 > (double)f->files_max * FULL_PERCENT)
         add(r, DOCTOR_LOAD, DOCTOR_WARNING, m, "%s uses %llu of its %llu file descriptors", m->name,
             (unsigned long long)f->files, (unsigned long long)f->files_max)

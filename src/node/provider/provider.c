@@ -65,6 +65,8 @@ static enum err read_value(struct call *call, struct referenced_secret *s, bool 
         s->why = arena_format(&n->turn, "needs permission to read %s", key);
         return e;
     }
+    if (audit_permits_secrets(n) != ERR_OK)
+        return ERR_AUDIT_FAILING;
     if (span_is(s->provider, "env"))
         return resolve_variable(n, s->path, &s->data, &s->why);
     if ((s->why = secret_provider_validate_path(s->path)) != NULL)

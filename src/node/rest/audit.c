@@ -2,6 +2,7 @@
 #include <stdio.h>
 #include "node/audit/audit.h"
 #include "api/rest/access/audit.h"
+#include "core/project/project.h"
 #include "node/rest/rest_int.h"
 
 static void on_search_done(void *context, const struct audit_found *f)
@@ -13,18 +14,36 @@ static void on_search_done(void *context, const struct audit_found *f)
     if (!call_release_hold(call))
         return;
     snprintf(member, sizeof(member), "%016llx", (unsigned long long)n->header.member_id);
-    rest_respond_audit(call->rest->audit, f->lines, f->more, f->last, span_text(member), &n->turn,
-                       &a);
+    rest_respond_audit(call->rest->audit, f->lines, f->more, f->last, span_text(member),
+                       replica_members(n)->n, &n->turn, &a);
     call_answer_http(call, &a);
+}
+
+static bool owns_project(const struct call *call)
+{
+    struct project_role role;
+    return call->caller.who &&
+           project_role_of(call->node->machine.auth, principal_name(call->caller.who),
+                           call->rest->audit->project, &role) &&
+           role.kind == PROJECT_OWNER;
 }
 
 void audit_log_run_search(struct call *call, const struct reply *reply)
 {
+    struct audit_query *q = call->rest->audit;
+    /* An owner's search is authorized and rate-limited as a read of the project's record. */
+    if (reply->err == ERR_PERMISSION_DENIED && !q->as_owner && owns_project(call)) {
+        q->as_owner = true;
+        call->rest->request.range =
+            (struct kv_range){ .key = project_record_key(q->project, &call->arena) };
+        call_send_rest_to_store(call);
+        return;
+    }
     if (reply->err != ERR_OK) {
         call_answer_rest(call, reply);
         return;
     }
-    enum err e = audit_start_search(call->node, call->rest->audit, on_search_done, call);
+    enum err e = audit_start_search(call->node, q, on_search_done, call);
     if (e == ERR_OK)
         call_hold(call);
     else

@@ -168,6 +168,8 @@ static enum err read_newest(struct call *call, const struct secret_ask *ask,
     const struct kv_version *v = secrets_store_get(n, key);
     struct secret_settings settings;
     if (e == ERR_OK)
+        e = audit_permits_secrets(n);
+    if (e == ERR_OK)
         e = settings_of(n, ask->name_space, &settings);
     if (e == ERR_OK && settings.reason_required && !ask->reason.len)
         e = ERR_REASON_REQUIRED;
@@ -674,7 +676,11 @@ void secrets_execute_request(struct call *call, const struct secrets_responder *
     struct secret_work of_read, *w = a->verb == SECRET_GET ? &of_read : *state;
     w->call = call;
     w->responder = responder;
-    if (a->verb == SECRET_STATUS)
+    /* The seal stays in reach, so that an operator can still seal or unseal. */
+    bool of_secret = a->verb == SECRET_EXPORT || (a->verb > SECRET_LIST && a->verb < SECRET_INIT);
+    if (of_secret && audit_permits_secrets(call->node) != ERR_OK)
+        fail_request(w, ERR_AUDIT_FAILING);
+    else if (a->verb == SECRET_STATUS)
         respond_status(w);
     else if (a->verb == SECRET_UNSEAL)
         unseal(call, w);

@@ -225,8 +225,17 @@ static bool respond_without_handler(struct vault_work *w)
     return respond_no_route(w, e);
 }
 
+static bool handles_secrets(const struct vault_route *r)
+{
+    return r->access & (VAULT_SECRET | VAULT_KEY | VAULT_KEY_USE) || r->op == VAULT_CUBBYHOLE ||
+           (r->op >= VAULT_WRAP && r->op <= VAULT_IMPORT);
+}
+
 static bool run_route(struct vault_work *w)
 {
+    if (!w->judged && handles_secrets(w->route) &&
+        !vault_check_err(w, audit_permits_secrets(w->node)))
+        return false;
     /* Clients retry a rate-limited request, so the token's use is counted only here. The region
      * catches up before the fields are refused, because a new mount can change the route. */
     if (!vault_consume_token_use(w) || w->err != ERR_OK ||
@@ -257,6 +266,8 @@ static bool choose_action(struct vault_work *w)
     const struct vault_route *judged = w->route;
     const char *store = w->mount.store;
     w->route_err = vault_find_route(w);
+    if (w->route && w->route->access & VAULT_LOGIN)
+        audit_mark_vault_login(w->call);
     if (w->judged && (w->route != judged || strcmp(store, w->mount.store) != 0))
         return VAULT_FAIL(w, 503, "the mount was changed during the request");
     /* A route without authentication is authorized only once: the result cannot change, and a login

@@ -42,9 +42,19 @@ static enum err take_pair(void *context, struct span name, struct span value)
         *a->detail = "format must be json or lines";
         return q->as_lines || span_is(value, "json") ? ERR_OK : ERR_BAD_REQUEST;
     }
-    *a->detail = "unknown query parameter; known are: prefix user since until limit format";
+    if (span_is(name, "brief")) {
+        q->brief = span_is(value, "true");
+        *a->detail = "brief must be true or false";
+        return q->brief || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
+    }
+    *a->detail = "unknown query parameter; known are: prefix text project user since until limit "
+                 "format brief";
     if (span_is(name, "prefix"))
         q->prefix = value;
+    else if (span_is(name, "text"))
+        q->text = value;
+    else if (span_is(name, "project"))
+        q->project = value;
     else if (span_is(name, "user"))
         q->user = value;
     else
@@ -82,7 +92,7 @@ static void write_lines(struct jsonw *w, struct span lines)
 }
 
 void rest_respond_audit(const struct audit_query *ask, struct span lines, bool more,
-                        struct span last, struct span member, struct arena *arena,
+                        struct span last, struct span member, size_t members, struct arena *arena,
                         struct http_answer *out)
 {
     struct buf b;
@@ -96,6 +106,7 @@ void rest_respond_audit(const struct audit_query *ask, struct span lines, bool m
     jsonw_open(&w, &b);
     jsonw_object(&w);
     jsonw_put_text(&w, "member", member);
+    jsonw_put_number(&w, "members", (int64_t)members);
     write_lines(&w, lines);
     if (more)
         jsonw_put_text(&w, "next_until", last);

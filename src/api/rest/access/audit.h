@@ -4,13 +4,17 @@
 
 /* The filters of an audit log search. */
 struct audit_query {
-    struct span prefix; /* matches entries that wrote a key with this prefix */
-    struct span user;   /* matches entries of this user, if has_user is set */
-    struct span since;  /* start of the time range, in the log's time format; empty for no limit */
+    struct span prefix; /* matches entries that are about a key or name with this prefix */
+    struct span text;   /* likewise, or whose summary contains it */
+    struct span project;
+    struct span user;  /* matches entries of this user, if has_user is set */
+    struct span since; /* start of the time range, in the log's time format; empty for no limit */
     /* End of the time range, in the log's time format; empty means the present. */
     struct span until;
     int64_t limit;
     bool has_user, as_lines;
+    bool brief;    /* leaves out the steps of an action that has a record of its own */
+    bool as_owner; /* set by the node: the caller may see only the records of `project` */
 };
 
 /*
@@ -19,5 +23,5 @@ struct audit_query {
  * cursor for the next page.
  */
 void rest_respond_audit(const struct audit_query *ask, struct span lines, bool more,
-                        struct span last, struct span member, struct arena *arena,
+                        struct span last, struct span member, size_t members, struct arena *arena,
                         struct http_answer *out);

@@ -526,6 +526,7 @@ enum { SUMMARY_RANGES_MAX = 512 }; /* A larger role is shown as ranges, which ta
 
 struct summary {
     struct jsonw *w;
+    struct buf *text; /* If set, it gets the grants in words, and `w` is not used. */
     struct auth_permissions held;
     bool *explained; /* for each permission: it belongs to a grant that has been written */
     struct arena scratch;
@@ -558,6 +559,22 @@ static bool holds_all(const struct auth_permissions *held, const struct grants *
     return true;
 }
 
+static void describe_grant(struct buf *out, const struct grant *g)
+{
+    const char *before = out->len ? "; " : "";
+    for (size_t i = 0; i < WORDS; i++) {
+        if (g->verbs & words[i].bit) {
+            buf_format(out, "%s%s", before, words[i].name);
+            before = ", ";
+        }
+    }
+    buf_format(out, " on %s%.*s in %.*s",
+               g->of == GRANT_SECRETS    ? "secrets "
+               : g->of == GRANT_SERVICES ? "services "
+                                         : "",
+               SPAN_ARG(g->prefix.len ? g->prefix : SPAN("*")), SPAN_ARG(g->place));
+}
+
 /* Writes the grant with all verbs that the role has on its prefix, unless that explains nothing. */
 static void summarize_grant(struct summary *s, struct grant g)
 {
@@ -579,7 +596,9 @@ static void summarize_grant(struct summary *s, struct grant g)
         is_new |= !s->explained[p - s->held.items];
         s->explained[p - s->held.items] = true;
     }
-    if (!is_new)
+    if (is_new && s->text)
+        describe_grant(s->text, &g);
+    if (!is_new || s->text)
         return;
     enum keys_prefix_id keys = g.of == GRANT_SERVICES ? KEYS_SERVICE : KEYS_CONFIG;
     jsonw_object(s->w);
@@ -624,9 +643,10 @@ static void summarize_permission(struct summary *s, const struct auth_permission
     }
 }
 
-const bool *grants_summarize(struct jsonw *w, struct auth_permissions held, struct arena *arena)
+static const bool *summarize(struct summary s, struct arena *arena)
 {
-    struct summary s = { .w = w, .held = held, .explained = ARENA_ARRAY(arena, bool, held.n + 1) };
+    struct auth_permissions held = s.held;
+    s.explained = ARENA_ARRAY(arena, bool, held.n + 1);
     arena_open(&s.scratch, arena->alloc);
     /* The keys of admin come last, because a grant with other verbs may explain them. */
     for (int admin = 0; admin < 2 && held.n <= SUMMARY_RANGES_MAX; admin++) {
@@ -640,4 +660,31 @@ const bool *grants_summarize(struct jsonw *w, struct auth_permissions held, stru
     }
     arena_close(&s.scratch);
     return s.explained;
+}
+
+const bool *grants_summarize(struct jsonw *w, struct auth_permissions held, struct arena *arena)
+{
+    return summarize((struct summary){ .w = w, .held = held }, arena);
+}
+
+void grants_describe(struct buf *out, struct auth_permissions given, const struct grant *revoked,
+                     struct arena *arena)
+{
+    struct auth_permission *sorted = ARENA_ARRAY(arena, struct auth_permission, given.n + 1);
+    for (size_t i = 0, k; i < given.n; i++) {
+        for (k = i; k && span_compare(sorted[k - 1].key, given.items[i].key) > 0; k--)
+            sorted[k] = sorted[k - 1];
+        sorted[k] = given.items[i];
+    }
+    if (revoked) {
+        describe_grant(out, revoked);
+        return;
+    }
+    const bool *explained =
+        summarize((struct summary){ .text = out, .held = { sorted, given.n } }, arena);
+    for (size_t i = 0; i < given.n; i++)
+        if (!explained[i])
+            buf_format(out, "%s%s on key%s %.*s", out->len ? "; " : "",
+                       sorted[i].right == AUTH_READ ? "read" : "write",
+                       sorted[i].range_end.len ? "s from" : "", SPAN_ARG(sorted[i].key));
 }

@@ -8,11 +8,13 @@
 #include "cli/output.h"
 #include "cli/table.h"
 #include "cli/cmd/moment.h"
+#include "io/terminal/terminal.h"
 
 static void path_of(const struct options *o, struct buf *path, struct arena *arena)
 {
     buf_text(path, "/v1/audit");
     path_query(path, "prefix", o->n_args ? o->args[0] : NULL);
+    path_query(path, "project", o->project);
     path_query(path, "user", option_text(o, "by"));
     path_query(path, "since", cli_time_argument_to_unix_ms(option_text(o, "since"), arena));
     path_query(path, "until", cli_time_argument_to_unix_ms(option_text(o, "until"), arena));
@@ -33,25 +35,20 @@ static int newer_first(const void *a, const void *b)
 static const struct column columns[] = {
     { NULL, .pipe = "%s" },
     { "TIME", NULL, .field = "time", .kind = COLUMN_TIME },
-    { "USER", NULL, .field = "user" },
     { "API", NULL, .field = "door" },
-    { "REQUEST", NULL, .field = "request" },
-    { "RESULT", NULL, .field = "result" },
-    { .heading = "DETAILS" },
+    { .heading = "WHAT HAPPENED" },
     { 0 },
 };
 
-/* The details are all fields without a column of their own. */
+/* A record that release 0.3 wrote has no summary, and is shown as it is. */
 static void add_record(struct table *t, json_t *record)
 {
-    json_t *details = json_copy(record);
-    for (const struct column *c = columns; c->heading || c->pipe; c++)
-        if (c->field)
-            json_object_del(details, c->field);
     jsonr_write_lossless(record, table_add_cell_buffer(t));
-    jsonr_write_lossless(details, table_add_cell_buffer(t));
+    if (json_object_get(record, "summary"))
+        table_add_cell(t, "%s", jsonr_get_string(record, "summary"));
+    else
+        jsonr_write_lossless(record, table_add_cell_buffer(t));
     table_end_row(t, record);
-    json_decref(details);
 }
 
 static void print_newest(const struct options *o, json_t *all)
@@ -84,10 +81,21 @@ static int gather(const struct options *o, json_t *all, struct arena *arena)
 {
     struct options quiet = *o;
     struct buf path;
-    json_t *a;
+    json_t *a = NULL;
     buf_open(&path, arena->alloc);
+    /* A server of release 0.3 refuses this parameter. */
+    if (!o->json && terminal_stdout_is_tty()) {
+        path_of(o, &path, arena);
+        path_query(&path, "brief", "true");
+        a = door_try(o, "GET", &path, SPAN_NONE);
+        buf_reset(&path);
+    }
     path_of(o, &path, arena);
-    int status = door_read(&quiet, "GET", &path, SPAN_NONE, &a);
+    int status = a ? EXIT_DONE : door_read(&quiet, "GET", &path, SPAN_NONE, &a);
+    if (jsonr_get_integer(a, "members") > 1 && !option_flag(o, "all-members"))
+        cli_error(EXIT_DONE,
+                  "warning: searched the log of only 1 of %lld members; add --all-members",
+                  (long long)jsonr_get_integer(a, "members"));
     if (status == EXIT_DONE && a)
         json_array_extend(all, json_object_get(a, "items"));
     const char *next = json_string_value(json_object_get(a, "next_until"));
@@ -144,7 +152,7 @@ static const struct cli_option opt_all_members = {
 };
 
 static const struct cli_verb audit_verbs[] = {
-    { "[PREFIX]", VERB_READS, run_audit,
+    { "[PREFIX]", VERB_READS, run_audit, .names = { NAMES_ANY, .arg = 0 },
       .options = { &opt_by, &opt_since, &opt_until, &opt_limit, &opt_all_members },
       .per_member = true },
     { 0 },
@@ -154,8 +162,8 @@ const struct cli_command audit_command = {
     .name = "audit",
     .group = GROUP_OPERATIONS,
     .summary = "see who changed what",
-    .text = "search the server's audit log for who changed which keys, newest first. Piped output "
-            "is JSON lines. The keys of configs begin with confman/config/",
-    .example = "confman audit confman/config/prod/ --by ann --since 2d",
+    .text = "search the server's audit log for who did what, newest first. PREFIX begins a name "
+            "or a store key. Piped output is JSON lines. A project's owners need --project",
+    .example = "confman audit shop/workers --by ann --since 2d",
     .verbs = audit_verbs,
 };

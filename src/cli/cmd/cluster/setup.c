@@ -369,7 +369,9 @@ static int read_own_settings(struct setup *s)
             return EXIT_USAGE;
         if (strcmp(name, "log-outputs") == 0 && resolve_log_outputs(s, &value) != EXIT_DONE)
             return EXIT_USAGE;
-        if (names_path(name) && value[0] && value[0] != '~')
+        bool to_syslog = strcmp(name, "audit-log") == 0 && strcspn(value, ":") == 6 &&
+                         span_starts(span_text(value), SPAN("syslog"));
+        if (names_path(name) && value[0] && value[0] != '~' && !to_syslog)
             value = strcmp(value, "none") == 0 ? "" : setup_absolute_path(value, s->arena);
         if (check_value(s, name, value) != EXIT_DONE)
             return EXIT_USAGE;

@@ -1,0 +1,371 @@
+/* Works out which action a record stands for. The kinds of keys that a request writes name the
+ * action in every API, and the route refines it where the keys cannot tell. */
+#include "node/audit/action.h"
+#include "api/rest/access/project.h"
+#include "api/rest/change/rollout.h"
+#include "base/format.h"
+#include "base/number.h"
+#include "base/text.h"
+#include "core/catalog/catalog.h"
+#include "node/call/pipeline.h"
+
+#define PICK(table, i) ((size_t)(i) < sizeof(table) / sizeof(*(table)) ? (table)[i] : NULL)
+
+/* ---- keys ---- */
+
+enum naming {
+    PLAIN,
+    IN_ENVIRONMENT, /* ENVIRONMENT/NAME, where NAME may belong to a project */
+    IN_PROJECT,     /* NAME, which may belong to a project */
+    IN_NAMESPACE,   /* NAMESPACE/PATH, where the namespace may be a project */
+};
+
+static const struct kind {
+    const char *noun;
+    enum keys_prefix_id keys;
+    enum naming naming;
+} kinds[] = {
+    { "config", KEYS_CONFIG, IN_ENVIRONMENT }, { "flag", KEYS_FLAG, IN_ENVIRONMENT },
+    { "secret", KEYS_SECRET, IN_NAMESPACE },   { "schema", KEYS_SCHEMA, IN_PROJECT },
+    { "instance", KEYS_SERVICE, PLAIN },       { "flag_rules", KEYS_FLAGSET, PLAIN },
+    { "environment", KEYS_ENV, PLAIN },        { "guard", KEYS_GUARD, PLAIN },
+    { "account", KEYS_ACCOUNT, PLAIN },        { "consul_key", KEYS_KV, PLAIN },
+    { "policy", KEYS_POLICY, PLAIN },          { "transit_key", KEYS_TRANSIT, PLAIN },
+};
+
+/* Keeps in *all the value that all objects have in common, or nothing. */
+static void narrow(const struct action *a, struct span *all, struct span one)
+{
+    *all = !a->n || span_equal(*all, one) ? one : SPAN_NONE;
+}
+
+static void add_object(struct action *a, const char *noun, struct span name,
+                       struct span environment, struct span project)
+{
+    size_t same = 0;
+    while (same < a->object.len && same < name.len && a->object.data[same] == name.data[same])
+        same++;
+    a->object = span_of(name.data, a->n ? same : name.len);
+    a->kind = !a->n || strcmp(a->kind, noun) == 0 ? noun : "object";
+    narrow(a, &a->environment, environment);
+    narrow(a, &a->project, project);
+    if (a->n < AUDIT_OBJECTS_MAX)
+        a->names[a->n] = name;
+    a->n++;
+}
+
+/* Notes a key that the server writes to keep track of a draft, rollout, batch or login. */
+static void add_record_key(struct action *a, struct span key, struct span value)
+{
+    int row = keys_find_reserved_prefix(key);
+    struct span rest = row < 0 ? key : span_from(key, keys_rows[row].prefix.len);
+    bool is_head = row == KEYS_BATCH && span_is(span_cut(&rest, '/'), "head");
+    int64_t id = 0;
+    (void)number_read(span_cut(&rest, '/'), &id);
+    a->draft = row == KEYS_DRAFT ? id : a->draft;
+    a->rollout = row == KEYS_ROLLOUT || row == KEYS_ROLLOUT_STATE ? id : a->rollout;
+    a->batch = row == KEYS_BATCH ? id : a->batch;
+    if (is_head || row == KEYS_ROLLOUT_STATE || (row == KEYS_DRAFT && !a->state.len))
+        a->state = value;
+    a->issues_token |= row == KEYS_TOKEN && value.len;
+    a->touches_token |= row == KEYS_TOKEN || row == KEYS_REVOKED;
+    if (!a->other.len && row != KEYS_LOG && row != KEYS_FENCE)
+        a->other = key;
+}
+
+void action_add_key(struct action *a, struct span key, struct span value, bool deletes)
+{
+    const struct kind *k = kinds, *end = kinds + sizeof(kinds) / sizeof(*kinds);
+    struct span environment = SPAN_NONE, project = SPAN_NONE;
+    bool reserved = keys_is_reserved(key);
+    while (reserved && k < end && !span_starts(key, keys_prefix(k->keys)))
+        k++;
+    a->deletes |= deletes;
+    if (reserved && k == end && !a->raw) {
+        add_record_key(a, key, value);
+        return;
+    }
+    a->deletions += deletes || span_is(value, CATALOG_GONE);
+    if (!reserved || k == end) {
+        add_object(a, "key", key, environment, project);
+        return;
+    }
+    struct span name = span_from(key, keys_prefix(k->keys).len);
+    if (k->naming == IN_ENVIRONMENT)
+        environment = span_cut(&name, '/');
+    struct span path = name;
+    if (k->naming != PLAIN)
+        project = k->naming == IN_NAMESPACE ? span_cut(&path, '/') : project_name_of(name);
+    if (k->naming == IN_NAMESPACE && project_exists(a->kv, project))
+        environment = span_cut(&path, '/');
+    add_object(a, k->noun, name, environment, project);
+}
+
+static void add_range(struct action *a, struct span key, struct span end, bool deletes)
+{
+    action_add_key(a, key, SPAN_NONE, deletes);
+    a->range |= end.len && a->n;
+    /* Any other range can reach beyond the project and the environment in which it starts. */
+    if (end.len && !span_equal(end, kv_prefix_end(key, a->arena)))
+        a->project = a->environment = SPAN_NONE;
+}
+
+/* A REST write that is refused before it is planned has only the read that covers its keys. */
+static void add_request_keys(struct action *a, const struct request *r)
+{
+    bool reads = r->type == REQUEST_TXN && !request_writes(r);
+    if (r->type == REQUEST_PUT)
+        action_add_key(a, r->put.key, r->put.value, false);
+    else if (r->type == REQUEST_DELETE)
+        add_range(a, r->del.key, r->del.range_end, true);
+    else if (r->type == REQUEST_RANGE && r->range.key.len)
+        add_range(a, r->range.key, r->range.range_end, false);
+    for (size_t i = 0; r->type == REQUEST_TXN && i < r->txn.n_success; i++) {
+        const struct kv_op *op = &r->txn.success[i];
+        if (op->type == KV_OP_PUT)
+            action_add_key(a, op->put.key, op->put.value, false);
+        else if (op->type == KV_OP_DELETE)
+            add_range(a, op->del.key, op->del.range_end, true);
+        else if (op->type == KV_OP_RANGE && reads)
+            add_range(a, op->range.key, op->range.range_end, false);
+        a->nested |= op->type == KV_OP_TXN;
+    }
+}
+
+static void add_changes(struct action *a, const struct change_set *c)
+{
+    for (size_t i = 0; c && i < c->n; i++)
+        if (c->items[i].key.len)
+            action_add_key(a, c->items[i].key, c->items[i].value, c->items[i].deletes);
+}
+
+/* ---- changes of configs and flags ---- */
+
+static const char *verb_of_keys(const struct action *a, const struct rest_call *rest)
+{
+    static const char *const by_route[] = {
+        [ROUTE_IMPORT] = "import", [ROUTE_ROLLBACK] = "roll_back", [ROUTE_PROMOTE] = "promote"
+    };
+    if (rest && PICK(by_route, rest->route))
+        return by_route[rest->route];
+    if (a->deletions || (rest && rest->deletes))
+        return a->deletions && a->deletions < a->n ? "change" : "delete";
+    const struct jdoc *ops = rest ? rest->flag_switch : NULL;
+    struct span op = ops && ops->n == 1 ? jdoc_get_text(ops->items, "op") : SPAN_NONE;
+    return span_is(op, "switch_off")  ? "switch_off"
+           : span_is(op, "switch_on") ? "switch_on"
+                                      : "set";
+}
+
+/* Adds the changes of a draft, unless the objects are known. */
+static void add_list(struct action *a, const struct jdoc *list, struct span environment)
+{
+    for (size_t i = 0, n = !a->n && jdoc_is(list, JDOC_ARRAY) ? list->n : 0; i < n; i++) {
+        const struct jdoc *x = &list->items[i];
+        struct span kind = jdoc_get_text(x, "kind"), name = jdoc_get_text(x, "key");
+        struct span own = jdoc_get_text(x, "environment");
+        bool flag = span_is(kind, "flag"), schema = span_is(kind, "schema");
+        if (flag || !kind.len || span_is(kind, "config"))
+            add_object(a, flag ? "flag" : "config", name, own.len ? own : environment,
+                       project_name_of(name));
+        else
+            add_object(a, schema ? "schema" : "object", name, own,
+                       schema ? project_name_of(name) : SPAN_NONE);
+    }
+}
+
+/* Adds the draft's author and approvers, and its changes unless the request has its own. */
+static void load_draft(struct action *a, bool publishes)
+{
+    struct draft d;
+    if (!draft_find(a->kv, a->draft, a->arena, &d))
+        return;
+    a->author = draft_author(a->kv, d.record);
+    a->approvers = ARENA_ARRAY(a->arena, struct span, DRAFT_EVENTS_MAX);
+    if (publishes)
+        draft_load_events(a->kv, &d, a->arena);
+    for (size_t i = 0; i < d.n_events; i++)
+        if (span_is(d.events[i].type, "approve") && d.events[i].edit == kv_version(d.record) &&
+            !span_list_contains(a->approvers, a->n_approvers, d.events[i].by))
+            a->approvers[a->n_approvers++] = d.events[i].by;
+    add_list(a, d.changes, d.environment);
+}
+
+static const char *draft_action(struct action *a, const struct change_set *c)
+{
+    static const char *const by_verb[] = {
+        [DRAFT_PROPOSE] = "draft.propose",   [DRAFT_EDIT] = "draft.edit",
+        [DRAFT_DELETE] = "draft.delete",     [DRAFT_COMMENT] = "draft.comment_on",
+        [DRAFT_APPROVE] = "draft.approve",   [DRAFT_REJECT] = "draft.reject",
+        [DRAFT_PUBLISH] = "draft.publish",   [DRAFT_SCHEDULE] = "draft.schedule",
+        [DRAFT_CANCEL] = "draft.unschedule",
+    };
+    const char *asked = c && c->draft ? PICK(by_verb, c->draft->verb) : NULL;
+    const char *id = a->n ? "draft.publish" : a->state.len ? "draft.update" : "draft.expire";
+    if (asked && c->draft->verb <= DRAFT_EDIT)
+        add_list(a, c->list, c->environment);
+    return asked ? asked : id;
+}
+
+static const char *rollout_action(struct action *a, const struct rest_call *rest)
+{
+    static const char *const by_verb[] = { "rollout.pause", "rollout.resume", "rollout.approve",
+                                           "rollout.advance", "rollout.abort" };
+    _Static_assert(ROLLOUT_ABORT == 4, "by_verb follows enum rollout_verb");
+    static const char *const by_phase[ROLLOUT_PHASES] = { [ROLLOUT_HELD] = "rollout.hold",
+                                                          [ROLLOUT_DONE] = "rollout.complete",
+                                                          [ROLLOUT_UNDONE] = "rollout.roll_back" };
+    const struct rollout_rest_request *asked = rest ? rest->rollout : NULL;
+    bool commands = asked && asked->what == ROLLOUTS_COMMAND;
+    if (asked && !commands) {
+        add_changes(a, a->n ? NULL : asked->start.set);
+        return rest->route == ROUTE_ROLLOUTS ? "rollout.start" : NULL;
+    }
+    a->rollout = commands ? asked->id : a->rollout;
+    const struct rollout *r = rollout_load(a->kv, a->rollout, 0, a->arena);
+    for (size_t i = 0, n = r && !a->n ? r->plan.n_changes : 0; i < n; i++)
+        action_add_key(a, r->plan.changes[i].key, SPAN_NONE, false);
+    a->draft = r ? r->plan.draft : a->draft;
+    struct rollout_state *next = ARENA_NEW(a->arena, struct rollout_state);
+    if (commands || !rollout_state_decode(a->state, a->arena, next))
+        return commands ? by_verb[asked->verb] : "rollout.expire";
+    return by_phase[next->phase] ? by_phase[next->phase] : "rollout.update";
+}
+
+/* Of the many records of a batch, only those that start or stop it are more than steps. */
+static const char *batch_action(struct action *a, const struct rest_call *rest)
+{
+    struct jdoc *head;
+    struct jdoc_fault fault;
+    bool has_head = jdoc_read(a->state, a->arena, &head, &fault) == ERR_OK;
+    struct span state = has_head ? jdoc_get_text(head, "state") : SPAN_NONE;
+    struct batch b = { .id = a->batch };
+    (void)batch_load_metadata_by_id(a->kv, a->batch, a->arena, &b);
+    bool starts = span_equal(state, batch_state_name(BATCH_RUNNING));
+    a->draft = b.draft ? b.draft : a->draft;
+    if (starts && rest && rest->change) {
+        add_changes(a, rest->change);
+        return NULL;
+    }
+    a->step = !starts && !span_equal(state, batch_state_name(BATCH_STOPPED));
+    if (!a->n)
+        a->project = project_name_of(b.prefix);
+    return a->step ? "batch.continue" : starts ? "batch.resume" : "batch.stop";
+}
+
+/* ---- routes ---- */
+
+static const char *secret_action(struct action *a, const struct secret_ask *s, bool proposed)
+{
+    static const char *const by_verb[] = {
+        [SECRET_GET] = "secret.read",          [SECRET_PUT] = "secret.set",
+        [SECRET_PATCH] = "secret.set",         [SECRET_DELETE] = "secret.delete",
+        [SECRET_UNDELETE] = "secret.undelete", [SECRET_DESTROY] = "secret.destroy",
+        [SECRET_REMOVE] = "secret.remove",     [SECRET_CONFIGURE] = "secret.configure",
+    };
+    const char *id = PICK(by_verb, s->verb);
+    /* The first write in a namespace is preceded by that of its encryption key. */
+    a->step = id && proposed && !a->n;
+    if (id && !proposed && !a->n)
+        action_add_key(a, secret_store_key(s->name_space, s->path, a->arena), SPAN_NONE, false);
+    return a->step ? NULL : id;
+}
+
+static const char *project_action(struct action *a, const struct project_request *p)
+{
+    static const char *const by_verb[] = {
+        [PROJECT_PUT] = "project.set",
+        [PROJECT_DELETE] = "project.delete",
+        [PROJECT_MEMBER_SET] = "role.grant",
+        [PROJECT_MEMBER_REMOVE] = "role.revoke",
+        [PROJECT_KEY_ADD] = "project_key.create",
+        [PROJECT_KEY_ROTATE] = "project_key.rotate",
+        [PROJECT_KEY_REMOVE] = "project_key.delete",
+    };
+    struct span role = project_role_name(p->role, a->arena);
+    bool of_key = p->verb >= PROJECT_KEY_ADD;
+    a->n = 0;
+    a->object = of_key                          ? project_key_account(p->name, p->key, a->arena)
+                : p->verb == PROJECT_MEMBER_SET ? role
+                                                : p->name;
+    a->environment = SPAN_NONE;
+    a->project = p->name;
+    a->names_project = true;
+    if (p->verb == PROJECT_KEY_ADD || p->user.len)
+        a->tail =
+            ARENA_JOIN(a->arena, span_text(of_key ? " as " : " for "), of_key ? role : p->user);
+    return PICK(by_verb, p->verb);
+}
+
+static const char *change_action(struct action *a, const struct rest_call *rest)
+{
+    const struct change_set *c = rest ? rest->change : NULL;
+    const char *id = a->batch ? batch_action(a, rest) : NULL;
+    if (c && c->draft && c->draft->id)
+        a->draft = c->draft->id;
+    if (rest && rest->rollout && rest->rollout->start.draft)
+        a->draft = rest->rollout->start.draft;
+    if (!id && (a->rollout || (rest && rest->rollout)))
+        id = rollout_action(a, rest);
+    if (!id && (a->draft || (c && c->draft)))
+        id = draft_action(a, c);
+    if (a->draft && !a->step)
+        load_draft(a, strcmp(id, "draft.publish") == 0 || a->rollout);
+    return id;
+}
+
+/* Returns the action that a route stands for, or NULL if the keys decide. */
+static const char *route_action(struct action *a, const struct call *call, bool proposed)
+{
+    const struct rest_call *rest = call ? call->rest : NULL;
+    int route = rest ? rest->route : -1;
+    if (route >= ROUTE_PROJECT && route <= ROUTE_PROJECT_KEYS && rest->project)
+        return project_action(a, rest->project);
+    if (rest && rest->secret)
+        return secret_action(a, rest->secret, proposed);
+    if (a->vault_login) {
+        a->step = proposed && !a->issues_token;
+        a->tail = a->step ? SPAN_NONE : SPAN(" through Vault's API");
+        return a->step ? NULL : "user.log_in";
+    }
+    static const char *const by_access[] = { [ACCESS_LOGOUT] = "user.log_out",
+                                             [ACCESS_ACCOUNT_KEY] = "account_key.create",
+                                             [ACCESS_ACCOUNT_DROP] = "account_key.revoke" };
+    if (rest && rest->access && PICK(by_access, rest->access->verb))
+        return by_access[rest->access->verb];
+    /* A login through single sign-on also stores its roles' source and the end of its session. */
+    a->step =
+        call && call->caller.signing_key && span_starts(a->other, SPAN("confman/revoked/oidc:"));
+    a->step |= call && call->caller.exchanged && a->touches_token;
+    return a->step ? "session.update" : change_action(a, rest);
+}
+
+void action_of_keys(struct action *a, const struct call *call, bool proposed)
+{
+    const struct rest_call *rest = call ? call->rest : NULL;
+    a->id = a->raw ? NULL : route_action(a, call, proposed);
+    if (a->id)
+        return;
+    if (!a->n && a->touches_token) {
+        a->id = a->issues_token ? "token.write" : "token.revoke";
+        return;
+    }
+    if (!a->n && a->other.len) {
+        add_object(a, "key", a->other, SPAN_NONE, SPAN_NONE);
+        a->deletions = a->deletes;
+    }
+    if (a->n)
+        a->id = arena_format(a->arena, "%s.%s", a->kind, verb_of_keys(a, rest));
+}
+
+void action_of_request(struct action *a, const struct call *call, const struct request *r,
+                       bool proposed)
+{
+    const struct rest_call *rest = call ? call->rest : NULL;
+    a->raw = r->plain;
+    if (!proposed && rest && rest->change && rest->change->n)
+        add_changes(a, rest->change);
+    else
+        add_request_keys(a, r);
+    action_of_keys(a, call, proposed);
+}

@@ -1,0 +1,130 @@
+"""The audit log's sentences, its search by name and project, its outputs, and --audit-required."""
+import json
+import os
+import socket
+import subprocess
+
+from lib.node import wait_until
+from lib.projects import FLAG, ProjectTest, Team, add_user
+from lib.seal import sealed_node
+
+P, DEV = "--project shop -e prod", "--project shop -e dev"
+# Who runs a command, and the rows that it adds on a terminal. N stands for a number.
+STORY = f"""
+developer config set workers 4 {DEV} > shop-developer set config shop/workers in dev
+developer config delete workers {DEV} > shop-developer deleted config shop/workers in dev
+developer config set workers 5 {P} --dry-run > previewed: set config shop/workers in prod
+developer config set workers 5 {P} --draft > shop-developer proposed draft N: config shop/workers
+viewer draft approve ID > shop-viewer was refused: approve draft N: config shop/workers in prod
+approver draft approve ID > shop-approver approved draft N: config shop/workers in prod
+ci draft publish ID > published draft N: config shop/workers in prod, proposed by shop-developer, \
+approved by shop-approver
+developer import many.json {DEV} > imported 300 configs below shop/ in dev, as batch N
+developer promote k1 --from dev --to staging --project shop > promoted config shop/k1 in staging
+developer rollback 1 k1 {DEV} > shop-developer rolled back config shop/k1 in dev
+developer config set k2 7 {DEV} --rollout > started rollout N: config shop/k2 in dev
+developer flag disable beta {DEV} > shop-developer switched off flag shop.beta in dev
+developer secret put db password=hunter2 {DEV} > shop-developer set secret shop/dev/db in dev
+developer secret get db {DEV} > shop-developer read secret shop/dev/db in dev
+viewer secret get db {DEV} > shop-viewer was refused: read secret shop/dev/db in dev
+owner project member add shop ann --as viewer > shop-owner granted role viewer@shop to ann
+root role grant dev pay/ --verbs write -e dev > permissions of role dev: read, write on pay/ in dev
+root role revoke dev pay/ --verbs write -e dev > revoked permissions of role dev: write on pay/
+root user grant-role ann dev > root granted role dev to ann
+root environment set qa --parent dev > root set environment qa
+root put a\x1bb 1 > root set key a?b
+"""
+
+
+class SentenceTest(ProjectTest):
+    args = ("--audit-log", "/dev/stdout")       # The server's standard output is its log file.
+
+    def search(self, query, client=None):
+        return (client or self.root).get("audit?limit=1000&" + query)["items"]
+
+    def test_each_action_is_one_row(self):
+        tokens = dict(self.shop.tokens, root=self.root.login("root"))
+        add_user(self.root, "ann")
+        self.root.put("flags/shop.beta?environment=dev", FLAG)
+        with open(os.path.join(self.node.folder, "many.json"), "w") as f:
+            json.dump({"k%d" % i: i for i in range(300)}, f)
+        client = self.root.using(headers={"X-Confman-Client": "app; instance=a"})
+        self.addCleanup(client.send("GET", "subscribe?prefix=shop/&environment=dev").close)
+        draft = 0
+        for line in STORY.strip().splitlines():
+            command, row = line.split(" > ")
+            who, *words = command.replace("ID", str(draft)).split(" ")
+            before = self.search("brief=true")
+            done = self.node.cli.run(*words, token=tokens[who])
+            rows = [r for r in self.search("brief=true") if r not in before and r.get("request_id")
+                    and ("--dry-run" in words or not r.get("dry_run"))]
+            draft = next((r["draft"] for r in rows if "draft" in r), draft)
+            self.assertEqual(len(rows), 1, (line, done.output, rows))
+            self.assertRegex(rows[0]["summary"], row.replace("N", r"\d+").replace("?", r"\?"))
+        self.assertNotIn("hunter2", json.dumps(self.search("")))
+        seen = self.node.cli.on_terminal("audit", "workers", *P.split()[:2], token=tokens["owner"])
+        self.assertIn("shop-approver approved draft %d" % draft, seen)
+        self.assertEqual([r["summary"] for r in self.search("user=shop-viewer&text=logged")],
+                         ["shop-viewer logged in"])
+        self.root.put("vault/secret/data/v", dict(data=dict(a="b")))
+        self.assertEqual(self.search("prefix=secret/v")[0]["action"], "secret.set")
+        self.assertEqual(len(self.search("brief=true&prefix=shop/k299")), 1)
+
+    def test_owners_search_only_their_project(self):
+        owner = Team(self.root, "pay").rest["owner"]
+        for keys in ["pay/a"], ["pay/b", "shop/b"], ["shop/c"]:
+            changes = [dict(key=k, value=1) for k in keys]
+            self.root.post("txn?environment=dev", dict(changes=changes))
+        own = self.search("project=pay", owner)
+        self.assertEqual(own[0]["summary"], "root set config pay/a in dev")
+        self.assertNotIn("shop", json.dumps(own))
+        self.assertEqual(self.search("project=pay")[0]["objects"], ["pay/b", "shop/b"])
+        for client, query in (owner, ""), (owner, "shop"), (self.shop.rest["approver"], "shop"):
+            client.expect(403, "GET", "audit?project=" + query)
+
+
+def test_a_stalled_socket_as_stdout_hangs_nothing():
+    node, (ours, theirs) = sealed_node(args=["--audit-log", "/dev/stdout"]), socket.socketpair()
+    theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
+    node.process = subprocess.Popen(node.command(), stdout=theirs)
+    with ours, theirs:
+        try:
+            wait_until(node.ready, 30, "the server is ready")
+            for i in range(50):
+                node.rest.put("config/k", dict(value=i))
+            assert json.loads(ours.makefile().readline())["action"] == "config.set"
+            assert node.rest.expect(404, "GET", "audit").json["code"] == "audit_stream"
+        finally:
+            node.close()
+
+
+def test_secrets_wait_for_syslog():
+    node = sealed_node()
+    path = os.path.join(node.folder, "syslog")
+    assert "needs --audit-log" in node.cli.run(*node.command()[1:], "--audit-required").stderr
+    node.args += ["--audit-log", "syslog:" + path, "--audit-required"]
+
+    def listen():
+        syslog = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        syslog.bind(path)
+        syslog.settimeout(30)
+        return syslog
+
+    def statuses():
+        return [node.rest.ask(*x).status for x in (
+            ("GET", "secrets/db"), ("PUT", "secrets/b", dict(data=dict(a="b"))),
+            ("GET", "vault/secret/data/db"), ("GET", "config/url?resolve=true"))]
+
+    with listen() as syslog, node:
+        node.cli.run("secret", "put", "db", "a=b").check_returncode()
+        node.rest.put("config/url", dict(value="${secret:secret/db#a}"))
+        assert syslog.recv(65536).startswith(b'<86>confman: {"time":')
+        syslog.close()
+        os.unlink(path)
+        node.rest.put("config/meanwhile", dict(value=1))
+        wait_until(lambda: node.rest.metric("confman_audit_failing"), 30, "the failure is noticed")
+        assert statuses() == [503] * 4
+        with listen() as again:
+            while b"set config meanwhile" not in again.recv(65536):
+                pass
+            wait_until(lambda: max(statuses()) < 300 or not again.recv(65536), 30, "it recovers")
