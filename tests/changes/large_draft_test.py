@@ -54,6 +54,8 @@ class LargeDraftTest(ProjectTest):
         cli.must("draft", "publish", draft[7:], "--dry-run", user="root:pw")
         batch = self.ci.post(draft + ":publish", {})["batch"]
         self.assertEqual(self.root.get(EXPORT + self.prefix), VALUES)
+        back = {"from": "prod", "to": "dev", "configs": [self.prefix]}
+        self.assertTrue(self.dev.post("promote?as=draft", back)["plan"])
         undo = self.approved("rollback?as=draft", dict(batch=batch))[7:]
         for verb, text in (("show", "5000 removed"), ("publish", "state: published")):
             self.assertIn(text, cli.on_terminal("draft", verb, undo, user="root:pw"))

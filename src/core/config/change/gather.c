@@ -35,8 +35,9 @@ struct batch_planner *batch_planner_open(struct change_set *c, struct arena *are
     g->n_given = c->n;
     arena_open(&g->scratch, arena->alloc);
     buf_open(&g->place, arena->alloc);
-    if (!c->draft) /* A draft's changes are known already. */
-        c->unchanged = c->n_faults = c->n_warnings = 0;
+    if (c->draft) /* Its changes are known already. */
+        return g;
+    c->unchanged = c->n_faults = c->n_warnings = 0;
     if (c->promotion)
         c->promotion->done = (struct promotion_progress){ 0 };
     return g;
