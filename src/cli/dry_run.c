@@ -77,6 +77,8 @@ enum dry_run_action dry_run_classify_http(const char *method, const char *path, 
     if (!state.options || space_separated_list_contains("GET HEAD LIST", method) ||
         span_starts(span_text(path), SPAN(DRY_RUN_PATH_PREFIX "/")))
         return DRY_RUN_SEND;
+    if (strcmp(method, "POST") == 0 && span_starts(span_text(path), SPAN("/v1/directories/")))
+        return DRY_RUN_SEND; /* It only reads. */
     bool requested = has_dry_run_parameter(path);
     if (starts_with_one_of(path, with_changes))
         return requested ? DRY_RUN_SEND : DRY_RUN_QUERY;

@@ -51,10 +51,10 @@ def numbered(n, value=1):
 
 
 class Tripwire:
-    """Relays connections to a server. A client sends each change twice, in a dry run and for real.
-    At `marker` number `count`, this calls `action` before it relays the request."""
+    """Relays connections to a server. `apply` sends each change in a check for conflicts, in a
+    dry run, and for real. At `marker` number `count`, this calls `action` before it relays it."""
 
-    def __init__(self, port, marker, action, loses_response=False, count=2):
+    def __init__(self, port, marker, action, loses_response=False, count=3):
         self.port, self.marker, self.action, self.count = port, marker, action, count
         self.loses_response = loses_response
         self.listener = socket.create_server(("127.0.0.1", 0))
@@ -327,7 +327,7 @@ class Files(DirectoryTest):
 
     def test_options_of_the_other_form_are_refused(self):
         self.write("list.json", "[]")
-        for words in (("apply", "tree/list.json", "--draft"), ("apply", "tree", "-e", "prod"),
+        for words in (("apply", "tree/list.json", "--plan=p"), ("apply", "tree", "-e", "prod"),
                       ("export", "--kinds", "flags"), ("export", "--dir", "d", "--inherited")):
             self.refused(*words, status=2)
 
@@ -583,7 +583,7 @@ class Plans(DirectoryTest):
         self.node.rest.put("environments/old-child", {"parent": "old"})
         self.write(environments={"new": {"parent": "top"}, "old": {"parent": "top"}},
                    guards={"late": {"approvals": 3}})
-        with Tripwire(self.node.port, b'"approvals":3', interfere) as wire:
+        with Tripwire(self.node.port, b'"approvals":3', interfere, count=2) as wire:
             errors = self.attempt("apply", "tree", "--endpoint", wire.endpoint,
                                   status=PARTLY_APPLIED).stderr
         self.assertIn("not undone: environment new", errors)
@@ -670,7 +670,7 @@ class Reports(DirectoryTest):
                 (b"lost", ("import", "a.yaml"), "may have been applied"),
                 (b"lost", ("apply", "b.json"), "may have been applied")):
             with Tripwire(self.node.port, marker, lambda: None, loses_response=True,
-                          count=2 if "tree" in words else 1) as wire:
+                          count=3 + ("--draft" in words) if "tree" in words else 1) as wire:
                 done = self.attempt(*words, "--endpoint", wire.endpoint,
                                     status=PARTLY_APPLIED if "tree" in words else 3)
             self.assertIn(text, done.stderr)
@@ -683,8 +683,8 @@ class Reports(DirectoryTest):
         self.write(configs=numbered(130, "x"), guards={"late": {"approvals": 3}})
         self.assertRegex("\n".join(self.plan()["warnings"]),
                          "exceed max_bytes of prefix quota .*\n.*max_value_bytes of guard app/")
-        with Tripwire(self.node.port, b'"approvals":3',
-                      lambda: self.node.rest.put("guards/late", {"approvals": 1})) as wire:
+        with Tripwire(self.node.port, b'"approvals":3', count=2,
+                      action=lambda: self.node.rest.put("guards/late", {"approvals": 1})) as wire:
             errors = self.attempt("apply", "tree", "--endpoint", wire.endpoint,
                                   status=PARTLY_APPLIED).stderr
         self.assertLess(len(errors.splitlines()), 40, errors)
@@ -893,8 +893,8 @@ class Order(DirectoryTest):
                     prod=dict(configs={"z/a": "b", **numbered(59, 2)}))
         # The last step fails, because someone else creates its guard first.
         self.write("guards.yaml", guards={"late": {"approvals": 3}})
-        with Tripwire(self.node.port, b'"approvals":3',
-                      lambda: self.node.rest.put("guards/late", {"approvals": 1})) as wire:
+        with Tripwire(self.node.port, b'"approvals":3', count=2,
+                      action=lambda: self.node.rest.put("guards/late", {"approvals": 1})) as wire:
             done = subprocess.run([confman_bin(), "apply", self.dir, "--endpoint", wire.endpoint],
                                   capture_output=True, text=True, timeout=120, check=False)
         self.assertEqual(done.returncode, 1, done.stderr)
@@ -935,12 +935,12 @@ class Guards(DirectoryTest):
         self.node.rest.put("guards/app/", {"approvals": 1})
         self.node.rest.put("guards/f", {"rollout": True, "flags": True})
         for fields, advice in (
-                (dict(configs={"app/a": 1}, schemas={"app/a": {}}), "cannot change schemas.*split"),
-                (dict(configs=numbered(121)), "do not fit into one draft.* split"),
+                (dict(configs={"app/a": 1}, roles={"r": {}}), "cannot change roles.*split"),
+                (dict(configs=numbered(121), schemas={"a": {}}), "not fit into one draft.* split"),
                 (dict(configs={"f": 1}), "cannot start .*no connected client.*--now"),
                 (dict(flags={"f2": dict(FLAG, defaultVariant="on")}), "cannot create or delete"),
-                (dict(configs={"app/a": 1}), "(with|add) --draft"),
-                (dict(flags={"f": dict(FLAG, defaultVariant="on")}), "(with|add) --rollout")):
+                (dict(configs={"app/a": 1}), "(with|tree) --draft"),
+                (dict(flags={"f": dict(FLAG, defaultVariant="on")}), "(with|tree) --rollout")):
             self.write(**fields)
             plan = self.attempt("plan", "tree", status=1 if "split" in advice else DRIFT)
             for text in (plan.stderr or plan.stdout,
@@ -954,15 +954,14 @@ class Guards(DirectoryTest):
         self.node.rest.put("schemas/app/", {"maximum": 50})
         self.node.rest.put("guards/app/k059", {"approvals": 1})
         self.write(configs={"app/k059": 200}, schemas={"app/": {"maximum": 500}})
-        plan = self.plan(status=1)
+        plan = self.plan()
         reaches = [{"environment": "prod",
                     "guards": [{"name": "app/k059", "approvals": 1, "rollout": False}]}]
         self.assertEqual((plan["reaches"], plan["changes"][1]["reaches"]), (reaches, reaches))
-        self.assertIn("cannot change schemas", plan["errors"][0])
-        self.assertIn("needs a draft", self.refused("apply", "tree"))
+        self.assertIn("tree --draft", self.refused("apply", "tree"))
         # These are more errors than the server lists.
         self.write(configs=numbered(60, 200), schemas={"app/": {"maximum": 500}})
-        self.assertIn("needs a draft", self.refused("apply", "tree"))
+        self.assertIn("tree --draft", self.refused("apply", "tree"))
         self.node.rest.put("guards/app/k059", {"rollout": True})
         self.assertIn("requires a rollout", self.refused("apply", "tree"))
         self.node.rest.put("guards/app/k059", {"max_value_bytes": 2})
@@ -983,18 +982,17 @@ class Guards(DirectoryTest):
         self.cli("flag", "set", "f", json.dumps(FLAG), "-e", "prod")
         self.node.rest.put("guards/app/", {"approvals": 1, "author_may_approve": True})
         self.write(configs=numbered(121))
-        self.assertIn("do not fit into one draft", self.refused("apply", "tree", "--draft"))
+        self.assertIn("Created draft", self.cli("apply", "tree", "--draft"))
         self.write(configs={"app/a": 1}, roles={"r": {}})
         self.assertIn("cannot change roles", self.refused("apply", "tree", "--draft"))
         self.write(configs={"app/a": 1})
         self.refused("apply", "tree", "--draft", "--dry-run", status=0)
-        self.cli("apply", "tree", "--draft")
         os.environ["GITHUB_SHA"] = "abc"
         draft = str(json.loads(self.cli("apply", "tree", "--draft", "--json"))["draft"])
         self.assertEqual(self.configs(), {})
         self.assertEqual(self.http("GET", "/v1/drafts/" + draft).json["change_log"], "commit abc")
         self.assertEqual({item["title"] for item in self.http("GET", "/v1/drafts").json["items"]},
-                         {"Change config prod/app/a", "commit abc"})
+                         {"commit abc"})
         self.cli("draft", "approve", draft)
         self.cli("draft", "publish", draft)
         self.plan(status=0)
@@ -1038,7 +1036,7 @@ class Guards(DirectoryTest):
         self.write(configs={"a": 2})
         self.assertIn("without --rollout", self.refused("apply", "tree", "--rollout", "--dry-run"))
         self.node.rest.put("guards/a", {"approvals": 1})
-        self.assertIn("with --draft", self.refused("apply", "tree", "--rollout"))
+        self.assertIn("tree --draft", self.refused("apply", "tree", "--rollout"))
 
 
 class Pipeline(DirectoryTest):
@@ -1080,7 +1078,8 @@ class LostOutput(DirectoryTest):
             self.write(configs={"marked": value})
             started.clear()
             with Tripwire(self.node.port, b'"marked","value"',
-                          lambda: started.wait() and process.stdout.close()) as wire:
+                          lambda: started.wait() and process.stdout.close(),
+                          count=3 + ("--draft" in words)) as wire:
                 with subprocess.Popen(
                         [confman_bin(), "apply", self.dir, "--endpoint", wire.endpoint, *words],
                         stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
@@ -1119,7 +1118,7 @@ class UndoOfPolicies(DirectoryTest):
         self.assertEqual(list(before), ["confman/vault/deleted-policy/deleted"])
         self.write(policies={"default": POLICY, "deleted": POLICY, "new": deny},
                    user_quotas={"u": {"rate": 77777}})
-        with Tripwire(self.node.port, b"77777", lambda: None, loses_response=True) as wire:
+        with Tripwire(self.node.port, b"77777", lambda: None, True, count=2) as wire:
             errors = self.attempt("apply", "tree", "--endpoint", wire.endpoint, status=1).stderr
         self.assertIn("all 4 applied changes were undone", errors)
         self.assertEqual(keys(), before)
@@ -1164,7 +1163,7 @@ class Undo(DirectoryTest):
         self.assertEqual(self.export("after"), self.before)
 
     def test_a_lost_response_of_the_last_step(self):
-        errors = self.apply(b"77777", lambda _: None, 1, loses_response=True)
+        errors = self.apply(b"77777", lambda _: None, 1, loses_response=True, count=2)
         self.assertIn("all 306 applied changes were undone", errors)
         self.assertEqual(self.export("after"), self.before)
 

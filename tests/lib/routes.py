@@ -48,6 +48,7 @@ FLAG_PUT = ("PUT", "/v1/flags/{t}?" + E, FLAG)
 SECRET = ("PUT", "/v1/secrets/{t}?namespace=team", dict(data=dict(a="v{n}")))
 CHANGE = dict(key="{t}", environment="prod", value="w{n}")
 PROPOSE = ("POST", "/v1/drafts", dict(changes=[CHANGE]))
+RECORD = ("PUT", "/v1/directories/of-{t}", dict(objects=["config/prod/{t}"]))
 ONE = "/v1/drafts/{id}"
 ROLL = ("POST", "/v1/rollouts?" + E, dict(changes=[
     dict(kind="flag", key="{t}", value=dict(FLAG, defaultVariant="off"))]))
@@ -149,6 +150,10 @@ REST = [
     *of_rest("CONFLICTS", "GET HEAD", "/v1/conflicts", None, KNOWN),
     *of_rest("CONFLICT", "GET HEAD DELETE", "/v1/conflicts/none", None, KNOWN),
     *of_rest("CONFLICT", "POST", "/v1/conflicts/none:restore", None, KNOWN),
+    *of_rest("DIRECTORIES", "GET HEAD", "/v1/directories", None, KNOWN),
+    *of_rest("DIRECTORY", "PUT", *RECORD[1:], KNOWN),
+    *of_rest("DIRECTORY", "POST", RECORD[1], dict(changes=[CHANGE]), READ),
+    *of_rest("DIRECTORY", "DELETE", RECORD[1], None, WRITE, RECORD),
     *of_rest("FIGURES", "GET HEAD", "/v1/figures", None, KNOWN),
     *of_rest("MESH", "GET HEAD", "/v1/mesh", None, KNOWN),
     *of_rest("MESH_EXPLAIN", "GET HEAD", "/v1/mesh/explain?from=a&service=b", None, ROOT_ONLY),
@@ -711,7 +716,7 @@ class Selection:
 
 # The row of ROLLOUTS is a dry run. Renewals of leases and sessions do not enter the log.
 READS_BY_POST = Selection(
-    rest="SCHEMA:POST FLAG_EVALUATE FLAG_EXPLAIN OFREP_.* SAY ROLLOUTS:POST",
+    rest="(SCHEMA|DIRECTORY):POST FLAG_EVALUATE FLAG_EXPLAIN OFREP_.* SAY ROLLOUTS:POST",
     etcd="/kv/range.* /kv/txn /watch .*/(keepalive|timetolive|leases|list|get|status) "
          "/maintenance/(defragment|hash.*|snapshot|downgrade) /election/(leader|observe)",
     vault="AUDIT_HASH .*RANDOM .*HASH CAPABILITIES.* TOKEN_SELF .*LOOKUP "

@@ -1,11 +1,13 @@
 """Projects in a cluster's directory, and directories that are confined to one project."""
 import json
 import pathlib
+import re
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 
 import yaml
 
-from lib.node import Node
+from lib.node import Node, wait_until
 from lib.projects import FLAG, MEMBERS, ProjectTest, Team, add_user
 
 DRIFT = 4
@@ -16,7 +18,7 @@ class DirectoryTest(ProjectTest):
         self.dir = pathlib.Path(tempfile.mkdtemp(dir=self.node.folder))
         self.token = self.root.login("root")
 
-    def write(self, name="confman", **fields):
+    def write(self, name="confman", /, **fields):
         (self.dir / (name + ".yaml")).write_text(yaml.safe_dump(fields))
 
     def files(self, folder=None):
@@ -165,7 +167,7 @@ class OneProject(DirectoryTest):
             self.write("prod", environment="prod", configs={"bar/a": value},
                        flags={"bar.new": dict(percentage=value)})
             self.assertIn("apply with --draft", self.cli("plan", status=DRIFT))
-            self.assertIn("add --draft", self.cli("apply", status=1))
+            self.assertIn("%s --draft" % self.dir, self.cli("apply", status=1))
             draft = json.loads(self.cli("apply", "--draft", "--json"))["draft"]
             self.node.cli.expect(1, "draft", "publish", draft, token=self.token)
             team.rest["approver"].post("drafts/%d:approve" % draft, {})
@@ -276,3 +278,89 @@ class OneProject(DirectoryTest):
             self.node.cli.expect(status, "apply", "-", "--project", "shop", "-e", "dev",
                                  "--dry-run", stdin=json.dumps([dict(key=key, value=1)]),
                                  token=self.token)
+
+
+class Managed(DirectoryTest):
+    def rollback(self, key, version):
+        self.node.cli.must("rollback", "v%d" % version, key, "-e", "dev", token=self.token)
+
+    def assert_needs_force(self, text):
+        self.assertIn(text, self.cli("plan", status=DRIFT))
+        self.assertIn(text, self.cli("apply", status=1))
+        self.cli("apply", "--force")
+        self.cli("plan")
+
+    def test_another_directory_keeps_its_objects_until_they_are_taken(self):
+        self.token = self.shop.tokens["ci"]
+        self.write(name="tax", environment="dev", configs={"shop/c/tax": 1, "shop/c/vat": 1})
+        self.cli("apply")
+        self.write(owns=dict(configs=["dev/shop/c/*"]), environment="dev",
+                   configs={"shop/c/tax": 2})
+        self.assert_needs_force('config dev/shop/c/vat: the directory "tax" manages it')
+        listing = ("directory", "list", "config/dev/shop/c/tax")
+        self.assertIn("dev/shop/c/*", self.node.cli.expect(0, *listing, token=self.token).output)
+        viewer, path = self.shop.rest["viewer"], "directories/tax"
+        self.assertFalse(viewer.put(path + "?force=true",
+                                    dict(objects=["config/dev/shop/c/tax"]))["changed"])
+        viewer.expect(403, "DELETE", path)
+        self.assertEqual(Team(self.root, "far").rest["owner"].get("directories")["items"], [])
+        self.node.cli.must("directory", "delete", "tax", token=self.token)
+        self.root.expect(404, "DELETE", path)
+
+    def test_a_rollback_stays_but_a_revert_of_the_files_is_free(self):
+        for value in (1, 2, 1, 2):
+            self.write(environment="dev", configs={"shop/r": value, "free/r": value})
+            self.assertNotIn("arning", self.cli("apply"))
+        self.rollback("free/r", 3)
+        self.assertIn("Warning: config dev/free/r: root rolled", self.cli("apply"))
+        self.rollback("shop/r", 3)
+        self.assert_needs_force("config dev/shop/r: root rolled this change back")
+        self.put("shop/r", 7)
+        self.assertNotIn("arning", self.cli("apply"))
+
+    def test_a_kill_switch_stays(self):
+        self.shop.publish(dict(key="shop.k2", kind="flag", environment="default", value=FLAG))
+        for state in ("DISABLED", "ENABLED"):
+            self.write(owns=dict(flags=["dev/shop.k*"]), environment="dev",
+                       flags={"shop.k1": dict(FLAG, state=state)})
+            self.cli("apply")
+        for flag in ("shop.k1", "shop.k2"):     # The second is inherited, so apply would prune it.
+            self.node.cli.must("flag", "disable", flag, "-e", "dev", token=self.token)
+            self.assert_needs_force("flag dev/%s: root switched it off" % flag)
+
+    def test_a_wait_fails_with_the_rollout_which_is_not_repeated(self):
+        self.root.put("flags/shop.w?environment=dev", dict(percentage=1))
+        self.write(environment="dev", flags={"shop.w": dict(percentage=50)})
+        with ThreadPoolExecutor() as pool:
+            waiting = pool.submit(self.cli, "apply", "--rollout", "--wait", status=1)
+            active = wait_until(lambda: self.root.get("rollouts?state=active")["items"], 30,
+                                "the rollout")
+            self.root.post("rollouts/%d:abort" % active[0]["id"], {})
+            waiting.result()
+        self.assert_needs_force("rollout %d of this change was rolled back" % active[0]["id"])
+
+    def test_one_draft_has_a_config_with_its_schema(self):
+        self.token, team = self.shop.tokens["ci"], self.shop.rest
+        self.root.put("schemas/shop/s", dict(type="string"))
+
+        def propose(value, status=0):
+            self.write(environment="prod", configs={"shop/s": value},
+                       schemas={"shop/s": dict(type="integer")})
+            return self.cli("apply", "--draft", status=status)
+        number = int(re.search(r"Created draft (\d+)", propose(1))[1])
+        draft = "drafts/%d" % number
+        self.assertIn("%s --draft" % self.dir, self.cli("apply", status=1))
+        self.assertIn("Updated draft %d" % number, propose(2))
+        team["owner"].expect(409, "POST", draft + ":publish", {})
+        team["approver"].expect(403, "POST", draft + ":approve", {})
+        team["owner"].post(draft + ":approve", {})
+        self.assertIn("Kept draft %d" % number, propose(2))
+        self.assertIn("an owner", self.refused(403, "permission_denied", team["ci"], "POST",
+                                               draft + ":publish", {}))
+        team["owner"].post(draft + ":publish", {})
+        self.cli("plan")
+        schema = dict(kind="schema", key="shop/s", value=dict(maximum=2))
+        for who, status, path, more in (
+                ("owner", 422, "drafts", [dict(key="shop/s", environment="prod", value=3)]),
+                ("viewer", 403, "drafts", []), ("approver", 403, "txn", [])):
+            team[who].expect(status, "POST", path, dict(changes=[schema, *more]))

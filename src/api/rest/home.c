@@ -16,7 +16,7 @@ bool rest_route_accesses_home_region_data(const struct rest_call *c)
         ROUTE_EXPORT,          ROUTE_WATCH,        ROUTE_ACCOUNTS,     ROUTE_ACCOUNT,
         ROUTE_USERS,           ROUTE_USER,         ROUTE_ROLES,        ROUTE_ROLE,
         ROUTE_SPRING,          ROUTE_DOCUMENT,     ROUTE_PROJECTS,     ROUTE_PROJECT,
-        ROUTE_PROJECT_MEMBERS, ROUTE_PROJECT_KEYS,
+        ROUTE_PROJECT_MEMBERS, ROUTE_PROJECT_KEYS, ROUTE_DIRECTORIES,  ROUTE_DIRECTORY,
     };
     /* Secret requests go to the home region, except that each region seals and unseals itself. */
     if (c->secret)
@@ -50,7 +50,7 @@ bool rest_sheds_when_degraded(struct rest_call *c)
 
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http)
 {
-    if (c->flag || c->trial)
+    if (c->flag || c->trial || c->route == ROUTE_DIRECTORY)
         return c->writes || c->deletes;
     return !http_method_in_list("GET, HEAD, LIST", http->method);
 }

@@ -63,6 +63,7 @@ struct rest_call {
         struct can_i_query *can_i;
         struct delivery_query *deliveries;
         struct diff_call *diff;
+        struct directory_request *directory;
         struct document_request *document;
         struct enroll_request *enroll;
         struct project_request *project;

@@ -420,10 +420,13 @@ static int write_all(struct directory_command *r)
 
 /* ---- drafts and rollouts ---- */
 
-/* Returns "draft" if --draft is given, "rollout" if --rollout is given, and otherwise NULL. */
-static const char *proposal_kind(const struct options *o)
+static int refuse_conflicts(const struct directory_command *r)
 {
-    return option_flag(o, "draft") ? "draft" : option_flag(o, "rollout") ? "rollout" : NULL;
+    for (size_t i = 0; i < r->warnings.n && i < DIRECTORY_ERRORS_MAX; i++)
+        cli_error(EXIT_REFUSED, "%s", r->warnings.items[i]);
+    return cli_error(EXIT_REFUSED,
+                     "nothing was changed; change the files or their \"owns\", or add "
+                     "--force to override that");
 }
 
 static int check_proposal(struct directory_command *r)
@@ -447,16 +450,32 @@ static int check_rollouts(struct directory_command *r)
     return EXIT_DONE;
 }
 
-static int propose(struct directory_command *r, const char *proposal, int64_t *id)
+/* Starts a rollout, creates a draft, or brings the directory's open draft up to date. */
+static int propose(struct directory_command *r, const char *proposal, int64_t *id,
+                   const char **done)
 {
-    const struct jdoc *answer;
-    const char *path =
-        arena_format(&r->scratch, "/v1/%ss%s", proposal, r->options.dry_run ? "?dry_run=true" : "");
-    struct plan_step step = r->steps.items[0];
-    struct span body = option_flag(&r->options, "draft") ? directory_build_draft_body(r, step)
-                                                         : directory_build_txn_body(r, step, false);
-    int status = directory_send_request(r, "POST", directory_add_cli_options_to_url_query(r, path),
-                                        body, &answer);
+    const struct jdoc *answer, *open = NULL;
+    const struct plan_step all = { r->changes.items, r->changes.n };
+    bool drafts = option_flag(&r->options, "draft");
+    int status = drafts ? directory_find_open_draft(r, &open) : EXIT_DONE;
+    long long old = jdoc_get_uint(open, "id", 0);
+    if (old && !all.n)
+        cli_error(EXIT_DONE,
+                  "warning: draft %lld of this directory is no longer needed; close it with "
+                  "confman draft reject %lld",
+                  old, old);
+    *id = all.n ? old : 0;
+    *done = !old ? "Created" : jdoc_get_bool(open, "same") ? "Kept" : "Updated";
+    if (status != EXIT_DONE || !all.n || jdoc_get_bool(open, "same"))
+        return status;
+    const char *path = old ? arena_format(&r->scratch, "/v1/drafts/%lld?revision=%lld", old,
+                                          (long long)jdoc_get_uint(open, "revision", 0))
+                           : arena_format(&r->scratch, "/v1/%ss%s", proposal,
+                                          r->options.dry_run ? "?dry_run=true" : "");
+    struct span body =
+        drafts ? directory_build_draft_body(r, all) : directory_build_txn_body(r, all, false);
+    status = directory_send_request(r, old ? "PUT" : "POST",
+                                    directory_add_cli_options_to_url_query(r, path), body, &answer);
     *id = r->options.dry_run ? 0 : jdoc_get_uint(answer, "id", 0);
     status = directory_print_server_error(r, status);
     return r->uncertain ? cli_error(EXIT_PARTLY_APPLIED,
@@ -526,7 +545,8 @@ static int check_saved_plan(struct directory_command *r,
     return why ? cli_error(EXIT_REFUSED, "%s %s; run confman plan again", file, why) : EXIT_DONE;
 }
 
-static void print_result(struct directory_command *r, const char *proposal, int64_t id)
+static void print_result(struct directory_command *r, const char *proposal, int64_t id,
+                         const char *done)
 {
     bool applied = !r->options.dry_run && !proposal;
     struct buf b;
@@ -543,32 +563,42 @@ static void print_result(struct directory_command *r, const char *proposal, int6
     } else if (r->options.dry_run) {
         puts("dry run: nothing was changed");
     } else if (id) {
-        printf("Created %s %lld; see confman %s %s %lld\n", proposal, (long long)id, proposal,
+        printf("%s %s %lld; see confman %s %s %lld\n", done, proposal, (long long)id, proposal,
                option_flag(&r->options, "draft") ? "show" : "status", (long long)id);
     } else if (r->changes.n) {
         puts("Applied.");
     }
 }
 
-static int apply(struct directory_command *r)
+static int prepare(struct directory_command *r)
 {
     const struct options *o = &r->options;
-    const char *proposal = proposal_kind(o);
-    int64_t id = 0;
+    const char *proposal = cli_change_way(o);
     int status = option_text(o, "plan") ? read_saved_plan(r, option_text(o, "plan")) : EXIT_DONE;
     if (status == EXIT_DONE)
         status = directory_build_plan(r);
+    if (status == EXIT_DONE && r->needs_force)
+        status = refuse_conflicts(r);
+    if (status == EXIT_DONE && option_flag(o, "draft"))
+        directory_join_steps(r);
     if (status == EXIT_DONE)
         status = check_saved_plan(r, find_plan_mismatch);
     if (status == EXIT_DONE)
         status = check_rollouts(r);
     if (status == EXIT_DONE && proposal)
         status = check_proposal(r);
-    r->keeps_steps = proposal || jdoc_get_bool(r->saved_plan, "atomic");
+    r->keeps_steps = (proposal && r->steps.n == 1) || jdoc_get_bool(r->saved_plan, "atomic");
     if (status == EXIT_DONE)
         status = directory_print_server_error(r, directory_dry_run_plan_steps(r, proposal != NULL));
-    if (status == EXIT_DONE)
-        status = check_saved_plan(r, find_new_reach);
+    return status == EXIT_DONE ? check_saved_plan(r, find_new_reach) : status;
+}
+
+static int apply(struct directory_command *r)
+{
+    const struct options *o = &r->options;
+    const char *proposal = cli_change_way(o), *done = NULL;
+    int64_t id = 0;
+    int status = prepare(r);
     if (status != EXIT_DONE)
         return status;
     if (!o->json)
@@ -577,28 +607,35 @@ static int apply(struct directory_command *r)
         return cli_error(EXIT_REFUSED, "standard output cannot be written; nothing was changed");
     /* Send a rollout to the server even with --dry-run, because the rollout API performs the dry
      * run itself. */
-    if (r->changes.n && (!o->dry_run || option_flag(o, "rollout")))
-        status = proposal ? propose(r, proposal, &id) : write_all(r);
-    if (status == EXIT_DONE)
-        print_result(r, proposal, id);
-    return status;
+    if (proposal && (!o->dry_run || option_flag(o, "rollout")))
+        status = propose(r, proposal, &id, &done);
+    else if (r->changes.n && !o->dry_run)
+        status = write_all(r);
+    if (status != EXIT_DONE)
+        return status;
+    directory_record(r, proposal != NULL);
+    print_result(r, proposal, id, done);
+    if (!id || !option_flag(o, "wait"))
+        return status;
+    directory_disconnect(r);
+    return cli_wait_for_rollout(o, id, true);
 }
 
-/* True if a member was refused a write that it may propose. In a reviewed environment, developers
- * and CI keys lack the permission to write, so the guard never gets to ask for a draft. */
+/* True if the caller was refused the write of a schema, but may propose it. */
 static bool may_only_propose(struct directory_command *r)
 {
-    if (!directory_is_for_member(r) || !r->steps.n || option_flag(&r->options, "draft") ||
-        !span_is(r->error_code, err_code(ERR_PERMISSION_DENIED)))
+    if (r->is_joined || !span_is(r->error_code, err_code(ERR_PERMISSION_DENIED)))
         return false;
     bool hushed = cli_mute_errors(true);
-    int status = directory_dry_run_plan_steps(r, true);
+    directory_join_steps(r);
+    bool may = r->is_joined && directory_dry_run_plan_steps(r, true) == EXIT_DONE;
     cli_mute_errors(hushed);
-    return status == EXIT_DONE;
+    return may;
 }
 
 static void advise(struct directory_command *r)
 {
+    bool is_told = r->has_way;
     if (may_only_propose(r))
         r->error_code = SPAN("guard_approvals");
     bool rollout = span_is(r->error_code, "guard_rollout");
@@ -609,10 +646,8 @@ static void advise(struct directory_command *r)
     const char *obstacle = directory_explain_no_draft(r, rollout);
     if (obstacle)
         cli_error(EXIT_REFUSED, "this needs a %s, but %s", rollout ? "rollout" : "draft", obstacle);
-    else if (!rollout && option_flag(&r->options, "rollout"))
-        cli_error(EXIT_REFUSED, "for a directory, replace --rollout with --draft");
-    else
-        cli_error(EXIT_REFUSED, "for a directory, add --%s", rollout ? "rollout" : "draft");
+    else if (!is_told)
+        (void)cli_print_working_command(&r->options, rollout ? "rollout" : "draft");
 }
 
 int directory_run_apply_command(const struct options *o, struct arena *arena)

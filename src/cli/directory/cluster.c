@@ -55,6 +55,7 @@ int directory_send_request(struct directory_command *r, const char *method, cons
     *out = directory_parse_json(arena_copy(&r->scratch, answer), &r->scratch);
     r->error_code =
         status == EXIT_DONE ? SPAN_NONE : arena_copy(r->arena, jdoc_get_text(*out, "code"));
+    r->has_way = jdoc_get(*out, "works_as") != NULL;
     if (status == EXIT_DONE && !*out && r->http_status != 204)
         status = cli_report_malformed_response();
     r->uncertain = r->client && client_failed_write_may_still_commit(r->client, status);

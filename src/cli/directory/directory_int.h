@@ -180,6 +180,12 @@ struct directory_command {
     /* The text printed on standard error to explain why the plan was refused. */
     struct span messages;
 
+    struct span name, first_owned; /* of the manifest; the latter is never "*" */
+    bool is_old_cluster;           /* It records no directories, and has only small drafts. */
+    bool needs_force;              /* The plan overrides someone's change inside a project. */
+    bool has_way;                  /* The server's refusal has named the option that works. */
+    bool is_joined;                /* The only step is a draft that has schemas. */
+
     struct directory_objects desired, current;
     struct directory_objects owned_names, owned_prefixes;
     /* All environments of the cluster. They are loaded only if they are needed to resolve
@@ -260,6 +266,16 @@ const struct jdoc *directory_parse_json(struct span json, struct arena *arena);
 /* Warns of entries of "owns" that match nothing, and look like a mistake. `fetched` says whether
  * directory_fetch_environments was called already. */
 void directory_warn_of_idle_owns(struct directory_command *r, bool fetched);
+
+/* ---- record.c ---- */
+
+struct span directory_name(struct directory_command *r);
+/* Warns of changes that touch another directory's object, or undo a kill switch or a rollback. */
+int directory_check_conflicts(struct directory_command *r);
+/* Sets *draft to the caller's open draft of this directory, or to NULL. */
+int directory_find_open_draft(struct directory_command *r, const struct jdoc **draft);
+/* Call this after the changes are written or proposed. A failure is a warning. */
+void directory_record(struct directory_command *r, bool proposes);
 
 /* ---- kinds.c ---- */
 
@@ -536,6 +552,10 @@ const char *directory_explain_no_draft(struct directory_command *r, bool as_roll
 void directory_explain_quota_error(struct directory_command *r, struct plan_step step);
 /* Returns the path with the query that the options --confirm, --force and --now add. */
 const char *directory_add_cli_options_to_url_query(struct directory_command *r, const char *path);
+/* Makes the schemas and the other changes one step, if they can be one draft. */
+void directory_join_steps(struct directory_command *r);
+void directory_write_changes(struct directory_command *r, struct plan_step step, bool undo,
+                             struct jsonw *w);
 /* Returns the body of a transaction, a draft or a rollout. */
 struct span directory_build_txn_body(struct directory_command *r, struct plan_step step, bool undo);
 /* Like directory_build_txn_body, with a title added. */

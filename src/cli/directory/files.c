@@ -97,6 +97,8 @@ static void read_owned(struct loader *l, const struct object_kind *kind, const s
     }
     s.is_prefix = s.name.len && s.name.data[s.name.len - 1] == '*';
     s.name.len -= s.is_prefix;
+    if (s.name.len && !l->run->first_owned.len)
+        l->run->first_owned = entry->text;
     struct span environment, key = directory_split_env_and_name(kind, s.name, &environment);
     bool names_environment = environment.len < s.name.len && environment_name_is_valid(environment);
     bool good = s.is_prefix ? !s.name.len || names_environment
@@ -186,15 +188,20 @@ static void read_field(struct loader *l, const struct jdoc *field, bool is_manif
     } else if (span_is(field->name, "environment")) {
         if (field->type != JDOC_STRING || !environment_name_is_valid(field->text))
             refuse(l, field, ENVIRONMENT_RULE "; quote it if it looks like a number");
-    } else if (!span_is(field->name, "owns") && !span_is(field->name, "project")) {
+    } else if (!span_is(field->name, "owns") && !span_is(field->name, "project") &&
+               !span_is(field->name, "name")) {
         refuse(l, field,
-               is_manifest
-                   ? "unknown field; the valid ones are owns, project, environment, " KIND_SECTIONS
-                   : "unknown field; the valid ones are environment, " KIND_SECTIONS);
+               is_manifest ? "unknown field; the valid ones are owns, name, project, "
+                             "environment, " KIND_SECTIONS
+                           : "unknown field; the valid ones are environment, " KIND_SECTIONS);
     } else if (!is_manifest) {
         refuse(l, field, "only " DIRECTORY_MANIFEST ".yaml at the top can have this field");
     } else if (span_is(field->name, "project")) {
         read_project(l, field);
+    } else if (span_is(field->name, "name")) {
+        l->run->name = field->text;
+        if (field->type != JDOC_STRING || config_key_validation_error(field->text))
+            refuse(l, field, "must be a short text, such as cart-config");
     } else if (field->type == JDOC_OBJECT) {
         read_owns(l, field);
     } else if (field->type != JDOC_NULL) {

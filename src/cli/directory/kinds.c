@@ -27,7 +27,7 @@ void directory_write_txn_item_json(struct jsonw *w, const struct object_kind *ki
     struct span environment, key = directory_split_env_and_name(kind, name, &environment);
     const char *type = NULL;
     jsonw_object(w);
-    jsonw_put_string(w, "kind", kind->txn_kind);
+    jsonw_put_string(w, "kind", kind->txn_kind ? kind->txn_kind : kind->noun);
     if (kind->scope != SCOPE_CLUSTER)
         jsonw_put_text(w, "environment", environment);
     if (kind->scope != SCOPE_PER_ENVIRONMENT)

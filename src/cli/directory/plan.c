@@ -159,7 +159,8 @@ int directory_build_plan(struct directory_command *r)
     directory_split_plan_into_steps(r);
     directory_warn_if_undo_violates_schema(r);
     directory_check_limits(r);
-    return directory_exit_status_for_errors(r);
+    return r->errors || why_stale ? directory_exit_status_for_errors(r)
+                                  : directory_check_conflicts(r);
 }
 
 /* ---- requests ---- */
@@ -190,6 +191,23 @@ static bool needs_type(struct directory_command *r, const struct planned_change 
     return c->before && strchr("n[{", c->before->value.data[0]); /* It has the type json. */
 }
 
+void directory_write_changes(struct directory_command *r, struct plan_step step, bool undo,
+                             struct jsonw *w)
+{
+    jsonw_put_array(w, "changes");
+    for (size_t i = 0; i < step.n; i++) {
+        const struct planned_change *c = step.changes[i];
+        const struct managed_object *to = undo ? c->before : c->after;
+        int64_t version = undo ? c->written_version : c->before ? c->before->version : 0;
+        bool names_type =
+            directory_is_project_data(r, c->kind, c->name) && (undo || needs_type(r, c));
+        if (!undo || c->written)
+            directory_write_txn_item_json(w, c->kind, c->name, to ? to->value : SPAN_NONE, version,
+                                          names_type);
+    }
+    jsonw_array_end(w);
+}
+
 static struct span encode_changes(struct directory_command *r, struct plan_step step, bool undo,
                                   struct span title)
 {
@@ -201,19 +219,10 @@ static struct span encode_changes(struct directory_command *r, struct plan_step 
     buf_open(&b, &cli_heap);
     jsonw_object(&w);
     jsonw_put_text_if_set(&w, "title", title);
+    if (title.len && !r->is_old_cluster)
+        jsonw_put_text(&w, "directory", directory_name(r));
     jsonw_put_text_if_set(&w, "change_log", log);
-    jsonw_put_array(&w, "changes");
-    for (size_t i = 0; i < step.n; i++) {
-        const struct planned_change *c = step.changes[i];
-        const struct managed_object *to = undo ? c->before : c->after;
-        int64_t version = undo ? c->written_version : c->before ? c->before->version : 0;
-        bool names_type =
-            directory_is_project_data(r, c->kind, c->name) && (undo || needs_type(r, c));
-        if (!undo || c->written)
-            directory_write_txn_item_json(&w, c->kind, c->name, to ? to->value : SPAN_NONE, version,
-                                          names_type);
-    }
-    jsonw_array_end(&w);
+    directory_write_changes(r, step, undo, &w);
     jsonw_object_end(&w);
     return arena_take(&r->scratch, &b);
 }
@@ -382,7 +391,7 @@ static int check_guards(const struct checker *k, struct plan_step step, const st
         guarded = jdoc_get(&errors->items[i], "guard") ? &errors->items[i] : NULL;
     if (guarded || approvals) {
         /* Clear the status, so that the response's other errors are not printed. */
-        r->http_status = 0;
+        r->http_status = r->has_way = 0;
         r->error_code = approvals ? SPAN("guard_approvals") : SPAN_NONE;
         if (!guarded)
             return cli_error(EXIT_REFUSED, "a guard requires approvals");
@@ -501,7 +510,7 @@ static int check_step(struct checker *k, size_t i)
         return directory_check_user(r, first);
     if (project && !project->after)
         return EXIT_DONE;
-    return first->kind->txn_kind ? check_and_split(k, i) : check_write(r, first);
+    return first->kind->txn_kind || r->is_joined ? check_and_split(k, i) : check_write(r, first);
 }
 
 /* Requires --confirm if the plan's deletions are spread over several steps, and a guard may limit
@@ -622,19 +631,35 @@ static void find_reach_of_each(struct directory_command *r)
 const char *directory_check_fits_draft(struct directory_command *r, bool as_rollout)
 {
     const char *proposal = as_rollout ? "rollout" : "draft";
+    size_t schemas = 0;
     for (size_t i = 0; i < r->changes.n; i++) {
         const struct planned_change *c = r->changes.items[i];
-        if (!c->kind->txn_kind || (as_rollout && !c->kind->rolls_out))
+        bool listed = c->kind->txn_kind || (c->kind == KIND(SCHEMA) && !r->is_old_cluster);
+        schemas += c->kind == KIND(SCHEMA);
+        if (!listed || (as_rollout && !c->kind->rolls_out))
             return arena_format(r->arena, "a %s cannot change %s, such as %s", proposal,
                                 c->kind->section,
                                 directory_object_label(c->kind, c->name, r->arena));
     }
-    if (r->steps.n <= 1)
+    /* A larger draft is published as a batch, which cannot write schemas. */
+    if (r->steps.n <= 1 || (schemas ? r->changes.n <= CHANGES_MAX / (r->change_log.len ? 2 : 1)
+                                    : !as_rollout && !r->is_old_cluster))
         return NULL;
-    return arena_format(r->arena,
-                        "these %zu changes do not fit into one %s, which takes at most 120, or 60 "
-                        "with a change log or commit, and 1.4 MB",
-                        r->changes.n, proposal);
+    return arena_format(
+        r->arena,
+        "these %zu changes do not fit into one %s%s, which takes at most 120, or 60 "
+        "with a change log or commit, and 1.4 MB",
+        r->changes.n, proposal, schemas ? " with schemas" : "");
+}
+
+void directory_join_steps(struct directory_command *r)
+{
+    if (!r->changes.n || r->changes.items[0]->kind != KIND(SCHEMA) ||
+        directory_check_fits_draft(r, false))
+        return;
+    r->steps.items[0].n = r->changes.n;
+    r->steps.n = 1;
+    r->is_joined = r->keeps_steps = true;
 }
 
 const char *directory_explain_no_draft(struct directory_command *r, bool as_rollout)

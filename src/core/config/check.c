@@ -188,9 +188,10 @@ static bool check_config(struct validator *c, struct config *config)
     if (!check_references(c, config))
         return true; /* keep validating, so that errors in other configs are reported too */
     while (c->schemas && config_key_prefix_iterator_next(&walk)) {
-        const struct kv_version *v =
-            config_find_schema_or_guard(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
-        if (v && !check_schema_match(c, config, walk.name, get_schema(c, v)))
+        const struct kv_version *v;
+        const struct schema *written;
+        if (config_find_schema_after_txn(c, walk.name, &v, &written) &&
+            !check_schema_match(c, config, walk.name, v ? get_schema(c, v) : written))
             return false;
         if (c->impact.over) {
             add_limit_error(c);
@@ -394,7 +395,7 @@ static bool batch_has_checked(struct validator *c, const struct kv_version *sche
                               const struct impact_value *v)
 {
     struct pending_writes *batch = c->impact.txn->pending;
-    return batch && !batch_key_changed_since_plan(batch, kv_key(schema)) &&
+    return batch && schema && !batch_key_changed_since_plan(batch, kv_key(schema)) &&
            !batch_config_may_have_changed(&c->impact, v, c->scratch);
 }
 
@@ -410,17 +411,17 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
          !value_memo_has_references(&c->impact.memo, v->stored[IMPACT_AFTER].value, &c->kept)))
         return; /* check_config has already validated this value as part of the write */
     while (!c->impact.over && config_key_prefix_iterator_next(&walk)) {
-        const struct kv_version *rule =
-            config_find_schema_or_guard(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
+        const struct kv_version *rule;
+        const struct schema *written;
         impact_analysis_consume_cpu_budget(&c->impact, IMPACT_LOOKUP_COST);
-        if (!rule || batch_has_checked(c, rule, v) ||
-            schema_is_foreign_to(c->kv, walk.name, v->cause))
+        if (!config_find_schema_after_txn(c, walk.name, &rule, &written) ||
+            batch_has_checked(c, rule, v) || schema_is_foreign_to(c->kv, walk.name, v->cause))
             continue;
         if (schema_could_leak_values_to_caller(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))
             refuse_schema_author(c, v);
         else if (v->change)
-            enforce_schema(c, v, walk.name, get_schema(c, rule));
+            enforce_schema(c, v, walk.name, rule ? get_schema(c, rule) : written);
     }
 }
 
@@ -797,6 +798,12 @@ static void check_variants(struct validator *c, const struct kv_put *put)
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 
+/* A draft may propose a guarded schema, because its publisher is checked instead. */
+static bool restricts_schemas(const struct validator *c)
+{
+    return c->guards && !c->consent->as_draft;
+}
+
 /* Validates one operation of the transaction. Sets *configs to true if the key is of a kind that
  * guards can protect: a config, a flag, shared flag rules or an environment's record. Returns false
  * if validation should stop. */
@@ -807,7 +814,7 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     if (op->type != KV_OP_PUT && !deletes)
         return true;
     struct config_error f;
-    if (c->guards && guard_forbids_schema_change(c->callbacks, c->kv, key, c->arena, &f))
+    if (restricts_schemas(c) && guard_forbids_schema_change(c->callbacks, c->kv, key, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
     check_active_rollout(c, op, key);
     /* Run check_variants only if check_prerequisites has passed. An error from check_variants
@@ -848,7 +855,9 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     c->steps = c->secret_bytes = 0;
     arena_open(scratch, c->arena->alloc);
     arena_open(&c->kept, c->arena->alloc);
-    c->schemas = kv_has_keys(kv, keys_prefix(KEYS_SCHEMA), keys_prefix_end(KEYS_SCHEMA));
+    c->writes_schemas = config_txn_writes_schemas(txn);
+    c->schemas = c->writes_schemas ||
+                 kv_has_keys(kv, keys_prefix(KEYS_SCHEMA), keys_prefix_end(KEYS_SCHEMA));
     c->guards = kv_has_keys(kv, keys_prefix(KEYS_GUARD), keys_prefix_end(KEYS_GUARD));
 }
 
@@ -857,6 +866,8 @@ static void validator_close(struct validator *c)
     if (c->variants)
         feature_flag_variant_validator_close(c->variants);
     c->variants = NULL;
+    for (size_t i = 0; c->writes_schemas && i < KV_OPS_MAX; i++)
+        schema_free(c->written[i]);
     arena_close(c->scratch);
     arena_close(&c->kept);
 }

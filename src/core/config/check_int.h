@@ -16,8 +16,9 @@ struct validator {
     bool ignores_rollouts, changes_environments;
     bool conflicts_with_rollouts; /* true if the write must fail during a rollout of its keys */
     bool schemas, guards;         /* true if any schemas or guards exist */
-    bool warned_of_secret;
-    size_t secret_bytes; /* of configs and secrets that secret_refs.c has read */
+    bool warned_of_secret, writes_schemas;
+    size_t secret_bytes;                /* of configs and secrets that secret_refs.c has read */
+    struct schema *written[KV_OPS_MAX]; /* for each operation that puts a schema, once it is used */
     struct guard_counts deleted;
     struct resolve_context resolving;
     struct read_set seen; /* keys read while resolving references */
@@ -34,6 +35,11 @@ static inline void add_error(struct validator *c, enum err e, const struct confi
 }
 
 void config_validate_schema_definition(struct validator *c, const struct kv_put *put);
+bool config_txn_writes_schemas(const struct kv_txn *txn);
+/* True if a schema has this name once the transaction is applied. It is *stored, or if that is
+ * NULL, the transaction's own, which is *written. */
+bool config_find_schema_after_txn(struct validator *c, struct span name,
+                                  const struct kv_version **stored, const struct schema **written);
 /* `put` is NULL for a deletion. */
 void config_validate_guard_write(struct validator *c, struct span key, const struct kv_put *put);
 /* Checks the secrets that a config uses after it is put or deleted (secret_refs.c). */

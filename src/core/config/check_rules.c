@@ -33,6 +33,38 @@ void config_validate_schema_definition(struct validator *c, const struct kv_put 
     c->err = c->err == ERR_OK ? e : c->err;
 }
 
+static struct span written_key(const struct kv_op *op)
+{
+    return op->type == KV_OP_PUT ? op->put.key : op->type == KV_OP_DELETE ? op->del.key : SPAN_NONE;
+}
+
+bool config_txn_writes_schemas(const struct kv_txn *txn)
+{
+    for (size_t i = 0; txn->n_success <= KV_OPS_MAX && i < txn->n_success; i++)
+        if (span_starts(written_key(&txn->success[i]), keys_prefix(KEYS_SCHEMA)))
+            return true;
+    return false;
+}
+
+bool config_find_schema_after_txn(struct validator *c, struct span name,
+                                  const struct kv_version **stored, const struct schema **written)
+{
+    struct span key = config_build_schema_or_guard_key(KEYS_SCHEMA, name, c->scratch);
+    *stored = NULL;
+    *written = NULL;
+    for (size_t i = 0; c->writes_schemas && i < c->impact.txn->n_success; i++) {
+        const struct kv_op *op = &c->impact.txn->success[i];
+        if (!span_equal(written_key(op), key))
+            continue;
+        if (op->type == KV_OP_PUT && !c->written[i] && c->err != ERR_SCHEMA_INVALID)
+            c->written[i] = schemas_compile_uncached(c->callbacks->schemas, op->put.value);
+        if (op->type == KV_OP_PUT && !c->written[i])
+            c->err = ERR_SCHEMA_INVALID;
+        return (*written = c->written[i]) != NULL;
+    }
+    return (*stored = kv_get(c->kv, key, 0)) != NULL;
+}
+
 static void on_guard_error(void *context, struct span pointer, const char *why)
 {
     struct config_error f = { .pointer = pointer, .message = span_text(why) };

@@ -365,6 +365,7 @@ enum {
     CHANGE_EXTRA_MAX = 4,
     CHANGE_GUARDS_MAX = CHANGE_EXTRA_MAX + GUARD_APPROVALS_MAX,
     CHANGE_SCOPES_MAX = 4,
+    CHANGE_SCHEMAS_MAX = 20, /* in one list of changes, because each has to be compiled */
     CHANGE_WARNING_MAX = 320,
 };
 
@@ -724,6 +725,7 @@ struct draft_request {
     enum draft_verb verb;
     int64_t id, at_ms;
     struct span title, text;
+    struct span directory;   /* the directory that proposes the draft, or empty */
     struct span state;       /* state filter for listing; empty for all */
     struct span environment; /* if set, the draft must belong to this environment */
     struct span project;     /* if set, only drafts that change this project's names are listed */

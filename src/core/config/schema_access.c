@@ -6,12 +6,12 @@
 bool schema_could_leak_values_to_caller(const struct impact *m, const struct kv_version *schema)
 {
     /* Ask whether the caller may read all configs. As a side effect, `permits` stores the caller's
-     * name in r.author. */
+     * name in r.author. `schema` is NULL if the caller's transaction writes it. */
     struct request r = { .type = REQUEST_RANGE,
                          .range = { .key = keys_prefix(KEYS_CONFIG),
                                     .range_end = keys_prefix_end(KEYS_CONFIG) } };
     return config_authorize(m->world, &r) != ERR_OK &&
-           span_equal(r.author, kv_author(m->kv, schema));
+           (!schema || span_equal(r.author, kv_author(m->kv, schema)));
 }
 
 struct search {

@@ -41,6 +41,7 @@ static const struct rest_handler
     on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },
     on_projects    = { .start = projects_handle_rest },
     on_batches     = { .start = batches_handle_rest },
+    on_directories = { .start = directories_handle_rest },
     on_document    = { .start = document_handle_rest_download },
     on_figures     = { .start = time_series_handle_rest },
     on_openapi     = { .start = openapi_handle_rest },

@@ -2,6 +2,7 @@
 #include "api/rest/change/change.h"
 #include "base/time.h"
 #include "core/config/change/batch.h"
+#include "core/config/change/directory.h"
 
 /* ---- times: RFC 3339, as jsonw_time has them, or milliseconds since 1970 ---- */
 
@@ -30,8 +31,10 @@ static bool names_time(const struct jdoc *at)
 static enum err read_proposal(struct change_set *c, struct jdoc *body, struct arena *arena,
                               const char **detail)
 {
-    static const char *const members[] = { "title", "changes", "change_log", NULL };
+    static const char *const members[] = { "title", "changes", "change_log", "directory", NULL };
     enum err e = change_members(body, members, arena, detail);
+    if (e == ERR_OK)
+        e = change_text(body, "directory", DIRECTORY_NAME_MAX, arena, &c->draft->directory, detail);
     if (e == ERR_OK)
         e = change_text(body, "title", DRAFT_TITLE_MAX, arena, &c->draft->title, detail);
     if (e == ERR_OK)

@@ -57,7 +57,7 @@ static const char *check_list(const struct rest_call *call, const struct change_
         struct span kind = jdoc_get_text(item, "kind"), own = jdoc_get_text(item, "environment");
         struct span environment = own.len ? own : fallback;
         struct span name = jdoc_get_text(item, "key");
-        if (span_is(kind, "environment") || span_is(kind, "flagset") ||
+        if (span_is(kind, "environment") || span_is(kind, "flagset") || span_is(kind, "schema") ||
             !environment_name_is_valid(environment))
             continue;
         struct change x = { .key = span_is(kind, "flag")

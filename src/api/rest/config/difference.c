@@ -88,6 +88,7 @@ static const struct {
 } kinds[] = { { KEYS_CONFIG, "config", true },
               { KEYS_FLAG, "flag", true },
               { KEYS_FLAGSET, "flagset", false },
+              { KEYS_SCHEMA, "schema", false },
               { KEYS_ENV, "environment", false } };
 
 void change_encode_key_json_fields(struct jsonw *w, struct span key)

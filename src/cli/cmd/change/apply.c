@@ -11,6 +11,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 /* Builds the request body from the file's JSON. The change_log field is inserted before the file's
  * own fields. */
@@ -60,14 +61,15 @@ static void print_answer(const json_t *a)
 static int send_txn(const struct options *o, struct span body, struct arena *arena)
 {
     struct buf path;
-    json_t *a;
+    json_t *a = NULL;
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/txn");
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
     path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
-    int status = door_write(o, &path, body, o->json, &a);
+    int status = cli_change_way(o) ? cli_submit_change(o, &path, body)
+                                   : door_write(o, &path, body, o->json, &a);
     if (status == EXIT_DONE && a) {
         print_answer(a);
         cli_print_change_result_warnings(o, a);
@@ -96,7 +98,7 @@ static int apply_file(const struct options *o, struct arena *arena)
 
 static int apply_path(const struct options *o, struct arena *arena)
 {
-    static const char *const for_directory[] = { "plan", "commit", "draft", "rollout" };
+    static const char *const for_directory[] = { "plan", "commit" };
     struct stat s;
     if (strcmp(o->args[0], "-") != 0 && stat(o->args[0], &s) == 0 && S_ISDIR(s.st_mode))
         return option_given(o, "environment")
@@ -142,7 +144,7 @@ static const struct cli_option opt_markdown = { "markdown", OPTION_FLAG,
 static const struct cli_verb apply_verbs[] = {
     { "FILE|DIR|-", VERB_WRITES, run_apply,
       .options = { &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
-                   &opt_now, &opt_commit, &opt_plan, &opt_draft, &opt_rollout },
+                   &opt_now, &opt_commit, &opt_plan, &opt_draft, &opt_rollout, &opt_wait },
       .names = { .kind = NAMES_FULL } },
     { 0 },
 };
@@ -152,7 +154,8 @@ const struct cli_command apply_command = {
     .group = GROUP_CONFIGS,
     .summary = "apply a file of changes, or a directory",
     .text = "apply the changes in a JSON or YAML file as one transaction, like POST /v1/txn. The "
-            "file can change configs, flags, references to secrets, and service instances. With "
+            "file can change configs, flags, schemas, references to secrets, and service "
+            "instances. With "
             "DIR, make the cluster match that directory (docs/configs/directory.md). If a step "
             "fails, the earlier steps are undone. The exit status is 5 if a step could not be "
             "undone",
@@ -193,4 +196,35 @@ const struct cli_command validate_command = {
     .example = "confman validate config/",
     .verbs = validate_verbs,
     .local = true,
+};
+
+static void print_directories(const json_t *answer)
+{
+    static const struct column columns[] = {
+        { "NAME", "%s", .field = "name" },
+        { "UPDATED", "  %s", .field = "updated_at", .kind = COLUMN_TIME },
+        { "BY", "  %s", .field = "updated_by" },
+        { 0 },
+    };
+    table_print(columns, NULL, json_object_get(answer, "items"), NULL);
+}
+
+static const struct cli_verb directory_verbs[] = {
+    { "list [OBJECT]", VERB_READS, .method = "GET", .path = "/v1/directories?object=$1",
+      .print = print_directories, .names = { .kind = NAMES_FULL },
+      .text =
+          "list the directories, or the one that manages an object such as config/prod/app/port" },
+    { "delete NAME", VERB_WRITES, .method = "DELETE", .path = "/v1/directories/$1", .says = "OK",
+      .text = "forget a directory, and keep its objects", .would = "forget the directory $1",
+      .names = { .kind = NAMES_FULL } },
+    { 0 },
+};
+
+const struct cli_command directories_command = {
+    .name = "directory",
+    .group = GROUP_CONFIGS,
+    .summary = "show which directories manage objects",
+    .text = "confman apply DIR records the objects that DIR defines (docs/configs/directory.md)",
+    .example = "confman directory list config/prod/app/timeout",
+    .verbs = directory_verbs,
 };

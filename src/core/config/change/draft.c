@@ -212,6 +212,7 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
+    jsonw_put_text_if_set(&w, "directory", c->draft->directory); /* directory.c needs it first. */
     jsonw_put_text(&w, "title", c->draft->title);
     jsonw_put_text(&w, "change_log", c->log);
     jsonw_put_text(&w, "environment", c->environment);
@@ -442,6 +443,8 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     all.range_end = kv_prefix_end(all.key, arena);
     change_set_parse_new_items(c, kv, arena);
     check_may_propose(c, arena);
+    if (c->draft->directory.len && c->world->machine->level < MACHINE_LEVEL_0_4)
+        add_error_if_failed(c, ERR_LEVEL);
     if (!c->n && !c->n_faults)
         add_error(c, ERR_BAD_REQUEST, "a draft wants something to change");
     enum err e = kv_range(kv, &all, arena, &r);

@@ -96,6 +96,11 @@ const char *draft_explain_missing_admin_permission(const struct change_set *c,
         return NULL;
     for (size_t i = 0; i < keys->n; i++) {
         struct span key = keys->items[i].key;
+        if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !may_put(c, SPAN_NONE, key))
+            return arena_format(arena,
+                                "permission denied: the draft changes a schema, so %s it needs an "
+                                "owner of the project, or the verb admin",
+                                action);
         bool parent = span_starts(key, keys_prefix(KEYS_ENV));
         struct span root = keys_prefix(parent ? KEYS_ENV : KEYS_FLAGSET);
         if (span_starts(key, root) && !may_put(c, SPAN_NONE, key))
@@ -129,6 +134,28 @@ const char *draft_explain_publish_denial(const struct change_set *c, struct aren
     return NULL;
 }
 
+/* A schema can be proposed by whoever may propose its configs in one of the draft's environments.
+ * Only someone who may write the schema can approve and publish it. */
+static bool may_propose_schema(const struct change_set *c, struct span as, struct span key)
+{
+    struct span root = keys_prefix(KEYS_SCHEMA);
+    struct arena arena;
+    bool may = false;
+    if (!span_starts(key, root) || !c->list || !c->world->machine)
+        return false;
+    arena_open(&arena, c->world->machine->alloc);
+    for (uint32_t i = 0; i < c->list->n && i < CHANGES_MAX && !may; i++) {
+        struct span named = jdoc_get_text(&c->list->items[i], "environment");
+        struct span environment = named.len ? named : c->environment;
+        struct change config = { .key = config_build_store_key(&arena, environment,
+                                                               span_from(key, root.len)) };
+        struct change_set one = { .world = c->world, .items = &config, .n = 1 };
+        may = draft_check_permission_to_propose(&one, as) == ERR_OK;
+    }
+    arena_close(&arena);
+    return may;
+}
+
 enum err draft_check_permission_to_propose(const struct change_set *c, struct span as)
 {
     static const enum keys_prefix_id permissions[] = { KEYS_PROPOSE, KEYS_APPROVE, KEYS_PUBLISH };
@@ -137,7 +164,7 @@ enum err draft_check_permission_to_propose(const struct change_set *c, struct sp
     bool may = true, any = may_put(c, as, drafts);
     for (size_t i = 0; i < c->n && may && !any; i++) {
         struct span key = c->items[i].key;
-        may = may_put(c, as, key) || may_delete(c, as, key);
+        may = may_put(c, as, key) || may_delete(c, as, key) || may_propose_schema(c, as, key);
         for (size_t k = 0; k < sizeof(permissions) / sizeof(permissions[0]) && !may; k++)
             may = has_permission(c, as, key, permissions[k]);
     }

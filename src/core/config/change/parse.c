@@ -12,7 +12,7 @@ struct change_parser {
     const struct kv *kv; /* NULL unless the request is new */
     struct arena *arena;
     const struct jdoc *item;
-    size_t at;
+    size_t at, *schemas; /* the index of the item, and the number of schemas so far */
     struct change *x;
     struct span environment, name;
 };
@@ -186,6 +186,16 @@ static void read_environment(struct change_parser *r)
     r->x->type = KV_JSON;
 }
 
+static void read_schema(struct change_parser *r)
+{
+    const struct jdoc *value = jdoc_get(r->item, "value");
+    const char *at, *detail = "must be a JSON Schema";
+    if ((!jdoc_is(value, JDOC_OBJECT) && !jdoc_is(value, JDOC_BOOL)) ||
+        !config_value_from_json(value, NULL, r->arena, &r->x->value, &r->x->type, &at, &detail))
+        add_field_error(r, "value", detail);
+    r->x->type = KV_JSON;
+}
+
 /* Parses a change that sets a config to a reference to one field of a secret. */
 static void read_reference(struct change_parser *r)
 {
@@ -247,6 +257,7 @@ static const struct kind {
     { "flag", read_flag, true, false, { "value" } },
     { "flagset", read_flagset, false, true, { "value" } },
     { "environment", read_environment, false, false, { "value" } },
+    { "schema", read_schema, false, false, { "value" } },
     { "secret_reference", read_reference, false, false, { "namespace", "path", "field" } }
 };
 
@@ -271,6 +282,24 @@ static void read_version(struct change_parser *r)
                         "must be a positive integer, or 0 if the item must not exist");
 }
 
+static const char *read_schema_key(struct change_parser *r)
+{
+    const struct machine *m = r->c->world ? r->c->world->machine : NULL;
+    r->x->key = config_build_schema_or_guard_key(KEYS_SCHEMA, r->name, r->arena);
+    if (m && m->level < MACHINE_LEVEL_0_4)
+        change_set_add_error(r->c, ERR_LEVEL, r->x->pointer, err_native_text(ERR_LEVEL));
+    if (jdoc_get(r->item, "environment"))
+        add_field_error(r, "environment", "a schema applies in all environments; leave this out");
+    if (++*r->schemas > CHANGE_SCHEMAS_MAX || r->c->list->n > CHANGES_MAX / (r->c->log.len ? 2 : 1))
+        add_field_error(r, "kind", "schemas must fit into one transaction, which takes 20 of them");
+    if (!jdoc_get(r->item, "key"))
+        return "is missing; the schema of all configs has the key \"\"";
+    for (size_t i = 0; i < r->name.len; i++)
+        if (r->name.data[i] < 0x20 || r->name.data[i] == 0x7f || i == CONFIG_KEY_MAX)
+            return "is longer than 256 bytes, or has a control character";
+    return NULL;
+}
+
 static void read_key(struct change_parser *r, const struct kind *k)
 {
     const char *detail = NULL;
@@ -279,6 +308,8 @@ static void read_key(struct change_parser *r, const struct kind *k)
         r->x->key = environment_record_key(r->arena, r->name);
         if (r->c->world && !r->c->world->guards_11)
             change_set_add_error(r->c, ERR_LEVEL, r->x->pointer, err_native_text(ERR_LEVEL));
+    } else if (k->read == read_schema) {
+        detail = read_schema_key(r);
     } else if (k->flagset) {
         r->x->key = flag_build_store_key(KEYS_FLAGSET, r->environment, SPAN_NONE, r->arena);
     } else if (k->flag) {
@@ -306,10 +337,10 @@ static void read_item(struct change_parser *r)
     if (!r->x->deletes && !span_is(op, "set"))
         add_field_error(r, "op", "must be set or delete");
     if (!k) {
-        add_field_error(
-            r, "kind",
-            "must be config, flag, flagset, environment or secret_reference; in a transaction also "
-            "register, deregister or maintenance");
+        add_field_error(r, "kind",
+                        "must be config, flag, flagset, environment, schema or secret_reference; "
+                        "in a transaction also "
+                        "register, deregister or maintenance");
         return;
     }
     for (uint32_t i = 0; i < r->item->n; i++)
@@ -334,12 +365,16 @@ bool change_item_is_service_registry_write(const struct jdoc *item)
 
 static void parse_items(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
+    size_t schemas = 0;
     c->n = 0;
     c->n_faults = 0;
     for (size_t i = 0; i < c->list->n; i++) {
-        struct change_parser r = {
-            .c = c, .kv = kv, .arena = arena, .item = &c->list->items[i], .at = i
-        };
+        struct change_parser r = { .c = c,
+                                   .kv = kv,
+                                   .arena = arena,
+                                   .item = &c->list->items[i],
+                                   .at = i,
+                                   .schemas = &schemas };
         if (c->services && change_item_is_service_registry_write(r.item))
             continue;
         if (r.item->type != JDOC_OBJECT) {

@@ -1,0 +1,351 @@
+/* Records what each directory manages, and finds the changes that would override someone else. */
+#include "core/config/change/directory.h"
+#include "base/check.h"
+#include "base/crc.h"
+#include "base/format.h"
+#include "base/number.h"
+#include "core/config/change/share.h"
+#include "core/config/config_int.h"
+#include "core/config/project.h"
+#include "core/flagset/flagset.h"
+#include "core/rollout/rollout.h"
+
+enum { VERSIONS_SEARCHED = 100 };
+
+/* Whatever happened to the object up to `since_ms` was seen by the directory's last apply. */
+struct entry {
+    struct span key;
+    int64_t checksum, since_ms; /* The checksum is that of the applied value, or 0 for none. */
+};
+
+static bool next_entry(struct span *rest, struct entry *e)
+{
+    return span_sized(rest, KEYS_BUFFER_BYTES, &e->key) && span_whole(rest, &e->checksum) &&
+           span_whole(rest, &e->since_ms);
+}
+
+static void add_entry(struct buf *b, struct entry e)
+{
+    buf_sized(b, e.key);
+    buf_whole(b, e.checksum);
+    buf_whole(b, e.since_ms);
+}
+
+static struct kv_range_result list(const struct kv *kv, enum keys_prefix_id id, struct arena *arena)
+{
+    struct kv_range all = { .key = keys_prefix(id), .range_end = keys_prefix_end(id) };
+    struct kv_range_result found;
+    CHECK(kv_range(kv, &all, arena, &found) == ERR_OK);
+    return found;
+}
+
+struct kv_range_result directory_list(const struct kv *kv, struct arena *arena)
+{
+    return list(kv, KEYS_DIRECTORY, arena);
+}
+
+static struct span name_of(const struct kv_version *record)
+{
+    return span_from(kv_key(record), keys_prefix(KEYS_DIRECTORY).len);
+}
+
+bool directory_is_visible(const struct directory_request *q, const struct kv_version *record)
+{
+    struct entry e;
+    for (struct span rest = kv_value(record); next_entry(&rest, &e);)
+        if ((!q->object.len || span_equal(q->object, e.key)) &&
+            config_caller_may_read(q->changes.world, e.key))
+            return true;
+    return false;
+}
+
+static struct change *find(const struct change_set *sorted, struct span key)
+{
+    for (size_t low = 0, high = sorted->n; low < high;) {
+        size_t mid = (low + high) / 2;
+        int order = span_compare(sorted->items[mid].key, key);
+        if (!order)
+            return &sorted->items[mid];
+        *(order < 0 ? &low : &high) = mid + (order < 0);
+    }
+    return NULL;
+}
+
+static int64_t checksum_of(const struct change *x)
+{
+    return x->deletes ? 0 : crc32c(crc32c(0, &x->type, 1), x->value.data, x->value.len);
+}
+
+/* Returns the change that writes this version. A deletion stands for NULL too. */
+static struct change as_change(const struct kv_version *v)
+{
+    return !v || v->tombstone ? (struct change){ .deletes = true }
+                              : (struct change){ .value = kv_value(v), .type = v->type };
+}
+
+static bool is_value(const struct kv_version *v, struct change x)
+{
+    struct change y = as_change(v);
+    return x.deletes == y.deletes && (x.deletes || span_equal(x.value, y.value));
+}
+
+/* ---- conflicts ---- */
+
+struct finding {
+    struct entry own;
+    struct span manager;
+    int64_t rollout; /* It was rolled back since the last apply. */
+};
+
+static void find_rollouts(const struct change_set *c, const struct kv *kv, struct finding *all,
+                          struct arena *arena)
+{
+    struct kv_range_result states = rollout_list_state_records(kv, 0, arena);
+    struct arena scratch;
+    int64_t since_ms = INT64_MAX;
+    for (size_t i = 0; i < c->n; i++)
+        if (checksum_of(&c->items[i]) == all[i].own.checksum && all[i].own.since_ms < since_ms)
+            since_ms = all[i].own.since_ms;
+    arena_open(&scratch, arena->alloc);
+    for (size_t i = 0; i < states.n; i++, arena_reset(&scratch)) {
+        const struct kv_version *state = states.items[i];
+        if (kv_updated_ms(state) <= since_ms)
+            continue;
+        const struct rollout *r = rollout_load(kv, rollout_id_from_state_key(state), 0, &scratch);
+        for (size_t k = 0; r && r->state.phase == ROLLOUT_UNDONE && k < r->plan.n_changes; k++) {
+            const struct rollout_change *tried = &r->plan.changes[k];
+            const struct change *x = find(c, tried->key);
+            if (x && x->deletes == tried->deletes &&
+                kv_updated_ms(state) > all[x - c->items].own.since_ms &&
+                tried->crc == rollout_value_checksum(kv_get(kv, x->key, 0)))
+                all[x - c->items].rollout = r->id;
+        }
+    }
+    arena_close(&scratch);
+}
+
+/* True if the key had the wanted value, and has returned to one that it had before. */
+static bool went_back(const struct change *x, const struct kv_version **history, size_t n)
+{
+    bool had = false;
+    for (size_t i = 1; i < n; i++) {
+        if (had && is_value(history[i], as_change(history[0])))
+            return true;
+        had = had || is_value(history[i], *x);
+    }
+    return history[0]->tombstone && is_value(history[n - 1], *x);
+}
+
+/* Deleting a flag switches it on if its environment then inherits one that is on. */
+static bool switches_on(const struct change *x, const struct kv *kv, struct span environment,
+                        struct span name, struct arena *arena)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    struct change after = *x;
+    size_t n = environment_load_current_ancestry(kv, environment, arena, chain);
+    for (size_t i = 1; i < n && after.deletes; i++)
+        after = as_change(kv_get(kv, flag_build_store_key(KEYS_FLAG, chain[i], name, arena), 0));
+    return !after.deletes && !flagset_is_flag_switched_off(after.value, arena);
+}
+
+static void write_conflicts(struct jsonw *w, const struct change *x, const struct finding *f,
+                            const struct kv *kv, struct arena *arena)
+{
+    const struct kv_version *history[VERSIONS_SEARCHED];
+    size_t n = kv_versions(kv, x->key, 0, history, VERSIONS_SEARCHED);
+    struct change now = as_change(n ? history[0] : NULL);
+    struct span environment, name = span_from(x->key, keys_prefix(KEYS_SCHEMA).len);
+    enum reference_kind kind = LINK_CONFIG;
+    struct project project;
+    if (!span_starts(x->key, keys_prefix(KEYS_SCHEMA)))
+        (void)link_parse_store_key(x->key, &kind, &environment, &name);
+    bool repeats = checksum_of(x) == f->own.checksum;
+    bool by_others =
+        n && checksum_of(&now) != f->own.checksum && kv_updated_ms(history[0]) > f->own.since_ms;
+    struct span user = n ? draft_author(kv, history[0]) : SPAN_NONE;
+    const char *reason = "rollback", *detail;
+    if (f->manager.len) {
+        reason = "managed";
+        detail = arena_format(arena, "the directory \"%.*s\" manages it", SPAN_ARG(f->manager));
+    } else if (by_others && kind == LINK_FLAG && flagset_is_flag_switched_off(now.value, arena) &&
+               switches_on(x, kv, environment, name, arena)) {
+        reason = "kill_switch";
+        detail = arena_format(arena, "%.*s switched it off, and this would switch it on again",
+                              SPAN_ARG(user));
+    } else if (repeats && by_others && went_back(x, history, n)) {
+        detail = arena_format(arena, "%.*s rolled this change back", SPAN_ARG(user));
+    } else if (repeats && f->rollout) {
+        detail = arena_format(arena, "rollout %lld of this change was rolled back",
+                              (long long)f->rollout);
+    } else {
+        return;
+    }
+    jsonw_object(w);
+    jsonw_put_text(w, "object", span_from(x->key, KEYS_RESERVED.len));
+    jsonw_put_string(w, "reason", reason);
+    jsonw_put_string(w, "detail", detail);
+    jsonw_put_bool(w, "needs_force", strict_project_of(kv, name, arena, &project));
+    jsonw_object_end(w);
+}
+
+static void write_open_draft(struct jsonw *w, const struct directory_request *q,
+                             const struct kv *kv, struct span user, struct arena *arena)
+{
+    struct kv_range_result all = list(kv, KEYS_DRAFT, arena);
+    struct buf b;
+    struct jsonw start = { .out = &b };
+    buf_open(&b, arena->alloc);
+    jsonw_object(&start); /* A draft's record starts with this field, so others need no parsing. */
+    jsonw_put_text(&start, "directory", q->name);
+    struct span mark = arena_take(arena, &b);
+    for (size_t i = all.n; i-- > 0;) {
+        const struct kv_version *v = all.items[i];
+        struct draft d;
+        uint64_t steps = 0;
+        int64_t id;
+        if (!span_starts(kv_value(v), mark) || !span_equal(kv_author(kv, v), user) ||
+            !number_read(span_from(kv_key(v), keys_prefix(KEYS_DRAFT).len), &id))
+            continue;
+        if (!draft_find(kv, id, arena, &d) || d.state > DRAFT_SCHEDULED)
+            return;
+        jsonw_put_object(w, "draft");
+        jsonw_put_number(w, "id", id);
+        jsonw_put_number(w, "revision", v->mod_revision);
+        jsonw_put_bool(w, "same", !jdoc_compare(d.changes, q->changes.list, &steps, UINT64_MAX));
+        jsonw_object_end(w);
+        return;
+    }
+}
+
+void directory_write_check(struct jsonw *w, struct directory_request *q, const struct kv *kv,
+                           struct span user, struct arena *arena)
+{
+    struct change_set *c = &q->changes;
+    struct finding *all = ARENA_ARRAY(arena, struct finding, c->n + 1);
+    struct kv_range_result records = directory_list(kv, arena);
+    struct entry e;
+    change_set_sort_by_key(c, arena);
+    for (size_t i = 0; i < records.n; i++)
+        for (struct span rest = kv_value(records.items[i]); next_entry(&rest, &e);) {
+            const struct change *x = find(c, e.key);
+            if (x && span_equal(name_of(records.items[i]), q->name))
+                all[x - c->items].own = e;
+            else if (x)
+                all[x - c->items].manager = name_of(records.items[i]);
+        }
+    find_rollouts(c, kv, all, arena);
+    jsonw_put_array(w, "conflicts");
+    for (size_t i = 0; i < c->n; i++)
+        if (!span_starts(c->items[i].key, keys_prefix(KEYS_ENV)))
+            write_conflicts(w, &c->items[i], &all[i], kv, arena);
+    jsonw_array_end(w);
+    write_open_draft(w, q, kv, user, arena);
+}
+
+/* ---- recording ---- */
+
+struct recorder {
+    const struct directory_request *q;
+    const struct kv *kv;
+    struct change_set defined; /* `there` marks the objects that have an entry in some record */
+    size_t foreign;            /* entries that stay only because the caller may not remove them */
+};
+
+/* True if the caller may write or publish the object, or if `proposing` is set, propose it. */
+static bool may_change(const struct recorder *r, struct span key, bool proposing)
+{
+    struct change_set one = { .world = r->q->changes.world, .n = 1 };
+    struct request put = { .type = REQUEST_PUT, .put = { .key = key } };
+    one.items = &(struct change){ .key = key };
+    return config_authorize(one.world, &put) == ERR_OK || draft_authorize_publish(&one) == ERR_OK ||
+           (proposing && draft_check_permission_to_propose(&one, SPAN_NONE) == ERR_OK);
+}
+
+/* The entry of an untouched object stays the same, so that an idle apply writes nothing. */
+static struct entry renew(const struct recorder *r, struct entry e)
+{
+    const struct kv_version *v = kv_get(r->kv, e.key, 0);
+    const struct change *pending = find(&r->q->changes, e.key);
+    int64_t checksum = pending ? checksum_of(pending) : rollout_value_checksum(v);
+    if (pending || checksum != e.checksum || (v && kv_updated_ms(v) > e.since_ms))
+        e.since_ms = r->q->changes.now_ms;
+    e.checksum = checksum;
+    return e;
+}
+
+static struct span rewrite(struct recorder *r, struct span rest, bool own, struct arena *arena)
+{
+    struct entry e;
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    while (next_entry(&rest, &e)) {
+        struct change *x = find(&r->defined, e.key);
+        bool leaves = own ? !x : x && r->q->forced;
+        if (leaves && may_change(r, e.key, false))
+            continue;
+        r->foreign += leaves;
+        add_entry(&b, own && x && may_change(r, e.key, true) ? renew(r, e) : e);
+        if (x)
+            x->there = true;
+    }
+    for (size_t i = 0; own && i < r->defined.n; i++) {
+        const struct change *x = &r->defined.items[i];
+        if (!x->there && !(i && span_equal(x[-1].key, x->key)) && may_change(r, x->key, false))
+            add_entry(&b, renew(r, (struct entry){ .key = x->key }));
+    }
+    return arena_take(arena, &b);
+}
+
+/* `others` counts the records if this would add one, and is 0 otherwise. */
+static bool is_full(const struct recorder *r, size_t others, size_t bytes, struct arena *arena)
+{
+    return bytes > DIRECTORIES_BYTES_MAX || others >= DIRECTORIES_MAX ||
+           (others && fair_share_is_reached(r->q->changes.world, r->kv, keys_prefix(KEYS_DIRECTORY),
+                                            DIRECTORIES_MAX, arena));
+}
+
+enum err directory_plan_record(struct directory_request *q, const struct kv *kv,
+                               struct arena *arena, struct kv_txn *out, const char **detail)
+{
+    struct recorder r = { .q = q, .kv = kv };
+    struct kv_range_result all = directory_list(kv, arena);
+    struct span key = ARENA_JOIN(arena, keys_prefix(KEYS_DIRECTORY), q->name);
+    const struct kv_version *own = kv_get(kv, key, 0);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, all.n + 1);
+    struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, all.n + 2);
+    size_t n = 0, bytes = 0;
+    *detail = "no directory has this name; see confman directory list";
+    if (!q->objects && (!own || !directory_is_visible(q, own)))
+        return ERR_NOT_FOUND;
+    for (uint32_t i = 0; q->objects && i < q->objects->n; i++)
+        change_set_add_item(&r.defined, arena)->key =
+            ARENA_JOIN(arena, KEYS_RESERVED, q->objects->items[i].text);
+    change_set_sort_by_key(&r.defined, arena);
+    change_set_sort_by_key(&q->changes, arena);
+    /* The directory's own record comes last, because it gets only what no other one keeps. */
+    for (size_t i = 0; i <= all.n; i++) {
+        const struct kv_version *v = i < all.n ? all.items[i] : own;
+        if (i < all.n && v == own)
+            continue;
+        struct span old = as_change(v).value, now = rewrite(&r, old, i == all.n, arena);
+        struct span at = v ? arena_copy(arena, kv_key(v)) : key;
+        bytes += now.len;
+        if (span_equal(old, now))
+            continue;
+        compares[n] = (struct kv_compare){ .key = at,
+                                           .target = KV_IF_MOD,
+                                           .number = v ? v->mod_revision : 0 };
+        ops[n++] = now.len ? (struct kv_op){ .type = KV_OP_PUT, .put = { at, now } }
+                           : (struct kv_op){ .type = KV_OP_DELETE, .del = { at } };
+    }
+    compares[n] = config_prefix_unchanged(kv, KEYS_DIRECTORY);
+    *out = (struct kv_txn){
+        .compares = compares, .n_compares = n + 1, .success = ops, .n_success = n
+    };
+    *detail = "permission denied: forgetting a directory needs write on all that it manages";
+    if (!q->objects && r.foreign)
+        return ERR_PERMISSION_DENIED;
+    *detail = "the records of directories are full; remove some with confman directory delete";
+    return n && q->objects && is_full(&r, own ? 0 : all.n, bytes, arena) ? ERR_QUOTA_EXCEEDED
+                                                                         : ERR_OK;
+}

@@ -1,0 +1,29 @@
+/* directory: which directory (`confman apply DIR`) manages an object, and what it last applied.
+ *
+ * "confman/directory/NAME" has an entry for each config, flag, set of shared rules and schema that
+ * the directory defines. The server writes it for a caller, and touches only the entries of objects
+ * that the caller could change. A name therefore has no owner, and a record grants nothing. */
+#pragma once
+#include "core/config/config.h"
+
+enum { DIRECTORIES_MAX = 1000, DIRECTORIES_BYTES_MAX = 16 << 20, DIRECTORY_NAME_MAX = 400 };
+
+struct directory_request {
+    struct span name;
+    struct span object;         /* a store key that filters the list; may be empty */
+    const struct jdoc *objects; /* what the files define: store keys without "confman/" */
+    struct change_set changes;  /* what the directory is about to write or propose */
+    bool forced;
+};
+
+struct kv_range_result directory_list(const struct kv *kv, struct arena *arena);
+/* True if the record has an object that the caller may read, and that passes q->object. */
+bool directory_is_visible(const struct directory_request *q, const struct kv_version *record);
+/* Writes the fields "conflicts" and "draft". The caller must be allowed to read all changes. */
+void directory_write_check(struct jsonw *w, struct directory_request *q, const struct kv *kv,
+                           struct span user, struct arena *arena);
+/* Builds the transaction that records q->objects, which has no operation if nothing changes. If
+ * q->objects is NULL, it forgets the directory. */
+enum err directory_plan_record(struct directory_request *q, const struct kv *kv,
+                               struct arena *arena, struct kv_txn *out,
+                               const char **detail) MUST_CHECK;
