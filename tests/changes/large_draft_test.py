@@ -57,7 +57,7 @@ class LargeDraftTest(ProjectTest):
         back = {"from": "prod", "to": "dev", "configs": [self.prefix]}
         self.assertTrue(self.dev.post("promote?as=draft", back)["plan"])
         undo = self.approved("rollback?as=draft", dict(batch=batch))[7:]
-        for verb, text in (("show", "5000 removed"), ("publish", "state: published")):
+        for verb, text in (("show", "is ready"), ("publish", "is published")):
             self.assertIn(text, cli.on_terminal("draft", verb, undo, user="root:pw"))
         self.assertEqual(self.root.get(EXPORT + self.prefix), {})
 

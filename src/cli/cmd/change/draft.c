@@ -66,6 +66,18 @@ static void print_heading(const json_t *d)
         print_template("changes: {changed} ({added} added, {removed} removed)\n", d);
 }
 
+static void print_ending(const json_t *d, bool approved, bool blocked)
+{
+    if (jsonr_get_bool(d, "truncated"))
+        print_template("all changes: confman draft show {id} --output json\n", d);
+    if (strcmp(text_in(d, "state"), "published") == 0)
+        print_template("Draft {id} is published.\n", d);
+    else if (strcmp(text_in(d, "state"), "open") == 0 && !blocked)
+        print_template(approved ? "Draft {id} is ready: confman draft publish {id}\n"
+                                : "Draft {id} needs approval: confman draft approve {id}\n",
+                       d);
+}
+
 static void print_draft(const json_t *d)
 {
     const json_t *reviews = json_object_get(d, "reviews"), *r;
@@ -109,8 +121,9 @@ static void print_draft(const json_t *d)
         printf("conflict: %s/%s was changed since\n", text_in(r, "environment"), text_in(r, "key"));
     }
     cli_print_changes(d);
-    if (terminal_stdout_is_tty() && jsonr_get_bool(d, "truncated"))
-        print_template("all changes: confman draft show {id} --output json\n", d);
+    if (terminal_stdout_is_tty())
+        print_ending(d, given >= (size_t)needed,
+                     json_array_size(conflicts) || text_in(approvals, "blocked")[0]);
 }
 
 static void print_with_warning(const json_t *d)
