@@ -49,6 +49,7 @@ import { consentFor } from "./refusal.js";
 import { can, canConfigs, canFlags } from "./rights.js";
 import { startRollout } from "./rollout_start.js";
 import { titleIn } from "./scope.js";
+import { urlOf } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 import { address } from "./view.js";
 
@@ -190,9 +191,12 @@ async function publishedItems(d) {
       );
       const [to, from] = page?.items.map((v) => (v.deleted ? null : v)) || [];
       if (from === undefined && to?.version > 1) return null; // the previous version is compacted
-      return (
-        page?.items[0]?.revision === d.published_revision && { kind, key, environment, from, to }
-      );
+      if (page?.items[0]?.revision !== d.published_revision) return null;
+      // A config that the environment did not set itself may have been inherited.
+      const revision = d.published_revision - (to ? 1 : 0),
+        inherits = kind === "config" && !(from && to),
+        inherited = inherits ? await peek(urlOf(kind, key, environment, { revision })) : null;
+      return { kind, key, environment, from, to, inherited };
     }),
   );
   return items.every(Boolean) ? items : [];

@@ -51,7 +51,10 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
       ),
     );
     const tickAll = (/** @type {boolean} */ on) =>
-      items.forEach((x, i) => x.change !== "removed" && ticked.has(x) !== on && boxes[i].click());
+      items.forEach((x, i) => {
+        const differs = x.change !== "removed" && ticked.has(x) !== on;
+        if (differs) boxes[i].querySelector("input")?.click();
+      });
     const rows = items.map((x, i) => [boxes[i], valueCell(x, "to"), valueCell(x, "from")]);
     if (!rows.length) return hint(`Nothing differs between ${source.value} and ${target.value}.`);
     return [

@@ -11,6 +11,7 @@ const REWORDINGS = [
   [/: see errors; change them first, or force the change with force=true$/, ". Change them first"],
   [/: see errors; register one, or force the write$/, ". Register one first"],
   [/: see errors$/, ""],
+  [/ with a change_log$/, " with a reason. Select fewer"],
   [/[,;:] (or use |to delete it anyway, use \?)?force=true\b.*$/, ""],
   [
     /it has another version than if_version$/,

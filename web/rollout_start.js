@@ -31,10 +31,10 @@ function waveOf(word) {
 }
 
 /**
- * What a rollout counts: hosts, or the labels that its plan names.
+ * What a rollout counts: hosts, or the last label that its plan groups clients by.
  * @param {any} r
  */
-export const nounOf = (r) => r.by?.join(" and ") || "host";
+export const nounOf = (r) => r.by?.slice(-1)[0] ?? "host";
 
 /**
  * The server's names of waves are released, and use older words.

@@ -83,6 +83,7 @@ module.exports = {
     await page.hit("Review");
     await page.see("A guard requires a rollout for this change.");
     await page.locator("dialog .primary").click();
+    await page.see("Wave 1: 1 host.");
     await page.hit("Start");
     await page.see("has started.");
     const { value, rollout } = await read("waved/limit");
