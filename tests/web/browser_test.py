@@ -14,7 +14,10 @@ from lib.cluster import Cluster
 from lib.consul import consul_node
 from lib.issuer import Issuer
 from lib.machines import PASSWORD, Site
+from lib.node import confman_bin
 from lib.npm import install
+from lib.projects import Team, enable_auth
+from lib.seal import sealed_node
 from web.demo import shop
 from web.three_regions import three_regions
 
@@ -27,8 +30,7 @@ def wanted(*names):
                                for x in SELECTED for name in names)
 
 
-def audited():
-    node = consul_node()
+def audited(node):
     node.args += ["--audit-log", os.path.join(node.folder, "audit")]
     return node
 
@@ -42,12 +44,20 @@ def test_web_ui():
     issuer = Issuer()
     issuer.claims = {"sub": "ann", "groups": ["g-dev"]}
     with ExitStack() as servers:
-        node = servers.enter_context(audited())
+        node = servers.enter_context(audited(consul_node()))
         environment.update(PAGE=node.url, PAGE_CONSUL=node.consul)
         if wanted("signing_in"):
             environment["PAGE_OIDC"] = servers.enter_context(closing(oidc.start(issuer))).url
         if wanted("job_", "views_", "project_"):
             environment["PAGE_SHOP"] = servers.enter_context(shop()).url
+        if wanted("first_week"):
+            teams = servers.enter_context(audited(sealed_node(args=("--bcrypt-cost", "4"))))
+            root = enable_auth(teams)
+            for name in ("cli", "web"):
+                team = Team(root, name)
+                for place in ("staging", "prod"):
+                    team.publish(dict(key=name + "/workers", environment=place, value=4))
+            environment["PAGE_TEAMS"] = json.dumps({"url": teams.url, "binary": confman_bin()})
         if wanted("regions_"):
             environment["PAGE_REGIONS"] = servers.enter_context(three_regions())
         if wanted("joining_"):

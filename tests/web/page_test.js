@@ -30,6 +30,7 @@ const tests = {
   ...require("./joining_test.js"),
   ...require("./jobs_test.js"),
   ...require("./many_test.js"),
+  ...require("./path_test.js"),
   ...require("./can_i_test.js"),
   ...require("./access_test.js"),
   ...require("./projects_test.js"),
