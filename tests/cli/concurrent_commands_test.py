@@ -37,8 +37,8 @@ def start_cluster():
 def test_both_changes_of_an_account_are_kept(cluster):
     for _ in range(2):
         http(cluster.leader(), "PUT", "service-accounts/x", {"roles": ["a"]})
-        assert race(cluster, "service-account set x --disabled",
-                    "service-account set x --roles b") == [(0, "")] * 2
+        done = race(cluster, "service-account set x --disabled", "service-account set x --roles b")
+        assert done[0] == (0, "") and done[1][0] == 0 and "removes the role a" in done[1][1]
         account = http(cluster.leader(), "GET", "service-accounts/x")
         assert (account["disabled"], account["roles"]) == (True, ["b"])
 
