@@ -167,7 +167,8 @@ export async function configs(view) {
     (await promote({ view, names, shown: grid.shown, configs })) && list.select();
   if (writes)
     list.selectable((keys) => [
-      promotes && button("Promote…", () => forward(keys), { "aria-label": "Promote selected…" }),
+      promotes &&
+        button("Promote…", () => forward(keys), { "aria-label": "Promote selected…" }),
       deleters(keys),
     ]);
   list.grid.classList.toggle("ruled", !phone.matches);
