@@ -26,6 +26,8 @@ CASES = {
     ("import spring", "source-profiles"): (None, "--source-profiles prod"),
     ("join-token create", "this-region"): ("join-token create --region us", "--this-region eu"),
     ("flag import", "format"): ("flag import unleash.json", "--format unleash"),
+    **{("flag set", option): ("flag set h --percentage 1", None)
+       for option in ("percentage", "users", "rule", "no-users", "no-rules")},
     ("rollout start", "draft"): ("rollout start", None),
     ("rollout start", "query"): ("rollout start k 4 --max 1", None),
     ("rollout start", "min"): ("rollout start k 4 --query up --max 9", None),
