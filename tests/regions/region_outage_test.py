@@ -275,8 +275,9 @@ class WithoutFailover(ThreeRegions):
         self.all.settle()
         self.cut(eu, self.us, ap)
         eventually(lambda: "home_away" in alarms(ap))
-        for name in "launched", "killed":
-            ap.cli("flag", "disable", name, "--environment", "base")
+        both = [dict(op="switch_off", kind="flag", key=name) for name in ("launched", "killed")]
+        for changes, status in ([both[0], dict(both[1], op="update", users=[])], 503), (both, 202):
+            self.assertEqual(ap.ask("POST", "txn?environment=base", changes).status, status)
         ap.do("PUT", "flags/edited?environment=base", KILLED)
         eu.do("PUT", "flags/edited?environment=base", launched)
         refusals = [ap.ask("PUT", "flags/launched?environment=" + environment, killed).status
