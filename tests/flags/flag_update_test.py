@@ -2,7 +2,7 @@
 import json
 import shlex
 
-from lib.node import confman_only
+from lib.node import confman_only, wait_until
 from lib.projects import ProjectTest
 from lib.web import curl
 
@@ -85,7 +85,7 @@ class UpdateTest(ProjectTest):
             self.assertIn("draft", self.flag(line + " -e prod --draft").stdout)
         self.flag("set a -e dev --percentage 5")
         self.flag("set a -e dev --percentage 50 --rollout")
-        self.assertEqual(self.stored("a")["audience"], "changing in a rollout")
+        wait_until(lambda: self.stored("a")["audience"] == "changing in a rollout", 30, "a wave")
         for name, status in ("i", 2), ("shop.i", 0):
             self.flag("import -e prod --draft", status,
                       stdin=json.dumps({"flags": {name: {"percentage": 1}}}))

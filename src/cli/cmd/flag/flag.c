@@ -242,10 +242,14 @@ static int send_change(const struct options *o, json_t *change, const char *expe
     return status;
 }
 
-/* The route of a single flag has no other ways than "now", and its dry run has no diff. */
-static bool needs_txn(const struct options *o)
+/* The route of a single flag has no other way than "now", and its dry run has no diff. Returns false
+ * if that route must answer, which includes a dry run's errors, so that they read as the real ones. */
+static bool try_txn(const struct options *o, const char *op, json_t *value, int *status)
 {
-    return cli_change_way(o) || dry_run_is_active();
+    bool direct = !cli_change_way(o) && !dry_run_is_active();
+    if (!direct)
+        *status = send_change(o, operation(o, op, value), "/changes/0", &direct);
+    return !direct;
 }
 
 /* A flag without "variants" has "on" and "off". */
@@ -302,11 +306,10 @@ static int put_definition(const struct options *o, struct buf *path, struct span
             warn_of_prerequisite(o, jsonr_get_string(one, "flag"),
                                  jsonr_get_string(one, "variant"));
     }
-    bool proposes = cli_change_way(o), unused;
-    int status = is_json && needs_txn(o)
-                     ? send_change(o, operation(o, "set", definition), NULL, &unused)
-                 : proposes ? EXIT_REFUSED
-                            : door_ask(o, "PUT", path, text, out);
+    bool proposes = cli_change_way(o);
+    int status = EXIT_REFUSED;
+    if (is_json ? !try_txn(o, "set", definition, &status) : !proposes)
+        status = door_ask(o, "PUT", path, text, out);
     json_decref(definition);
     if (status == EXIT_REFUSED && !is_json && (proposes || !strstr(why, "duplicate object key")))
         cli_error(status, "the definition is not JSON; write it like '{\"percentage\": 10}'");
@@ -441,9 +444,8 @@ static int run_set(const struct options *o, struct arena *arena)
 
 static int run_delete(const struct options *o, struct arena *arena)
 {
-    bool unused;
-    return needs_txn(o) ? send_change(o, operation(o, "delete", NULL), NULL, &unused)
-                        : request_run(o, arena);
+    int status;
+    return try_txn(o, "delete", NULL, &status) ? status : request_run(o, arena);
 }
 
 /* ---- evaluating ---- */
