@@ -98,7 +98,7 @@ export async function openDrafts(kind, project) {
   changesSeen = new Map(all.map((d, i) => [d.revision, changes[i]]));
   all.forEach((d, i) => {
     for (const x of changes[i] || []) {
-      if (x.kind === "environment") continue;
+      if (x.kind === "environment" || x.kind === "schema") continue;
       const id = `${x.environment || d.environment}/${x.key}`;
       if ((x.kind === "flag") === (kind === "flag")) found.set(id, [...(found.get(id) || []), d]);
     }
@@ -185,7 +185,7 @@ function standing(d, renew, mustRoll) {
 async function publishedItems(d) {
   const items = await Promise.all(
     d.changes.map(async ({ kind = "config", key, environment = d.environment }) => {
-      if (kind === "environment") return null;
+      if (kind === "environment" || kind === "schema") return null;
       const page = await versions(kind, key, environment, d.published_revision, 2).catch(
         () => null,
       );
@@ -207,8 +207,8 @@ const stateChip = ({ state, approvals: a }) =>
     ? chip("approved", "good")
     : chip(state, TONES[state]);
 const nameOf = (d, x) =>
-  x.kind === "environment"
-    ? `the parent of ${x.key}`
+  x.kind === "environment" || x.kind === "schema"
+    ? `the ${x.kind === "schema" ? "schema" : "parent"} of ${x.key}`
     : `${x.key ?? "segments"} in ${x.environment || d.environment}`;
 const changesOf = (d) =>
   d.changes ? firstOf(d.changes.map((x) => nameOf(d, x))) : plural(d.change_count, "change");

@@ -145,7 +145,7 @@ export function plannedChange({ kind, key, environment, from, to, inherited, eff
     h(
       "p",
       {},
-      h("b", {}, kind === "flagset" ? "Segments" : key),
+      h("b", {}, { flagset: "Segments", schema: `Schema of ${key}` }[kind] ?? key),
       hint(
         `${environment ? ` in ${environment}` : ""}, ${what}`,
         before?.type &&
