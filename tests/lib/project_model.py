@@ -105,6 +105,7 @@ VERB_OF_USERS = {routes.READ: "read", routes.SHOW: "read", routes.WRITE: "write"
 VERBS = (
     ("approve", lambda one: one.path.endswith((":approve", ":next"))),
     ("publish", lambda one: one.route == "publish_draft" or
+     one.route == "DIRECTORY" and one.method != "POST" or
      one.path.endswith((":publish", ":schedule"))),
     ("steer", lambda one: one.route == "ROLLOUT" and one.method == "POST"),
     ("deploy", lambda one: one.route == "TXN" and "register" in repr(one.body)),

@@ -151,9 +151,10 @@ REST = [
     *of_rest("CONFLICT", "GET HEAD DELETE", "/v1/conflicts/none", None, KNOWN),
     *of_rest("CONFLICT", "POST", "/v1/conflicts/none:restore", None, KNOWN),
     *of_rest("DIRECTORIES", "GET HEAD", "/v1/directories", None, KNOWN),
-    *of_rest("DIRECTORY", "PUT", *RECORD[1:], KNOWN),
+    *of_rest("DIRECTORY", "PUT", RECORD[1] + "{n}?force=true", RECORD[2], WRITE),
     *of_rest("DIRECTORY", "POST", RECORD[1], dict(changes=[CHANGE]), READ),
-    *of_rest("DIRECTORY", "DELETE", RECORD[1], None, WRITE, RECORD),
+    *of_rest("DIRECTORY", "DELETE", RECORD[1], None, WRITE,
+             ("PUT", RECORD[1] + "?force=true", RECORD[2])),
     *of_rest("FIGURES", "GET HEAD", "/v1/figures", None, KNOWN),
     *of_rest("MESH", "GET HEAD", "/v1/mesh", None, KNOWN),
     *of_rest("MESH_EXPLAIN", "GET HEAD", "/v1/mesh/explain?from=a&service=b", None, ROOT_ONLY),
@@ -761,7 +762,7 @@ NOT_RATE_LIMITED = Selection(
 # Reads that count against no limit on confman/: those of plain keys, and those that quotas.md
 # limits only by user.
 NO_PREFIX = Selection(
-    etcd=".*", xds=".*", rest="KEYS? REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS",
+    etcd=".*", xds=".*", rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS",
     vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
           "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
           "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE")

@@ -300,8 +300,7 @@ class Managed(DirectoryTest):
         listing = ("directory", "list", "config/dev/shop/c/tax")
         self.assertIn("dev/shop/c/*", self.node.cli.expect(0, *listing, token=self.token).output)
         viewer, path = self.shop.rest["viewer"], "directories/tax"
-        self.assertFalse(viewer.put(path + "?force=true",
-                                    dict(objects=["config/dev/shop/c/tax"]))["changed"])
+        viewer.expect(403, "PUT", path + "?force=true", dict(objects=["config/dev/shop/c/tax"]))
         viewer.expect(403, "DELETE", path)
         self.assertEqual(Team(self.root, "far").rest["owner"].get("directories")["items"], [])
         self.node.cli.must("directory", "delete", "tax", token=self.token)

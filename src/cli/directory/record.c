@@ -108,7 +108,8 @@ void directory_record(struct directory_command *r, bool proposes)
 {
     const struct jdoc *answer;
     struct plan_step pending = { r->changes.items, proposes ? r->changes.n : 0 };
-    if (!r->options.dry_run && send(r, "PUT", pending, &answer) != EXIT_DONE)
+    if (!r->options.dry_run && send(r, "PUT", pending, &answer) != EXIT_DONE &&
+        r->http_status != 403)
         cli_error(
             EXIT_DONE, "warning: the server has not recorded what this directory manages: %s",
             terminal_escape_single_line(

@@ -248,7 +248,8 @@ struct recorder {
     const struct directory_request *q;
     const struct kv *kv;
     struct change_set defined; /* `there` marks the objects that have an entry in some record */
-    size_t foreign;            /* entries that stay only because the caller may not remove them */
+    size_t renewed;
+    size_t foreign; /* entries that stay only because the caller may not remove them */
 };
 
 /* True if the caller may write or publish the object, or if `proposing` is set, propose it. */
@@ -262,7 +263,7 @@ static bool may_change(const struct recorder *r, struct span key, bool proposing
 }
 
 /* The entry of an untouched object stays the same, so that an idle apply writes nothing. */
-static struct entry renew(const struct recorder *r, struct entry e)
+static struct entry renew(struct recorder *r, struct entry e)
 {
     const struct kv_version *v = kv_get(r->kv, e.key, 0);
     const struct change *pending = find(&r->q->changes, e.key);
@@ -270,6 +271,7 @@ static struct entry renew(const struct recorder *r, struct entry e)
     if (pending || checksum != e.checksum || (v && kv_updated_ms(v) > e.since_ms))
         e.since_ms = r->q->changes.now_ms;
     e.checksum = checksum;
+    r->renewed++;
     return e;
 }
 
@@ -296,6 +298,19 @@ static struct span rewrite(struct recorder *r, struct span rest, bool own, struc
     return arena_take(arena, &b);
 }
 
+/* Only root learns that a directory does not exist, because its name may be all that is hidden. */
+static enum err authorize(const struct recorder *r, bool changes, const char **detail)
+{
+    *detail = "permission denied: this needs write on the directory's objects; see confman "
+              "directory list";
+    if (r->q->objects)
+        return r->defined.n && !r->renewed && !changes ? ERR_PERMISSION_DENIED : ERR_OK;
+    if (r->foreign || (!changes && user_name_for_fair_share_limit(r->q->changes.world).len))
+        return ERR_PERMISSION_DENIED;
+    *detail = "no directory has this name; see confman directory list";
+    return changes ? ERR_OK : ERR_NOT_FOUND;
+}
+
 /* `others` counts the records if this would add one, and is 0 otherwise. */
 static bool is_full(const struct recorder *r, size_t others, size_t bytes, struct arena *arena)
 {
@@ -314,9 +329,6 @@ enum err directory_plan_record(struct directory_request *q, const struct kv *kv,
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, all.n + 1);
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, all.n + 2);
     size_t n = 0, bytes = 0;
-    *detail = "no directory has this name; see confman directory list";
-    if (!q->objects && (!own || !directory_is_visible(q, own)))
-        return ERR_NOT_FOUND;
     for (uint32_t i = 0; q->objects && i < q->objects->n; i++)
         change_set_add_item(&r.defined, arena)->key =
             ARENA_JOIN(arena, KEYS_RESERVED, q->objects->items[i].text);
@@ -342,9 +354,9 @@ enum err directory_plan_record(struct directory_request *q, const struct kv *kv,
     *out = (struct kv_txn){
         .compares = compares, .n_compares = n + 1, .success = ops, .n_success = n
     };
-    *detail = "permission denied: forgetting a directory needs write on all that it manages";
-    if (!q->objects && r.foreign)
-        return ERR_PERMISSION_DENIED;
+    enum err e = authorize(&r, n > 0, detail);
+    if (e != ERR_OK)
+        return e;
     *detail = "the records of directories are full; remove some with confman directory delete";
     return n && q->objects && is_full(&r, own ? 0 : all.n, bytes, arena) ? ERR_QUOTA_EXCEEDED
                                                                          : ERR_OK;
