@@ -173,7 +173,7 @@ class World:
             user: str | Place = place if one.protocol == "eureka" else "root"
             for request in one.first:
                 words.update(self.step(user, one.protocol, request, words))
-        if action.verb == "publish":
+        if action.verb == "publish" and one.route != "DIRECTORY":
             self.step("reviewer", "rest", ("POST", routes.ONE + ":approve", {}), words)
         return words
 

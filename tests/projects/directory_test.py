@@ -338,6 +338,12 @@ class Managed(DirectoryTest):
             waiting.result()
         self.assert_needs_force("rollout %d of this change was rolled back" % active[0]["id"])
 
+    def test_a_file_of_changes_becomes_a_draft(self):
+        self.write("list", changes=[dict(key="shop/f", environment="prod", value=1)])
+        done = self.node.cli.expect(0, "apply", self.dir / "list.yaml", "--draft", "--json",
+                                    token=self.shop.tokens["developer"])
+        self.assertEqual(json.loads(done.stdout)["approvals"]["needed"], 1)
+
     def test_one_draft_has_a_config_with_its_schema(self):
         self.token, team = self.shop.tokens["ci"], self.shop.rest
         self.root.put("schemas/shop/s", dict(type="string"))

@@ -45,6 +45,7 @@ static int send(struct directory_command *r, const char *method, struct plan_ste
     jsonw_object(&w);
     directory_write_changes(r, changes, false, &w);
     if (records) {
+        jsonw_put_number(&w, "checked_ms", r->checked_ms);
         jsonw_put_array(&w, "objects");
         for (const struct managed_object *x = r->desired.items;
              x && x < r->desired.items + r->desired.n; x++)
@@ -89,6 +90,7 @@ int directory_check_conflicts(struct directory_command *r)
             return directory_print_server_error(r, status);
         if (r->http_status == 413)
             directory_warn(r, "a step is too large to check whether it overrides someone's change");
+        r->checked_ms = jdoc_get_uint(answer, "checked_ms", 0);
         const struct jdoc *list = jdoc_get_typed(answer, "conflicts", JDOC_ARRAY);
         for (uint32_t k = 0; list && k < list->n; k++)
             warn_of_conflict(r, step, &list->items[k]);

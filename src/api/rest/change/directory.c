@@ -47,7 +47,7 @@ enum err rest_parse_directories_request(const struct http_request *http, struct 
 enum err rest_parse_directory_request(const struct http_request *http, struct arena *arena,
                                       struct rest_call *c, const char **detail)
 {
-    static const char *const fields[] = { "objects", "changes", NULL };
+    static const char *const fields[] = { "objects", "checked_ms", "changes", NULL };
     static const struct jdoc none = { .type = JDOC_ARRAY };
     struct jdoc *body;
     enum err e = rest_parse_directories_request(http, arena, c, detail);
@@ -60,7 +60,8 @@ enum err rest_parse_directory_request(const struct http_request *http, struct ar
     q->changes = (struct change_set){ .list = &none, .list_at = "/changes" };
     q->changes.environment = SPAN("default");
     if (c->deletes || (e = change_body(arena_copy(arena, http->body), arena, &body, detail)) ||
-        (e = change_members(body, fields + !c->writes, arena, detail)))
+        (e = change_members(body, c->writes ? fields : fields + 2, arena, detail)) ||
+        (e = change_count(body, "checked_ms", arena, &q->checked_ms, detail)))
         return e;
     q->objects = jdoc_get_typed(body, "objects", JDOC_ARRAY);
     q->changes.list = jdoc_get(body, "changes") ? jdoc_get(body, "changes") : &none;

@@ -239,6 +239,7 @@ void directory_write_check(struct jsonw *w, struct directory_request *q, const s
         if (!span_starts(c->items[i].key, keys_prefix(KEYS_ENV)))
             write_conflicts(w, &c->items[i], &all[i], kv, arena);
     jsonw_array_end(w);
+    jsonw_put_number(w, "checked_ms", c->now_ms);
     write_open_draft(w, q, kv, user, arena);
 }
 
@@ -269,7 +270,9 @@ static struct entry renew(struct recorder *r, struct entry e)
     const struct change *pending = find(&r->q->changes, e.key);
     int64_t checksum = pending ? checksum_of(pending) : rollout_value_checksum(v);
     if (pending || checksum != e.checksum || (v && kv_updated_ms(v) > e.since_ms))
-        e.since_ms = r->q->changes.now_ms;
+        e.since_ms = pending && r->q->checked_ms && r->q->checked_ms < r->q->changes.now_ms
+                         ? r->q->checked_ms
+                         : r->q->changes.now_ms;
     e.checksum = checksum;
     r->renewed++;
     return e;

@@ -13,6 +13,7 @@ struct directory_request {
     struct span object;         /* a store key that filters the list; may be empty */
     const struct jdoc *objects; /* what the files define: store keys without "confman/" */
     struct change_set changes;  /* what the directory is about to write or propose */
+    int64_t checked_ms; /* when the changes were checked, or 0; anything later was not seen */
     bool forced;
 };
 
