@@ -242,8 +242,8 @@ static int send_change(const struct options *o, json_t *change, const char *expe
     return status;
 }
 
-/* The route of a single flag has no other way than "now", and its dry run has no diff. Returns false
- * if that route must answer, which includes a dry run's errors, so that they read as the real ones. */
+/* The route of a single flag has only the way "now", and its dry run has no diff. Returns false if
+ * that route must answer, as for the errors of a dry run, which then read like the real ones. */
 static bool try_txn(const struct options *o, const char *op, json_t *value, int *status)
 {
     bool direct = !cli_change_way(o) && !dry_run_is_active();
