@@ -350,8 +350,8 @@ enum err directory_plan_record(struct directory_request *q, const struct kv *kv,
         compares[n] = (struct kv_compare){ .key = at,
                                            .target = KV_IF_MOD,
                                            .number = v ? v->mod_revision : 0 };
-        ops[n++] = now.len ? (struct kv_op){ .type = KV_OP_PUT, .put = { at, now } }
-                           : (struct kv_op){ .type = KV_OP_DELETE, .del = { at } };
+        ops[n++] = now.len ? (struct kv_op){ .type = KV_OP_PUT, .put = { .key = at, .value = now } }
+                           : (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = at } };
     }
     compares[n] = config_prefix_unchanged(kv, KEYS_DIRECTORY);
     *out = (struct kv_txn){
