@@ -3,6 +3,7 @@ import json
 import os
 import socket
 import subprocess
+import urllib.request
 
 from lib.node import wait_until
 from lib.projects import FLAG, ProjectTest, Team, add_user
@@ -124,6 +125,8 @@ def test_secrets_wait_for_syslog():
         node.rest.put("config/meanwhile", dict(value=1))
         wait_until(lambda: node.rest.metric("confman_audit_failing"), 30, "the failure is noticed")
         assert statuses() == [503] * 4
+        with urllib.request.urlopen(node.url + "/v1/subscribe?key=url&resolve=true") as stream:
+            assert b"audit_failing" in next(x for x in stream if b'"code"' in x or b'"value"' in x)
         with listen() as again:
             while b"set config meanwhile" not in again.recv(65536):
                 pass

@@ -105,8 +105,9 @@ static void add_range(struct action *a, struct span key, struct span end, bool d
 {
     action_add_key(a, key, SPAN_NONE, deletes);
     a->range |= end.len && a->n;
-    /* Any other range can reach beyond the project and the environment in which it starts. */
-    if (end.len && !span_equal(end, kv_prefix_end(key, a->arena)))
+    /* A range that is no prefix inside a project can reach beyond where it starts. */
+    if (end.len &&
+        (a->object.len <= a->project.len || !span_equal(end, kv_prefix_end(key, a->arena))))
         a->project = a->environment = SPAN_NONE;
 }
 
@@ -130,6 +131,9 @@ static void add_request_keys(struct action *a, const struct request *r)
             add_range(a, op->range.key, op->range.range_end, false);
         a->nested |= op->type == KV_OP_TXN;
     }
+    /* A refusal lists the keys of all branches, which a project's owners must not see. */
+    if (a->raw && r->type == REQUEST_TXN && (a->nested || r->txn.n_failure))
+        a->project = SPAN_NONE;
 }
 
 static void add_changes(struct action *a, const struct change_set *c)
