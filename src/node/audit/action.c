@@ -208,7 +208,7 @@ static const char *draft_action(struct action *a, const struct change_set *c)
     const char *id = a->n ? "draft.publish" : a->state.len ? "draft.update" : "draft.expire";
     if (asked && c->draft->verb <= DRAFT_EDIT)
         add_list(a, c->list, c->environment);
-    return asked ? asked : id;
+    return c && c->draft ? asked : id;
 }
 
 static const char *rollout_action(struct action *a, const struct rest_call *rest)
@@ -313,7 +313,7 @@ static const char *change_action(struct action *a, const struct rest_call *rest)
         id = rollout_action(a, rest);
     if (!id && (a->draft || (c && c->draft)))
         id = draft_action(a, c);
-    if (a->draft && !a->step)
+    if (id && a->draft && !a->step)
         load_draft(a, strcmp(id, "draft.publish") == 0 || a->rollout);
     return id;
 }
