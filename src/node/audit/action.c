@@ -222,6 +222,7 @@ static const char *rollout_action(struct action *a, const struct rest_call *rest
     const struct rollout_rest_request *asked = rest ? rest->rollout : NULL;
     bool commands = asked && asked->what == ROLLOUTS_COMMAND;
     if (asked && !commands) {
+        a->draft = asked->start.draft;
         add_changes(a, a->n ? NULL : asked->start.set);
         return rest->route == ROUTE_ROLLOUTS ? "rollout.start" : NULL;
     }
@@ -307,8 +308,6 @@ static const char *change_action(struct action *a, const struct rest_call *rest)
     const char *id = a->batch ? batch_action(a, rest) : NULL;
     if (c && c->draft && c->draft->id)
         a->draft = c->draft->id;
-    if (rest && rest->rollout && rest->rollout->start.draft)
-        a->draft = rest->rollout->start.draft;
     if (!id && (a->rollout || (rest && rest->rollout)))
         id = rollout_action(a, rest);
     if (!id && (a->draft || (c && c->draft)))
