@@ -484,7 +484,7 @@ def by_draft(node, key, text):
     said = node.cli.expect(0, "draft", "propose", "-", "-e", "prod", stdin=json.dumps(
         {"title": "t", "changes": [dict(key=key, value=text)]})).stderr
     node.rest.post("drafts/%d:publish" % node.rest.get("drafts")["items"][0]["id"], {})
-    return said
+    return "".join(line for line in said.splitlines() if "(inherited from default) →" not in line)
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no types")

@@ -94,8 +94,9 @@ class LimitsTest(BoundaryCase):
                                                       "change_log": "\\" * 1000}))
         self.limit(1000, lambda n: ("POST", "/v1/txn", {"changes": changes(1, "c"),
                                                         "change_log": '"' * n}))
-        draft = self.limit(120, lambda n: ("POST", "/v1/drafts", {"changes": changes(n, "d")}))
-        self.accepted("POST", "/v1/drafts/%s:publish" % draft.json["id"])
+        for n in 120, 121:      # one transaction, and a batch
+            draft = self.accepted("POST", "/v1/drafts", {"changes": changes(n, "d%d" % n)})
+            self.accepted("POST", "/v1/drafts/%s:publish" % draft.json["id"])
         self.read_lists()
 
     def test_dates_that_do_not_exist(self):

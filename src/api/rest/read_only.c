@@ -25,14 +25,16 @@ static const struct shape {
     { ROUTE_CONFIG, NULL,
       MODIFIED SERVED "key environment created_at created_by unresolved as_text", "updated_at",
       NULL, "environment", "default" },
-    { ROUTE_FLAG, NULL, MODIFIED SERVED "name usage", "updated_at", "definition", NULL, NULL },
+    { ROUTE_FLAG, NULL, MODIFIED SERVED "name usage audience", "updated_at", "definition", NULL,
+      NULL },
     { ROUTE_SCHEMA, NULL, MODIFIED "key values", "updated_at", "schema", NULL, NULL },
     { ROUTE_GUARD, NULL, MODIFIED "key", "updated_at", "guard", NULL, NULL },
     { ROUTE_ENVIRONMENT, NULL, "name version revision", "name", NULL, NULL, NULL },
     { ROUTE_DRAFT, NULL,
       "id author edit revision updated_at environment change_count state state_by state_at "
       "published_revision publish_at why earlier_authors approvals reviews conflicts items warning "
-      "truncated reaches reaches_truncated",
+      "truncated reaches reaches_truncated batch changed unchanged added removed warnings plan "
+      "missing_secrets",
       "updated_at", NULL, NULL, NULL },
     { ROUTE_SECRET, NULL,
       "namespace path version created_at_ms deleted_at_ms deletes_at_ms destroyed key_version",

@@ -8,6 +8,7 @@
 #include <string.h>
 #include "base/check.h"
 #include "io/file/file.h"
+#include "io/file/outlet.h"
 #include "world.h"
 
 enum {
@@ -635,4 +636,27 @@ uint64_t file_free_bytes(const char *path)
     uint64_t sum = used(d);
     CHECK(path != NULL);
     return sum < d->bound ? d->bound - sum : 0;
+}
+
+/* A simulated host has only ordinary files, so no outlet is ever opened. */
+bool outlet_init(struct outlet *o, const char *name)
+{
+    *o = (struct outlet){ .path = name, .fd = -1 };
+    return false;
+}
+
+enum err outlet_open(struct outlet *o)
+{
+    return fail(ERR_IO, "open", o->path);
+}
+
+enum err outlet_write(struct outlet *o, struct span lines, size_t *sent)
+{
+    CHECK(*sent <= lines.len);
+    return fail(ERR_IO, "write", o->path);
+}
+
+void outlet_close(struct outlet *o)
+{
+    CHECK(o->fd < 0);
 }
