@@ -71,6 +71,7 @@ export function audit(view) {
     user: view.get("user"),
     text: view.get("find"),
     project: view.project?.name,
+    brief: true,
     since: new Date(view.get("since")).toJSON() || "",
   });
   let lines = [],
@@ -93,7 +94,7 @@ export function audit(view) {
   async function read(until) {
     const mine = ++asked;
     try {
-      const query = queryOf({ ...filters(), brief: true, limit: PAGE, until });
+      const query = queryOf({ ...filters(), limit: PAGE, until });
       const page = await get(`/v1/audit?${query}`);
       if (mine !== asked) return;
       lines = [...(until ? lines : []), ...page.items];

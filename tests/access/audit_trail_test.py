@@ -1,13 +1,18 @@
 """The audit log's sentences, its search by name and project, its outputs, and --audit-required."""
+import contextlib
 import json
 import os
 import socket
 import subprocess
 import urllib.request
 
+from lib import oidc
+from lib.cluster import Cluster
+from lib.issuer import Issuer
 from lib.node import wait_until
 from lib.projects import FLAG, ProjectTest, Team, add_user
 from lib.seal import sealed_node
+from lib.vault_servers import Client, Confman
 
 P, DEV = "--project shop -e prod", "--project shop -e dev"
 # Who runs a command, and the rows that it adds on a terminal. N stands for a number.
@@ -24,11 +29,20 @@ developer import many.json {DEV} > imported 300 configs below shop/ in dev, as b
 developer promote k1 --from dev --to staging --project shop > promoted config shop/k1 in staging
 developer rollback 1 k1 {DEV} > shop-developer rolled back config shop/k1 in dev
 developer config set k2 7 {DEV} --rollout > started rollout N: config shop/k2 in dev
+developer rollout pause ID > shop-developer paused rollout N: config shop/k2 in dev
+viewer rollout resume ID > shop-viewer was refused: resume rollout N: config shop/k2 in dev
+developer rollout resume ID > shop-developer resumed rollout N: config shop/k2 in dev
+developer rollout abort ID > shop-developer aborted rollout N: config shop/k2 in dev
+developer config set k3 7 {DEV} --rollout > started rollout N: config shop/k3 in dev
+developer rollout next ID > shop-developer advanced rollout N: config shop/k3 in dev
+developer config set k4 7 {DEV} --rollout > started rollout N: config shop/k4 in dev
+root config set k4 8 {DEV} --now > root set config shop/k4 in dev
 developer flag disable beta {DEV} > shop-developer switched off flag shop.beta in dev
 developer secret put db password=hunter2 {DEV} > shop-developer set secret shop/dev/db in dev
 developer secret get db {DEV} > shop-developer read secret shop/dev/db in dev
 viewer secret get db {DEV} > shop-viewer was refused: read secret shop/dev/db in dev
 owner project member add shop ann --as viewer > shop-owner granted role viewer@shop to ann
+viewer project member remove shop ann > shop-viewer was refused: remove project member ann
 root role grant dev pay/ --verbs write -e dev > permissions of role dev: read, write on pay/ in dev
 root role revoke dev pay/ --verbs write -e dev > revoked permissions of role dev: write on pay/
 root user grant-role ann dev > root granted role dev to ann
@@ -51,25 +65,54 @@ class SentenceTest(ProjectTest):
             json.dump({"k%d" % i: i for i in range(300)}, f)
         client = self.root.using(headers={"X-Confman-Client": "app; instance=a"})
         self.addCleanup(client.send("GET", "subscribe?prefix=shop/&environment=dev").close)
-        draft = 0
+        last = 0    # the ID of the latest draft or rollout
         for line in STORY.strip().splitlines():
             command, row = line.split(" > ")
-            who, *words = command.replace("ID", str(draft)).split(" ")
+            who, *words = command.replace("ID", str(last)).split(" ")
             before = self.search("brief=true")
             done = self.node.cli.run(*words, token=tokens[who])
             rows = [r for r in self.search("brief=true") if r not in before and r.get("request_id")
                     and ("--dry-run" in words or not r.get("dry_run"))]
-            draft = next((r["draft"] for r in rows if "draft" in r), draft)
             self.assertEqual(len(rows), 1, (line, done.output, rows))
             self.assertRegex(rows[0]["summary"], row.replace("N", r"\d+").replace("?", r"\?"))
+            last = rows[0].get("draft", rows[0].get("rollout"))
         self.assertNotIn("hunter2", json.dumps(self.search("")))
         seen = self.node.cli.on_terminal("audit", "workers", *P.split()[:2], token=tokens["owner"])
-        self.assertIn("shop-approver approved draft %d" % draft, seen)
-        self.assertEqual([r["summary"] for r in self.search("user=shop-viewer&text=logged")],
-                         ["shop-viewer logged in"])
+        self.assertIn("shop-approver approved draft ", seen)
+        self.assertNotIn("--all-members", seen)
+        logins = self.search("brief=true&user=shop-viewer&text=logged")
+        self.assertEqual([r["summary"] for r in logins], ["shop-viewer logged in"])
         self.root.put("vault/secret/data/v", dict(data=dict(a="b")))
-        self.assertEqual(self.search("prefix=secret/v")[0]["action"], "secret.set")
+        self.assertEqual(self.search("text=secret/v")[0]["action"], "secret.set")
         self.assertEqual(len(self.search("brief=true&prefix=shop/k299")), 1)
+
+    def test_released_filters_match_only_keys_and_requests(self):
+        cli = self.node.cli.using(user="root:pw")
+        cli.must("put", "jobs/raw", 1)
+        cli.must("config", "set", "jobs/config", 1)
+        self.node.cli.expect(1, "login", "--user", "nobody:wrong")
+
+        def objects(*words):
+            return {json.loads(x)["object"] for x in cli.must("audit", *words).splitlines()}
+        self.assertEqual(objects("jobs/"), {"jobs/raw"})
+        self.assertEqual(objects("jobs/", "--brief"), {"jobs/raw", "jobs/config"})
+        self.assertEqual(objects("--by", "nobody"), set())
+        self.assertEqual(objects("--by", "nobody", "--brief"), {"nobody"})
+
+    def test_names_cannot_pass_for_words(self):
+        self.shop.rest["developer"].post("txn?environment=dev", dict(
+            changes=[dict(key='shop/a", approved by bob', value=1)]))
+        self.node.cli.expect(1, "login", "--user", "root logged in. x:wrong")
+        login, change = self.search("")[:2]
+        self.assertEqual(login["summary"], '"root logged in. x" was refused: log in (auth_failed)')
+        self.assertEqual(change["summary"],
+                         r'shop-developer set config "shop/a\", approved by bob" in dev')
+        self.assertEqual(change["object"], 'shop/a", approved by bob')
+
+    def test_an_etcd_transaction_is_named_after_its_changes(self):
+        ops = [dict(request_put=dict(key="YQ==")), dict(request_delete_range=dict(key="Yg=="))]
+        self.root.post("/v3/kv/txn", dict(success=ops))
+        self.assertEqual(self.search("")[0]["summary"], "root set key a")
 
     def test_owners_search_only_their_project(self):
         owner = Team(self.root, "pay").rest["owner"]
@@ -82,6 +125,36 @@ class SentenceTest(ProjectTest):
         self.assertEqual(self.search("project=pay")[0]["objects"], ["pay/b", "shop/b"])
         for client, query in (owner, ""), (owner, "shop"), (self.shop.rest["approver"], "shop"):
             client.expect(403, "GET", "audit?project=" + query)
+
+
+def test_logins_through_sso_and_vault():
+    with contextlib.closing(Issuer()) as issuer, \
+            contextlib.closing(oidc.start(issuer, "--audit-log", "/dev/stdout")) as node:
+        issuer.devices["code"] = dict(sub="sam", groups=["g-dev"])
+        token = node.rest.post("login", dict(device_code="code"))["token"]
+        root = node.rest.using(token=node.rest.login("root", "root"))
+        rows = root.get("audit?brief=true&user=oidc:sam")["items"]
+        assert [r["summary"] for r in rows] == ["oidc:sam logged in through SSO"]
+        assert token not in json.dumps(root.get("audit"))
+    with contextlib.closing(Confman(args=["--audit-log", "/dev/stdout"])) as root:
+        role = root.approle("ci", policies="default")
+        token = Client(root.port).login("approle/login", **role).token
+        Client(root.port).ask("POST", "auth/approle/login", dict(role, secret_id="mistyped"))
+        rows = root.native("GET", "audit?brief=true")["items"]
+        assert [r["summary"] for r in rows[:2]] == [
+            "anonymous was refused: log in through Vault's API (bad_request)",
+            "vault:approle:ci logged in through Vault's API"]
+        assert not any(x in json.dumps(rows) for x in (token, role["secret_id"], "mistyped"))
+
+
+def test_a_search_of_one_member_says_so():
+    with Cluster(3, args=["--audit-log", "/dev/stdout"]) as cluster:
+        one, two, _ = cluster.members.values()
+        two.cli.must("config", "set", "k", 1)
+        alone = one.cli.expect(0, "audit", "k", "--brief")
+        assert "only 1 of 3 members" in alone.stderr and not alone.stdout
+        whole = one.cli.expect(0, "audit", "k", "--brief", "--all-members")
+        assert json.loads(whole.stdout)["object"] == "k" and not whole.stderr
 
 
 def test_a_stalled_socket_as_stdout_hangs_nothing():

@@ -31,6 +31,7 @@ static const struct kind {
     { "environment", KEYS_ENV, PLAIN },        { "guard", KEYS_GUARD, PLAIN },
     { "account", KEYS_ACCOUNT, PLAIN },        { "consul_key", KEYS_KV, PLAIN },
     { "policy", KEYS_POLICY, PLAIN },          { "transit_key", KEYS_TRANSIT, PLAIN },
+    { "directory", KEYS_DIRECTORY, PLAIN },
 };
 
 /* Keeps in *all the value that all objects have in common, or nothing. */
@@ -129,10 +130,9 @@ static void add_request_keys(struct action *a, const struct request *r)
             add_range(a, op->del.key, op->del.range_end, true);
         else if (op->type == KV_OP_RANGE && reads)
             add_range(a, op->range.key, op->range.range_end, false);
-        a->nested |= op->type == KV_OP_TXN;
     }
     /* A refusal lists the keys of all branches, which a project's owners must not see. */
-    if (a->raw && r->type == REQUEST_TXN && (a->nested || r->txn.n_failure))
+    if (a->raw && r->type == REQUEST_TXN)
         a->project = SPAN_NONE;
 }
 
@@ -204,11 +204,11 @@ static const char *draft_action(struct action *a, const struct change_set *c)
         [DRAFT_PUBLISH] = "draft.publish",   [DRAFT_SCHEDULE] = "draft.schedule",
         [DRAFT_CANCEL] = "draft.unschedule",
     };
-    const char *asked = c && c->draft ? PICK(by_verb, c->draft->verb) : NULL;
-    const char *id = a->n ? "draft.publish" : a->state.len ? "draft.update" : "draft.expire";
-    if (asked && c->draft->verb <= DRAFT_EDIT)
+    if (!c || !c->draft)
+        return a->n ? "draft.publish" : a->state.len ? "draft.update" : "draft.expire";
+    if (c->draft->verb == DRAFT_PROPOSE || c->draft->verb == DRAFT_EDIT)
         add_list(a, c->list, c->environment);
-    return c && c->draft ? asked : id;
+    return PICK(by_verb, c->draft->verb);
 }
 
 static const char *rollout_action(struct action *a, const struct rest_call *rest)
@@ -255,7 +255,7 @@ static const char *batch_action(struct action *a, const struct rest_call *rest)
     a->step = !starts && !span_equal(state, batch_state_name(BATCH_STOPPED));
     if (!a->n)
         a->project = project_name_of(b.prefix);
-    return a->step ? "batch.continue" : starts ? "batch.resume" : "batch.stop";
+    return a->step ? "batch.update" : starts ? "batch.resume" : "batch.stop";
 }
 
 /* ---- routes ---- */
@@ -281,24 +281,21 @@ static const char *project_action(struct action *a, const struct project_request
     static const char *const by_verb[] = {
         [PROJECT_PUT] = "project.set",
         [PROJECT_DELETE] = "project.delete",
-        [PROJECT_MEMBER_SET] = "role.grant",
-        [PROJECT_MEMBER_REMOVE] = "role.revoke",
+        [PROJECT_MEMBER_SET] = "project_member.set",
+        [PROJECT_MEMBER_REMOVE] = "project_member.remove",
         [PROJECT_KEY_ADD] = "project_key.create",
         [PROJECT_KEY_ROTATE] = "project_key.rotate",
         [PROJECT_KEY_REMOVE] = "project_key.delete",
     };
-    struct span role = project_role_name(p->role, a->arena);
-    bool of_key = p->verb >= PROJECT_KEY_ADD;
     a->n = 0;
-    a->object = of_key                          ? project_key_account(p->name, p->key, a->arena)
-                : p->verb == PROJECT_MEMBER_SET ? role
+    a->object = p->verb >= PROJECT_KEY_ADD      ? project_key_account(p->name, p->key, a->arena)
+                : p->verb >= PROJECT_MEMBER_SET ? p->user
                                                 : p->name;
     a->environment = SPAN_NONE;
     a->project = p->name;
     a->names_project = true;
-    if (p->verb == PROJECT_KEY_ADD || p->user.len)
-        a->tail =
-            ARENA_JOIN(a->arena, span_text(of_key ? " as " : " for "), of_key ? role : p->user);
+    if (p->verb == PROJECT_KEY_ADD || p->verb == PROJECT_MEMBER_SET)
+        a->tail = ARENA_JOIN(a->arena, SPAN(" as "), project_role_name(p->role, a->arena));
     return PICK(by_verb, p->verb);
 }
 

@@ -23,7 +23,7 @@ struct action {
     size_t n_approvers;
     bool step; /* The record is a part of an action that has another record. */
     bool raw;  /* A client chose the keys, so the server's records mean nothing. */
-    bool range, nested, vault_login, names_project;
+    bool range, vault_login, names_project;
     /* What the keys have shown: the first key of the server's own records, and
      * the new state of a rollout or batch. */
     struct span other, state;
@@ -45,7 +45,7 @@ struct summary {
     /* The JSON fields, and then the actor, the verb and the rest of the sentence. */
     struct buf text;
     size_t actor_at, verb_at, rest_at;
-    bool step, superseded, preview; /* a superseded record is a step even if it has failed */
+    bool step, preview;
 };
 void summary_set(struct summary *s, const struct action *a);
 struct span summary_actor(const struct summary *s);

@@ -25,7 +25,7 @@ struct audit_note {
     struct summary summary;
     struct span user;    /* valid only until the summary is set */
     bool of_keys;        /* the request does nothing but write keys */
-    bool branches;       /* a client's transaction may write other keys than the summary names */
+    bool is_raw_txn;     /* only the outcome tells which of its keys it changes */
     size_t caller_bytes; /* length of the start of `text` that describes the caller */
     bool nobody;         /* the caller is anonymous */
     bool is_public;      /* the request can succeed without any permission */
@@ -41,8 +41,7 @@ struct audit_note {
 /* What the audit log knows about a call. It is in the call's arena, and made at its first use. */
 struct call_audit {
     bool vault_login;
-    bool provisional; /* the write was accepted without a quorum, whatever its proposal comes to */
-    bool logged;      /* the current attempt has a record */
+    bool logged; /* the current attempt has a record */
     /* The keys that the call writes, as JSON fields; may be NULL. If the write is refused, for
      * example by another region, the record falls back on these keys. */
     const char *keys;
@@ -119,8 +118,7 @@ static void write_bytes(struct jsonw *w, struct span s)
     buf_open(&b, w->out->alloc);
     base64_encode(s, false, &b);
     jsonw_object(w);
-    jsonw_name(w, "base64");
-    jsonw_text(w, buf_all(&b));
+    jsonw_put_text(w, "base64", buf_all(&b));
     jsonw_object_end(w);
     buf_close(&b);
 }
@@ -162,8 +160,7 @@ static void write_subject(struct jsonw *w, const struct request *r)
         if (r->del.range_end.len)
             write_named(w, "range_end", r->del.range_end);
     } else if (r->type == REQUEST_COMPACT) {
-        jsonw_name(w, "compact_revision");
-        jsonw_number(w, r->compact.revision);
+        jsonw_put_number(w, "compact_revision", r->compact.revision);
     } else if (r->type == REQUEST_LEASE_GRANT || r->type == REQUEST_LEASE_REVOKE ||
                r->type == REQUEST_LEASE_RENEW) {
         write_id(w, "lease", r->lease.id);
@@ -191,8 +188,7 @@ static struct audit_note *note_open(struct node *n, const char *protocol, const 
     jsonw_open(&w, &note->text);
     jsonw_put_string(&w, "door", protocol);
     jsonw_put_string(&w, "from", from);
-    jsonw_name(&w, "user");
-    jsonw_text(&w, user);
+    jsonw_put_text(&w, "user", user);
     note->caller_bytes = note->text.len;
     return note;
 }
@@ -223,7 +219,7 @@ static void describe(struct node *n, struct audit_note *note, const struct call 
     else
         a.object = key;
     note->of_keys = a.id && r && !r->goal;
-    note->branches = r && r->type == REQUEST_TXN && r->plain && (a.nested || r->txn.n_failure);
+    note->is_raw_txn = r && r->plain && r->type == REQUEST_TXN;
     if (!a.id)
         action_of_name(&a, r && r->type == REQUEST_TXN ? "write" : name, call, r);
     summary_set(&note->summary, &a);
@@ -297,8 +293,7 @@ static void write_txn_keys(struct jsonw *w, const struct kv_txn *t, size_t *room
 static void write_requested_keys(struct jsonw *w, const struct kv_txn *t)
 {
     size_t room = AUDIT_KEYS_MAX;
-    jsonw_name(w, "asked");
-    jsonw_array(w);
+    jsonw_put_array(w, "asked");
     write_txn_keys(w, t, &room);
     jsonw_array_end(w);
 }
@@ -321,7 +316,7 @@ void audit_log_internal_write_with_fields(struct node *n, const struct request *
     for (size_t i = 0; i < count; i++)
         write_named(&w, names[i], values[i]);
     if (strcmp(protocol, "batch") != 0) /* A batch runs as the user who asked for it. */
-        note->user = SPAN("the server");
+        note->user = SPAN("confman");
     describe(n, note, NULL, request_name(r->type), r, SPAN_NONE, true);
     note->is_attempt = r->type == REQUEST_TXN;
     if (r->type == REQUEST_TXN)
@@ -376,8 +371,7 @@ static void write_keys(struct jsonw *w, const char *name, const struct kv_change
     size_t told = 0;
     if (!count)
         return;
-    jsonw_name(w, name);
-    jsonw_array(w);
+    jsonw_put_array(w, name);
     for (size_t i = 0; told < count && told < AUDIT_KEYS_MAX; i++)
         if (changes[i].now->tombstone == deletions) {
             write_bytes(w, kv_key(changes[i].now));
@@ -385,8 +379,7 @@ static void write_keys(struct jsonw *w, const char *name, const struct kv_change
         }
     jsonw_array_end(w);
     if (count > told) {
-        jsonw_name(w, deletions ? "deleted_more" : "put_more");
-        jsonw_number(w, (int64_t)(count - told));
+        jsonw_put_number(w, deletions ? "deleted_more" : "put_more", (int64_t)(count - told));
     }
 }
 
@@ -446,8 +439,7 @@ static void write_line(struct node *n, const struct audit_note *note, enum err e
             buf_span(&a->lines, buf_all(&note->asked));
         jsonw_put_string(&w, "result", reply || e != ERR_OK ? err_code(e) : "asked");
         if (reply) {
-            jsonw_name(&w, "revision");
-            jsonw_number(&w, reply->revision);
+            jsonw_put_number(&w, "revision", reply->revision);
             if (done)
                 write_changes(&w, done);
         }
@@ -483,20 +475,15 @@ void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_
                            enum err e)
 {
     struct node *n = call->node;
-    struct jsonw w;
     struct audit_note *note = note_begin_for_caller(call);
     if (!note)
         return;
-    w = (struct jsonw){ .out = &note->text, .comma = true };
+    struct jsonw w = { .out = &note->text, .comma = true };
     jsonw_put_string(&w, "request", "secret_read");
-    jsonw_name(&w, "namespace");
-    write_bytes(&w, a->name_space);
-    jsonw_name(&w, "path");
-    write_bytes(&w, a->path);
-    jsonw_name(&w, "version");
-    jsonw_number(&w, version);
-    jsonw_name(&w, "reason");
-    write_bytes(&w, a->reason);
+    write_named(&w, "namespace", a->name_space);
+    write_named(&w, "path", a->path);
+    jsonw_put_number(&w, "version", version);
+    write_named(&w, "reason", a->reason);
     describe(n, note, call, "secret_read", NULL, secret_store_key(a->name_space, a->path, &n->turn),
              false);
     struct reply reply = { .err = e, .revision = kv_revision(n->machine.kv) };
@@ -512,8 +499,6 @@ void audit_event(struct call *call, const char *request, const char *const *name
     struct jsonw w = { .out = &note->text, .comma = true };
     if (e != ERR_OK)
         audit_end_attempt(call);
-    else if (strcmp(request, "provisional") == 0)
-        audit_of(call)->provisional = true;
     jsonw_put_string(&w, "request", request);
     note->is_public = strcmp(request, "unseal") == 0;
     struct span object = SPAN_NONE;
@@ -638,8 +623,7 @@ static void on_outcome(struct node *n, struct proposal_observer *observer, enum 
             audit_end(n, note, ERR_REQUEST_CANCELED, NULL, NULL);
         return;
     }
-    note->summary.superseded = note->call && note->call->audit->provisional;
-    if (note->branches && reply && reply->err == ERR_OK && done->n_changes)
+    if (note->is_raw_txn && reply && reply->err == ERR_OK && done->n_changes)
         describe_changes(n, note, done);
     for (size_t i = 0; reply && i < reply->auth_changes.n; i++)
         log_auth_change(n, note, &reply->auth_changes.items[i], reply);
@@ -696,8 +680,7 @@ void audit_log_request_outcome(struct call *call, const struct request *r, enum 
 
 static void write_resources(struct jsonw *w, const struct call_resource *resources, size_t count)
 {
-    jsonw_name(w, "asked");
-    jsonw_array(w);
+    jsonw_put_array(w, "asked");
     for (size_t i = 0; i < count && i < AUDIT_KEYS_MAX; i++)
         if (resources[i].verb != CALL_READ && resources[i].key.len)
             write_bytes(w, resources[i].key);

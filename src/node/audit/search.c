@@ -49,19 +49,19 @@ static struct span key_of(const struct jdoc *line, struct arena *arena)
     return secret_store_key(jdoc_get_text(line, "namespace"), jdoc_get_text(line, "path"), arena);
 }
 
-static bool is_about(const struct jdoc *line, struct span prefix, struct arena *arena)
+static bool is_about(const struct jdoc *line, struct span prefix, bool by_name, struct arena *arena)
 {
     return span_starts(key_of(line, arena), prefix) ||
-           span_starts(jdoc_get_text(line, "object"), prefix) ||
-           any_starts(jdoc_member(line, SPAN("objects")), prefix) ||
            any_starts(jdoc_member(line, SPAN("put")), prefix) ||
            any_starts(jdoc_member(line, SPAN("asked")), prefix) ||
-           any_starts(jdoc_member(line, SPAN("deleted")), prefix);
+           any_starts(jdoc_member(line, SPAN("deleted")), prefix) ||
+           (by_name && (span_starts(jdoc_get_text(line, "object"), prefix) ||
+                        any_starts(jdoc_member(line, SPAN("objects")), prefix)));
 }
 
-static bool is_by(const struct jdoc *line, struct span user)
+static bool is_by(const struct jdoc *line, struct span user, bool logins)
 {
-    bool login = span_is(jdoc_get_text(line, "request"), "authenticate");
+    bool login = logins && span_is(jdoc_get_text(line, "request"), "authenticate");
     return span_equal(jdoc_get_text(line, "user"), user) ||
            (user.len &&
             span_equal(jdoc_get_text(line, login ? "about_user" : "token_owner"), user));
@@ -78,17 +78,19 @@ static bool is_in_project(const struct audit_query *q, const struct jdoc *line, 
 
 static bool matches(const struct audit_query *q, const struct jdoc *line, struct arena *arena)
 {
+    /* Programs for release 0.3 rely on `prefix` and `user` matching only keys and requests. */
+    bool by_name = q->brief || q->project.len;
     /* The step of a batch is the only record of most of its configs, so a search for a name inside
      * the batch's folder needs it. */
     struct span name = q->prefix.len ? q->prefix : q->text;
-    bool inside = name.len && name.data[name.len - 1] != '/' && jdoc_get(line, "batch");
-    if ((q->brief && jdoc_get_bool(line, "step") && !(inside && is_about(line, name, arena))) ||
-        (q->has_user && !is_by(line, q->user)) ||
-        (q->project.len && !is_in_project(q, line, arena)))
-        return false;
-    return is_about(line, q->prefix, arena) &&
+    bool inside = name.len && name.data[name.len - 1] != '/' && jdoc_get(line, "batch") &&
+                  is_about(line, name, true, arena);
+    return (!q->brief || inside || !jdoc_get_bool(line, "step")) &&
+           (!q->has_user || is_by(line, q->user, q->brief)) &&
+           (!q->project.len || is_in_project(q, line, arena)) &&
+           is_about(line, q->prefix, by_name, arena) &&
            (span_contains(jdoc_get_text(line, "summary"), q->text) ||
-            is_about(line, q->text, arena));
+            is_about(line, q->text, true, arena));
 }
 
 /* Parses a line. Returns NULL if it is malformed, for example truncated by a crash. */

@@ -93,15 +93,16 @@ void action_of_name(struct action *a, const char *name, const struct call *call,
         a->object = r->limit.name;
 }
 
-/* Appends a user's text so that it stays valid JSON, and one line on a terminal. */
-static void put_text(struct buf *b, struct span s, size_t max)
+/* Appends a user's text so that it stays valid JSON, and one line on a terminal. `escape` goes
+ * before each quotation mark and backslash. */
+static void put_text(struct buf *b, struct span s, size_t max, const char *escape)
 {
     size_t n = 0;
     for (s = utf8_truncate(s, max); s.len; s = span_from(s, n ? n : 1)) {
         uint32_t code = s.data[0];
         n = code < 0x80 ? 1 : utf8_decode(s, &code);
         if (code == '"' || code == '\\')
-            buf_u8(b, '\\');
+            buf_text(b, escape);
         if (!n || code < ' ' || (code >= 0x7f && code < 0xa0))
             buf_u8(b, '?');
         else
@@ -109,12 +110,16 @@ static void put_text(struct buf *b, struct span s, size_t max)
     }
 }
 
+/* Appends a name to the sentence, in quotation marks if it could pass for several words. */
 static void put_after(struct buf *b, const char *before, struct span s)
 {
-    if (!s.len)
-        return;
-    buf_text(b, before);
-    put_text(b, s, AUDIT_NAME_BYTES_MAX);
+    bool quoted = false;
+    for (size_t i = 0; i < s.len && !quoted; i++)
+        quoted = s.data[i] == ' ' || s.data[i] == '"' || s.data[i] >= 0x80;
+    buf_text(b, s.len ? before : "");
+    buf_text(b, quoted ? "\\\"" : "");
+    put_text(b, s, AUDIT_NAME_BYTES_MAX, quoted ? "\\\\\\" : "\\");
+    buf_text(b, quoted ? "\\\"" : "");
 }
 
 static void put_words(struct buf *b, struct span id)
@@ -125,16 +130,18 @@ static void put_words(struct buf *b, struct span id)
 
 static void put_field(struct buf *b, const char *start, struct span s)
 {
-    put_after(b, start, s);
-    if (s.len)
-        buf_u8(b, '"');
+    if (!s.len)
+        return;
+    buf_text(b, start);
+    put_text(b, s, AUDIT_NAME_BYTES_MAX, "\\");
+    buf_u8(b, '"');
 }
 
 static void put_list(struct buf *b, const char *start, const struct span *items, size_t n)
 {
     for (size_t i = 0; i < n; i++) {
         buf_text(b, i ? ",\"" : start);
-        put_text(b, items[i], AUDIT_NAME_BYTES_MAX);
+        put_text(b, items[i], AUDIT_NAME_BYTES_MAX, "\\");
         buf_text(b, i + 1 < n ? "\"" : "\"]");
     }
 }
@@ -158,8 +165,9 @@ static void put_rest(struct buf *b, const struct action *a, struct span noun, st
 {
     int64_t id = span_is(noun, "draft")     ? a->draft
                  : span_is(noun, "rollout") ? a->rollout
-                                            : a->batch;
-    if (span_is(noun, "draft") || span_is(noun, "rollout") || span_is(noun, "batch")) {
+                 : span_is(noun, "batch")   ? a->batch
+                                            : -1;
+    if (id >= 0) {
         buf_format(b, id ? " %.*s %lld" : " a %.*s", SPAN_ARG(noun), (long long)id);
         buf_text(b, a->n ? ":" : "");
         if (a->n)
@@ -167,7 +175,7 @@ static void put_rest(struct buf *b, const struct action *a, struct span noun, st
     } else if (!span_starts(span_text(a->id), SPAN("user.log_"))) {
         put_objects(b, a, noun, object);
     }
-    put_text(b, a->tail, AUDIT_KEY_BYTES_MAX);
+    put_text(b, a->tail, AUDIT_KEY_BYTES_MAX, "\\");
     if (a->batch && !span_is(noun, "batch"))
         buf_format(b, ", as batch %lld", (long long)a->batch);
     put_after(b, ", proposed by ", a->author);
@@ -221,24 +229,18 @@ static void put_past(struct buf *b, struct span verb)
     put_words(b, verb);
 }
 
-static bool is_unknown(enum err e)
-{
-    return e == ERR_TIMEOUT || e == ERR_LEADER_FAILED || e == ERR_HOME_SILENT || e == ERR_STOPPED ||
-           e == ERR_REQUEST_CANCELED;
-}
-
 void summary_write(const struct summary *s, enum err e, bool applied, bool changed, struct buf *out)
 {
     const uint8_t *text = s->text.data;
     struct span verb = span_of(text + s->verb_at, s->rest_at - s->verb_at);
-    bool unknown = is_unknown(e);
+    bool unknown = e == ERR_TIMEOUT || e == ERR_LEADER_FAILED || e == ERR_HOME_SILENT ||
+                   e == ERR_STOPPED || e == ERR_REQUEST_CANCELED;
     bool done = e == ERR_OK && applied && changed && !s->preview;
     buf_put(out, text, s->actor_at);
-    buf_text(out, s->preview                                  ? ",\"dry_run\":true"
-                  : s->superseded || (s->step && e == ERR_OK) ? ",\"step\":true"
-                                                              : "");
-    buf_text(out, ",\"summary\":\"");
-    put_text(out, summary_actor(s), AUDIT_NAME_BYTES_MAX);
+    buf_text(out, s->preview               ? ",\"dry_run\":true"
+                  : s->step && e == ERR_OK ? ",\"step\":true"
+                                           : "");
+    put_after(out, ",\"summary\":\"", summary_actor(s));
     buf_text(out, done                     ? " "
                   : s->preview             ? " previewed: "
                   : e == ERR_OK || unknown ? " asked to "

@@ -4,8 +4,8 @@
 
 /* The filters of an audit log search. */
 struct audit_query {
-    struct span prefix; /* matches entries that are about a key or name with this prefix */
-    struct span text;   /* likewise, or whose summary contains it */
+    struct span prefix; /* matches entries that are about a key with this prefix */
+    struct span text;   /* likewise for a key or name, or whose summary contains it */
     struct span project;
     struct span user;  /* matches entries of this user, if has_user is set */
     struct span since; /* start of the time range, in the log's time format; empty for no limit */
@@ -13,7 +13,7 @@ struct audit_query {
     struct span until;
     int64_t limit;
     bool has_user, as_lines;
-    bool brief;    /* leaves out the steps of an action that has a record of its own */
+    bool brief;    /* leaves out steps; `prefix` also matches names, and `user` logins */
     bool as_owner; /* set by the node: the caller may see only the records of `project` */
 };
 

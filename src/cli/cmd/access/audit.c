@@ -10,11 +10,12 @@
 #include "cli/cmd/moment.h"
 #include "io/terminal/terminal.h"
 
-static void path_of(const struct options *o, struct buf *path, struct arena *arena)
+static void path_of(const struct options *o, bool brief, struct buf *path, struct arena *arena)
 {
     buf_text(path, "/v1/audit");
     path_query(path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(path, "project", o->project);
+    path_query(path, "brief", brief ? "true" : NULL);
     path_query(path, "user", option_text(o, "by"));
     path_query(path, "since", cli_time_argument_to_unix_ms(option_text(o, "since"), arena));
     path_query(path, "until", cli_time_argument_to_unix_ms(option_text(o, "until"), arena));
@@ -83,14 +84,13 @@ static int gather(const struct options *o, json_t *all, struct arena *arena)
     struct buf path;
     json_t *a = NULL;
     buf_open(&path, arena->alloc);
-    /* A server of release 0.3 refuses this parameter. */
+    /* A server of release 0.3 refuses the parameter brief. */
     if (!o->json && terminal_stdout_is_tty()) {
-        path_of(o, &path, arena);
-        path_query(&path, "brief", "true");
+        path_of(o, true, &path, arena);
         a = door_try(o, "GET", &path, SPAN_NONE);
         buf_reset(&path);
     }
-    path_of(o, &path, arena);
+    path_of(o, option_flag(o, "brief"), &path, arena);
     int status = a ? EXIT_DONE : door_read(&quiet, "GET", &path, SPAN_NONE, &a);
     if (jsonr_get_integer(a, "members") > 1 && !option_flag(o, "all-members"))
         cli_error(EXIT_DONE,
@@ -151,9 +151,13 @@ static const struct cli_option opt_all_members = {
     "all-members", OPTION_FLAG, .text = "read the log of every member of the cluster"
 };
 
+static const struct cli_option opt_brief = {
+    "brief", OPTION_FLAG, .text = "search as on a terminal: by name too, and without steps"
+};
+
 static const struct cli_verb audit_verbs[] = {
     { "[PREFIX]", VERB_READS, run_audit, .names = { NAMES_ANY, .arg = 0 },
-      .options = { &opt_by, &opt_since, &opt_until, &opt_limit, &opt_all_members },
+      .options = { &opt_by, &opt_since, &opt_until, &opt_limit, &opt_all_members, &opt_brief },
       .per_member = true },
     { 0 },
 };
@@ -162,8 +166,9 @@ const struct cli_command audit_command = {
     .name = "audit",
     .group = GROUP_OPERATIONS,
     .summary = "see who changed what",
-    .text = "search the server's audit log for who did what, newest first. PREFIX begins a name "
-            "or a store key. Piped output is JSON lines. A project's owners need --project",
+    .text = "search the server's audit log for who did what, newest first. PREFIX begins a store "
+            "key; on a terminal, in a project or with --brief, also a name. Piped output is JSON "
+            "lines. A project's owners need --project",
     .example = "confman audit shop/workers --by ann --since 2d",
     .verbs = audit_verbs,
 };
