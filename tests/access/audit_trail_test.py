@@ -187,17 +187,19 @@ def test_secrets_wait_for_syslog():
     def statuses():
         return [node.rest.ask(*x).status for x in (
             ("GET", "secrets/db"), ("PUT", "secrets/b", dict(data=dict(a="b"))),
-            ("GET", "vault/secret/data/db"), ("GET", "config/url?resolve=true"))]
+            ("GET", "vault/secret/data/db"), ("GET", "config/url?resolve=true"),
+            ("POST", "vault/transit/keys/k", {}))]
 
     with listen() as syslog, node:
         node.cli.run("secret", "put", "db", "a=b").check_returncode()
+        node.rest.post("vault/sys/mounts/transit", dict(type="transit"))
         node.rest.put("config/url", dict(value="${secret:secret/db#a}"))
         assert syslog.recv(65536).startswith(b'<86>confman: {"time":')
         syslog.close()
         os.unlink(path)
         node.rest.put("config/meanwhile", dict(value=1))
         wait_until(lambda: node.rest.metric("confman_audit_failing"), 30, "the failure is noticed")
-        assert statuses() == [503] * 4
+        assert statuses() == [503] * 5
         with urllib.request.urlopen(node.url + "/v1/subscribe?key=url&resolve=true") as stream:
             assert b"audit_failing" in next(x for x in stream if b'"code"' in x or b'"value"' in x)
         with listen() as again:
