@@ -1,6 +1,6 @@
 // Follows the progress of large changes, which take more than one transaction, until they finish.
 import { count } from "./dom.js";
-import { get, queryOf } from "./http.js";
+import { get } from "./http.js";
 
 const LOOK_MS = 500;
 
@@ -25,30 +25,6 @@ export async function whole(answer, tell) {
         `see batch ${now.id}.`,
     );
   return now;
-}
-
-export const OUTDATED = "Values have changed since this review opened. Cancel it and review again.";
-
-/** @type {(plan: any) => string} */
-const basisOf = ({ changed, added, removed, items }) =>
-  JSON.stringify([
-    [changed, added, removed],
-    items.map((/** @type {any} */ x) => [x.kind, x.key, x.change, x.from?.revision]),
-  ]);
-
-/**
- * Throws if a reviewed plan is out of date. Imports and rollbacks take no expected versions, so the
- * server would overwrite later changes.
- * @param {any} plan
- * @param {(query: object) => Promise<any>} send repeats the request that made the plan
- * @param {Record<string, string>} scope a filter of the timeline that covers the plan's keys
- */
-export async function requireCurrent(plan, send, scope) {
-  const now = await send({ dry_run: "draft", confirm: true, force: true });
-  // A truncated plan does not list every key, so any change in its scope counts.
-  const recent = plan.truncated && (await get(`/v1/timeline?${queryOf({ ...scope, limit: 1 })}`));
-  if (basisOf(now) !== basisOf(plan) || recent?.items[0]?.revision > plan.revision)
-    throw new Error(OUTDATED);
 }
 
 /**

@@ -92,7 +92,7 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
     return orStay(
       review({
         plan,
-        send: (query, change_log) => post({ ...body, change_log, if_plan: plan.plan }, query),
+        send: (query, change_log) => post({ ...body, change_log }, query),
         verb: "Promote",
         summary: `From ${source.value} to ${target.value}.`,
       }),

@@ -1,7 +1,7 @@
 // The review: what a change does, whom it reaches and what it needs; then publish or propose.
 // Edits, deletions, promotions, imports and rollbacks all pass through it. The server plans the
 // change, and says in which way it works.
-import { OUTDATED, kindsOf, requireCurrent, whole } from "./batch.js";
+import { kindsOf, whole } from "./batch.js";
 import { clientsOf } from "./deliveries.js";
 import { valueDiff } from "./diff.js";
 import {
@@ -29,6 +29,7 @@ import { urlOf } from "./store.js";
 export const TXN_MAX = 60; // changes of one transaction that has a reason
 const SHOWN_MAX = 200,
   TITLE_MAX = 200; // bytes
+const OUTDATED = "Values have changed since this review opened. Cancel it and review again.";
 
 /**
  * One change, in the form of a dry run's items.
@@ -319,8 +320,6 @@ export function reasonsOf(e) {
  * @param {any} [of.plan] a dry run of `send`
  * @param {(query: object, reason?: string) => Promise<any>} [of.send] requests the change from a
  *   route that plans it, in place of a transaction
- * @param {Record<string, string>} [of.scope] a filter of the timeline that covers the plan, if the
- *   route does not check that the plan is current
  * @param {(query: object) => Promise<any>} [of.write] publishes the items at once, through a route
  *   that makes no drafts
  */
@@ -334,12 +333,12 @@ export function review({
   reason: suggested,
   check,
   send: planned,
-  scope,
   write,
 }) {
   const total = plan?.changed ?? items.length,
     large = total > TXN_MAX || plan?.truncated;
-  const send = planned ?? ((query, reason) => transact(items, query, reason));
+  const send = (query, reason) =>
+    planned ? planned({ ...query, if_plan: plan.plan }, reason) : transact(items, query, reason);
   const subject = what || (total === 1 ? items[0].key : plural(total, "change"));
   const changes = h("div", { class: "stack" }),
     verdicts = h(
@@ -478,11 +477,6 @@ export function review({
     if (e.status !== 412) return withFaults(e);
     throw new Error(await catchUp());
   }
-  async function requireFresh() {
-    requireUnchanged();
-    if (scope)
-      await requireCurrent(plan, send, scope).catch((e) => (passed.remove(), withFaults(e)));
-  }
   const reason = () => why.value.trim() || undefined;
   async function propose(time) {
     // The user's own words make a better title than the server's.
@@ -504,7 +498,7 @@ export function review({
   async function submit() {
     const seen = rebased + go.textContent;
     await judging;
-    await requireFresh();
+    requireUnchanged();
     if (go.disabled || seen !== rebased + go.textContent)
       throw new Error("Read the results of the checks first.");
     const time = new Date(at.value);
@@ -549,7 +543,7 @@ export function review({
         ),
       total > 3 ? [form, changes] : [changes, form],
     ],
-    other: { action: "Save as draft", submit: () => requireFresh().then(() => propose()) },
+    other: { action: "Save as draft", submit: async () => (requireUnchanged(), propose()) },
     begun(...buttons) {
       [go, second] = buttons;
       label();

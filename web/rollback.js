@@ -19,11 +19,6 @@ const sender = (body) => (query, reason) =>
     ...body,
     change_log: reason,
   });
-const scopeOf = ({ kind = "config,flag,flagset,environment", environment, prefix }) => ({
-  kind,
-  environment,
-  prefix,
-});
 /** What a rollback would change, also where it needs approval. */
 export const planOf = (body) =>
   sender(body)({ dry_run: "draft", confirm: true, force: true }).catch(withFaults);
@@ -38,7 +33,6 @@ export async function undo(event) {
   return review({
     plan,
     send: sender(event.undo),
-    scope: scopeOf(event.undo),
     verb: "Roll back",
     reason: event.batch ? `Undo of batch ${event.batch}` : `Undo of revision ${event.revision}`,
     summary:
@@ -56,7 +50,6 @@ export async function restore(kind, key, environment, { version, revision }) {
   return review({
     plan,
     send: sender(body),
-    scope: scopeOf(body),
     verb: "Roll back",
     reason: `Back to version ${version}`,
     said: `${key} is rolled back to version ${version}.`,
@@ -148,7 +141,7 @@ export async function rollback(kind, names, environment, below = "", project = n
         review({
           plan,
           // A rollback covers one kind, so the two plans together are sent as a transaction.
-          ...(plan.items.length === own && { send: sender(body), scope: scopeOf(body) }),
+          send: plan.items.length === own ? sender(body) : undefined,
           verb: "Roll back",
           what,
           summary: summary + leftOut,

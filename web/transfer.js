@@ -192,9 +192,7 @@ export function importFile(kind, names, environment, below = "") {
       );
       if (!plan.changed)
         textField.refuse(warningOf(plan) || `${where.value} has all of these values already.`);
-      const kinds = flags ? "flag,flagset" : "config",
-        scope = { kind: kinds, environment: where.value, prefix: prefix.value };
-      return orStay(review({ plan, send, scope, verb: "Import" }));
+      return orStay(review({ plan, send, verb: "Import" }));
     },
   });
 }

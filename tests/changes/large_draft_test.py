@@ -55,7 +55,7 @@ class LargeDraftTest(ProjectTest):
         batch = self.ci.post(draft + ":publish", {})["batch"]
         self.assertEqual(self.root.get(EXPORT + self.prefix), VALUES)
         back = {"from": "prod", "to": "dev", "configs": [self.prefix]}
-        self.assertTrue(self.dev.post("promote?as=draft", back)["plan"])
+        self.assertIn("warnings", self.dev.post("promote?as=draft", back))
         undo = self.approved("rollback?as=draft", dict(batch=batch))[7:]
         for verb, text in (("show", "is ready"), ("publish", "is published")):
             self.assertIn(text, cli.on_terminal("draft", verb, undo, user="root:pw"))

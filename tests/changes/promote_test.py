@@ -32,11 +32,7 @@ class Promote(ProjectTest):
         self.assertEqual(self.changes(listed), dict(expected, extra="removed"))
         self.assertEqual(listed["items"][3]["effective"]["from"],
                          dict(value=50, type="number", environment="default", inherited=True))
-        plan = self.dev.post("promote?dry_run=true", self.body("", "new"))["plan"]
-        self.set("default", shadowed=51)
-        self.refused(412, "precondition", self.dev, "POST", "promote", self.body("", if_plan=plan))
-        plan = self.dev.post("promote?dry_run=true", self.body(""))["plan"]
-        done = self.dev.post("promote", self.body("", if_plan=plan))
+        done = self.dev.post("promote", self.body("", "new"))
         self.assertEqual((self.changes(done), done["unchanged"]), (expected, 1))
         self.assertEqual(self.changes(self.dev.post("promote", self.body("extra", prune=True))),
                          dict(extra="removed"))
@@ -121,7 +117,7 @@ class Promote(ProjectTest):
                            {"k%d" % i: i for i in range(count)})
         listed = self.dev.post("promote", self.body())
         self.assertEqual((listed["changed"], listed["unchanged"]), (3500, 1500))
-        done = self.dev.post("promote", self.body("", if_plan=listed["plan"]))
+        done = self.dev.post("promote", self.body(""))
         self.assertEqual(self.dev.get("batches/%d" % done["batch"])["kind"], "promote")
         self.set("staging", k7=0)
         self.assertEqual(self.changes(self.dev.post("promote", self.body(""))), dict(k7="added"))

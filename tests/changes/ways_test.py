@@ -1,6 +1,7 @@
 """Every verb that changes configs or flags works as a draft and as a rollout, and a guard's refusal
 prints the command that works."""
 import contextlib
+import itertools
 import os
 import re
 import subprocess
@@ -110,6 +111,41 @@ class Ways(ProjectTest):
         self.assertEqual((draft["title"], draft["change_count"]), ("Back", 206))
         self.root.post("drafts/%d:publish" % draft["id"], {})
         self.assertEqual(self.root.post("rollback?dry_run=true", back)["items"], [])
+
+    def test_a_plan_holds_until_one_of_its_values_changes(self):
+        for size, route, way in itertools.product((2, 130), range(3), ("now", "draft")):
+            name = f"plan{size}-{route}-{way}"
+            team, keys = Team(self.root, name, review=[]), ["k%d" % i for i in range(size)]
+            load = f"import?format=json&prefix={name}/&environment="
+            then = self.root.post(load + "prod", dict.fromkeys(keys, 1))["revision"]
+            self.root.post(load + "prod", dict.fromkeys(keys, 2))
+            self.root.post(load + "dev", dict.fromkeys(keys, 1))
+            path, body = ((load + "prod", dict.fromkeys(keys, 1)),
+                          ("rollback?environment=prod", dict(revision=then, prefix=name + "/")),
+                          ("promote?now=true", {"from": "dev", "to": "prod",
+                                                "configs": [name + "/"]}))[route]
+            with self.subTest(name):
+                for edited, statuses in (keys[-1], [412]), (None, [200, 201]):
+                    plan = team.rest["developer"].post(path + "&dry_run=draft", body)["plan"]
+                    self.root.post(load + ("prod" if edited else "staging"), {edited or "k0": 3})
+                    done = team.rest["developer"].ask(
+                        "POST", f"{path}&as={way}&if_plan={plan}", body)
+                    self.assertIn(done.status, statuses, done.text)
+
+    def test_who_may_propose_may_preview_a_draft_of_any_size(self):
+        team, values = Team(self.root, "many"), {"k%d" % i: i for i in range(200)}
+        path = "import?format=json&prefix=many/&environment=prod&dry_run=draft"
+        self.assertEqual(team.rest["developer"].post(path, values)["approvals_needed"], 1)
+        team.rest["viewer"].expect(403, "POST", path, values)
+
+    def test_warnings_stay_with_a_draft_or_a_rollout(self):
+        self.prepare("warned", "dev")
+        with contextlib.closing(Program([self.node.endpoint], "dev", "app; instance=1",
+                                        user="root")):
+            for way in "draft", "rollout":
+                done = self.root.post(f"import?format=yaml&environment=dev&as={way}",
+                                      b"warned/k: 01234")
+                self.assertIn("01234 is read as the number", done["warnings"][0])
 
     def test_what_cannot_be_a_draft_or_a_rollout_is_refused(self):
         service, many = [dict(kind="register", service="s", host="h", port=1)], range(121)

@@ -410,6 +410,7 @@ struct change_set {
      * several arenas. */
     char warning[CHANGE_WARNING_MAX];
     size_t n_warnings;
+    struct span file_warnings; /* from parsing an imported file, as a JSON array; may be empty */
     /* The changes of an import or rollback, if they were computed in advance and are few enough for
      * one transaction. */
     const struct change *given;
@@ -419,6 +420,8 @@ struct change_set {
     size_t so_before;
     struct span log; /* the change log message; empty if none was given */
     bool dry_run;
+    uint64_t digest;     /* of the planned changes, which responses call "plan"; 0 if unknown */
+    struct span if_plan; /* the digest that the request requires, as text; may be empty */
     /* How the changes take effect once they are planned (api/rest/change/way.c). */
     enum { CHANGE_NOW, CHANGE_AS_DRAFT, CHANGE_AS_ROLLOUT } as;
     struct span title; /* the title of that draft; if empty, one is made from `verb` */
@@ -488,6 +491,7 @@ struct change_outcome {
 };
 
 void change_set_init(struct change_set *c, struct arena *arena);
+struct span change_set_digest_text(const struct change_set *c, struct arena *arena);
 /* Records an error. Errors beyond CHANGE_ERRORS_MAX are dropped. */
 void change_set_add_error(struct change_set *c, enum err e, struct span pointer,
                           const char *detail);
@@ -571,8 +575,7 @@ struct import {
     bool texts;                               /* the file format has only string values */
     bool no_bytes;                            /* the file format has no binary values */
     bool numbers_as_text, references_as_text; /* see struct docfile_options */
-    struct span warnings;        /* warnings from parsing the file, as a JSON array; may be empty */
-    const struct jdoc *document; /* NULL until the file is parsed */
+    const struct jdoc *document;              /* NULL until the file is parsed */
 };
 enum err change_set_plan_import(struct change_set *c, const struct kv *kv,
                                 struct arena *arena) MUST_CHECK;

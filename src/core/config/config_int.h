@@ -312,6 +312,10 @@ struct change_set *draft_find_due_flags(const struct kv *kv, struct arena *arena
  * change_set_check_versions. It keeps such a change if writing it would end a
  * running rollout of the key (see change_would_end_active_rollout). */
 void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena);
+/* Adds up to `n` of the sorted changes, from the index `from`, to c->digest. After the last change,
+ * adds an error to the set if the digest differs from c->if_plan. */
+void change_set_digest(struct change_set *c, const struct kv *kv, size_t from, size_t n,
+                       struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.
  * Call change_set_check_versions first. */
 void change_set_build_txn(struct change_set *c, struct arena *arena, struct change_outcome *out);

@@ -295,8 +295,7 @@ static void write_as_one_txn(struct large *x)
         given[i].value = arena_copy(arena, c->items[i].value);
         given[i].pointer = arena_copy(arena, c->items[i].pointer);
     }
-    if (c->import)
-        c->import->warnings = arena_copy(arena, c->import->warnings);
+    c->file_warnings = arena_copy(arena, c->file_warnings);
     c->given = given;
     c->plan = plan_from_gathered;
     c->gathers = c->large = false;
@@ -386,7 +385,9 @@ static void validate_some(struct large *x)
     bool more;
     enum err e = batch_planner_validate(x->gather, x->node->machine.kv, BATCH_VALIDATED_KEYS,
                                         &x->errors, &more);
-    if (e != ERR_OK && x->errors.n) {
+    if (c->n_faults) {
+        respond_with_outcome(x, &(struct change_outcome){ .kind = OUTCOME_INVALID });
+    } else if (e != ERR_OK && x->errors.n) {
         respond_with_outcome(x, &(struct change_outcome){
                                     .kind = OUTCOME_RULE_VIOLATED, .err = e, .faults = x->errors });
     } else if (e != ERR_OK) {

@@ -82,7 +82,7 @@ void rest_respond_batch_started(const struct batch *b, const struct change_set *
     if (!c->consent->now)
         change_write_warning(w, c, arena);
     else
-        jsonw_put_string_if_set(w, "warning", change_set_warning(c, arena));
+        change_write_notes(w, c, change_set_warning(c, arena));
     http_finish_json_response(w, 202, arena, out);
 }
 

@@ -53,17 +53,27 @@ void change_write_counts(struct jsonw *w, const struct change_set *c)
     jsonw_put_number(w, "removed", removed);
 }
 
-static void counts_write(struct jsonw *w, const struct change_set *c, int64_t revision)
+static void counts_write(struct jsonw *w, const struct change_set *c, int64_t revision,
+                         struct arena *arena)
 {
     jsonw_put_number(w, "revision", revision);
     jsonw_put_bool(w, "dry_run", c->dry_run);
     change_write_counts(w, c);
     if (c->partial)
         jsonw_put_number(w, "left", 0);
-    if (c->import && c->import->warnings.len)
-        jsonw_put_raw(w, "warnings", c->import->warnings);
+    if (c->dry_run && c->digest)
+        jsonw_put_text(w, "plan", change_set_digest_text(c, arena));
     jsonw_put_number_if_set(w, "batch", c->batch);
     jsonw_put_text_if_set(w, "change_log", c->log);
+}
+
+void change_write_notes(struct jsonw *w, const struct change_set *c, const char *text)
+{
+    jsonw_put_string_if_set(w, "warning", text);
+    if (c->file_warnings.len)
+        jsonw_put_raw(w, "warnings", c->file_warnings);
+    if (c->promotion)
+        promote_write(w, c->promotion);
 }
 
 void change_write_warning(struct jsonw *w, const struct change_set *c, struct arena *arena)
@@ -75,9 +85,7 @@ void change_write_warning(struct jsonw *w, const struct change_set *c, struct ar
                             "%s%srollout %lld is still changing some of these keys to other "
                             "values; to stop it, run confman rollout abort %lld",
                             text ? text : "", text ? "; " : "", id, id);
-    jsonw_put_string_if_set(w, "warning", text);
-    if (c->promotion)
-        promote_write(w, c->promotion);
+    change_write_notes(w, c, text);
 }
 
 void rest_warn(struct rest_call *call, const char *text, struct arena *arena)
@@ -125,7 +133,7 @@ void change_plan_answer(const struct rest_call *call, const struct change_set *c
                         const struct kv *kv, struct arena *arena, struct http_answer *out)
 {
     struct jsonw *w = http_begin_json_response(arena);
-    counts_write(w, c, kv_revision(kv));
+    counts_write(w, c, kv_revision(kv), arena);
     int64_t approvals =
         c->consent && c->consent->as_draft ? draft_required_approvals(c, kv, arena).approvals : 0;
     jsonw_put_number_if_set(w, "approvals_needed", approvals);
@@ -145,7 +153,7 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
 {
     const struct change_set *c = call->change;
     struct jsonw *w = http_begin_json_response(arena);
-    counts_write(w, c, reply->revision);
+    counts_write(w, c, reply->revision, arena);
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < told(c); i++) {
         const struct kv_version *v = kv_get(kv, c->items[i].key, reply->revision);

@@ -36,12 +36,15 @@ void change_write_counts(struct jsonw *w, const struct change_set *c);
 /* Writes the field "warning" if the request has one, or if a rollout keeps clients from getting
  * the requested values. */
 void change_write_warning(struct jsonw *w, const struct change_set *c, struct arena *arena);
+/* Writes the warning `text`, which may be NULL, and the warnings of an import or a promotion. */
+void change_write_notes(struct jsonw *w, const struct change_set *c, const char *text);
 /* problem+json of the first fault, and all of them one by one as "errors". */
 void change_problem(const struct change_set *c, struct arena *arena, struct http_answer *out);
 
 /* ---- way.c ---- */
 
-/* Reads the query parameter "as" or "title". */
+/* These recognize and read the query parameters "as", "title" and "if_plan". */
+bool change_is_way_parameter(struct span name);
 enum err change_read_way(struct change_set *c, struct span name, struct span value,
                          const char **detail) MUST_CHECK;
 /* Returns why the request cannot take effect in the way that it asks for, or NULL. */

@@ -138,7 +138,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return read_yes(a, value, &a->call->consent.confirmed);
     if (span_is(name, "force"))
         return read_yes(a, value, &a->call->consent.forced);
-    if (!a->c->draft && (span_is(name, "as") || span_is(name, "title")))
+    if (!a->c->draft && change_is_way_parameter(name))
         return change_read_way(a->c, name, value, a->detail);
     if (a->call->route != ROUTE_DRAFTS && a->call->route != ROUTE_TXN && span_is(name, "wait")) {
         bool waits = false;
@@ -153,7 +153,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return query_parse_int(value, 1, INT64_MAX, &a->c->draft->revision);
     *a->detail =
         "unknown query parameter; known are environment, dry_run, confirm and force; for a "
-        "change also as and title, and for a draft revision";
+        "change also as, title and if_plan, and for a draft revision";
     return ERR_BAD_REQUEST;
 }
 

@@ -3,6 +3,7 @@
  * flag is therefore kept, and causes no conflict. */
 #include "api/rest/change/change.h"
 #include "base/format.h"
+#include "core/config/change/flag_hash.h"
 #include "core/flagset/targeting.h"
 
 static bool is_op(const struct jdoc *item, const char *op)
@@ -78,24 +79,10 @@ enum err flag_parse_kill_switch(struct rest_call *call, struct arena *arena, con
     return expand(call, e, &b, arena, detail);
 }
 
-/* Returns the flag `key`, or else the one that its environment inherits, or NULL. */
-static const struct kv_version *effective_flag(const struct kv *kv, struct span key,
-                                               struct arena *arena)
-{
-    struct span chain[ENVIRONMENT_LEVELS_MAX], name;
-    const struct kv_version *v = NULL;
-    size_t levels = flagset_key_split(key, &chain[0], &name)
-                        ? environment_load_current_ancestry(kv, chain[0], arena, chain)
-                        : 0;
-    for (size_t i = 0; i < levels && !v; i++)
-        v = kv_get(kv, flagset_key(arena, chain[i], name), 0);
-    return v;
-}
-
 const char *flag_replacement_warning(const struct rest_call *call, const struct kv *kv,
                                      struct span key, struct span definition, struct arena *arena)
 {
-    const struct kv_version *v = effective_flag(kv, key, arena);
+    const struct kv_version *v = flag_find_effective(kv, key, arena);
     return v && config_caller_may_read(call->world, kv_key(v))
                ? flagset_dropped(kv_value(v), definition, arena)
                : NULL;
@@ -228,7 +215,7 @@ static enum err plan_operation(struct rest_call *call, const struct kv *kv, cons
     bool own = is_op(item, "disable"), updates = is_op(item, "update");
     const struct kv_version *v = given ? NULL
                                  : own ? kv_get(kv, key, 0)
-                                       : effective_flag(kv, key, arena);
+                                       : flag_find_effective(kv, key, arena);
     struct span definition = given ? jdoc_serialize(given, arena) : v ? kv_value(v) : SPAN_NONE;
     const char *refusal = NULL;
     if (!given && !v && !updates) {

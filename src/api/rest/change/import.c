@@ -53,7 +53,7 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
                 { "force", &a->call->consent.forced } };
     if (span_is(name, "dry_run"))
         return change_dry_run_read(a->call, value, a->detail);
-    if (span_is(name, "as") || span_is(name, "title"))
+    if (change_is_way_parameter(name))
         return change_read_way(c, name, value, a->detail);
     for (size_t i = 0; i < sizeof(all) / sizeof(all[0]); i++) {
         if (!span_is(name, all[i].name))
@@ -64,7 +64,8 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
     }
     *a->detail =
         "unknown query parameter; known are: format environment prefix change_log dry_run as title "
-        "partial nested numbers_as_text references_as_text select replace keep confirm force wait";
+        "if_plan partial nested numbers_as_text references_as_text select replace keep confirm "
+        "force wait";
     return ERR_BAD_REQUEST;
 }
 
@@ -161,7 +162,7 @@ static enum err read_document(const struct rest_call *call, struct span body, st
         return ERR_BAD_REQUEST;
     m->document = file.root;
     if (file.n_warnings)
-        m->warnings = warnings_json(&file, arena);
+        call->change->file_warnings = warnings_json(&file, arena);
     return ERR_OK;
 }
 

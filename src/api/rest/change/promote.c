@@ -3,8 +3,6 @@
 #include "api/rest/change/change.h"
 #include "core/project/project.h"
 
-enum { PLAN_MAX = 64 };
-
 static void add_name(struct promotion *p, struct promoted_name name)
 {
     struct promoted_name *n = ARENA_NEW(p->arena, struct promoted_name);
@@ -71,7 +69,7 @@ static const char *read_selection(struct change_set *c, const struct jdoc *body)
     const char *why = read_names(p, configs, KEYS_CONFIG);
     why = why ? why : read_names(p, flags, KEYS_FLAG);
     c->only_lists = !p->n_names;
-    if (c->only_lists && (c->as || p->prune || p->if_plan.len || c->log.len))
+    if (c->only_lists && (c->as || p->prune || c->if_plan.len || c->log.len))
         return why ? why : "name the configs or flags to promote";
     if (c->only_lists) {
         add_all(p, KEYS_CONFIG);
@@ -107,8 +105,8 @@ static void read_first(struct rest_call *call, struct arena *arena)
 enum err rest_parse_promote_request(const struct http_request *http, struct arena *arena,
                                     struct rest_call *call, const char **detail)
 {
-    static const char *const members[] = { "from",  "to",      "project",    "configs", "flags",
-                                           "prune", "if_plan", "change_log", NULL };
+    static const char *const members[] = { "from",  "to",    "project",    "configs",
+                                           "flags", "prune", "change_log", NULL };
     enum err e = change_parse_query(http, arena, call, detail);
     struct change_set *c = call->change;
     struct promotion *p = c->promotion = ARENA_NEW(arena, struct promotion);
@@ -119,7 +117,6 @@ enum err rest_parse_promote_request(const struct http_request *http, struct aren
     } texts[] = { { "from", ENVIRONMENT_NAME_MAX, &p->from },
                   { "to", ENVIRONMENT_NAME_MAX, &c->environment },
                   { "project", PROJECT_NAME_MAX, &p->project },
-                  { "if_plan", PLAN_MAX, &p->if_plan },
                   { "change_log", CHANGE_LOG_MAX, &c->log } };
     struct jdoc *body = NULL;
     if (e == ERR_OK && call->names_environment)
@@ -156,5 +153,4 @@ void promote_write(struct jsonw *w, const struct promotion *p)
 {
     write_notes(w, "warnings", &p->done.warnings);
     write_notes(w, "missing_secrets", &p->done.missing_secrets);
-    jsonw_put_text(w, "plan", p->done.plan);
 }

@@ -267,13 +267,14 @@ void rest_respond_with_rollout(const struct rest_call *call, const struct rollou
         http_finish_json_response(w, live->status, arena, out);
         return;
     }
+    const struct change_set *set = call->rollout->start.set;
     head_write(w, call, r, arena);
     if (call->dry_run) {
         jsonw_put_bool(w, "dry_run", true);
-        change_set_write_impact_json(w, call->rollout->start.set, kv, arena);
+        change_set_write_impact_json(w, set, kv, arena);
     }
-    if (call->rollout->start.set)
-        jsonw_put_string_if_set(w, "warning", change_set_warning(call->rollout->start.set, arena));
+    if (set)
+        change_write_notes(w, set, change_set_warning(set, arena));
     changes_write(w, call, r, kv, arena);
     waves_write(w, r, live->census, arena);
     if (live->census)

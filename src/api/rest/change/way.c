@@ -8,9 +8,18 @@
 #include "base/format.h"
 #include "base/text.h"
 
+bool change_is_way_parameter(struct span name)
+{
+    return span_is(name, "as") || span_is(name, "title") || span_is(name, "if_plan");
+}
+
 enum err change_read_way(struct change_set *c, struct span name, struct span value,
                          const char **detail)
 {
+    if (span_is(name, "if_plan")) {
+        c->if_plan = value;
+        return value.len ? ERR_OK : http_refuse(detail, ERR_BAD_REQUEST, "if_plan is empty");
+    }
     if (span_is(name, "title")) {
         c->title = value;
         *detail = "title must be UTF-8 text of at most 200 bytes";
@@ -132,8 +141,8 @@ enum err change_convert_request(struct rest_call *call, struct arena *arena, con
         return http_refuse(detail, ERR_CHANGES,
                            "a rollout can have at most 120 changes, or 60 with a change_log; roll "
                            "out fewer at once");
-    /* A switched flag is computed from its stored definition, so it must not overwrite a newer. */
-    enum err e = list_changes(planned, call->flag_switch != NULL, arena, &list);
+    /* A switched flag and a confirmed plan depend on the stored values. */
+    enum err e = list_changes(planned, call->flag_switch || planned->if_plan.len, arena, &list);
     if (e != ERR_OK)
         return http_refuse(detail, e,
                            e == ERR_BODY_TOO_LARGE
@@ -149,6 +158,8 @@ enum err change_convert_request(struct rest_call *call, struct arena *arena, con
     c->verb = planned->verb;
     c->promotion = planned->promotion;
     c->dry_run = planned->dry_run;
+    c->digest = planned->digest;
+    c->file_warnings = planned->file_warnings;
     c->consent = &call->consent;
     change_set_warn(c, planned->n_warnings ? planned->warning : NULL);
     c->n_warnings = planned->n_warnings;

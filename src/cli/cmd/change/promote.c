@@ -6,8 +6,7 @@
 #include "cli/message.h"
 #include "cli/table.h"
 
-/* `plan` is NULL unless the user has confirmed a preview. */
-static struct span body_of(const struct options *o, const char *plan, struct arena *arena)
+static struct span body_of(const struct options *o, struct arena *arena)
 {
     const struct option_list *flags = option_list(o, "flag");
     struct jsonw w;
@@ -19,7 +18,6 @@ static struct span body_of(const struct options *o, const char *plan, struct are
     jsonw_put_string(&w, "to", option_text(o, "to"));
     jsonw_put_string_if_set(&w, "project", o->project);
     jsonw_put_string_if_set(&w, "change_log", option_text(o, "change-log"));
-    jsonw_put_string_if_set(&w, "if_plan", plan);
     jsonw_put_bool(&w, "prune", option_flag(o, "prune"));
     jsonw_put_array(&w, "configs");
     for (int i = 0; i < o->n_args + option_flag(o, "all"); i++)
@@ -69,7 +67,7 @@ static int preview(const struct options *o, bool lists, struct buf *path, const 
                    struct arena *arena)
 {
     bool asks = !lists && !o->json && cli_needs_confirmation(o) && isatty(STDOUT_FILENO);
-    struct span body = body_of(o, NULL, arena);
+    struct span body = body_of(o, arena);
     json_t *a = lists || asks ? NULL : door_try(o, "POST", path, body);
     int status = lists || asks ? door_ask(o, "POST", path, body, &a) : EXIT_DONE;
     if (status == EXIT_DONE && a && lists)
@@ -106,8 +104,9 @@ static int run_promote(const struct options *o, struct arena *arena)
     path_query(&dry, "as", cli_change_way(o) ? "draft" : NULL);
     path_query(&path, "dry_run", o->dry_run ? "true" : NULL);
     int status = preview(o, lists, &dry, &plan, arena);
+    path_query(&path, "if_plan", plan);
     if (status == EXIT_DONE && !lists)
-        status = cli_run_bulk_write(o, &path, body_of(o, plan, arena));
+        status = cli_run_bulk_write(o, &path, body_of(o, arena));
     buf_close(&path);
     buf_close(&dry);
     return status;

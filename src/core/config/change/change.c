@@ -1,6 +1,7 @@
 /* Change sets: plans a change of several keys and builds the transaction that applies it. */
 #include "base/check.h"
 #include "base/format.h"
+#include "base/siphash.h"
 #include "core/config/config_int.h"
 #include "core/config/change/kill_switch.h"
 #include "core/flagset/flagset.h"
@@ -302,6 +303,38 @@ void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct are
     drop_unchanged(c, kv, REWRITE_FOR_ROLLOUTS, arena);
 }
 
+static void add_to_digest(struct change_set *c, uint64_t tag, struct span text)
+{
+    c->digest = siphash((struct siphash_key){ c->digest, tag }, text, SPAN_NONE);
+}
+
+struct span change_set_digest_text(const struct change_set *c, struct arena *arena)
+{
+    return arena_format_span(arena, "%016llx", (unsigned long long)c->digest);
+}
+
+void change_set_digest(struct change_set *c, const struct kv *kv, size_t from, size_t n,
+                       struct arena *arena)
+{
+    if (c->draft || (!c->dry_run && !c->if_plan.len))
+        return;
+    c->digest = from ? c->digest : 1;
+    for (size_t i = from; i < from + n && i < c->n; i++) {
+        struct change x = c->items[i];
+        x.before = kv_get(kv, x.key, 0);
+        if (is_unchanged(&x)) /* Whether it is written depends on the way and on ?now. */
+            continue;
+        add_to_digest(c, x.deletes, x.key);
+        add_to_digest(c, x.type, x.value);
+        if (x.before)
+            add_to_digest(c, x.before->type, kv_value(x.before));
+    }
+    if (from + n >= c->n && c->if_plan.len && !c->n_faults &&
+        !span_equal(c->if_plan, change_set_digest_text(c, arena)))
+        change_set_add_error(c, ERR_PRECONDITION, SPAN_NONE,
+                             "values have changed since the preview; preview it again");
+}
+
 /* ---- the transaction ---- */
 
 void change_outcome_set_error(struct change_outcome *out, enum err e, const char *detail)
@@ -462,5 +495,6 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
     }
     bool names_keys = c->plan == change_set_plan_from_request_items || c->services || c->n_keys;
     drop_unchanged(c, kv, names_keys ? REWRITE_FOR_KILL_SWITCHES : REWRITE_FOR_ROLLOUTS, arena);
+    change_set_digest(c, kv, 0, c->n, arena);
     change_set_build_txn(c, arena, out);
 }

@@ -16,17 +16,17 @@ static struct span bucketing_of(struct span definition, struct arena *arena)
     return field ? field->raw : SPAN_NONE;
 }
 
-static struct span due_bucketing(const struct kv *kv, struct span environment, struct span name,
-                                 struct arena *arena)
+const struct kv_version *flag_find_effective(const struct kv *kv, struct span key,
+                                             struct arena *arena)
 {
-    struct span levels[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_load_ancestry(kv, environment, 0, arena, levels);
-    for (size_t i = 0; i < n; i++) {
-        const struct kv_version *v = kv_get(kv, flagset_key(arena, levels[i], name), 0);
-        if (v)
-            return bucketing_of(kv_value(v), arena);
-    }
-    return SPAN("\"flagd3\"");
+    struct span chain[ENVIRONMENT_LEVELS_MAX], name;
+    const struct kv_version *v = NULL;
+    size_t levels = flagset_key_split(key, &chain[0], &name)
+                        ? environment_load_current_ancestry(kv, chain[0], arena, chain)
+                        : 0;
+    for (size_t i = 0; i < levels && !v; i++)
+        v = kv_get(kv, flagset_key(arena, chain[i], name), 0);
+    return v;
 }
 
 static struct span with_bucketing(struct span definition, struct span hash, struct arena *arena)
@@ -60,7 +60,9 @@ const char *flag_pin_hash(const struct kv *kv, struct span key, struct arena *ar
         !project_exists(kv, project_name_of(name)) || bucketing_of(*definition, arena).len)
         return NULL;
     size_t len = definition->len;
-    *definition = with_bucketing(*definition, due_bucketing(kv, environment, name, arena), arena);
+    const struct kv_version *now = flag_find_effective(kv, key, arena);
+    struct span hash = now ? bucketing_of(kv_value(now), arena) : SPAN("\"flagd3\"");
+    *definition = with_bucketing(*definition, hash, arena);
     if (definition->len == len)
         return NULL;
     char *why = arena_alloc(arena, FLAG_WHY_MAX);

@@ -7,6 +7,9 @@
 #include "base/arena.h"
 #include "core/kv/kv.h"
 
+/* Returns the flag `key`, or else the one that its environment inherits, or NULL. */
+const struct kv_version *flag_find_effective(const struct kv *kv, struct span key,
+                                             struct arena *arena);
 /* Adds the field "bucketing" to a valid definition that is about to be written to `key`, if one is
  * due. Returns why the result is not a valid definition, or NULL. */
 const char *flag_pin_hash(const struct kv *kv, struct span key, struct arena *arena,

@@ -402,7 +402,11 @@ static enum err authorize_step(const struct batch_planner *g, size_t budget)
     size_t left = g->all.n_success - g->at, n = left < budget ? left : budget;
     struct request r = { .type = REQUEST_TXN };
     r.txn = (struct kv_txn){ .success = g->all.success + g->at, .n_success = n };
-    return config_authorize(g->c->world, &r);
+    enum err e = config_authorize(g->c->world, &r);
+    if (e != ERR_PERMISSION_DENIED || !g->c->dry_run || !g->c->consent->as_draft)
+        return e;
+    struct change_set step = { .world = g->c->world, .items = g->c->items + g->at, .n = n };
+    return draft_check_permission_to_propose(&step, SPAN_NONE);
 }
 
 enum err batch_planner_validate(struct batch_planner *planner, const struct kv *kv, size_t budget,
@@ -416,6 +420,7 @@ enum err batch_planner_validate(struct batch_planner *planner, const struct kv *
     if (!planner->review)
         planner->review = config_validator_open(planner->c->world, planner->c->consent,
                                                 &planner->all, NULL, planner->arena, errors);
+    change_set_digest(planner->c, kv, planner->at, budget, planner->arena);
     planner->at += budget;
     return config_validator_check_next_changes(planner->review, kv, budget, more);
 }

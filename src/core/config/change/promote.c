@@ -1,12 +1,11 @@
 /* Plans a promotion. The store can change between steps, so no pointers into it are kept. */
 #include "core/config/change/promote.h"
-#include "base/siphash.h"
 #include "core/config/change/batch.h"
 #include "core/config/change/flag_hash.h"
 #include "core/config/config_int.h"
 #include "core/config/secret_refs.h"
 #include "core/flagset/flagset.h"
-#include "core/project/project.h"
+#include "core/project/plan.h"
 
 enum { PAGE_KEYS = 100, SOURCE = 0, TARGET = 1 };
 
@@ -86,11 +85,6 @@ static bool prunes(const struct step *s, struct span rest, const struct kv_versi
     return true;
 }
 
-static void add_to_digest(struct promotion *p, uint64_t tag, struct span text)
-{
-    p->done.digest = siphash((struct siphash_key){ p->done.digest, tag }, text, SPAN_NONE);
-}
-
 static void visit(void *context, struct span rest, const struct kv_version *source,
                   const struct kv_version *now)
 {
@@ -112,9 +106,6 @@ static void visit(void *context, struct span rest, const struct kv_version *sour
         change_set_record_unchanged_key(s->c, x.key);
         return;
     }
-    add_to_digest(s->p, x.deletes, x.key);
-    add_to_digest(s->p, x.type, x.value);
-    add_to_digest(s->p, now ? now->type + 1u : 0, old);
     x.key = arena_copy(s->arena, x.key);
     x.value = arena_copy(s->arena, x.value);
     /* A large promotion is planned ahead, and must not overwrite a later kill switch. */
@@ -122,18 +113,6 @@ static void visit(void *context, struct span rest, const struct kv_version *sour
     x.version = x.there ? kv_get_cumulative_version_number(now) : 0;
     x.before = x.there ? now : NULL;
     *change_set_add_item(s->c, s->arena) = x;
-}
-
-static bool has_keys(const struct step *s, struct span prefix)
-{
-    return kv_has_keys(s->kv, prefix, kv_prefix_end(prefix, s->scratch));
-}
-
-static bool environment_exists(const struct step *s, struct span name)
-{
-    return span_is(name, "default") || kv_get(s->kv, environment_record_key(s->scratch, name), 0) ||
-           has_keys(s, config_build_store_key(s->scratch, name, SPAN_NONE)) ||
-           has_keys(s, flagset_key(s->scratch, name, SPAN_NONE));
 }
 
 /* Fills in the keys from which the environment reads the name. Returns true if one exists. */
@@ -149,9 +128,9 @@ static bool open_side(struct step *s, struct span environment, struct change_wal
             REFUSE(s, ERR_PERMISSION_DENIED,
                    "permission denied: the values of %.*s need read on %s \"%.*s\" in %.*s",
                    SPAN_ARG(environment), kind_of(s), SPAN_ARG(s->name->name), SPAN_ARG(chain[i]));
-        found = found || (end.len ? has_keys(s, key) : kv_get(s->kv, key, 0) != NULL);
+        found = found || (end.len ? kv_has_keys(s->kv, key, end) : kv_get(s->kv, key, 0) != NULL);
     }
-    if (!s->c->n_faults && !environment_exists(s, environment))
+    if (!s->c->n_faults && !project_environment_exists(s->kv, environment, s->scratch))
         REFUSE(s, ERR_NOT_FOUND, "there is no environment %.*s; see confman environment list",
                SPAN_ARG(environment));
     return found;
@@ -223,14 +202,10 @@ enum err promotion_step(struct change_set *c, const struct kv *kv, struct arena 
     p->done.at += !p->done.next.len;
     c->unchanged = c->so_before = p->done.unchanged;
     *more = e == ERR_OK && !c->n_faults && p->done.at < p->n_names;
-    if (*more || e != ERR_OK || c->n_faults)
-        return e;
-    p->done.plan = arena_format_span(p->arena, "%016llx", (unsigned long long)p->done.digest);
-    if (c->dry_run && !c->n) /* An empty draft is refused, which would hide the warnings. */
+    /* An empty draft is refused, which would hide the warnings. */
+    if (!*more && c->dry_run && !c->n)
         c->as = CHANGE_NOW;
-    if (p->if_plan.len && !span_equal(p->if_plan, p->done.plan))
-        REFUSE(&s, ERR_PRECONDITION, "values have changed since the preview; preview it again");
-    return ERR_OK;
+    return e;
 }
 
 enum err change_set_plan_promotion(struct change_set *c, const struct kv *kv, struct arena *arena)

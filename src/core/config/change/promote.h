@@ -23,7 +23,7 @@ struct promotion_notes {
 
 struct promotion {
     struct arena *arena; /* The request's arena, which outlives that of a batch's planner. */
-    struct span from, project, if_plan;
+    struct span from, project;
     struct sort_entry *names; /* of struct promoted_name, sorted so that a prefix comes first */
     size_t n_names;
     struct span scope; /* the prefix that all written keys share */
@@ -32,8 +32,6 @@ struct promotion {
         size_t at, seen, unchanged;
         struct span next; /* where the scan of names[at] resumes, relative to that prefix */
         const struct promoted_name *last; /* the last name that no other one covers */
-        uint64_t digest;
-        struct span plan; /* the digest as text, once the plan is complete */
         struct promotion_notes warnings, missing_secrets;
     } done;
 };
