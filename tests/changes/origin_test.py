@@ -35,6 +35,18 @@ class OriginTest(ProjectTest):
             self.assertRegex(cli.on_terminal(noun, "history", name, "-e", "prod"),
                              r"%d +shop-developer +shop-approver" % draft)
 
+    def test_an_approval_of_the_author_is_listed_only_if_it_counts(self):
+        for key, counts in ("shop/own", False), ("solo/own", True):
+            self.root.put("guards/solo/", dict(approvals=1, author_may_approve=True))
+            path = "drafts/%d" % self.root.post("drafts?environment=prod", dict(
+                changes=[dict(key=key, value=1)]))["id"]
+            self.root.post(path + ":approve", {})
+            if not counts:
+                self.shop.rest["approver"].post(path + ":approve", {})
+            self.root.post(path + ":publish", {})
+            self.assertEqual(self.timeline("prefix=" + key)[0]["approvers"],
+                             ["root" if counts else "shop-approver"])
+
     def test_a_direct_write_has_no_draft(self):
         self.root.set_config("plain", 1)
         self.assertNotIn("draft", self.timeline("prefix=plain")[0])

@@ -752,6 +752,7 @@ struct draft_event {
      * that the draft depends on has changed, or the draft now needs approvals in an environment
      * that it did not affect when it was approved. */
     bool outdated;
+    bool author_too; /* true if the guards let an author approve when this approval was given */
 };
 
 struct draft {
@@ -791,6 +792,10 @@ bool draft_find_requested(const struct change_set *c, const struct kv *kv, struc
                           struct draft *found, struct change_outcome *out);
 /* Loads the draft's comments and reviews, oldest first. */
 void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena);
+/* Returns the users who approved the draft's last edit, each once. It leaves out an author whose
+ * approval could not count. */
+struct span *draft_list_approvers(const struct kv *kv, struct draft *d, struct arena *arena,
+                                  size_t *n);
 struct span draft_author(const struct kv *kv, const struct kv_version *v);
 /* Writes the field "earlier_authors": the authors of the draft's earlier edits, plus `extra_author`
  * if that is not empty. Writes nothing if there are none. */

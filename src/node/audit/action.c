@@ -185,13 +185,8 @@ static void load_draft(struct action *a, bool publishes)
     if (!draft_find(a->kv, a->draft, a->arena, &d))
         return;
     a->author = draft_author(a->kv, d.record);
-    a->approvers = ARENA_ARRAY(a->arena, struct span, DRAFT_EVENTS_MAX);
     if (publishes)
-        draft_load_events(a->kv, &d, a->arena);
-    for (size_t i = 0; i < d.n_events; i++)
-        if (span_is(d.events[i].type, "approve") && d.events[i].edit == kv_version(d.record) &&
-            !span_list_contains(a->approvers, a->n_approvers, d.events[i].by))
-            a->approvers[a->n_approvers++] = d.events[i].by;
+        a->approvers = draft_list_approvers(a->kv, &d, a->arena, &a->n_approvers);
     add_list(a, d.changes, d.environment);
 }
 

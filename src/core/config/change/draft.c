@@ -194,6 +194,8 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     jsonw_put_string(&w, "type", type);
     jsonw_put_number(&w, "edit", kv_version(d->record));
     jsonw_put_text(&w, "text", c->draft->text);
+    jsonw_put_bool_if_set(&w, "author_too",
+                          with_scope && draft_required_approvals(c, kv, arena).author_too);
     if (with_scope && !draft_write_impact_json_for_approval(&w, c, kv, arena))
         change_set_add_error(c, ERR_REFERENCE_LIMIT, SPAN_NONE, IMPACT_OVER_MESSAGE);
     jsonw_object_end(&w);

@@ -71,6 +71,7 @@ void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena
                                                          .edit = jdoc_get_uint(o, "edit", 0),
                                                          .at_ms = kv_updated_ms(found.items[i]) };
         d->events[d->n_events - 1].dependencies = jdoc_get_text(o, "dependencies");
+        d->events[d->n_events - 1].author_too = jdoc_get_bool(o, "author_too");
         d->events[d->n_events - 1].reached = jdoc_member(o, SPAN("reached"));
     }
 }

@@ -118,25 +118,6 @@ struct span origin_author(const struct origin *origin, const struct kv *kv, stru
     return record ? draft_author(kv, record) : SPAN_NONE;
 }
 
-/* Lists each user who approved the draft's last edit once. */
-static void write_approvers(struct jsonw *w, struct draft *d, const struct kv *kv,
-                            struct arena *arena)
-{
-    struct span named[DRAFT_EVENTS_MAX];
-    size_t n = 0;
-    draft_load_events(kv, d, arena);
-    jsonw_put_array(w, "approvers");
-    for (size_t i = 0; i < d->n_events; i++) {
-        const struct draft_event *e = &d->events[i];
-        bool is_new = span_is(e->type, "approve") && e->edit == kv_version(d->record);
-        for (size_t k = 0; k < n && is_new; k++)
-            is_new = !span_equal(named[k], e->by);
-        if (is_new)
-            jsonw_text(w, named[n++] = e->by);
-    }
-    jsonw_array_end(w);
-}
-
 void origin_write_json(struct jsonw *w, const struct origin *origin, const struct kv *kv,
                        struct arena *arena)
 {
@@ -145,12 +126,19 @@ void origin_write_json(struct jsonw *w, const struct origin *origin, const struc
         jsonw_put_number(w, "batch", b.id);
         jsonw_put_text(w, "batch_kind", b.kind);
     }
-    /* The record is not parsed, because it may hold thousands of changes. */
     struct draft d = { .record = record_of(origin, kv, arena) };
     if (!d.record)
         return;
+    /* A record may hold thousands of changes, so it is parsed only if it has earlier authors. */
     d.id = origin->draft;
+    if (kv_version(d.record) > 1 && !draft_find(kv, d.id, arena, &d))
+        return;
+    size_t n;
+    const struct span *approvers = draft_list_approvers(kv, &d, arena, &n);
     jsonw_put_number(w, "draft", d.id);
     jsonw_put_text(w, "author", draft_author(kv, d.record));
-    write_approvers(w, &d, kv, arena);
+    jsonw_put_array(w, "approvers");
+    for (size_t i = 0; i < n; i++)
+        jsonw_text(w, approvers[i]);
+    jsonw_array_end(w);
 }
