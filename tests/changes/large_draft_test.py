@@ -119,6 +119,25 @@ class ServersTest(unittest.TestCase):
             ended(node.rest, "batches/%d" % draft)
             self.assertEqual(node.rest.get("export?format=json&prefix=app/"), real if n > 3 else {})
 
+    def test_only_a_later_kill_switch_stops_a_batch(self):
+        rest = self.enterContext(Node()).rest
+        rest.put("environments/prod", dict(parent="default"))
+        flag = dict(kind="flag", key="f", environment="default", value=dict(enabled=False))
+        draft = rest.post("drafts", dict(changes=[
+            *(dict(flag, key="f%d" % i) for i in range(400)),
+            dict(flag, key="f0", environment="prod", value=dict(enabled=True))]))["id"]
+        rest.post("drafts/%d:publish" % draft, {})
+        for name, where in (("own", "prod"), ("inherited", "default")):
+            rest.post("import?format=json&environment=dev&prefix=%s/" % name, VALUES)
+            rest.put("flags/" + name, dict(percentage=1))
+            rest.put("flags/%s?environment=dev" % name, dict(percentage=50))
+            batch = rest.post("promote?wait=false", {"from": "dev", "to": "prod", "flags": [name],
+                                                     "configs": [name + "/"]})["id"]
+            rest.post("txn", [dict(op="switch_off", kind="flag", key=name, environment=where)])
+            in_time = rest.get("batches/%d" % batch)["left"] > 200
+            why = ended(rest, "batches/%d" % batch).get("why", "")
+            self.assertTrue(name + " was switched off" in why or not in_time, why)
+
     def test_the_leader_fails_during_the_publication(self):
         cluster = self.enterContext(Cluster(3, args=("--bcrypt-cost", "4")))
         leader, shop = cluster.leader(), Team(enable_auth(cluster.followers()[0]), "shop").rest

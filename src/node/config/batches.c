@@ -140,8 +140,7 @@ static const char *make_step(struct node *n, const struct batch *b, struct draft
     if (e != ERR_OK)
         return err_native_text(e);
     const char *why =
-        b->draft ? draft_permit_step(permit, &callbacks, b, next, n->machine.kv, &n->turn, &r->txn)
-                 : NULL;
+        batch_permit_step(permit, &callbacks, b, next, n->machine.kv, &n->turn, &r->txn);
     if (why)
         return why;
     consent.approvals = b->draft ? permit->approvals : 0;

@@ -244,10 +244,10 @@ static void begin_gather(struct large *x)
     if (queue_behind_batch(x))
         return;
     x->gather = batch_planner_open(x->call->rest->change, &x->arena);
+    x->batch.validated_revision = x->plan->revision;
     x->phase = GATHERING;
     if (x->call->rest->change->draft) {
         batch_planner_sort_changes(x->gather);
-        x->batch.validated_revision = x->plan->revision;
         x->phase = VALIDATING;
     }
 }
@@ -307,7 +307,6 @@ static void arrange_done(struct job *job)
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
     if (!finish_job(x))
         return;
-    x->batch.validated_revision = kv_revision(x->node->machine.kv);
     const char *refusal =
         rest_check_planned_environments(x->call->rest, x->node->machine.kv, &x->node->turn);
     if (x->call->rest->change->only_lists)

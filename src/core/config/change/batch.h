@@ -196,8 +196,8 @@ struct draft_permit {
  * must stop, or NULL. */
 const char *draft_check_batch(struct draft_permit *permit, const struct config_callbacks *author,
                               const struct batch *b, const struct kv *kv, struct arena *arena);
-/* The same before one step, which is cheap while the permit holds. Adds compares to the step's
- * transaction, so that it overwrites no concurrent write. */
-const char *draft_permit_step(struct draft_permit *permit, const struct config_callbacks *author,
+/* The same before one step of any batch, which is cheap while the permit holds. Adds compares to
+ * the step's transaction, so that it overwrites no concurrent write of a flag or a draft's key. */
+const char *batch_permit_step(struct draft_permit *permit, const struct config_callbacks *author,
                               const struct batch *b, const struct kv_version *step,
                               const struct kv *kv, struct arena *arena, struct kv_txn *txn);

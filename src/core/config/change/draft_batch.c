@@ -221,28 +221,24 @@ static bool permit_holds(int64_t revision, const struct batch *b, const struct k
     return kv_compares_hold(kv, &(struct kv_txn){ .compares = &guards, .n_compares = 1 });
 }
 
-const char *draft_permit_step(struct draft_permit *permit, const struct config_callbacks *author,
+const char *batch_permit_step(struct draft_permit *permit, const struct config_callbacks *author,
                               const struct batch *b, const struct kv_version *step,
                               const struct kv *kv, struct arena *arena, struct kv_txn *txn)
 {
-    static const struct jdoc no_base = { .type = JDOC_ARRAY };
     struct change items[CHANGES_MAX];
     struct kv_compare compares[CHANGES_MAX];
     struct change_set c = { .world = author, .items = items, .n = batch_read_step(step, items) };
-    for (size_t i = 0; i < c.n; i++) {
-        const struct kv_version *now = items[i].before = kv_get(kv, items[i].key, 0);
-        compares[i] = mod_revision_equals(items[i].key, now ? now->mod_revision : 0);
+    const char *why = NULL;
+    size_t n = 0;
+    for (struct change *x = items; x < items + c.n; x++) {
+        x->before = kv_get(kv, x->key, 0);
+        if (b->draft || span_starts(x->key, keys_prefix(KEYS_FLAG)))
+            compares[n++] = mod_revision_equals(x->key, x->before ? x->before->mod_revision : 0);
     }
-    if (draft_authorize_publish(&c) != ERR_OK)
+    append(txn, compares, n, NULL, arena);
+    if (b->draft && draft_authorize_publish(&c) != ERR_OK)
         return "its publisher may no longer publish these changes";
-    const char *why = permit_holds(permit->revision, b, step, &c, kv, arena)
-                          ? NULL
-                          : draft_check_batch(permit, author, b, kv, arena);
-    /* With no base, only the flags that were switched off in an ancestor are conflicts. */
-    struct draft d = { .record = kv_get(kv, draft_key(arena, b->draft, ""), 0), .base = &no_base };
-    const char **conflicts = why ? NULL : draft_find_conflicts(&c, &d, kv, arena).why;
-    for (size_t i = 0; i < c.n && !why; i++)
-        why = conflicts[i];
-    append(txn, compares, c.n, NULL, arena);
-    return why;
+    if (b->draft && !permit_holds(permit->revision, b, step, &c, kv, arena))
+        why = draft_check_batch(permit, author, b, kv, arena);
+    return why ? why : batch_find_kill_switch(&c, b, kv, arena);
 }

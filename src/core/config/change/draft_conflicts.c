@@ -3,7 +3,9 @@
  * - The draft would switch on an inherited flag that was switched off after the draft was
  *   proposed. */
 #include "core/config/change/draft_conflicts.h"
+#include "base/format.h"
 #include "base/number.h"
+#include "core/config/change/batch.h"
 #include "core/rollout/rollout.h"
 #include "core/config/guard/impact.h"
 #include "core/flagset/flagset.h"
@@ -23,6 +25,12 @@ static struct impact *impact_on_flags(const struct change_set *c, const struct k
     return some->n ? impact_compute_for_change_set(some, kv, arena) : NULL;
 }
 
+static bool is_off(struct impact *m, const struct impact_value *v, int side)
+{
+    return v->source[side].len &&
+           value_memo_test(&m->memo, flagset_is_flag_switched_off, v->stored[side].value, m->arena);
+}
+
 /* True if the change replaces the flag `v` with a definition from another environment, and the new
  * definition is not switched off. For example, deleting an environment's own definition makes it
  * inherit its parent's. */
@@ -30,8 +38,7 @@ static bool replaces_flag(struct impact *m, const struct impact_value *v)
 {
     return v->kind == LINK_FLAG && v->source[IMPACT_BEFORE].len && v->source[IMPACT_AFTER].len &&
            !span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
-           !value_memo_test(&m->memo, flagset_is_flag_switched_off, v->stored[IMPACT_AFTER].value,
-                            m->arena);
+           !is_off(m, v, IMPACT_AFTER);
 }
 
 static void add_replaced(struct draft_conflicts *all, struct span key, struct arena *arena)
@@ -47,7 +54,7 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
 {
     struct draft_conflicts all = { .why = ARENA_ARRAY(arena, const char *, c->n + 1) };
     struct arena scratch;
-    for (size_t i = 0; i < c->n && i < d->base->n; i++)
+    for (size_t i = 0; i < c->n; i++)
         if (draft_base_key_was_modified(d, i, kv, &c->items[i]))
             all.why[i] = "it was changed since this was proposed";
     arena_open(&scratch, arena->alloc);
@@ -67,6 +74,22 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
     }
     arena_close(&scratch);
     return all;
+}
+
+const char *batch_find_kill_switch(const struct change_set *step, const struct batch *b,
+                                   const struct kv *kv, struct arena *arena)
+{
+    struct pending_writes *writes = batch_build_index_of_pending_writes(b, kv, arena);
+    struct impact *m = impact_on_flags(step, kv, arena);
+    for (const struct impact_value *v = m ? m->values : NULL; v; v = v->next) {
+        struct span key = v->source[IMPACT_BEFORE];
+        if (v->kind == LINK_FLAG && key.len && is_off(m, v, IMPACT_BEFORE) &&
+            !is_off(m, v, IMPACT_AFTER) && !batch_is_last_writer_of_key(writes, key) &&
+            !batch_key_value_is_same_as_at_revision(kv, key, batch_base_revision(b)))
+            return arena_format(arena, "flag %.*s was switched off since the batch was planned",
+                                SPAN_ARG(v->name));
+    }
+    return NULL;
 }
 
 void draft_refresh_state_from_its_rollout(const struct kv *kv, struct draft *d, struct arena *arena)

@@ -2,6 +2,7 @@
 #pragma once
 #include "core/config/config.h"
 
+struct batch;
 struct rollout;
 
 struct draft_conflicts {
@@ -19,6 +20,9 @@ struct draft_conflicts {
  * original order. */
 struct draft_conflicts draft_find_conflicts(const struct change_set *c, const struct draft *d,
                                             const struct kv *kv, struct arena *arena);
+/* Returns why a batch must stop if its next step would undo a later kill switch, or else NULL. */
+const char *batch_find_kill_switch(const struct change_set *step, const struct batch *b,
+                                   const struct kv *kv, struct arena *arena);
 /* If the draft's stored state is "rolling", sets d->rollout. A direct write may have ended that
  * rollout already. The leader will then soon store the draft as failed, so this function marks `d`
  * as failed right away. */
