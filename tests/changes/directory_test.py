@@ -981,7 +981,7 @@ class Guards(DirectoryTest):
     def test_drafts_and_rollouts(self):
         self.cli("flag", "set", "f", json.dumps(FLAG), "-e", "prod")
         self.node.rest.put("guards/app/", {"approvals": 1, "author_may_approve": True})
-        self.write(configs=numbered(121))
+        self.write(configs=dict(numbered(121), **{"app/a": 2}))
         self.assertIn("Created draft", self.cli("apply", "tree", "--draft"))
         self.write(configs={"app/a": 1}, roles={"r": {}})
         self.assertIn("cannot change roles", self.refused("apply", "tree", "--draft"))

@@ -101,8 +101,6 @@ batch list
 batch show 1
 batch resume 1
 batch undo 1
-directory list
-directory delete gone
 schema get typed
 schema set other schema.json
 schema list

@@ -297,14 +297,17 @@ class Managed(DirectoryTest):
         self.write(owns=dict(configs=["dev/shop/c/*"]), environment="dev",
                    configs={"shop/c/tax": 2})
         self.assert_needs_force('config dev/shop/c/vat: the directory "tax" manages it')
-        listing = ("directory", "list", "config/dev/shop/c/tax")
-        self.assertIn("dev/shop/c/*", self.node.cli.expect(0, *listing, token=self.token).output)
         viewer, path = self.shop.rest["viewer"], "directories/tax"
         viewer.expect(403, "PUT", path + "?force=true", dict(objects=["config/dev/shop/c/tax"]))
-        viewer.expect(403, "DELETE", path)
-        self.assertEqual(Team(self.root, "far").rest["owner"].get("directories")["items"], [])
-        self.node.cli.must("directory", "delete", "tax", token=self.token)
-        self.root.expect(404, "DELETE", path)
+        self.assertFalse(viewer.put(path, dict(objects=[]))["changed"])
+        self.assertTrue(self.root.put(path, dict(objects=[]))["changed"])
+
+    def test_a_deletion_can_be_proposed_again(self):
+        for more, words in ((1, []), (0, []), (1, []), (0, ["--draft"]), (0, ["--draft"])):
+            self.write(owns=dict(configs=["dev/shop/d/*"]), environment="dev",
+                       configs={"shop/d/%d" % i: 1 for i in range(1 + more)})
+            said = self.cli("apply", *words)
+        self.assertIn("Kept draft", said)
 
     def test_a_rollback_stays_but_a_revert_of_the_files_is_free(self):
         for value in (1, 2, 1, 2):
@@ -337,6 +340,14 @@ class Managed(DirectoryTest):
             self.root.post("rollouts/%d:abort" % active[0]["id"], {})
             waiting.result()
         self.assert_needs_force("rollout %d of this change was rolled back" % active[0]["id"])
+
+    def test_directories_with_the_same_default_name_keep_their_drafts(self):
+        home = self.dir
+        for team, word in (("a", "Created"), ("b", "Created"), ("a", "Kept")):
+            self.dir = home / team / "config"
+            self.dir.mkdir(parents=True, exist_ok=True)
+            self.write(environment="dev", configs={"team/" + team: 1})
+            self.assertIn(word + " draft", self.cli("apply", "--draft"))
 
     def test_a_file_of_changes_becomes_a_draft(self):
         self.write("list", changes=[dict(key="shop/f", environment="prod", value=1)])

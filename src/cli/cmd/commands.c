@@ -48,7 +48,7 @@ static const struct cli_command version_command = {
 const struct cli_command *const cli_commands[] = {
     &project_command, &config_command, &environment_command, &run_command, &deliveries_command,
     &diff_command, &promote_command, &apply_command, &rollback_command, &draft_command,
-    &rollout_command, &directories_command,
+    &rollout_command,
     &import_command, &export_command, &validate_command, &plan_command, &batch_command,
     &schema_command, &guard_command, &flag_command, &secret_command, &service_command,
     &agent_command, &mesh_command, &put_command, &get_command, &del_command, &watch_command,

@@ -30,9 +30,8 @@ struct span directory_name(struct directory_command *r)
     return arena_format_span(r->arena, "%s/", folder);
 }
 
-/* Sends the changes, and with PUT also the names of all objects. */
 static int send(struct directory_command *r, const char *method, struct plan_step changes,
-                const struct jdoc **answer)
+                bool with_objects, const struct jdoc **answer)
 {
     bool records = strcmp(method, "PUT") == 0;
     struct buf path, body;
@@ -44,8 +43,9 @@ static int send(struct directory_command *r, const char *method, struct plan_ste
     buf_text(&path, records && option_flag(&r->options, "force") ? "?force=true" : "");
     jsonw_object(&w);
     directory_write_changes(r, changes, false, &w);
-    if (records) {
+    if (records)
         jsonw_put_number(&w, "checked_ms", r->checked_ms);
+    if (with_objects) {
         jsonw_put_array(&w, "objects");
         for (const struct managed_object *x = r->desired.items;
              x && x < r->desired.items + r->desired.n; x++)
@@ -84,7 +84,7 @@ int directory_check_conflicts(struct directory_command *r)
         const struct jdoc *answer;
         if (!step.changes[0]->kind->txn_kind && step.changes[0]->kind != KIND(SCHEMA))
             continue;
-        int status = send(r, "POST", step, &answer);
+        int status = send(r, "POST", step, false, &answer);
         /* The dry run explains an invalid change better, and splits a step that is too large. */
         if (status != EXIT_DONE && (r->http_status / 100 != 4 || r->http_status == 429))
             return directory_print_server_error(r, status);
@@ -101,7 +101,7 @@ int directory_check_conflicts(struct directory_command *r)
 
 int directory_find_open_draft(struct directory_command *r, const struct jdoc **draft)
 {
-    int status = send(r, "POST", (struct plan_step){ r->changes.items, r->changes.n }, draft);
+    int status = send(r, "POST", (struct plan_step){ r->changes.items, r->changes.n }, true, draft);
     *draft = jdoc_get(*draft, "draft");
     return directory_print_server_error(r, status);
 }
@@ -110,7 +110,7 @@ void directory_record(struct directory_command *r, bool proposes)
 {
     const struct jdoc *answer;
     struct plan_step pending = { r->changes.items, proposes ? r->changes.n : 0 };
-    if (!r->options.dry_run && send(r, "PUT", pending, &answer) != EXIT_DONE &&
+    if (!r->options.dry_run && send(r, "PUT", pending, true, &answer) != EXIT_DONE &&
         r->http_status != 403)
         cli_error(
             EXIT_DONE, "warning: the server has not recorded what this directory manages: %s",

@@ -15,11 +15,10 @@ static void run(struct call_request *request)
     struct request *r = &call->rest->request;
     const char *detail = NULL;
     *r = (struct request){ .type = REQUEST_TXN, .auth_revision = REQUEST_BY_NODE };
-    enum err e =
-        call->rest->route == ROUTE_DIRECTORY && call->node->machine.level < MACHINE_LEVEL_0_4
-            ? ERR_LEVEL
-            : rest_run_directory_request(call->rest, call->node->machine.kv, request->user,
-                                         &call->arena, request->context, &detail);
+    enum err e = call->node->machine.level < MACHINE_LEVEL_0_4
+                     ? ERR_LEVEL
+                     : rest_run_directory_request(call->rest, call->node->machine.kv, request->user,
+                                                  &call->arena, request->context, &detail);
     call->rest->warning = e == ERR_OK ? NULL : detail;
     if (e != ERR_OK) {
         call_refuse(request, e);
@@ -42,13 +41,12 @@ void directories_handle_rest(struct call *call)
     static const struct call_ops ops = { .run = run, .committed = committed, .refused = refused };
     struct call_resource *any_user = ARENA_NEW(&call->arena, struct call_resource);
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
-    bool strict = call->rest->route == ROUTE_DIRECTORY || call_consistency_needs_read_index(call);
     *any_user = call_acl_resource_for_key(CALL_USER, keys_prefix(KEYS_DIRECTORY));
     *request = (struct call_request){ .ops = &ops,
                                       .context = ARENA_NEW(&call->arena, struct http_answer),
                                       .resources = any_user,
                                       .n_resources = 1,
-                                      .consistency = strict ? CALL_STRICT : CALL_AVAILABLE,
-                                      .writes = call->rest->writes || call->rest->deletes };
+                                      .consistency = CALL_STRICT,
+                                      .writes = call->rest->writes };
     call_submit(call, request);
 }

@@ -11,7 +11,6 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
-#include "cli/table.h"
 
 /* Builds the request body from the file's JSON. The change_log field is inserted before the file's
  * own fields. */
@@ -196,35 +195,4 @@ const struct cli_command validate_command = {
     .example = "confman validate config/",
     .verbs = validate_verbs,
     .local = true,
-};
-
-static void print_directories(const json_t *answer)
-{
-    static const struct column columns[] = {
-        { "NAME", "%s", .field = "name" },
-        { "UPDATED", "  %s", .field = "updated_at", .kind = COLUMN_TIME },
-        { "BY", "  %s", .field = "updated_by" },
-        { 0 },
-    };
-    table_print(columns, NULL, json_object_get(answer, "items"), NULL);
-}
-
-static const struct cli_verb directory_verbs[] = {
-    { "list [OBJECT]", VERB_READS, .method = "GET", .path = "/v1/directories?object=$1",
-      .print = print_directories, .names = { .kind = NAMES_FULL },
-      .text =
-          "list the directories, or the one that manages an object such as config/prod/app/port" },
-    { "delete NAME", VERB_WRITES, .method = "DELETE", .path = "/v1/directories/$1", .says = "OK",
-      .text = "forget a directory, and keep its objects", .would = "forget the directory $1",
-      .names = { .kind = NAMES_FULL } },
-    { 0 },
-};
-
-const struct cli_command directories_command = {
-    .name = "directory",
-    .group = GROUP_CONFIGS,
-    .summary = "show which directories manage objects",
-    .text = "confman apply DIR records the objects that DIR defines (docs/configs/directory.md)",
-    .example = "confman directory list config/prod/app/timeout",
-    .verbs = directory_verbs,
 };

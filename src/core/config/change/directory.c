@@ -4,6 +4,7 @@
 #include "base/crc.h"
 #include "base/format.h"
 #include "base/number.h"
+#include "core/config/change/batch.h"
 #include "core/config/change/share.h"
 #include "core/config/config_int.h"
 #include "core/config/project.h"
@@ -39,24 +40,19 @@ static struct kv_range_result list(const struct kv *kv, enum keys_prefix_id id, 
     return found;
 }
 
-struct kv_range_result directory_list(const struct kv *kv, struct arena *arena)
-{
-    return list(kv, KEYS_DIRECTORY, arena);
-}
-
 static struct span name_of(const struct kv_version *record)
 {
     return span_from(kv_key(record), keys_prefix(KEYS_DIRECTORY).len);
 }
 
-bool directory_is_visible(const struct directory_request *q, const struct kv_version *record)
+static struct change_set defined_objects(const struct directory_request *q, struct arena *arena)
 {
-    struct entry e;
-    for (struct span rest = kv_value(record); next_entry(&rest, &e);)
-        if ((!q->object.len || span_equal(q->object, e.key)) &&
-            config_caller_may_read(q->changes.world, e.key))
-            return true;
-    return false;
+    struct change_set all = { .n = 0 };
+    for (uint32_t i = 0; i < q->objects->n; i++)
+        change_set_add_item(&all, arena)->key =
+            ARENA_JOIN(arena, KEYS_RESERVED, q->objects->items[i].text);
+    change_set_sort_by_key(&all, arena);
+    return all;
 }
 
 static struct change *find(const struct change_set *sorted, struct span key)
@@ -188,10 +184,26 @@ static void write_conflicts(struct jsonw *w, const struct change *x, const struc
     jsonw_object_end(w);
 }
 
+/* A name with a final slash is only that of a folder. Unrelated directories can share it, so their
+ * objects have to tell them apart. */
+static bool is_own_draft(const struct directory_request *q, const struct change_set *defined,
+                         const struct draft *d, struct arena *arena)
+{
+    struct change_set proposed = { .world = q->changes.world };
+    if (q->name.data[q->name.len - 1] != '/')
+        return true;
+    draft_parse_changes(&proposed, d, arena);
+    for (size_t i = 0; i < proposed.n; i++)
+        if (find(defined, proposed.items[i].key) || find(&q->changes, proposed.items[i].key))
+            return true;
+    return false;
+}
+
 static void write_open_draft(struct jsonw *w, const struct directory_request *q,
                              const struct kv *kv, struct span user, struct arena *arena)
 {
     struct kv_range_result all = list(kv, KEYS_DRAFT, arena);
+    struct change_set defined = defined_objects(q, arena);
     struct buf b;
     struct jsonw start = { .out = &b };
     buf_open(&b, arena->alloc);
@@ -204,9 +216,10 @@ static void write_open_draft(struct jsonw *w, const struct directory_request *q,
         uint64_t steps = 0;
         int64_t id;
         if (!span_starts(kv_value(v), mark) || !span_equal(kv_author(kv, v), user) ||
-            !number_read(span_from(kv_key(v), keys_prefix(KEYS_DRAFT).len), &id))
+            !number_read(span_from(kv_key(v), keys_prefix(KEYS_DRAFT).len), &id) ||
+            !draft_find(kv, id, arena, &d) || !is_own_draft(q, &defined, &d, arena))
             continue;
-        if (!draft_find(kv, id, arena, &d) || d.state > DRAFT_SCHEDULED)
+        if (d.state > DRAFT_SCHEDULED)
             return;
         jsonw_put_object(w, "draft");
         jsonw_put_number(w, "id", id);
@@ -222,7 +235,7 @@ void directory_write_check(struct jsonw *w, struct directory_request *q, const s
 {
     struct change_set *c = &q->changes;
     struct finding *all = ARENA_ARRAY(arena, struct finding, c->n + 1);
-    struct kv_range_result records = directory_list(kv, arena);
+    struct kv_range_result records = list(kv, KEYS_DIRECTORY, arena);
     struct entry e;
     change_set_sort_by_key(c, arena);
     for (size_t i = 0; i < records.n; i++)
@@ -240,7 +253,8 @@ void directory_write_check(struct jsonw *w, struct directory_request *q, const s
             write_conflicts(w, &c->items[i], &all[i], kv, arena);
     jsonw_array_end(w);
     jsonw_put_number(w, "checked_ms", c->now_ms);
-    write_open_draft(w, q, kv, user, arena);
+    if (q->objects)
+        write_open_draft(w, q, kv, user, arena);
 }
 
 /* ---- recording ---- */
@@ -250,7 +264,6 @@ struct recorder {
     const struct kv *kv;
     struct change_set defined; /* `there` marks the objects that have an entry in some record */
     size_t renewed;
-    size_t foreign; /* entries that stay only because the caller may not remove them */
 };
 
 /* True if the caller may write or publish the object, or if `proposing` is set, propose it. */
@@ -285,11 +298,11 @@ static struct span rewrite(struct recorder *r, struct span rest, bool own, struc
     buf_open(&b, arena->alloc);
     while (next_entry(&rest, &e)) {
         struct change *x = find(&r->defined, e.key);
-        bool leaves = own ? !x : x && r->q->forced;
+        /* An object keeps its entry while its deletion is only proposed. */
+        bool leaves = own ? !x && !find(&r->q->changes, e.key) : x && r->q->forced;
         if (leaves && may_change(r, e.key, false))
             continue;
-        r->foreign += leaves;
-        add_entry(&b, own && x && may_change(r, e.key, true) ? renew(r, e) : e);
+        add_entry(&b, own && !leaves && may_change(r, e.key, true) ? renew(r, e) : e);
         if (x)
             x->there = true;
     }
@@ -299,19 +312,6 @@ static struct span rewrite(struct recorder *r, struct span rest, bool own, struc
             add_entry(&b, renew(r, (struct entry){ .key = x->key }));
     }
     return arena_take(arena, &b);
-}
-
-/* Only root learns that a directory does not exist, because its name may be all that is hidden. */
-static enum err authorize(const struct recorder *r, bool changes, const char **detail)
-{
-    *detail = "permission denied: this needs write on the directory's objects; see confman "
-              "directory list";
-    if (r->q->objects)
-        return r->defined.n && !r->renewed && !changes ? ERR_PERMISSION_DENIED : ERR_OK;
-    if (r->foreign || (!changes && user_name_for_fair_share_limit(r->q->changes.world).len))
-        return ERR_PERMISSION_DENIED;
-    *detail = "no directory has this name; see confman directory list";
-    return changes ? ERR_OK : ERR_NOT_FOUND;
 }
 
 /* `others` counts the records if this would add one, and is 0 otherwise. */
@@ -325,17 +325,13 @@ static bool is_full(const struct recorder *r, size_t others, size_t bytes, struc
 enum err directory_plan_record(struct directory_request *q, const struct kv *kv,
                                struct arena *arena, struct kv_txn *out, const char **detail)
 {
-    struct recorder r = { .q = q, .kv = kv };
-    struct kv_range_result all = directory_list(kv, arena);
+    struct recorder r = { .q = q, .kv = kv, .defined = defined_objects(q, arena) };
+    struct kv_range_result all = list(kv, KEYS_DIRECTORY, arena);
     struct span key = ARENA_JOIN(arena, keys_prefix(KEYS_DIRECTORY), q->name);
     const struct kv_version *own = kv_get(kv, key, 0);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, all.n + 1);
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, all.n + 2);
     size_t n = 0, bytes = 0;
-    for (uint32_t i = 0; q->objects && i < q->objects->n; i++)
-        change_set_add_item(&r.defined, arena)->key =
-            ARENA_JOIN(arena, KEYS_RESERVED, q->objects->items[i].text);
-    change_set_sort_by_key(&r.defined, arena);
     change_set_sort_by_key(&q->changes, arena);
     /* The directory's own record comes last, because it gets only what no other one keeps. */
     for (size_t i = 0; i <= all.n; i++) {
@@ -347,9 +343,7 @@ enum err directory_plan_record(struct directory_request *q, const struct kv *kv,
         bytes += now.len;
         if (span_equal(old, now))
             continue;
-        compares[n] = (struct kv_compare){ .key = at,
-                                           .target = KV_IF_MOD,
-                                           .number = v ? v->mod_revision : 0 };
+        compares[n] = mod_revision_equals(at, v ? v->mod_revision : 0);
         ops[n++] = now.len ? (struct kv_op){ .type = KV_OP_PUT, .put = { .key = at, .value = now } }
                            : (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = at } };
     }
@@ -357,10 +351,10 @@ enum err directory_plan_record(struct directory_request *q, const struct kv *kv,
     *out = (struct kv_txn){
         .compares = compares, .n_compares = n + 1, .success = ops, .n_success = n
     };
-    enum err e = authorize(&r, n > 0, detail);
-    if (e != ERR_OK)
-        return e;
-    *detail = "the records of directories are full; remove some with confman directory delete";
-    return n && q->objects && is_full(&r, own ? 0 : all.n, bytes, arena) ? ERR_QUOTA_EXCEEDED
-                                                                         : ERR_OK;
+    *detail = "permission denied: this needs write on the directory's objects";
+    if (r.defined.n && !r.renewed && !n)
+        return ERR_PERMISSION_DENIED;
+    *detail = "the records of directories are full; apply unused directories without objects";
+    return n && r.defined.n && is_full(&r, own ? 0 : all.n, bytes, arena) ? ERR_QUOTA_EXCEEDED
+                                                                          : ERR_OK;
 }

@@ -10,21 +10,17 @@ enum { DIRECTORIES_MAX = 1000, DIRECTORIES_BYTES_MAX = 16 << 20, DIRECTORY_NAME_
 
 struct directory_request {
     struct span name;
-    struct span object;         /* a store key that filters the list; may be empty */
     const struct jdoc *objects; /* what the files define: store keys without "confman/" */
     struct change_set changes;  /* what the directory is about to write or propose */
     int64_t checked_ms; /* when the changes were checked, or 0; anything later was not seen */
     bool forced;
 };
 
-struct kv_range_result directory_list(const struct kv *kv, struct arena *arena);
-/* True if the record has an object that the caller may read, and that passes q->object. */
-bool directory_is_visible(const struct directory_request *q, const struct kv_version *record);
-/* Writes the fields "conflicts" and "draft". The caller must be allowed to read all changes. */
+/* Writes the field "conflicts", and with q->objects also "draft". The caller must be allowed to
+ * read all changes. */
 void directory_write_check(struct jsonw *w, struct directory_request *q, const struct kv *kv,
                            struct span user, struct arena *arena);
-/* Builds the transaction that records q->objects, which has no operation if nothing changes. If
- * q->objects is NULL, it forgets the directory. */
+/* Builds the transaction that records q->objects, which has no operation if nothing changes. */
 enum err directory_plan_record(struct directory_request *q, const struct kv *kv,
                                struct arena *arena, struct kv_txn *out,
                                const char **detail) MUST_CHECK;

@@ -280,9 +280,7 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
         bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
         if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
             return refuse(out, ERR_ROLLOUT_INVALID,
-                          span_starts(x->key, keys_prefix(KEYS_ENV))
-                              ? "an environment's parent cannot be rolled out"
-                              : "rules that flags share cannot be rolled out");
+                          "a parent, a schema and rules that flags share cannot be rolled out");
         if (flag && (x->deletes || !x->before))
             return refuse(out, ERR_ROLLOUT_INVALID,
                           key_error_message(
