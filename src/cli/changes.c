@@ -22,8 +22,11 @@ static void print_reached_guard(FILE *to, const json_t *guard, bool waived)
         fputs(", which does not delay switching a flag off\n", to);
         return;
     }
-    if (jsonr_get_integer(guard, "approvals"))
-        fprintf(to, ", approvals: %lld", jsonr_get_integer(guard, "approvals"));
+    long long n = jsonr_get_integer(guard, "approvals");
+    if (n && terminal_stdout_is_tty())
+        fprintf(to, ", requires %lld approval%s", n, n > 1 ? "s" : "");
+    else if (n)
+        fprintf(to, ", approvals: %lld", n);
     fputs(jsonr_get_bool(guard, "rollout") ? ", requires a rollout\n" : "\n", to);
 }
 
@@ -73,7 +76,7 @@ void cli_print_change_impact(FILE *to, const json_t *answer)
     {
         const json_t *guards = json_object_get(one, "guards");
         const json_t *dependents = json_object_get(one, "dependents");
-        fprintf(to, "reaches environment %s\n",
+        fprintf(to, "%s %s\n", terminal_stdout_is_tty() ? "this affects" : "reaches environment",
                 terminal_escape_single_line(jsonr_get_string(one, "environment")));
         json_array_foreach(guards, k, x)
         {
@@ -153,6 +156,8 @@ int cli_check_environment_typo(const struct options *o)
         cli_error(EXIT_DONE,
                   "there is no environment \"%s\" yet, but there is a \"%s\"; check the spelling",
                   option_text(o, "environment"), suggestion);
+    else if (complete && isatty(STDERR_FILENO))
+        cli_warn_if_unknown_environment(o, option_text(o, "environment"));
     json_decref(list);
     buf_close(&path);
     return status;

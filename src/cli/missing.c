@@ -248,6 +248,31 @@ static bool explain_secret(const struct options *o)
     return n > 0;
 }
 
+/* Returns true if it has suggested a name. Only the first page of names is searched. */
+static bool suggest_name(const struct options *o)
+{
+    enum { NAMES_MAX = 500 };
+    const char *names[NAMES_MAX], *name = o->args[1];
+    bool flag = is_about_flags(o);
+    struct buf path;
+    size_t n = 0;
+    buf_open(&path, &cli_heap);
+    buf_format(&path, "/v1/%s?limit=%d", flag ? "flags" : "config", NAMES_MAX);
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "prefix", o->project);
+    json_t *page = door_try(o, "GET", &path, SPAN_NONE);
+    const json_t *items = json_object_get(page, flag ? "flags" : "items");
+    for (; n < NAMES_MAX && n < json_array_size(items); n++)
+        names[n] = jsonr_get_string(json_array_get(items, n), flag ? "name" : "key");
+    const char *meant = nearest_word(name, names, n);
+    bool found = meant && strcmp(meant, name) != 0;
+    if (found)
+        cli_error(EXIT_DONE, "did you mean %s?", terminal_escape_single_line(meant));
+    json_decref(page);
+    buf_close(&path);
+    return found;
+}
+
 bool cli_explain_not_found(const struct options *o, enum err e)
 {
     if (!o->verb || cli_errors_are_muted())
@@ -257,7 +282,11 @@ bool cli_explain_not_found(const struct options *o, enum err e)
     if (e == ERR_CONFIG_NOT_FOUND && strcmp(o->verb->usage, "delete KEY") == 0)
         cli_error(EXIT_DONE, "delete takes one key, in the environment that sets it rather than "
                              "one that inherits it");
-    return (e == ERR_CONFIG_NOT_FOUND || e == ERR_FLAG_NOT_FOUND) &&
-           option_text_if_declared(o, "environment") &&
-           cli_warn_if_unknown_environment(o, option_text(o, "environment"));
+    if (e != ERR_CONFIG_NOT_FOUND && e != ERR_FLAG_NOT_FOUND)
+        return false;
+    if (option_text_if_declared(o, "environment") &&
+        cli_warn_if_unknown_environment(o, option_text(o, "environment")))
+        return true;
+    return space_separated_list_contains("config flag", o->of->name) &&
+           strcmp(o->args[0], "get") == 0 && isatty(STDERR_FILENO) && suggest_name(o);
 }

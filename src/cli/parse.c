@@ -187,8 +187,25 @@ static const char *title(const struct options *o)
     return text;
 }
 
-static int unknown_option(const struct cli_command *c, const char *name)
+/* The arguments in the verb's usage, such as "KEY VALUE". */
+static const char *arguments_of(const struct cli_verb *v)
 {
+    const char *arguments = v->usage + verb_name_length(v);
+    return *arguments ? arguments + (*arguments == ' ') : "no arguments";
+}
+
+/* Shows the usage, because other tools take as an option what is an argument here. */
+static int no_such_option(const struct options *o, const char *dashes, const char *name)
+{
+    return cli_error(EXIT_USAGE, "%s: unknown option %s%s; %s%s%ssee confman %s --help%s", title(o),
+                     dashes, name, o->verb ? "it wants " : "", o->verb ? arguments_of(o->verb) : "",
+                     o->verb ? "; " : "", o->of->name,
+                     !*dashes && name[2] ? ". To pass it as an argument, put -- before it" : "");
+}
+
+static int unknown_option(const struct options *o, const char *name)
+{
+    const struct cli_command *c = o->of;
     const char *names[(COMMAND_VERBS_MAX + 1) * VERB_OPTIONS_MAX];
     size_t n = 0;
     for (const struct cli_verb *v = c->verbs; v->usage; v++)
@@ -199,14 +216,13 @@ static int unknown_option(const struct cli_command *c, const char *name)
             names[n++] = cli_globals.options[i]->name;
     bool etcdctl_output = strcmp(name, "write-out") == 0 && option_lookup(c, "output");
     const char *suggestion = etcdctl_output ? "output" : NULL;
-    for (size_t i = 0; i < n && !suggestion && name[0]; i++)
+    for (size_t i = 0; i < n && !suggestion && strlen(name) > 2; i++)
         if (strncmp(names[i], name, strlen(name)) == 0) /* an abbreviation, such as --env */
             suggestion = names[i];
     suggestion = suggestion ? suggestion : nearest_word(name, names, n);
     return suggestion ? cli_error(EXIT_USAGE, "%s: unknown option --%s; did you mean --%s?",
                                   c->name, name, suggestion)
-                      : cli_error(EXIT_USAGE, "%s: unknown option --%s; see confman %s --help",
-                                  c->name, name, c->name);
+                      : no_such_option(o, "--", name);
 }
 
 static int bad_value(const struct cli_option *option, const char *text)
@@ -335,11 +351,8 @@ int cli_report_usage_error(const struct options *o)
     int min, max;
     if (!o->verb)
         return unknown_verb(o);
-    const char *arguments = o->verb->usage + verb_name_length(o->verb), *name = title(o);
-    arguments += *arguments == ' ';
+    const char *arguments = arguments_of(o->verb), *name = title(o);
     verb_get_arg_count_range(o->verb, &min, &max);
-    if (!*arguments)
-        arguments = "no arguments";
     if (o->n_args > max)
         return cli_error(EXIT_USAGE,
                          "%s: wants %s; \"%s\" is one word too many.%s See confman help %s", name,
@@ -423,7 +436,7 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
     const struct cli_option *option = option_lookup(p->out->of, name);
     int64_t number;
     if (!option)
-        return unknown_option(p->out->of, name);
+        return unknown_option(p->out, name);
     if (attached)
         text = attached;
     else if (option->type != OPTION_FLAG && !p->left)
@@ -461,17 +474,11 @@ static int add_option(struct parser *p, const char *word)
 
 static const char *suggest_long_option(const struct options *o, const char *word)
 {
+    if (strcmp(word, "-f") == 0 && o->verb && verb_find_option(o->verb, "file") >= 0)
+        return "file";
     bool etcdctl_output = word[1] == 'w' && strcspn(word, "=") == 2;
     return etcdctl_output && option_lookup(o->of, "output") ? "output"
                                                             : find_long_option(o->verb, word);
-}
-
-static int unknown_short_option(const struct options *o, const char *word)
-{
-    return cli_error(EXIT_USAGE,
-                     "%s: unknown option %s; see confman %s --help. To pass it as an argument, "
-                     "put -- before it",
-                     title(o), word, o->of->name);
 }
 
 /* Takes a word such as -x7Qa as an argument if a required one is due, since keys can look so. */
@@ -481,7 +488,7 @@ static int add_unknown_dashed_word(struct parser *p, const char *word)
     if (p->out->verb)
         verb_get_arg_count_range(p->out->verb, &min, &max);
     if (p->out->n_args >= min || !word[2] || p->dashed)
-        return unknown_short_option(p->out, word);
+        return no_such_option(p->out, "", word);
     p->dashed = word;
     return add_argument(p->out, word);
 }
@@ -521,7 +528,7 @@ static int add_dashed_word(struct parser *p, const char *word)
 static int check_dashed_word(const struct parser *p, int max)
 {
     if (p->out->n_args > max)
-        return unknown_short_option(p->out, p->dashed);
+        return no_such_option(p->out, "", p->dashed);
     return cli_error(EXIT_DONE,
                      "warning: %.2s... is an argument here, not an option. To pass it without a "
                      "warning, put -- before it",

@@ -66,6 +66,27 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_REFERRED] = "add --force to make the change anyway",
 };
 
+/* Hints that replace the above for some commands, or for verbs written as COMMAND/VERB. */
+static const struct {
+    const char *verbs;
+    enum err error;
+    const char *hint;
+} verb_hints[] = {
+    { "flag/enable flag/disable", ERR_PERMISSION_DENIED,
+      "this needs read and put on the flag, and read in the environment that it is inherited "
+      "from, if any; `confman whoami` shows your roles" },
+    { "put get del", ERR_PERMISSION_DENIED,
+      "this command works on raw keys; for configs, use `confman config`. `confman whoami` shows "
+      "your roles; root grants more with `confman role grant`" },
+    { "promote", ERR_CONFIG_NOT_FOUND,
+      "name a flag with --flag NAME; without names, promote lists what differs" },
+    { "user/grant-role", ERR_ROLE_NOT_FOUND,
+      "the user comes first, and then the role; `confman role list` shows the roles" },
+    { "draft/publish", ERR_DRAFT_STATE,
+      "`confman draft show ID` shows its state; a reviewer approves with `confman draft approve "
+      "ID`" },
+};
+
 /* The kinds of argument that may be shown in error messages, by their placeholder in the usage
  * string. All other arguments are hidden, because they may be secret. */
 static const char identifiers[] = "KEY NAME PATH PREFIX ID ROLE USER SERVICE REGION REVISION FILE "
@@ -217,12 +238,21 @@ static bool may_be_placeholder(const struct options *o, enum err e)
            !option_flag(o, "references-as-text");
 }
 
-/* True if `flag enable` or `flag disable` was denied. Both need read permission too, because they
- * read the flag before they write it. */
-static bool is_denied_flag_switch(const struct options *o, enum err e)
+static const char *find_hint(const struct options *o, enum err e, const char *text)
 {
-    return e == ERR_PERMISSION_DENIED && o->verb && strcmp(o->of->name, "flag") == 0 &&
-           (strcmp(o->args[0], "disable") == 0 || strcmp(o->args[0], "enable") == 0);
+    char verb[64];
+    if (!o->verb)
+        return hints[e];
+    /* No role would help with a mistyped environment, and the message lists the right ones. */
+    if (e == ERR_PERMISSION_DENIED && strstr(text, "which has no environment"))
+        return "check the name of the environment";
+    snprintf(verb, sizeof(verb), "%s/%.*s", o->of->name, verb_name_length(o->verb), o->verb->usage);
+    for (size_t i = 0; i < sizeof(verb_hints) / sizeof(*verb_hints); i++)
+        if (verb_hints[i].error == e &&
+            (space_separated_list_contains(verb_hints[i].verbs, o->of->name) ||
+             space_separated_list_contains(verb_hints[i].verbs, verb)))
+            return verb_hints[i].hint;
+    return hints[e];
 }
 
 /* True if the error means that the CLI failed to log in again with the context's password file.
@@ -238,13 +268,15 @@ void cli_print_server_error_hint(const struct options *o, const char *code, cons
 {
     struct buf b;
     enum err e = find_error(code, text);
-    const char *hint = hints[e];
+    const char *hint = find_hint(o, e, text);
     /* This error shares the code guard_raw with another, so only its text identifies it. */
     if (strstr(text, "depend on a key that has a lease"))
         hint = "write that key again without a lease";
-    if (is_denied_flag_switch(o, e))
-        hint = "this needs read and put on the flag, and read in the environment that it is "
-               "inherited from, if any; `confman whoami` shows your roles";
+    /* The server says "is a developer of shop" if the name is in one of the caller's projects. */
+    if (e == ERR_PERMISSION_DENIED && o->verb && !o->project && !strstr(text, " is a") &&
+        space_separated_list_contains("config flag secret", o->of->name) && isatty(STDERR_FILENO))
+        cli_error(EXIT_DONE, "no project is selected; if this name belongs to one, give --project "
+                             "or set CONFMAN_PROJECT");
     /* This refusal has no error code. */
     if (strstr(text, "no gRPC at this address"))
         hint = "--endpoint names a port for metrics or probes; give the port for clients";

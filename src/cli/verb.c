@@ -150,7 +150,7 @@ static const struct {
     { NULL, "ls", "list" },
     { NULL, "show read describe view", "get" },
     { NULL, "get read describe view", "show" },
-    { NULL, "get show describe", "status" },
+    { "rollout region auth seal ca mesh", "get show describe", "status" },
     { NULL, "put write", "set" },
     { NULL, "set write", "put" },
     /* A secret has both verbs, and only "delete" can be undone. */

@@ -100,6 +100,8 @@ def test_no_suggestion_is_destructive(cli):
 @pytest.mark.parametrize("before, write, warning", [
     ("environment set qa --parent default", "environment set qa", 'removes parent "default"'),
     ("guard set g/ guard.json", "guard set g/ '{\"flags\": false}'", "removes approvals 1"),
+    ("flag set few --users a,b,c", "flag set few --users b,d", "drops a, c"),
+    ("flag set ruled --users a,b --rule 'x = 1'", "flag set ruled --users b", "drops a"),
     ("secret put two a=1 b=2", "secret put two a=2", "drops 1 field"),
     ("service-account set ci --roles r", "service-account set ci --roles root", "the role r"),
     *((f"role grant w a/ {scope} --verbs write", f"role revoke w a/ {scope} --verbs write", lost)
@@ -117,6 +119,35 @@ def test_a_raw_write_says_that_it_changed_no_config(cli):
     for line in "del app/limit", "put app/limit 2":
         assert "changed no config" in said(cli, line)
     assert said(cli, "put app/other 2") == ""
+
+
+@pytest.mark.parametrize("key", ["v2/url", "2fa-required", "404/page"])
+def test_a_rollback_tells_a_key_from_a_time(cli, key):
+    for value in "old", "new":
+        cli.output(f"config set {key} {value}")
+    cli.output("rollback " + key)
+    assert cli.output("config get " + key) == "old\n"
+
+
+def test_a_pipe_gets_the_whole_values_of_a_promotion(cli):
+    cli.output("config set long %s -e source" % ("x" * 80))
+    assert "x" * 80 in cli.output("promote --from source --to default")
+
+
+def test_a_terminal_names_a_mistake():
+    with Node() as node:
+        for line, text in (
+                ("config set workers 8", "created workers in default"),
+                ("config set workers 4", "changed workers in default"),
+                ("config set workers 0 --dry-run", '"4" → "0"'),
+                ("config get wokers", "did you mean workers?"),
+                ("config set workers 1 -e prdo", "environment prdo does not exist yet"),
+                ("promote beta --from prdo --to default", "--flag NAME"),
+                ("user add dan --no-password", ""), ("user grant-role dan x", "user comes first"),
+                ("apply -f x.yaml", "it wants FILE"), ("rollback k --to 9", "it wants REVISION"),
+                ("snapshot get backup.snap", "is none of save"),
+                ("server -dev", "unknown parameter --dev")):
+            assert text in node.cli.on_terminal(*line.split()), line
 
 
 def test_a_new_server_guides_a_beginner():

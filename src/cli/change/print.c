@@ -8,38 +8,32 @@
 
 enum { VALUE_SHOWN_MAX = 50 };
 
-static void print_value(const json_t *value)
+static void print_value(char sign, const json_t *value)
 {
-    if (value)
-        door_print(value, false);
+    if (!value)
+        return;
+    printf("  %c ", sign);
+    door_print(value, false);
+    putchar('\n');
 }
 
 /* Prints the path of a change, then its old and new values on separate lines, like diff. */
 static void print_op(const json_t *op)
 {
-    const json_t *from = json_object_get(op, "from"), *to = json_object_get(op, "to");
-    printf("  %s\n",
-           jsonr_get_string(op, "path")[0] ? jsonr_get_string(op, "path") : "(all of it)");
-    if (from) {
-        fputs("  - ", stdout);
-        print_value(from);
-        putchar('\n');
-    }
-    if (to) {
-        fputs("  + ", stdout);
-        print_value(to);
-        putchar('\n');
-    }
+    const char *path = jsonr_get_string(op, "path");
+    if (path[0] || !terminal_stdout_is_tty())
+        printf("  %s\n", path[0] ? path : "(all of it)");
+    print_value('-', json_object_get(op, "from"));
+    print_value('+', json_object_get(op, "to"));
 }
 
-static void print_side(const json_t *item, const char *side, const char *sign)
+static void print_side(const json_t *item, const char *name, char sign)
 {
-    const json_t *s = json_object_get(item, side);
-    if (!s)
-        return;
-    printf("  %s ", sign);
-    print_value(json_object_get(s, "value"));
-    putchar('\n');
+    const json_t *side = json_object_get(item, name);
+    if (json_object_get(side, "value"))
+        print_value(sign, json_object_get(side, "value"));
+    else if (side)
+        printf("  %c \n", sign);
 }
 
 static void print_difference(const json_t *item)
@@ -49,29 +43,31 @@ static void print_difference(const json_t *item)
     for (size_t i = 0; i < json_array_size(ops); i++)
         print_op(json_array_get(ops, i));
     if (!ops && !json_object_get(item, "text")) {
-        print_side(item, "from", "-");
-        print_side(item, "to", "+");
+        print_side(item, "from", '-');
+        print_side(item, "to", '+');
     }
 }
 
-bool cli_describe_value(const json_t *item, const char *name, struct buf *out)
+bool cli_describe_value(const json_t *item, const char *name, bool cut, struct buf *out)
 {
     const json_t *effective = json_object_get(item, "effective");
     const json_t *side = json_object_get(effective ? effective : item, name);
-    size_t start = out->len;
+    const json_t *value = json_object_get(side, "value");
+    size_t start = out->len, max = cut ? VALUE_SHOWN_MAX : SIZE_MAX;
     const char *audience = json_string_value(json_object_get(side, "audience"));
     if (audience)
         buf_text(out, audience);
     else if (side)
-        jsonr_write_lossless(json_object_get(side, "value"), out);
+        jsonr_write_lossless(value, out);
     else
         buf_text(out, "(none)");
-    bool whole = out->len - start <= VALUE_SHOWN_MAX;
-    out->len = start + utf8_truncate(span_from(buf_all(out), start), VALUE_SHOWN_MAX).len;
+    bool whole = out->len - start <= max;
+    out->len = start + utf8_truncate(span_from(buf_all(out), start), max).len;
     buf_text(out, whole ? "" : "...");
     if (jsonr_get_bool(side, "inherited"))
         buf_format(out, " (inherited from %s)", jsonr_get_string(side, "environment"));
-    return whole && !audience;
+    return whole &&
+           (!audience || (json_object_size(value) == 1 && json_object_get(value, "percentage")));
 }
 
 /* Prints a line such as "50 (inherited from default) → 200". Returns true if it says everything.
@@ -80,9 +76,9 @@ static bool print_effective(const json_t *item, bool terminal)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
-    bool whole = cli_describe_value(item, "from", &b);
+    bool whole = cli_describe_value(item, "from", true, &b);
     buf_text(&b, " → ");
-    whole = cli_describe_value(item, "to", &b) && whole;
+    whole = cli_describe_value(item, "to", true, &b) && whole;
     buf_u8(&b, 0);
     fflush(stdout);
     fprintf(terminal ? stdout : stderr, "  %s\n", terminal_escape_single_line((char *)b.data));
@@ -110,8 +106,11 @@ static void print_item(const json_t *item)
            kind[0] && strcmp(kind, "config") != 0 ? " " : "");
     printf("%s%s%s\n", environment, environment[0] ? "/" : "",
            terminal_escape_single_line(jsonr_get_string(item, "key")));
-    bool is_flag = json_object_get(json_object_get(item, "to"), "audience");
-    if (!(effective || (terminal && is_flag)) || !print_effective(item, terminal))
+    const json_t *to = json_object_get(item, "to");
+    const json_t *first = json_array_get(json_object_get(item, "diff"), 0);
+    bool replaced = first && !jsonr_get_string(first, "path")[0] && json_object_get(to, "value");
+    bool brief = effective || (terminal && (replaced || json_object_get(to, "audience")));
+    if (!brief || !print_effective(item, terminal))
         print_difference(shown);
     json_array_foreach(json_object_get(item, "new_secret_references"), i, op)
     {

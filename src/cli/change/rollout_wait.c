@@ -26,23 +26,27 @@ static bool has_state(const json_t *r, const char *state)
 
 const char *cli_rollout_words(const json_t *r, const char *text)
 {
-    static const char *const words[][2] = { { "going", "running" },
-                                            { "undone", "rolled back" },
-                                            { "everybody", "all" } };
-    static char plain[256];
+    static char plain[1024];
     const json_t *by = json_object_get(r, "by");
     const char *label = json_array_size(by) == 1 ? json_string_value(json_array_get(by, 0)) : NULL;
-    size_t count = strspn(text, "0123456789 ");
-    if (!terminal_stdout_is_tty())
+    size_t used = 0;
+    if (!terminal_stdout_is_tty() || !text[0])
         return text;
-    for (size_t i = 0; i < sizeof(words) / sizeof(*words); i++)
-        if (strcmp(text, words[i][0]) == 0)
-            return words[i][1];
-    if (strncmp(text + count, "unit", 4) != 0 || (!count && strcmp(text, "units") != 0))
-        return text;
-    snprintf(plain, sizeof(plain), "%.*s%s%s", (int)count, text, label ? label : "host",
-             text + count + 4);
-    return terminal_escape_single_line(plain);
+    if (space_separated_list_contains("going undone", text))
+        return text[0] == 'g' ? "running" : "rolled back";
+    /* A reason may be a user's, so "unit tests" must stay as it is. */
+    for (const char *at = text, *end; *at && used < sizeof(plain); at = end) {
+        end = at + (*at == ' ' ? 1 : strcspn(at, " "));
+        struct span word = span_of(at, (size_t)(end - at));
+        bool plural = span_is(word, "units");
+        if (plural || (span_is(word, "unit") && (!*end || strncmp(end, " of ", 4) == 0)))
+            word = span_text(label ? label : "host");
+        else if (span_is(word, "everybody") && !*end)
+            word = SPAN("all");
+        used += (size_t)snprintf(plain + used, sizeof(plain) - used, "%.*s%s", SPAN_ARG(word),
+                                 plural ? "s" : "");
+    }
+    return used < sizeof(plain) ? terminal_escape_single_line(plain) : text;
 }
 
 static void print_value(const json_t *value, const char *otherwise)
@@ -120,14 +124,12 @@ void cli_print_rollout_waves(const json_t *r)
 
 void cli_print_rollout_event(const json_t *r, const json_t *e)
 {
-    bool is_wave = strcmp(cell(e, "what"), "wave") == 0; /* Its reason is the wave's name. */
     printf("%s  %s", cell(e, "time"), cli_rollout_words(r, cell(e, "what")));
-    if (is_wave)
+    if (strcmp(cell(e, "what"), "wave") == 0)
         printf(" %lld", jsonr_get_integer(e, "wave"));
     if (*cell(e, "by"))
         printf(" by %s", cell(e, "by"));
-    printf("%s%s\n", *cell(e, "why") ? ": " : "",
-           is_wave ? cli_rollout_words(r, cell(e, "why")) : cell(e, "why"));
+    printf("%s%s\n", *cell(e, "why") ? ": " : "", cli_rollout_words(r, cell(e, "why")));
 }
 
 /* Prints the rollout's log events that are newer than the event *last, and sets *last to the newest

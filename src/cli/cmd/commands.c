@@ -266,7 +266,7 @@ static int run(const struct cli_command *c, int argc, char **argv)
         status = connection_resolve_options(&o, &arena);
     }
     cli_remember_arguments(argv);
-    rollback_add_default_target(&o);
+    rollback_add_default_target(&o, &arena);
     if (status == EXIT_DONE && !c->local)
         status = short_names_expand(&o, &arena);
     if (status == EXIT_DONE)

@@ -1,6 +1,8 @@
 /* Reads a flag's definition as steps, to describe it and to change its users, rules or share. */
 #include "core/flagset/targeting.h"
 #include "base/format.h"
+#include "base/hash.h"
+#include "base/map.h"
 #include "base/text.h"
 #include "core/flagset/flagset_int.h"
 
@@ -15,6 +17,7 @@ struct plan {
     uint32_t n_users, n_rules, n_others;
     const struct fval *rule, *rest; /* the last rule's condition; the result if no step matches */
     const struct fval *split;       /* the arguments of `rest`, if that is a split */
+    const struct fval *listed;      /* the last list of users */
     double percentage;              /* of the remaining users; negative if it is unknown */
     double total;                   /* of the split's weights */
     uint32_t n_parts;
@@ -111,6 +114,7 @@ static void read_step(struct plan *p, const struct fval *step, struct buf *users
         return;
     }
     p->n_users += listed ? in->items[1].n : 0;
+    p->listed = listed ? &in->items[1] : p->listed;
     p->n_rules += !listed;
     p->rule = listed ? p->rule : step;
     buf_span(listed ? users : rules, ARENA_JOIN(arena, json_of(step, arena), SPAN(","),
@@ -151,6 +155,7 @@ static bool read_plan(struct span definition, struct arena *arena, struct plan *
     if (share && share->type == FVAL_NUMBER && p->percentage == 0)
         p->percentage = share->number;
     p->n_users += users ? users->n : 0;
+    p->listed = users && users->type == FVAL_LIST ? users : p->listed;
     return true;
 }
 
@@ -256,6 +261,30 @@ const char *flagset_dropped(struct span before, struct span after, struct arena 
     const char *names = arena_take_text(arena, &b);
     const char *advice = "to change only a part, use --percentage, --users or --rule";
     return names[0] ? arena_format(arena, "this drops the flag's %s; %s", names, advice) : NULL;
+}
+
+const char *flagset_dropped_users(struct span before, const struct jdoc *users, struct arena *arena)
+{
+    enum { NAMED_MAX = 3, NAME_MAX_BYTES = 30 };
+    const char *names = "";
+    uint32_t n = 0;
+    struct plan p;
+    struct map kept;
+    if (!users || !users->n || !read_plan(flagset_switch_on(before, arena), arena, &p) || !p.listed)
+        return NULL;
+    map_open(&kept, arena->alloc);
+    for (uint32_t i = 0; i < users->n; i++)
+        map_set(&kept, hash_bytes(users->items[i].text, 0), &p);
+    for (uint32_t i = 0; i < p.listed->n; i++) {
+        struct span user = fval_span(&p.listed->items[i]);
+        if (!map_get(&kept, hash_bytes(user, 0)) && n++ < NAMED_MAX)
+            names = arena_format(arena, "%s%s%.*s", names, n > 1 ? ", " : "",
+                                 SPAN_ARG(utf8_truncate(user, NAME_MAX_BYTES)));
+    }
+    map_close(&kept);
+    if (n > NAMED_MAX)
+        names = arena_format(arena, "%s and %u more", names, n - NAMED_MAX);
+    return n ? arena_format(arena, "this replaces the flag's users, and drops %s", names) : NULL;
 }
 
 /* ---- updating ---- */

@@ -179,8 +179,13 @@ static const char *advise_member(const struct denial *d, const struct target *t,
                                   role.environment.len ? " for " : "", SPAN_ARG(role.environment));
     struct project p;
     if (is_config_or_flag(t) && project_load(d->machine->kv, role.project, d->arena, &p) &&
-        !project_scope_find(project_scope(d->machine->kv, &p, d->arena), t->place))
-        return arena_format(d->arena, "%s, which has no environment %.*s", is, SPAN_ARG(t->place));
+        !project_scope_find(project_scope(d->machine->kv, &p, d->arena), t->place)) {
+        is = arena_format(d->arena, "%s, which has no environment %.*s", is, SPAN_ARG(t->place));
+        for (size_t i = 0; i < p.environments.n; i++)
+            is = arena_format(d->arena, "%s%s %.*s", is, i ? "," : "; it has",
+                              SPAN_ARG(p.environments.items[i]));
+        return is;
+    }
     if (may_propose(d, d->machine, t, need))
         return arena_format(d->arena, "%s, so changing %.*s in %.*s needs a draft%s", is,
                             SPAN_ARG(t->name), SPAN_ARG(t->place),

@@ -165,6 +165,9 @@ static enum err read_flags(struct params *p, int argc, char **argv, char *why)
     const char *earlier[PARAM_COUNT] = { 0 };
     for (int i = 0; i < argc; i++) {
         const char *word = argv[i];
+        if (word[0] == '-' && word[1] && word[1] != '-' &&
+            !param_find(word + 1, strcspn(word + 1, "="), COMMAND_LINE, why))
+            return ERR_BAD_REQUEST;
         if (strncmp(word, "--", 2) != 0 || word[2] == 0)
             return param_refuse(why, "\"%.200s\" is not a parameter: they begin with --", word);
         const char *name = word + 2, *equals = strchr(name, '=');

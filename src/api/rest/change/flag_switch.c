@@ -192,15 +192,22 @@ static struct span switched_off(struct rest_call *call, const struct kv *kv, str
 static const char *update(struct rest_call *call, const struct jdoc *item, struct span key,
                           struct span *definition, struct arena *arena)
 {
-    const char *refusal = flagset_update(definition, item, arena);
+    struct span before = *definition;
+    const char *refusal = flagset_update(definition, item, arena), *state = NULL;
     if (refusal || flagset_is_killed_but_on(*definition, arena))
         return refusal;
+    const char *lost =
+        before.len ? flagset_dropped_users(before, jdoc_get(item, "users"), arena) : NULL;
     if (flagset_is_flag_switched_off(*definition, arena))
-        warn(call, key, "the flag is still off; confman flag enable switches it on", arena);
+        state = "the flag is still off; confman flag enable switches it on";
     else if (!jdoc_get(item, "percentage") &&
              span_is(span_text(flagset_audience(*definition, arena)), "everyone"))
-        warn(call, key, "everyone still gets the flag; to limit it, set the percentage to 0",
-             arena);
+        state = "everyone still gets the flag; to limit it, set the percentage to 0";
+    warn(call, key,
+         lost && state ? arena_format(arena, "%s; %s", lost, state)
+         : lost        ? lost
+                       : state,
+         arena);
     return NULL;
 }
 

@@ -33,8 +33,8 @@ static struct span body_of(const struct options *o, struct arena *arena)
 
 static void add_values(struct table *t, const json_t *item)
 {
-    cli_describe_value(item, "to", table_add_cell_buffer(t));
-    cli_describe_value(item, "from", table_add_cell_buffer(t));
+    cli_describe_value(item, "to", isatty(STDOUT_FILENO), table_add_cell_buffer(t));
+    cli_describe_value(item, "from", isatty(STDOUT_FILENO), table_add_cell_buffer(t));
 }
 
 static void print_differences(const struct options *o, const json_t *answer)

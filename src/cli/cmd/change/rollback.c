@@ -10,8 +10,17 @@
 #include "cli/options.h"
 #include "cli/output.h"
 
-/* Writes the target of a rollback: a revision, a version such as v3 or "previous", a duration such
- * as 1h, or a time, which the server parses. Returns false for anything else. */
+/* True for a revision, a version such as v3 or "previous", a duration such as 1h, or a time, which
+ * the server parses. A key such as v2/url or 2fa-required is none of these. */
+static bool is_target(const char *word, struct arena *arena)
+{
+    int64_t number;
+    return strcmp(word, "previous") == 0 || cli_time_argument_to_unix_ms(word, arena) != word ||
+           (strspn(word, "0123456789") == 4 && word[4] == '-' && isdigit((unsigned char)word[5])) ||
+           options_number(word + (word[0] == 'v'), &number);
+}
+
+/* Writes the target of a rollback. Returns false if `word` is none. */
 static bool rollback_target(struct jsonw *w, const char *word, struct arena *arena)
 {
     int64_t number;
@@ -179,17 +188,14 @@ static int run_rollback(const struct options *o, struct arena *arena)
     return status;
 }
 
-void rollback_add_default_target(struct options *o)
+void rollback_add_default_target(struct options *o, struct arena *arena)
 {
     int at = o->verb->run == cli_run_flag_rollback_command;
     if ((!at && o->verb->run != run_rollback) || o->n_args != at + 1 || option_flag(o, "prefix") ||
-        option_flag_if_declared(o, "everything"))
+        option_flag_if_declared(o, "everything") || is_target(o->args[at], arena))
         return;
-    const char *word = o->args[at];
-    if (isdigit((unsigned char)word[word[0] == 'v']) || strcmp(word, "previous") == 0)
-        return;
+    o->args[o->n_args++] = o->args[at];
     o->args[at] = "previous";
-    o->args[o->n_args++] = word;
 }
 
 int cli_run_flag_rollback_command(const struct options *o, struct arena *arena)

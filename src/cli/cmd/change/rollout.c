@@ -33,7 +33,7 @@ static void print_state(const json_t *r)
         printf(" in wave %lld of %lld", jsonr_get_integer(r, "wave"),
                jsonr_get_integer(r, "wave_count"));
     if (*cell(r, "why"))
-        printf(": %s", cell(r, "why"));
+        printf(": %s", cli_rollout_words(r, cell(r, "why")));
     if (jsonr_get_integer(clients, "units"))
         printf("; %lld of %lld %s have it, %lld run it", jsonr_get_integer(clients, "in"),
                jsonr_get_integer(clients, "units"), cli_rollout_words(r, "units"),
@@ -73,7 +73,8 @@ static void print_status(const json_t *r)
         const json_t *g = json_array_get(gates, i);
         printf("  %-8s %-8s ", cell(g, "gate"),
                *cell(g, "verdict") ? cell(g, "verdict") : "unknown");
-        printf("%s%s%s\n", cell(g, "hook"), *cell(g, "hook") ? ": " : "", cell(g, "why"));
+        printf("%s%s%s\n", cell(g, "hook"), *cell(g, "hook") ? ": " : "",
+               cli_rollout_words(r, cell(g, "why")));
     }
 }
 
@@ -88,6 +89,7 @@ static void rollout_cells(struct table *t, const json_t *r)
                jsonr_get_string(first, "key"));
     if (json_array_size(changes) > 1)
         buf_format(keys, " and %zu more", json_array_size(changes) - 1);
+    table_add_cell(t, "%s", cli_rollout_words(r, jsonr_get_string(r, "why")));
 }
 
 static void print_list(const json_t *answer)
@@ -98,7 +100,7 @@ static void print_list(const json_t *answer)
         { "WAVE", .pipe = "\twave %s" },
         { "KEYS", .pipe = "\t%s" },
         { "BY", "\t%s", .field = "started_by" },
-        { "REASON", "\t%s", .field = "why" },
+        { "REASON", .pipe = "\t%s" },
         { 0 },
     };
     table_print(columns, NULL, json_object_get(answer, "items"), rollout_cells);

@@ -133,6 +133,11 @@ static int one(const struct options *o, struct arena *arena)
         write_bytes(text);
     else if (strcmp(method, "GET") == 0)
         put_value(item);
+    else if (strcmp(method, "PUT") == 0 && terminal_stdout_is_tty())
+        printf("%s %s in %.*s",
+               span_equal(text_of(item, "created_at"), text_of(item, "updated_at")) ? "created"
+                                                                                    : "changed",
+               terminal_escape_single_line(o->args[1]), SPAN_ARG(text_of(item, "environment")));
     else
         fputs("OK", stdout);
     putchar('\n');

@@ -633,10 +633,11 @@ static const struct cli_option opt_format = { "format", OPTION_TEXT,
 static const struct cli_option
     opt_percentage = { "percentage", OPTION_TEXT, "N",
                        .text = "give the flag to this share of all users" },
-    opt_users = { "users", OPTION_LIST, "ID,...", .text = "give it to these users as well" },
+    opt_users = { "users", OPTION_LIST, "ID,...",
+                  .text = "give it to these users as well; replaces the list" },
     opt_rule = { "rule", OPTION_LIST, "RULE",
                  .text = "give it as well to users who match, such as 'country in DE,AT and plan = "
-                         "pro'; repeat it for alternatives" },
+                         "pro'; repeat it for alternatives; replaces all rules" },
     opt_no_users = { "no-users", OPTION_FLAG, .text = "remove its users", .excludes = "users" },
     opt_no_rules = { "no-rules", OPTION_FLAG, .text = "remove its rules", .excludes = "rule" };
 
@@ -673,7 +674,7 @@ static const struct cli_verb flag_verbs[] = {
       .would = "enable flag $1", .text = "turn a flag on again, with its rules",
       .options = { WRITE_OPTIONS, &opt_own }, .ignores = "format" },
     { "disable NAME", VERB_WRITES, run_disable, .names = { NAMES_FLAG, .arg = 1 },
-      .would = "disable flag $1", .text = "turn a flag off: everybody gets its off variant",
+      .would = "disable flag $1", .text = "turn a flag off: everyone gets its off variant",
       .options = { WRITE_OPTIONS, &opt_own }, .ignores = "format" },
     { "history NAME", VERB_READS, run_history, .names = { NAMES_FLAG, .arg = 1 },
       .text = "list the versions, newest first",
@@ -702,7 +703,7 @@ static const struct cli_verb flag_verbs[] = {
 const struct cli_command flag_command = {
     .name = "flag",
     .group = GROUP_FEATURES,
-    .summary = "turn features on, for everybody or for some",
+    .summary = "turn features on, for everyone or for some",
     .text = "manage the feature flags of an environment. The verbs eval and explain evaluate a "
             "flag for a context, given as fields such as targetingKey=ann. A field value that is "
             "valid JSON is parsed as JSON. The verb import reads a flagd file or another system's "
