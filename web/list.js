@@ -192,13 +192,11 @@ export class List {
       button("Clear", () => (this.select(), this.grid.focus()), { class: "quiet" }),
     ];
     const caveat = `This covers only the ${count(this.ids.length)} rows that have been read.`;
-    // The buttons hold the selection, so they are kept only while it stays the same.
+    // The buttons hold the selection, so they and an open menu are kept only while it is the same.
     const selection = JSON.stringify([...this.selected]);
-    (selection === this.selection ? update : refill)(
-      this.foot,
-      bar,
-      this.partial && (this.isSorted || (size > 0 && all)) && hint(caveat),
-    );
+    const foot = [bar, this.partial && (this.isSorted || (size > 0 && all)) && hint(caveat)];
+    if (selection !== this.selection) refill(this.foot, foot);
+    else if (!this.foot.querySelector(".menu[open]")) update(this.foot, foot);
     this.selection = selection;
     this.draw(true);
   }

@@ -4,8 +4,7 @@
 #include "cli/door.h"
 
 void cli_print_changes(const json_t *answer); /* prints the response's items as text */
-/* Appends the effective value "from" or "to" of an item. Returns false if that leaves something out,
- * as for a long value with `cut`. */
+/* Appends an item's effective value "from" or "to". Returns false if that omits something. */
 bool cli_describe_value(const json_t *item, const char *name, bool cut, struct buf *out);
 /* Prints the environments that a dry run or a refused change would affect, and the guards that
  * apply. */

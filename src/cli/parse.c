@@ -474,8 +474,6 @@ static int add_option(struct parser *p, const char *word)
 
 static const char *suggest_long_option(const struct options *o, const char *word)
 {
-    if (strcmp(word, "-f") == 0 && o->verb && verb_find_option(o->verb, "file") >= 0)
-        return "file";
     bool etcdctl_output = word[1] == 'w' && strcspn(word, "=") == 2;
     return etcdctl_output && option_lookup(o->of, "output") ? "output"
                                                             : find_long_option(o->verb, word);

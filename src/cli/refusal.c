@@ -241,8 +241,6 @@ static bool may_be_placeholder(const struct options *o, enum err e)
 static const char *find_hint(const struct options *o, enum err e, const char *text)
 {
     char verb[64];
-    if (!o->verb)
-        return hints[e];
     /* No role would help with a mistyped environment, and the message lists the right ones. */
     if (e == ERR_PERMISSION_DENIED && strstr(text, "which has no environment"))
         return "check the name of the environment";
@@ -268,7 +266,7 @@ void cli_print_server_error_hint(const struct options *o, const char *code, cons
 {
     struct buf b;
     enum err e = find_error(code, text);
-    const char *hint = find_hint(o, e, text);
+    const char *hint = o->verb ? find_hint(o, e, text) : hints[e];
     /* This error shares the code guard_raw with another, so only its text identifies it. */
     if (strstr(text, "depend on a key that has a lease"))
         hint = "write that key again without a lease";

@@ -45,6 +45,8 @@ module.exports = {
     await page.see("2 selected");
     await page.menu("Delete");
     await inspect(page, "selection");
+    await put("bulk/a1", 707);
+    await page.see("707");
     await page.hit("2 configs in default…");
     await page.confirm("Delete");
     await becomes(() => order(page), ["1"]);

@@ -92,7 +92,7 @@ static void print_item(const json_t *item)
     const char *change = jsonr_get_string(item, "change"),
                *environment = jsonr_get_string(item, "environment");
     const char *sign = "?", *kind = jsonr_get_string(item, "kind");
-    bool terminal = isatty(STDOUT_FILENO);
+    bool terminal = isatty(STDOUT_FILENO), named = kind[0] && strcmp(kind, "config") != 0;
     const json_t *effective = json_object_get(item, "effective");
     const json_t *shown = terminal && effective ? effective : item;
     const json_t *op;
@@ -102,8 +102,7 @@ static void print_item(const json_t *item)
             sign = signs[k + 1];
     if (json_object_get(shown, "from") && json_object_get(shown, "to"))
         sign = "~";
-    printf("%s %s%s", sign, kind[0] && strcmp(kind, "config") != 0 ? kind : "",
-           kind[0] && strcmp(kind, "config") != 0 ? " " : "");
+    printf("%s %s%s", sign, named ? kind : "", named ? " " : "");
     printf("%s%s%s\n", environment, environment[0] ? "/" : "",
            terminal_escape_single_line(jsonr_get_string(item, "key")));
     const json_t *to = json_object_get(item, "to");
@@ -122,17 +121,14 @@ static void print_item(const json_t *item)
 
 void cli_print_changes(const json_t *answer)
 {
-    size_t i, n = json_array_size(json_object_get(answer, "items"));
+    size_t n = json_array_size(json_object_get(answer, "items"));
     long long all = jsonr_get_integer(answer, "changed");
-    json_t *item;
     /* The response to a dry run of a single config, schema or guard has no "items" list. It
      * describes the one change at its top level. */
     if (json_object_get(answer, "change"))
         print_item(answer);
-    json_array_foreach(json_object_get(answer, "items"), i, item)
-    {
-        print_item(item);
-    }
+    for (size_t i = 0; i < n; i++)
+        print_item(json_array_get(json_object_get(answer, "items"), i));
     if (all > (long long)n)
         printf("(and %lld more)\n", all - (long long)n);
     else if (jsonr_get_bool(answer, "truncated"))

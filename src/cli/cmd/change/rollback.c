@@ -10,34 +10,18 @@
 #include "cli/options.h"
 #include "cli/output.h"
 
-/* True for a revision, a version such as v3 or "previous", a duration such as 1h, or a time, which
- * the server parses. A key such as v2/url or 2fa-required is none of these. */
-static bool is_target(const char *word, struct arena *arena)
+/* Returns the request's field for a revision, a version such as v3 or "previous", a duration such
+ * as 1h, or a time, which the server parses. Returns NULL for a key, such as v2/url or 404-page. */
+static const char *target_field(const char *word, struct arena *arena)
 {
+    size_t digits = strspn(word, "0123456789");
     int64_t number;
-    return strcmp(word, "previous") == 0 || cli_time_argument_to_unix_ms(word, arena) != word ||
-           (strspn(word, "0123456789") == 4 && word[4] == '-' && isdigit((unsigned char)word[5])) ||
-           options_number(word + (word[0] == 'v'), &number);
-}
-
-/* Writes the target of a rollback. Returns false if `word` is none. */
-static bool rollback_target(struct jsonw *w, const char *word, struct arena *arena)
-{
-    int64_t number;
-    bool version = word[0] == 'v';
-    if (strcmp(word, "previous") == 0) {
-        jsonw_put_string(w, "version", word);
-        return true;
-    }
-    const char *moment = cli_time_argument_to_unix_ms(word, arena);
-    if (moment != word || (isdigit((unsigned char)word[0]) && strchr(word, '-'))) {
-        jsonw_put_string_if_set(w, "time", moment);
-        return true;
-    }
-    if (!options_number(word + version, &number) || number < 1)
-        return false;
-    jsonw_put_number(w, version ? "version" : "revision", number);
-    return true;
+    if (cli_time_argument_to_unix_ms(word, arena) != word ||
+        (digits && word[digits] == '-' && isdigit((unsigned char)word[digits + 1])))
+        return "time";
+    if (strcmp(word, "previous") != 0 && !options_number(word + (word[0] == 'v'), &number))
+        return NULL;
+    return isalpha((unsigned char)word[0]) ? "version" : "revision";
 }
 
 static bool rollback_body(const struct options *o, struct buf *b, struct arena *arena)
@@ -45,8 +29,16 @@ static bool rollback_body(const struct options *o, struct buf *b, struct arena *
     struct jsonw w;
     jsonw_open(&w, b);
     jsonw_object(&w);
-    if (!rollback_target(&w, o->args[0], arena))
+    const char *word = o->args[0], *field = target_field(word, arena);
+    int64_t number;
+    if (!field)
         return false;
+    if (!options_number(word + (word[0] == 'v'), &number))
+        jsonw_put_string(&w, field, cli_time_argument_to_unix_ms(word, arena));
+    else if (number < 1)
+        return false;
+    else
+        jsonw_put_number(&w, field, number);
     if (o->of == &flag_command)
         jsonw_put_string(&w, "kind", "flag");
     jsonw_put_string_if_set(&w, "environment", option_text(o, "environment"));
@@ -192,7 +184,7 @@ void rollback_add_default_target(struct options *o, struct arena *arena)
 {
     int at = o->verb->run == cli_run_flag_rollback_command;
     if ((!at && o->verb->run != run_rollback) || o->n_args != at + 1 || option_flag(o, "prefix") ||
-        option_flag_if_declared(o, "everything") || is_target(o->args[at], arena))
+        option_flag_if_declared(o, "everything") || target_field(o->args[at], arena))
         return;
     o->args[o->n_args++] = o->args[at];
     o->args[at] = "previous";
