@@ -257,7 +257,8 @@ static bool suggest_name(const struct options *o)
     struct buf path;
     size_t n = 0;
     buf_open(&path, &cli_heap);
-    buf_format(&path, "/v1/%s?limit=%d", flag ? "flags" : "config", NAMES_MAX);
+    buf_text(&path, flag ? "/v1/flags" : "/v1/config");
+    path_number(&path, "limit", flag ? 0 : NAMES_MAX);
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "prefix", o->project);
     json_t *page = door_try(o, "GET", &path, SPAN_NONE);

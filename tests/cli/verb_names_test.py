@@ -141,6 +141,7 @@ def test_a_terminal_names_a_mistake():
                 ("config set workers 4", "changed workers in default"),
                 ("config set workers 0 --dry-run", '"4" → "0"'),
                 ("config get wokers", "did you mean workers?"),
+                ("flag set checkout --percentage 1", ""), ("flag get chekout", "mean checkout?"),
                 ("config set workers 1 -e prdo", "environment prdo does not exist yet"),
                 ("promote beta --from prdo --to default", "--flag NAME"),
                 ("user add dan --no-password", ""), ("user grant-role dan x", "user comes first"),
