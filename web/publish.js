@@ -339,7 +339,8 @@ export function review({
     large = total > TXN_MAX || plan?.truncated;
   const send = (query, reason) =>
     planned ? planned({ ...query, if_plan: plan.plan }, reason) : transact(items, query, reason);
-  const subject = what || (total === 1 ? items[0].key : plural(total, "change"));
+  const noun = verb === "Delete" ? items[0].kind : "change";
+  const subject = what || (total === 1 ? items[0].key : plural(total, noun));
   const changes = h("div", { class: "stack" }),
     verdicts = h(
       "ul",

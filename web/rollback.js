@@ -69,7 +69,7 @@ export async function rollback(kind, names, environment, below = "", project = n
   const timeField = field("Time", time),
     revisionField = field("Revision", revision);
   const other = kind === "flag" ? "config" : "flag";
-  let both = kind === "config";
+  let both = false;
   const also = checkbox(`Roll back its ${other}s too`, both, (on) => (both = on));
   // Adds the other kind to the plan, or says why it is left out.
   async function addOther(plan, body) {

@@ -92,6 +92,11 @@ class Promote(ProjectTest):
         done = self.root.post("promote", self.body(flags=[name]))
         self.assertIn("stays switched off", done["warnings"][0])
         self.assertFalse(any(users("prod")))
+        listed, = self.root.post("promote", self.body())["items"]
+        self.assertEqual([listed[x]["audience"] for x in ("from", "to")], ["off", "90%"])
+        back = self.root.post("rollback?dry_run=true&environment=prod",
+                              dict(kind="flag", key=name, version=1))
+        self.assertIn("the rollback switches it on", back["warning"])
         self.flag("prod", "f", op="switch_on")
         self.assertEqual(users("prod"), users("staging"))
 

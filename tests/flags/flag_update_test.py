@@ -42,9 +42,9 @@ class UpdateTest(ProjectTest):
         self.shop.publish(dict(kind="flag", key="shop.f", environment="default", value={
             "percentage": 5, "target_users": ["ann"], "metadata": {"owner": "bob"}}))
         chosen = []
-        for options, audience in (("--percentage 30", "30% and 1 user"),
-                                  ("--rule 'land in DE,AT'", "30%, 1 user and land in DE, AT"),
-                                  ("--users ann,bob --no-rules", "30% and 2 users")):
+        for options, audience in (("--percentage 30", "30% plus 1 user"),
+                                  ("--rule 'id in 1,a'", "30% plus 1 user plus id in 1, a"),
+                                  ("--users ann,bob --no-rules", "30% plus 2 users")):
             self.assertEqual(self.flag("set f -e dev " + options).stderr, "")
             self.assertEqual(self.stored("f")["audience"], audience)
             chosen.append([self.serves("f", {"targetingKey": f"u{i}"}) for i in range(15)])

@@ -38,6 +38,10 @@ void cli_print_proposal(const struct options *o, const json_t *draft)
         return;
     }
     cli_print_changes(draft);
+    if (!id && !jsonr_get_integer(draft, "changed")) {
+        puts("dry run: nothing would change, so there would be no draft");
+        return;
+    }
     if (!id) {
         printf("dry run: would propose a draft; approvals needed: %lld\n", needed);
         return;

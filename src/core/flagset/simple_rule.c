@@ -1,6 +1,7 @@
 /* Translates between simple rules such as "country in DE,AT and plan = pro" and JSONLogic. It uses
  * only operations that flagd's providers know too. */
 #include "base/format.h"
+#include "base/number.h"
 #include "base/text.h"
 #include "base/time.h"
 #include "core/flagset/flagset_int.h"
@@ -155,6 +156,10 @@ const char *flagset_describe_rule(const struct fval *rule, struct arena *arena)
     buf_format(&b, "%.*s %.*s", SPAN_ARG(fval_span(name)), SPAN_ARG(trimmed(span_text(c->word))));
     for (uint32_t i = 0; i < (many ? last->n : 1); i++) {
         const struct fval *v = many ? &last->items[i] : last;
+        char number[NUMBER_TEXT_MAX];
+        if (i && v->type == FVAL_NUMBER && v[-1].type == FVAL_TEXT && /* see list_of */
+            span_equal(fval_span(&v[-1]), span_of(number, number_text(v->number, number))))
+            continue;
         buf_text(&b, i ? ", " : " ");
         v->type == FVAL_TEXT ? buf_span(&b, fval_span(v)) : fval_write(v, &b);
     }

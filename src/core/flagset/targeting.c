@@ -200,7 +200,7 @@ static void describe_steps(const struct plan *p, struct arena *arena, struct buf
     parts[n] = counted(p->n_others, n ? "exception" : "rule", arena);
     n += p->n_others > 0;
     for (size_t i = 0; i < n; i++)
-        buf_format(out, "%s%s", !i ? "" : i + 1 < n ? ", " : " and ", parts[i]);
+        buf_format(out, "%s%s", i ? " plus " : "", parts[i]);
     buf_text(out, n ? "" : "nobody");
 }
 

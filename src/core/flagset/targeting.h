@@ -6,7 +6,7 @@
 #include "core/flagset/flagset.h"
 #include "wire/jdoc/jdoc.h"
 
-/* Returns a few words such as "10% and 2 users", "country in DE, AT" or "off". They do not depend
+/* Returns a few words such as "10% plus 2 users", "country in DE, AT" or "off". They do not depend
  * on the time or on other flags. `definition` need not be valid. */
 const char *flagset_audience(struct span definition, struct arena *arena);
 

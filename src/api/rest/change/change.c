@@ -244,7 +244,7 @@ static void plan(struct rest_call *call, const struct kv *kv, struct arena *aren
         http_build_error(ERR_ENVIRONMENT_MISSING, refusal, arena, out);
         return;
     }
-    if (call->route == ROUTE_TXN && !c->n_faults)
+    if ((call->route == ROUTE_TXN || call->route == ROUTE_ROLLBACK) && !c->n_faults)
         flag_warn_of_changes(call, kv, arena);
     if (c->as && is_convertible(&o)) {
         convert(call, kv, arena, out, writes);

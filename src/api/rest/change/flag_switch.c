@@ -93,7 +93,8 @@ static const char *about(const struct rest_call *call, struct span key, const ch
                          struct arena *arena)
 {
     struct span environment, name;
-    return text && call->change->list->n > 1 && flagset_key_split(key, &environment, &name)
+    bool several = !call->change->list || call->change->list->n > 1;
+    return text && several && flagset_key_split(key, &environment, &name)
                ? arena_format(arena, "%.*s: %s", SPAN_ARG(name), text)
                : text;
 }
@@ -106,13 +107,23 @@ static void warn(struct rest_call *call, struct span key, const char *text, stru
     change_set_warn(call->change, arena_text(arena, utf8_truncate(all, CHANGE_WARNING_MAX - 1)));
 }
 
+static const char *rollback_warning(const struct change *x, const struct kv *kv, struct arena *arena)
+{
+    const struct kv_version *now = kv_get(kv, x->key, 0);
+    bool undoes = now && flagset_keep_kill_switch(kv_value(now), x->value, arena).len &&
+                  !flagset_is_flag_switched_off(x->value, arena);
+    return undoes ? "the flag is switched off, and the rollback switches it on" : NULL;
+}
+
 void flag_warn_of_changes(struct rest_call *call, const struct kv *kv, struct arena *arena)
 {
     struct change_set *c = call->change;
     for (const struct change *x = c->items; x < c->items + c->n && !c->n_warnings; x++) {
         if (x->deletes || !span_starts(x->key, keys_prefix(KEYS_FLAG)))
             continue;
-        if (flagset_is_killed_but_on(x->value, arena))
+        if (call->route == ROUTE_ROLLBACK)
+            warn(call, x->key, rollback_warning(x, kv, arena), arena);
+        else if (flagset_is_killed_but_on(x->value, arena))
             change_set_warn(c, FLAG_STILL_ON_WARNING);
         else if (!call->flag_switch && !x->has_version) /* Who names a version has read it. */
             warn(call, x->key, flag_replacement_warning(call, kv, x->key, x->value, arena), arena);

@@ -56,7 +56,7 @@ static bool adapt_flag(const struct step *s, struct span rest, struct span now, 
               flagset_is_killed_but_on(x->value, s->scratch);
     struct span off = flagset_keep_kill_switch(now, x->value, s->scratch);
     if (on && off.len) {
-        x->value = off;
+        x->value = s->c->only_lists ? x->value : off;
         warn(s, rest, "stays switched off", "; only confman flag enable switches it on");
     } else if (on && flagset_is_flag_switched_off(now, s->scratch)) {
         warn(s, rest, "is off", ", and promoting it switches it on");
