@@ -98,7 +98,7 @@ void cli_print_batch_result(const struct options *o, const json_t *batch)
         putchar('\n');
         return;
     }
-    if (!json_object_get(batch, "state"))
+    if (!json_object_get(batch, "state") && !o->previewed)
         cli_print_changes(batch);
     print_summary(batch);
 }

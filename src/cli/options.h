@@ -55,6 +55,7 @@ struct options {
 
     const char *precondition; /* the name of a header to send with the value *, or NULL */
     bool quiet;               /* if true, the server's error responses are not printed */
+    bool previewed;           /* if true, the user has just seen and confirmed the changes */
     bool patient; /* if true, wait longer than --timeout, for requests that may take minutes */
     /* If set, and the login fails because the cluster has no quorum, REST requests carry the
      * password instead of a token (HTTP Basic authentication). gRPC calls have no such fallback,

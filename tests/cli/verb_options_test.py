@@ -18,6 +18,8 @@ from lib.verbs import VALUES, Fixture, verbs
 CASES = {
     ("config document", "format"): (None, "--format yaml"),
     ("deliveries", "prefix"): ("deliveries k", None),
+    ("promote", "flag"): (None, "--flag f"),
+    ("promote", "all"): ("promote --from default --to child", None),
     ("rollback", "everything"): ("rollback 2", None),
     **{("apply", option): ("apply tree", None) for option in ("commit", "draft", "rollout")},
     ("import", "format"): (None, "--format yaml"),

@@ -51,9 +51,9 @@ module.exports = {
     await page.confirm("Roll back");
     await page.see("Rolled back to");
     assert.strictEqual(await value(page, "search/page_size"), 24);
-    // Without a prefix, the flags of the environment go back too.
     const other = await openShop("reviewer", "#/configs");
     await other.hit("Roll back…");
+    await other.hit("Roll back its flags too", "checkbox");
     await other.hit("Review");
     await other.locator(".diff .new", { hasText: "All others: 5% on" }).waitFor();
     await other.see("3 clients will get it.");

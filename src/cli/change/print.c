@@ -1,4 +1,5 @@
 /* Prints the items of a change, a draft or a diff. */
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 #include "base/text.h"
@@ -36,12 +37,23 @@ static void print_side(const json_t *item, const char *name, char sign)
         printf("  %c \n", sign);
 }
 
+/* True for a weight of a flag's split, if a terminal already shows it as a percentage. */
+static bool is_shown_weight(const json_t *item, const json_t *op)
+{
+    const char *from = jsonr_get_string(json_object_get(item, "from"), "audience");
+    const char *to = jsonr_get_string(json_object_get(item, "to"), "audience");
+    return terminal_stdout_is_tty() && strchr(to, '%') && strtod(from, NULL) != strtod(to, NULL) &&
+           strstr(jsonr_get_string(op, "path"), "/fractional/") &&
+           json_is_number(json_object_get(op, "from"));
+}
+
 static void print_difference(const json_t *item)
 {
     const json_t *ops = json_object_get(item, "diff");
     fputs(jsonr_get_string(item, "text"), stdout);
     for (size_t i = 0; i < json_array_size(ops); i++)
-        print_op(json_array_get(ops, i));
+        if (!is_shown_weight(item, json_array_get(ops, i)))
+            print_op(json_array_get(ops, i));
     if (!ops && !json_object_get(item, "text")) {
         print_side(item, "from", '-');
         print_side(item, "to", '+');

@@ -37,7 +37,8 @@ void cli_print_proposal(const struct options *o, const json_t *draft)
         putchar('\n');
         return;
     }
-    cli_print_changes(draft);
+    if (!o->previewed)
+        cli_print_changes(draft);
     if (!id && !jsonr_get_integer(draft, "changed")) {
         puts("dry run: nothing would change, so there would be no draft");
         return;

@@ -107,7 +107,8 @@ static void warn(struct rest_call *call, struct span key, const char *text, stru
     change_set_warn(call->change, arena_text(arena, utf8_truncate(all, CHANGE_WARNING_MAX - 1)));
 }
 
-static const char *rollback_warning(const struct change *x, const struct kv *kv, struct arena *arena)
+static const char *rollback_warning(const struct change *x, const struct kv *kv,
+                                    struct arena *arena)
 {
     const struct kv_version *now = kv_get(kv, x->key, 0);
     bool undoes = now && flagset_keep_kill_switch(kv_value(now), x->value, arena).len &&

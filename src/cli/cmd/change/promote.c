@@ -105,8 +105,10 @@ static int run_promote(const struct options *o, struct arena *arena)
     path_query(&path, "dry_run", o->dry_run ? "true" : NULL);
     int status = preview(o, lists, &dry, &plan, arena);
     path_query(&path, "if_plan", plan);
+    struct options confirmed = *o;
+    confirmed.previewed = plan != NULL;
     if (status == EXIT_DONE && !lists)
-        status = cli_run_bulk_write(o, &path, body_of(o, arena));
+        status = cli_run_bulk_write(&confirmed, &path, body_of(o, arena));
     buf_close(&path);
     buf_close(&dry);
     return status;
