@@ -88,7 +88,7 @@ class LargeDraftTest(ProjectTest):
         self.root.put("config/application/x?environment=prod", dict(value="reviewed"))
         draft, batch = self.interrupted(
             dict(key=self.prefix + "z", environment="prod", value="${application/x}"))
-        for key, why in (("application/x", "refers to"), (self.prefix + "z", "z was changed")):
+        for key, why in (("application/x", "refers to"), (self.prefix + "z", "z in prod was")):
             change = dict(key=key, environment="prod", value="later")
             self.shop.publish(change) if "/z" in key else self.root.post("txn", [change])
             self.root.post(batch + ":resume", {})

@@ -366,6 +366,8 @@ class Managed(DirectoryTest):
         number = int(re.search(r"Created draft (\d+)", propose(1))[1])
         draft = "drafts/%d" % number
         self.assertIn("%s --draft" % self.dir, self.cli("apply", status=1))
+        self.assertIn("apply with --draft", self.cli("plan", status=DRIFT))
+        self.assertIn("original commit", self.cli("apply", "--draft", "--commit", "def"))
         self.assertIn("Updated draft %d" % number, propose(2))
         team["owner"].expect(409, "POST", draft + ":publish", {})
         team["approver"].expect(403, "POST", draft + ":approve", {})

@@ -466,6 +466,11 @@ static int propose(struct directory_command *r, const char *proposal, int64_t *i
                   old, old);
     *id = all.n ? old : 0;
     *done = !old ? "Created" : jdoc_get_bool(open, "same") ? "Kept" : "Updated";
+    if (jdoc_get_bool(open, "same") && r->change_log.len)
+        cli_error(EXIT_DONE,
+                  "note: draft %lld has these changes already, so it keeps its approvals and its "
+                  "original commit and change log",
+                  old);
     if (status != EXIT_DONE || !all.n || jdoc_get_bool(open, "same"))
         return status;
     const char *path = old ? arena_format(&r->scratch, "/v1/drafts/%lld?revision=%lld", old,
@@ -621,22 +626,10 @@ static int apply(struct directory_command *r)
     return cli_wait_for_rollout(o, id, true);
 }
 
-/* True if the caller was refused the write of a schema, but may propose it. */
-static bool may_only_propose(struct directory_command *r)
-{
-    if (r->is_joined || !span_is(r->error_code, err_code(ERR_PERMISSION_DENIED)))
-        return false;
-    bool hushed = cli_mute_errors(true);
-    directory_join_steps(r);
-    bool may = r->is_joined && directory_dry_run_plan_steps(r, true) == EXIT_DONE;
-    cli_mute_errors(hushed);
-    return may;
-}
-
 static void advise(struct directory_command *r)
 {
     bool is_told = r->has_way;
-    if (may_only_propose(r))
+    if (directory_may_only_propose(r))
         r->error_code = SPAN("guard_approvals");
     bool rollout = span_is(r->error_code, "guard_rollout");
     if (span_is(r->error_code, "rollout_reaches_nobody"))

@@ -555,6 +555,9 @@ void directory_explain_quota_error(struct directory_command *r, struct plan_step
 const char *directory_add_cli_options_to_url_query(struct directory_command *r, const char *path);
 /* Makes the schemas and the other changes one step, if they can be one draft. */
 void directory_join_steps(struct directory_command *r);
+/* True if the caller was refused the write of a schema, but may propose it. The steps are then
+ * joined. */
+bool directory_may_only_propose(struct directory_command *r);
 void directory_write_changes(struct directory_command *r, struct plan_step step, bool undo,
                              struct jsonw *w);
 /* Returns the body of a transaction, a draft or a rollout. */

@@ -662,6 +662,22 @@ void directory_join_steps(struct directory_command *r)
     r->is_joined = r->keeps_steps = true;
 }
 
+bool directory_may_only_propose(struct directory_command *r)
+{
+    if (r->is_joined || !r->steps.n || !span_is(r->error_code, err_code(ERR_PERMISSION_DENIED)))
+        return false;
+    const size_t steps = r->steps.n, first = r->steps.items[0].n;
+    bool hushed = cli_mute_errors(true);
+    directory_join_steps(r);
+    r->is_joined = r->is_joined && directory_dry_run_plan_steps(r, true) == EXIT_DONE;
+    cli_mute_errors(hushed);
+    if (!r->is_joined) {
+        r->steps.n = steps;
+        r->steps.items[0].n = first;
+    }
+    return r->is_joined;
+}
+
 const char *directory_explain_no_draft(struct directory_command *r, bool as_rollout)
 {
     const char *obstacle = directory_check_fits_draft(r, as_rollout);
@@ -784,6 +800,10 @@ static int plan(struct directory_command *r)
          * differs from the directory. */
         r->forbidden = status == EXIT_REFUSED && r->http_status == 403;
         status = r->forbidden ? EXIT_DONE : directory_print_server_error(r, status);
+    }
+    if (r->forbidden && directory_may_only_propose(r)) {
+        r->forbidden = false;
+        r->advice = "You may only propose a schema: apply with --draft";
     }
     if (status == EXIT_DONE && !r->forbidden) {
         find_reach_of_each(r);

@@ -149,9 +149,7 @@ static const char *match(struct comparison *m, const struct change *pending, str
     m->at = (size_t)(x - m->changes.items) + 1;
     if (!draft_base_key_was_modified(&m->draft, (size_t)x->version, m->kv, x))
         return NULL;
-    struct span name = jdoc_get_text(&m->draft.changes->items[x->version], "key");
-    return arena_format(arena, "%.*s was changed since the draft was proposed: propose it again",
-                        SPAN_ARG(name));
+    return draft_explain_changed_key(x->key, arena);
 }
 
 static const char *match_steps(struct comparison *m, const struct batch *b, struct arena *arena)

@@ -49,6 +49,16 @@ static void add_replaced(struct draft_conflicts *all, struct span key, struct ar
         all->last_replaced = arena_copy(arena, key);
 }
 
+const char *draft_explain_changed_key(struct span key, struct arena *arena)
+{
+    enum reference_kind kind;
+    struct span environment, name, what = span_from(key, KEYS_RESERVED.len);
+    if (link_parse_store_key(key, &kind, &environment, &name) && kind != LINK_RULE)
+        what = arena_format_span(arena, "%.*s in %.*s", SPAN_ARG(name), SPAN_ARG(environment));
+    return arena_format(arena, "%.*s was changed since the draft was proposed: propose it again",
+                        SPAN_ARG(what));
+}
+
 struct draft_conflicts draft_find_conflicts(const struct change_set *c, const struct draft *d,
                                             const struct kv *kv, struct arena *arena)
 {
@@ -56,7 +66,7 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
     struct arena scratch;
     for (size_t i = 0; i < c->n; i++)
         if (draft_base_key_was_modified(d, i, kv, &c->items[i]))
-            all.why[i] = "it was changed since this was proposed";
+            all.why[i] = draft_explain_changed_key(c->items[i].key, arena);
     arena_open(&scratch, arena->alloc);
     struct impact *m = impact_on_flags(c, kv, &scratch);
     for (const struct impact_value *v = m ? m->values : NULL; v; v = v->next) {

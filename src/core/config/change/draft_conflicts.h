@@ -20,6 +20,7 @@ struct draft_conflicts {
  * original order. */
 struct draft_conflicts draft_find_conflicts(const struct change_set *c, const struct draft *d,
                                             const struct kv *kv, struct arena *arena);
+const char *draft_explain_changed_key(struct span key, struct arena *arena);
 /* Returns why a batch must stop if its next step would undo a later kill switch, or else NULL. */
 const char *batch_find_kill_switch(const struct change_set *step, const struct batch *b,
                                    const struct kv *kv, struct arena *arena);
