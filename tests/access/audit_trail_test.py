@@ -47,7 +47,7 @@ root role grant dev pay/ --verbs write -e dev > permissions of role dev: read, w
 root role revoke dev pay/ --verbs write -e dev > revoked permissions of role dev: write on pay/
 root user grant-role ann dev > root granted role dev to ann
 root environment set qa --parent dev > root set environment qa
-root put a\x1bb 1 > root set key a?b
+root put a\x1bb 1 > root set key "a?b"
 """
 
 

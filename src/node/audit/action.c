@@ -350,7 +350,8 @@ void action_of_keys(struct action *a, const struct call *call, bool proposed)
         a->deletions = a->deletes;
     }
     if (a->n)
-        a->id = arena_format(a->arena, "%s.%s", a->kind, verb_of_keys(a, rest));
+        a->id = arena_text(a->arena, ARENA_JOIN(a->arena, span_text(a->kind), SPAN("."),
+                                                span_text(verb_of_keys(a, rest))));
 }
 
 void action_of_request(struct action *a, const struct call *call, const struct request *r,

@@ -6,7 +6,6 @@
 #include "api/rest/change/rollout.h"
 #include "api/rest/config/export.h"
 #include <stdio.h>
-#include <time.h>
 #include "base/check.h"
 #include "base/format.h"
 #include "base/text.h"
@@ -17,6 +16,7 @@
 /* A proposal that has no outcome after this long gets a first record with the result "asked". It
  * can still be committed if this member is killed, and would then be in no audit log. */
 enum { SLOW_WRITE_MS = 1000 };
+enum { NOTE_BYTES = 256 }; /* The buffers of most records never grow beyond this. */
 
 struct audit_note {
     struct proposal_observer note;
@@ -185,6 +185,8 @@ static struct audit_note *note_open(struct node *n, const char *protocol, const 
     buf_open(&note->summary.text, &n->alloc);
     buf_open(&note->text, &n->alloc);
     buf_open(&note->asked, &n->alloc);
+    buf_grow(&note->summary.text, NOTE_BYTES);
+    buf_grow(&note->text, NOTE_BYTES);
     jsonw_open(&w, &note->text);
     jsonw_put_string(&w, "door", protocol);
     jsonw_put_string(&w, "from", from);
@@ -352,17 +354,6 @@ static struct audit_note *begin_record(struct call *call, const struct request *
     return note;
 }
 
-static void write_time(struct jsonw *w, int64_t ms)
-{
-    char text[40];
-    time_t seconds = (time_t)(ms / 1000);
-    struct tm t;
-    gmtime_r(&seconds, &t);
-    size_t len = strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%S", &t);
-    snprintf(text + len, sizeof(text) - len, ".%03dZ", (int)(ms % 1000));
-    jsonw_put_string(w, "time", text);
-}
-
 /* Lists the keys of the puts or of the deletions in changes. count is the number of changes of that
  * kind. */
 static void write_keys(struct jsonw *w, const char *name, const struct kv_change *changes,
@@ -429,7 +420,7 @@ static void write_line(struct node *n, const struct audit_note *note, enum err e
             buf_text(&a->lines, "<86>confman: "); /* the facility authpriv, at the level info */
         jsonw_open(&w, &a->lines);
         jsonw_object(&w);
-        write_time(&w, loop_wall_ms(n->loop));
+        jsonw_put_time(&w, "time", loop_wall_ms(n->loop));
         write_id(&w, "member", (int64_t)n->header.member_id);
         buf_u8(&a->lines, ',');
         buf_span(&a->lines, buf_all(&note->text));

@@ -93,12 +93,21 @@ void action_of_name(struct action *a, const char *name, const struct call *call,
         a->object = r->limit.name;
 }
 
+static bool is_plain(uint8_t c)
+{
+    return c > ' ' && c < 0x7f && c != '"' && c != '\\';
+}
+
 /* Appends a user's text so that it stays valid JSON, and one line on a terminal. `escape` goes
  * before each quotation mark and backslash. */
 static void put_text(struct buf *b, struct span s, size_t max, const char *escape)
 {
-    size_t n = 0;
-    for (s = utf8_truncate(s, max); s.len; s = span_from(s, n ? n : 1)) {
+    size_t n, plain = 0;
+    s = utf8_truncate(s, max);
+    while (plain < s.len && is_plain(s.data[plain]))
+        plain++;
+    buf_put(b, s.data, plain);
+    for (s = span_from(s, plain); s.len; s = span_from(s, n ? n : 1)) {
         uint32_t code = s.data[0];
         n = code < 0x80 ? 1 : utf8_decode(s, &code);
         if (code == '"' || code == '\\')
@@ -115,11 +124,11 @@ static void put_after(struct buf *b, const char *before, struct span s)
 {
     bool quoted = false;
     for (size_t i = 0; i < s.len && !quoted; i++)
-        quoted = s.data[i] == ' ' || s.data[i] == '"' || s.data[i] >= 0x80;
+        quoted = !is_plain(s.data[i]);
     buf_text(b, s.len ? before : "");
-    buf_text(b, quoted ? "\\\"" : "");
-    put_text(b, s, AUDIT_NAME_BYTES_MAX, quoted ? "\\\\\\" : "\\");
-    buf_text(b, quoted ? "\\\"" : "");
+    buf_put(b, "\\\"", quoted ? 2 : 0);
+    put_text(b, s, AUDIT_NAME_BYTES_MAX, "\\\\\\");
+    buf_put(b, "\\\"", quoted ? 2 : 0);
 }
 
 static void put_words(struct buf *b, struct span id)
