@@ -6,7 +6,7 @@ import { currentEnvironment, environments, manageEntry } from "./environments.js
 import { marked, wrapped } from "./list.js";
 import { addButton, cut, empty, head, hint, phone, rowButton, toggle, update } from "./parts.js";
 import { promote } from "./promote.js";
-import { publishNow, review } from "./publish.js";
+import { isProduction, publishNow, review } from "./publish.js";
 import { canConfig, canConfigs } from "./rights.js";
 import { rollback } from "./rollback.js";
 import { labelOf, prefixesOf, titleIn } from "./scope.js";
@@ -128,11 +128,11 @@ export async function configs(view) {
       inherited = item?.environment !== environment;
     if (!item) return [hint("–"), grid.marks(key, environment)];
     const turn = () => {
-      const on = !store.at(key, environment).value;
-      publishNow(
-        [store.item(key, environment, { type: "boolean", value: on })],
-        `${key} is ${on ? "on" : "off"} in ${environment}.`,
-      ).catch(complain);
+      const on = !store.at(key, environment).value,
+        items = [store.item(key, environment, { type: "boolean", value: on })],
+        said = `${key} is ${on ? "on" : "off"} in ${environment}.`;
+      const done = isProduction(environment) ? review({ items, said }) : publishNow(items, said);
+      done.catch(complain);
     };
     return [
       item.type === "boolean"

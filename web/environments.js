@@ -2,7 +2,7 @@
 import { h, complain, dialog, field, menu, note, orStay, plural } from "./dom.js";
 import { call, find, get, peek, queryOf, who } from "./http.js";
 import { checkbox, input, phone, redraw, rowButton, segments, select, table } from "./parts.js";
-import { review } from "./publish.js";
+import { isProduction, review } from "./publish.js";
 import { mayBelow } from "./rights.js";
 import { chainOf, urlOf } from "./store.js";
 
@@ -10,7 +10,7 @@ const KEPT = "confman.environment"; // the one that was used last
 const DEFAULT = "default";
 const COLUMNS = 4,
   SEGMENTS_MAX = 5;
-const stage = (name) => (name === DEFAULT ? 0 : /^(prod|live)/i.test(name) ? 2 : 1);
+const stage = (name) => (name === DEFAULT ? 0 : isProduction(name) ? 2 : 1);
 
 /**
  * Parents first and production last.

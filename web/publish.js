@@ -263,6 +263,9 @@ export async function publishNow(items, said, undoable = true) {
   }
 }
 
+/** @type {(name: string) => boolean} */
+export const isProduction = (name) => /^(prod|live)/i.test(name);
+
 /**
  * Switches one flag at once, unless that affects anything else or production: an environment that
  * is guarded or named like it. Otherwise the review opens.
@@ -280,7 +283,7 @@ export async function switchOrReview(items, words) {
       planned?.find((y) => y.key === x.key)?.to?.value ??
       (await switched(x, x.to.value, op === "switch_on"));
   const guarded = plan?.reaches?.some((x) => x.guards.length || x.waived_guards?.length),
-    asks = !plan || guarded || /^prod/i.test(environment) || items.length > 1;
+    asks = !plan || guarded || isProduction(environment) || items.length > 1;
   return asks || affectsOthers(plan, environment)
     ? review({ items, summary: plan && warningOf(plan), ...words })
     : publishNow(items, words.said);

@@ -126,6 +126,16 @@ module.exports = {
     await api("DELETE", "flags/dated");
   },
 
+  async a_boolean_config_in_production_asks_first() {
+    await api("PUT", "config/asks?environment=production", { value: true });
+    const page = await open("#/configs?show=production&find=asks");
+    await page.hit("asks in production", "switch");
+    await page.confirm("Publish");
+    await page.getByRole("switch", { checked: false }).waitFor();
+    await close(page);
+    await api("DELETE", "config/asks?environment=production");
+  },
+
   async flags_are_sorted_switched_and_deleted_together() {
     for (const [name, percentage] of Object.entries({ a: 20, b: 5, c: 10 }))
       await api("PUT", `flags/${name}?environment=production`, { percentage });
