@@ -2,11 +2,13 @@
 #include "cli/missing.h"
 #include <string.h>
 #include <unistd.h>
+#include "base/format.h"
 #include "base/nearest.h"
 #include "cli/client.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "wire/protobuf/etcd_pb.h"
 
 static bool is_about_flags(const struct options *o)
 {
@@ -63,26 +65,45 @@ int cli_print_no_history_message(const struct options *o, int exit_status, const
                      environment ? " --environment " : "", environment ? environment : "");
 }
 
-/* Returns the body of a successful GET as JSON, or NULL. Resets `path`. */
-static json_t *read_on(struct client *c, struct buf *path)
+/* Returns an environment that has its own config `key`, or NULL. One request reads them all. */
+static const char *find_config(struct client *c, const char *key, struct arena *arena)
 {
+    enum { ASKED_MAX = 100 };
+    struct pb_request_op ops[ASKED_MAX];
+    struct pb_txn_request txn = { .success = ops };
+    struct pb_txn_response r = { 0 };
+    const char *names[ASKED_MAX];
     char why[JSONR_WHY_MAX];
-    struct span body;
-    json_t *answer = NULL;
-    buf_u8(path, 0);
-    if (client_http(c, "GET", (const char *)path->data, SPAN_NONE, &body) == EXIT_DONE &&
-        jsonr_read(body, &answer, why) != ERR_OK)
-        answer = NULL;
-    buf_reset(path);
-    return answer;
+    struct span answer;
+    struct buf request;
+    json_t *list;
+    if (client_http(c, "GET", "/v1/environments", SPAN_NONE, &answer) != EXIT_DONE ||
+        jsonr_read(answer, &list, why) != ERR_OK)
+        return NULL;
+    const json_t *items = json_object_get(list, "items");
+    for (size_t i = 0; i < json_array_size(items) && i < ASKED_MAX; txn.n_success = ++i) {
+        struct pb_range_request *range = ARENA_NEW(arena, struct pb_range_request);
+        names[i] = arena_text(arena, jsonr_get_text(json_array_get(items, i), "name"));
+        range->key = arena_format_span(arena, "confman/config/%s/%s", names[i], key);
+        range->count_only = range->serializable = true;
+        ops[i] = (struct pb_request_op){ 1, .request_range = range };
+    }
+    json_decref(list);
+    buf_open(&request, &cli_heap);
+    pb_txn_request_encode(&txn, &request);
+    bool read = txn.n_success &&
+                client_call(c, "/etcdserverpb.KV/Txn", &request, &answer) == EXIT_DONE &&
+                pb_txn_response_decode(answer, arena, &r) == ERR_OK;
+    buf_close(&request);
+    for (size_t i = 0; read && i < r.n_responses && i < txn.n_success; i++)
+        if (r.responses[i].response_range && r.responses[i].response_range->count)
+            return names[i];
+    return NULL;
 }
 
-void cli_note_config_of_same_name(const struct options *o, const char *key)
+void cli_note_config_of_same_name(const struct options *o, const char *key, struct arena *arena)
 {
-    enum { ENVIRONMENTS_ASKED_MAX = 8 };
     struct options quiet = *o;
-    struct buf path;
-    const char *found = NULL;
     /* A script's lookups would use up its user's rate, and could be audited as denied requests. */
     if (((o->user || o->token || o->cert) && !isatty(STDERR_FILENO)) || key[0] == '/' || !key[0])
         return;
@@ -91,20 +112,7 @@ void cli_note_config_of_same_name(const struct options *o, const char *key)
     quiet.confirm_deletions = 0;
     bool muted = cli_mute_errors(true);
     struct client *c = client_open(&quiet);
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/environments");
-    json_t *list = c ? read_on(c, &path) : NULL;
-    const json_t *items = json_object_get(list, "items");
-    for (size_t i = 0; !found && i < json_array_size(items) && i < ENVIRONMENTS_ASKED_MAX; i++) {
-        const char *environment = jsonr_get_string(json_array_get(items, i), "name");
-        buf_text(&path, "/v1/config/");
-        path_add(&path, key, "/");
-        path_query(&path, "environment", environment);
-        path_query(&path, "own", "true");
-        json_t *config = read_on(c, &path);
-        found = config ? environment : NULL;
-        json_decref(config);
-    }
+    const char *found = c ? find_config(c, key, arena) : NULL;
     if (c)
         client_close(c);
     cli_mute_errors(muted);
@@ -114,8 +122,6 @@ void cli_note_config_of_same_name(const struct options *o, const char *key)
                   "environment %s, use confman config %s",
                   o->of->name, terminal_escape_single_line(key), found,
                   strcmp(o->of->name, "put") == 0 ? "set" : "delete");
-    json_decref(list);
-    buf_close(&path);
 }
 
 /* ---- environments ---- */

@@ -23,7 +23,7 @@ bool cli_warn_if_unknown_environment(const struct options *o, const char *name);
 bool cli_environment_exists_in_home_region(const struct options *o, const char *name);
 
 /* Says that a raw write of `key` has not changed the config of that name, if there is one. */
-void cli_note_config_of_same_name(const struct options *o, const char *key);
+void cli_note_config_of_same_name(const struct options *o, const char *key, struct arena *arena);
 
 /* Prints a note and returns true if a key or prefix contains "*", which is not a wildcard. */
 bool cli_warn_if_name_contains_asterisk(const char *name);

@@ -114,6 +114,12 @@ def test_a_write_says_what_it_drops(cli, before, write, warning):
     assert warning not in said(cli, write)
 
 
+@pytest.mark.parametrize("word, field", [('{"x=1', '{"x'), ('{"y": "a=b"}', "y")])
+def test_a_secrets_field_may_start_with_a_brace(cli, word, field):
+    said(cli, "secret put brace " + shlex.quote(word))
+    said(cli, "secret get brace --field " + shlex.quote(field))
+
+
 def test_a_raw_write_says_that_it_changed_no_config(cli):
     cli.output("config set app/limit 1 -e child")
     for line in "del app/limit", "put app/limit 2":

@@ -51,7 +51,7 @@ static int run_put(const struct options *o, struct arena *arena)
     if (pb_put_response_decode(answer, arena, &r) != ERR_OK)
         return cli_report_malformed_response();
     if (!m.lease)
-        cli_note_config_of_same_name(o, o->args[0]);
+        cli_note_config_of_same_name(o, o->args[0], arena);
     if (!o->json) {
         puts("OK");
         if (r.prev_kv)
@@ -266,7 +266,7 @@ static int run_del(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (!end.len)
-        cli_note_config_of_same_name(o, o->args[0]);
+        cli_note_config_of_same_name(o, o->args[0], arena);
     if (!r.deleted)
         cli_explain_empty_result(
             o, "no key found; check the name, or use confman config delete for a config");

@@ -28,10 +28,12 @@ static int read_input(const struct options *o, const char *word, struct buf *b)
                : status;
 }
 
-/* True if the only argument after the path gives all fields, as a JSON object. */
+/* True if the only argument after the path gives all fields, as a JSON object. A word with
+ * "=" before any colon is NAME=VALUE, whatever it starts with. */
 static bool gives_object(const struct options *o)
 {
-    return o->n_args == 3 && (strcmp(o->args[2], "-") == 0 || strncmp(o->args[2], "{\"", 2) == 0);
+    const char *word = o->n_args == 3 ? o->args[2] : "";
+    return !strcmp(word, "-") || (!strncmp(word, "{\"", 2) && word[strcspn(word, ":=")] != '=');
 }
 
 static int object_of_input(const struct options *o, json_t **out)
