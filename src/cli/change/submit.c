@@ -26,7 +26,8 @@ bool cli_verb_has_option(const struct options *o, const struct cli_option *optio
     return i >= 0 && o->verb->options[i] == option;
 }
 
-void cli_print_proposal(const struct options *o, const json_t *draft)
+/* Prints a new draft and the next commands, or the dry run of one. */
+static void print_proposal(const struct options *o, const json_t *draft)
 {
     long long id = jsonr_get_integer(draft, "id"),
               needed = id ? jsonr_get_integer(json_object_get(draft, "approvals"), "needed")
@@ -73,7 +74,7 @@ int cli_submit_change(const struct options *o, struct buf *path, struct span bod
     if (status == EXIT_DONE && option_flag_if_declared(o, "rollout"))
         status = cli_follow_rollout(o, answer);
     else if (status == EXIT_DONE)
-        cli_print_proposal(o, answer);
+        print_proposal(o, answer);
     json_decref(answer);
     return status;
 }

@@ -491,6 +491,7 @@ struct change_outcome {
 };
 
 void change_set_init(struct change_set *c, struct arena *arena);
+struct change *change_set_find(const struct change_set *sorted, struct span key); /* or NULL */
 struct span change_set_digest_text(const struct change_set *c, struct arena *arena);
 /* Records an error. Errors beyond CHANGE_ERRORS_MAX are dropped. */
 void change_set_add_error(struct change_set *c, enum err e, struct span pointer,

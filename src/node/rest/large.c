@@ -296,7 +296,7 @@ static void write_as_one_txn(struct large *x)
         given[i].pointer = arena_copy(arena, c->items[i].pointer);
     }
     c->file_warnings = arena_copy(arena, c->file_warnings);
-    c->given = given;
+    c->given = c->items = given; /* A refusal reads the items, and x's arena is about to go. */
     c->plan = plan_from_gathered;
     c->gathers = c->large = false;
     call_resume(detach(x));

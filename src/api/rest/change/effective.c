@@ -2,18 +2,6 @@
 #include "api/rest/change/change.h"
 #include "core/flagset/targeting.h"
 
-static const struct change *find_change(const struct change_set *c, struct span key)
-{
-    for (size_t low = 0, high = c ? c->n : 0; low < high;) {
-        size_t mid = low + (high - low) / 2;
-        int order = span_compare(c->items[mid].key, key);
-        if (!order)
-            return &c->items[mid];
-        *(order < 0 ? &low : &high) = mid + (order < 0);
-    }
-    return NULL;
-}
-
 /* Replaces a missing value with the inherited one, if the caller may read that. Returns true if it
  * did. *source is the environment that stores the value. */
 static bool inherit(const struct config_callbacks *world, const struct kv *kv, struct effective *e,
@@ -30,7 +18,7 @@ static bool inherit(const struct config_callbacks *world, const struct kv *kv, s
         e->side.there ? 0 : environment_load_ancestry(kv, *source, e->revision, arena, chain);
     for (size_t i = 1; i < n && !e->side.there; i++) {
         struct span above = ARENA_JOIN(arena, root, chain[i], SPAN("/"), name);
-        const struct change *x = find_change(e->after, above);
+        const struct change *x = e->after ? change_set_find(e->after, above) : NULL;
         const struct kv_version *v;
         if (!config_caller_may_read(world, above) ||
             kv_get_from_retained_history(kv, above, e->revision, &v) != ERR_OK)

@@ -138,6 +138,18 @@ void change_set_sort_by_key(struct change_set *c, struct arena *arena)
     c->items = from;
 }
 
+struct change *change_set_find(const struct change_set *sorted, struct span key)
+{
+    for (size_t low = 0, high = sorted->n; low < high;) {
+        size_t mid = (low + high) / 2;
+        int order = span_compare(sorted->items[mid].key, key);
+        if (!order)
+            return &sorted->items[mid];
+        *(order < 0 ? &low : &high) = mid + (order < 0);
+    }
+    return NULL;
+}
+
 static bool is_unchanged(const struct change *x)
 {
     const struct kv_version *v = x->before;

@@ -55,18 +55,6 @@ static struct change_set defined_objects(const struct directory_request *q, stru
     return all;
 }
 
-static struct change *find(const struct change_set *sorted, struct span key)
-{
-    for (size_t low = 0, high = sorted->n; low < high;) {
-        size_t mid = (low + high) / 2;
-        int order = span_compare(sorted->items[mid].key, key);
-        if (!order)
-            return &sorted->items[mid];
-        *(order < 0 ? &low : &high) = mid + (order < 0);
-    }
-    return NULL;
-}
-
 static int64_t checksum_of(const struct change *x)
 {
     return x->deletes ? 0 : crc32c(crc32c(0, &x->type, 1), x->value.data, x->value.len);
@@ -110,7 +98,7 @@ static void find_rollouts(const struct change_set *c, const struct kv *kv, struc
         const struct rollout *r = rollout_load(kv, rollout_id_from_state_key(state), 0, &scratch);
         for (size_t k = 0; r && r->state.phase == ROLLOUT_UNDONE && k < r->plan.n_changes; k++) {
             const struct rollout_change *tried = &r->plan.changes[k];
-            const struct change *x = find(c, tried->key);
+            const struct change *x = change_set_find(c, tried->key);
             if (x && x->deletes == tried->deletes &&
                 kv_updated_ms(state) > all[x - c->items].own.since_ms &&
                 tried->crc == rollout_value_checksum(kv_get(kv, x->key, 0)))
@@ -194,7 +182,8 @@ static bool is_own_draft(const struct directory_request *q, const struct change_
         return true;
     draft_parse_changes(&proposed, d, arena);
     for (size_t i = 0; i < proposed.n; i++)
-        if (find(defined, proposed.items[i].key) || find(&q->changes, proposed.items[i].key))
+        if (change_set_find(defined, proposed.items[i].key) ||
+            change_set_find(&q->changes, proposed.items[i].key))
             return true;
     return false;
 }
@@ -240,7 +229,7 @@ void directory_write_check(struct jsonw *w, struct directory_request *q, const s
     change_set_sort_by_key(c, arena);
     for (size_t i = 0; i < records.n; i++)
         for (struct span rest = kv_value(records.items[i]); next_entry(&rest, &e);) {
-            const struct change *x = find(c, e.key);
+            const struct change *x = change_set_find(c, e.key);
             if (x && span_equal(name_of(records.items[i]), q->name))
                 all[x - c->items].own = e;
             else if (x)
@@ -280,7 +269,7 @@ static bool may_change(const struct recorder *r, struct span key, bool proposing
 static struct entry renew(struct recorder *r, struct entry e)
 {
     const struct kv_version *v = kv_get(r->kv, e.key, 0);
-    const struct change *pending = find(&r->q->changes, e.key);
+    const struct change *pending = change_set_find(&r->q->changes, e.key);
     int64_t checksum = pending ? checksum_of(pending) : rollout_value_checksum(v);
     if (pending || checksum != e.checksum || (v && kv_updated_ms(v) > e.since_ms))
         e.since_ms = pending && r->q->checked_ms && r->q->checked_ms < r->q->changes.now_ms
@@ -297,9 +286,9 @@ static struct span rewrite(struct recorder *r, struct span rest, bool own, struc
     struct buf b;
     buf_open(&b, arena->alloc);
     while (next_entry(&rest, &e)) {
-        struct change *x = find(&r->defined, e.key);
+        struct change *x = change_set_find(&r->defined, e.key);
         /* An object keeps its entry while its deletion is only proposed. */
-        bool leaves = own ? !x && !find(&r->q->changes, e.key) : x && r->q->forced;
+        bool leaves = own ? !x && !change_set_find(&r->q->changes, e.key) : x && r->q->forced;
         if (leaves && may_change(r, e.key, false))
             continue;
         add_entry(&b, own && !leaves && may_change(r, e.key, true) ? renew(r, e) : e);
