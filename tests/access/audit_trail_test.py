@@ -205,4 +205,5 @@ def test_secrets_wait_for_syslog():
         with listen() as again:
             while b"set config meanwhile" not in again.recv(65536):
                 pass
-            wait_until(lambda: max(statuses()) < 300 or not again.recv(65536), 30, "it recovers")
+            while b"read secret secret/db (audit_failing)" not in again.recv(65536):
+                pass

@@ -145,7 +145,11 @@ struct worker *thread_pool_open(struct alloc *alloc, struct loop *loop, const ch
     w->finished_end = &w->finished;
     pthread_mutex_init(&w->lock, NULL);
     pthread_cond_init(&w->has_work, NULL);
-    pthread_cond_init(&w->idle, NULL);
+    pthread_condattr_t monotonic;
+    pthread_condattr_init(&monotonic);
+    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
+    pthread_cond_init(&w->idle, &monotonic);
+    pthread_condattr_destroy(&monotonic);
     return w;
 }
 
@@ -238,6 +242,17 @@ void thread_drain(struct worker *w)
     pthread_mutex_lock(&w->lock);
     while (w->n_unfinished)
         pthread_cond_wait(&w->idle, &w->lock);
+    pthread_mutex_unlock(&w->lock);
+    call_back_finished(w);
+}
+
+void thread_drain_within(struct worker *w, int64_t ms)
+{
+    int64_t end_us = loop_clock_us() + ms * 1000;
+    struct timespec end = { .tv_sec = end_us / 1000000, .tv_nsec = end_us % 1000000 * 1000 };
+    pthread_mutex_lock(&w->lock);
+    while (w->n_unfinished && pthread_cond_timedwait(&w->idle, &w->lock, &end) == 0)
+        continue;
     pthread_mutex_unlock(&w->lock);
     call_back_finished(w);
 }

@@ -45,3 +45,5 @@ size_t thread_count_jobs(const struct worker *w);
 void thread_close(struct worker *w);
 /* Waits until the worker has nothing left to run and calls back what is done. */
 void thread_drain(struct worker *w);
+/* Like thread_drain, but gives up after `ms` milliseconds. */
+void thread_drain_within(struct worker *w, int64_t ms);

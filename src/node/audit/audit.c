@@ -40,7 +40,7 @@ struct audit_note {
 
 /* What the audit log knows about a call. It is in the call's arena, and made at its first use. */
 struct call_audit {
-    bool vault_login;
+    bool vault_login, announced;
     bool logged; /* the current attempt has a record */
     /* The keys that the call writes, as JSON fields; may be NULL. If the write is refused, for
      * example by another region, the record falls back on these keys. */
@@ -509,10 +509,17 @@ void audit_log_seal_action(struct call *call, bool unseals, enum err e)
     audit_event(call, unseals ? "unseal" : "seal", NULL, NULL, 0, e);
 }
 
-void audit_log_provider_read(struct call *call, struct span provider, struct span path, enum err e)
+enum err audit_log_reference(struct call *call, const struct referenced_secret *s, enum err e)
 {
     static const char *const names[] = { "provider", "path" };
-    audit_event(call, "reference_read", names, (const struct span[]){ provider, path }, 2, e);
+    struct secret_ask request = secret_ask_for_reference(s->name_space, s->path);
+    if (s->provider.len)
+        audit_event(call, "reference_read", names, (const struct span[]){ s->provider, s->path }, 2,
+                    e);
+    else
+        audit_log_secret_read(call, &request, s->version, e);
+    bool unwritten = e == ERR_OK && audit_flush(call->node) != ERR_OK;
+    return unwritten ? audit_log_reference(call, s, ERR_AUDIT_FAILING) : e;
 }
 
 void audit_log_if_export(struct call *call, enum err e)
@@ -534,7 +541,8 @@ void audit_log_if_secret_denied(struct call *call, enum err e)
     const struct secret_ask *a = call->rest ? call->rest->secret : NULL;
     if (a && a->verb == SECRET_GET &&
         (e == ERR_PERMISSION_DENIED || e == ERR_USER_EMPTY || e == ERR_AUTH_TOKEN ||
-         e == ERR_AUTH_FAILED || e == ERR_AUTH_OLD_REVISION || e == ERR_REGION_DISTRUST)) {
+         e == ERR_AUTH_FAILED || e == ERR_AUTH_OLD_REVISION || e == ERR_REGION_DISTRUST ||
+         e == ERR_AUDIT_FAILING)) {
         audit_end_attempt(call);
         audit_log_secret_read(call, a, a->version, e);
     }
@@ -787,14 +795,11 @@ static void describe_unproposed(struct call *call, struct audit_note *note, cons
     note->of_keys = true;
 }
 
-static void log_unproposed(struct call *call, const char *request,
-                           const struct call_resource *resources, size_t count, enum err e)
+static struct audit_note *begin_unproposed(struct call *call, const char *request,
+                                           const struct call_resource *resources, size_t count)
 {
-    if (!audit_awaits_outcome(call) || !call->conn)
-        return;
     struct audit_note *note = note_begin_for_caller(call);
     struct jsonw w = { .out = &note->text, .comma = true };
-    audit_end_attempt(call);
     jsonw_put_string(&w, "request", request);
     write_secret_reason(&w, call);
     if (call->rest && call->rest->secret && call->rest->secret->name_space.len)
@@ -812,6 +817,29 @@ static void log_unproposed(struct call *call, const char *request,
     write_unproposed_keys(&w, call, resources, count);
     describe_unproposed(call, note, request, resources, count,
                         vault ? SPAN_NONE : without_consul_token(path));
+    return note;
+}
+
+enum err audit_announce_write(struct call *call, struct span key)
+{
+    struct node *n = call->node;
+    if (n->params.audit_required && n->state.audit && audit_permits_secrets(n) == ERR_OK &&
+        !audit_of(call)->announced) {
+        struct call_resource written = { CALL_PUT, .key = key };
+        struct audit_note *note = begin_unproposed(call, "write", &written, 1);
+        note->summary.step = call->audit->announced = true;
+        audit_end(n, note, ERR_OK, NULL, NULL);
+    }
+    return audit_flush(n);
+}
+
+static void log_unproposed(struct call *call, const char *request,
+                           const struct call_resource *resources, size_t count, enum err e)
+{
+    if (!audit_awaits_outcome(call) || !call->conn)
+        return;
+    audit_end_attempt(call);
+    struct audit_note *note = begin_unproposed(call, request, resources, count);
     const struct reply unchanged = { .revision = kv_revision(call->node->machine.kv) };
     audit_end(call->node, note, e, e == ERR_OK ? &unchanged : NULL, NULL);
 }

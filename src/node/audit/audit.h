@@ -5,7 +5,8 @@
  * logged.
  *
  * The event loop collects the lines and a dedicated thread writes them. If the thread falls behind
- * or the disk fails, lines are dropped and counted. */
+ * or the disk fails, lines are dropped and counted. With --audit-required, the event loop waits for
+ * that thread before it reveals or writes a secret. */
 #pragma once
 #include <stddef.h>
 #include "base/err.h"
@@ -15,6 +16,7 @@
 struct call;
 struct node;
 struct proposal_observer;
+struct referenced_secret;
 struct subsystem;
 
 extern const struct subsystem audit_subsystem;
@@ -45,9 +47,15 @@ struct call_request;
 void audit_refusal(struct call *call, const struct call_request *running, enum err e);
 void audit_cancellation(struct call *call, const struct call_request *running);
 
-/* Returns ERR_AUDIT_FAILING if --audit-required is set and records cannot be written now. Whatever
- * reveals or writes a secret for a caller must ask first. */
+/* ---- --audit-required: without it, these do nothing and return ERR_OK ---- */
+
+/* Returns ERR_AUDIT_FAILING if it is already known that records cannot be written. */
 enum err audit_permits_secrets(const struct node *n) MUST_CHECK;
+/* Blocks until all records have been written, or returns ERR_AUDIT_FAILING. Whatever reveals a
+ * secret must log the read and then call this. */
+enum err audit_flush(struct node *n) MUST_CHECK;
+/* Logs the call's write as "asked" and flushes. Call it before a secret's write is proposed. */
+enum err audit_announce_write(struct call *call, struct span key) MUST_CHECK;
 
 /* ---- records ---- */
 
@@ -78,13 +86,14 @@ void audit_event(struct call *call, const char *request, const char *const *name
                  const struct span *values, size_t n, enum err e);
 /* Logs a request to seal or unseal this member, with the result e. */
 void audit_log_seal_action(struct call *call, bool unseals, enum err e);
-/* Logs an attempt to read a value of an external provider for a reference. */
-void audit_log_provider_read(struct call *call, struct span provider, struct span path, enum err e);
+/* Logs the read for a reference, whose result is e, and flushes. Returns e or the flush's error. */
+enum err audit_log_reference(struct call *call, const struct referenced_secret *s,
+                             enum err e) MUST_CHECK;
 void audit_log_if_export(struct call *call, enum err e); /* logs the call if it is an export */
 /* Logs a wrong password for this user. */
 void audit_log_failed_login(struct call *call, struct span user, enum err e);
 /* Logs a call that is rejected with the error e, but only if it tried to read a secret without
- * permission. */
+ * permission or while the log fails. */
 void audit_log_if_secret_denied(struct call *call, enum err e);
 
 /* The result of an audit log search, valid only during the completion callback. If `more` is set,
@@ -96,7 +105,7 @@ struct audit_found {
 };
 typedef void audit_done(void *context, const struct audit_found *f);
 struct audit_query;
-/* audit_start_search searches the audit log on the thread that writes it. The query must stay valid
+/* audit_start_search searches the audit log on a worker thread. The query must stay valid
  * until the done callback is called. Fails with ERR_AUDIT_OFF, ERR_AUDIT_STREAM or
  * ERR_OVERLOADED. */
 enum err audit_start_search(struct node *n, const struct audit_query *query, audit_done *done,

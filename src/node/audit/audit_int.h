@@ -10,6 +10,7 @@
 
 enum {
     AUDIT_LOOK_BYTES_MAX = 64 << 20, /* bytes scanned by one search */
+    AUDIT_WAIT_MS = 250,             /* limit of `waited_ms` */
     AUDIT_SEARCHES_MAX = 8,          /* concurrent searches */
 };
 
@@ -18,8 +19,10 @@ struct audit_search;
 struct audit {
     struct job job;
     struct node *node;
-    struct worker *worker;
-    struct buf lines; /* Log lines not yet handed to the writer thread; owned by the event loop. */
+    /* They are the same unless --audit-required is set, where no write may wait for a search. */
+    struct worker *worker, *searcher;
+    int64_t waited_ms; /* how long audit_flush has blocked the event loop in this iteration */
+    struct buf lines;  /* Log lines not yet handed to the writer thread; owned by the event loop. */
     /* Log lines being written; owned by the writer thread while `busy` is set. */
     struct buf writing;
     size_t sent;      /* bytes of `writing` that have been written */
@@ -40,6 +43,7 @@ struct audit {
     struct audit_note *pending, **pending_end;
     struct loop_timer slow_timer; /* logs the proposals that have been pending for too long */
     bool busy, failed;
+    bool is_searched; /* A search may run during the pending job. */
     /* True if the log file should be reopened. Only the event loop accesses this field. */
     bool reopen_wanted;
     bool reopening;             /* the pending job reopens the file instead of writing */
@@ -49,7 +53,7 @@ struct audit {
     char path[PARAM_TEXT_MAX];
 };
 
-/* Hands the queued audit log searches to the writer thread. Call it after all pending log lines
+/* Hands the queued audit log searches to their thread. Call it after all pending log lines
  * have been handed over, so that the searches see them. */
 void audit_submit_searches(struct audit *a);
 void audit_log_slow_writes(void *audit);

@@ -42,7 +42,9 @@ static enum err write_lines(struct audit *a)
 {
     /* The size is read each time, because logrotate's copytruncate empties the file. */
     enum err e = a->file ? file_size(a->file, &a->size) : open_file(a);
-    if (e == ERR_OK && a->size && a->size + a->writing.len > a->bytes_max)
+    /* A rotation would make a running search read a file twice, so it is put off for a while. */
+    if (e == ERR_OK && a->size &&
+        a->size + a->writing.len > a->bytes_max * (a->is_searched ? 2 : 1))
         e = rotate(a);
     if (e != ERR_OK)
         return e;
@@ -72,16 +74,24 @@ static size_t count_lines(struct span s)
     return n;
 }
 
+static void set_failed(struct audit *a, const char *why)
+{
+    if (why && !a->failed)
+        slog(SLOG_ERROR, "the audit log cannot be written; lines may be lost until it can",
+             "error=%s", slog_quote(why));
+    else if (!why && a->failed)
+        slog(SLOG_INFO, "the audit log can be written again", "file=%s", slog_quote(a->path));
+    a->failed = why != NULL;
+}
+
 static void done(struct job *job)
 {
     struct audit *a = (struct audit *)job;
     struct node *n = a->node;
     a->busy = false;
-    if (a->err != ERR_OK && !a->failed)
-        slog(SLOG_ERROR, "the audit log cannot be written; lines may be lost until it can",
-             "error=%s", slog_quote(a->why));
-    a->failed = a->err != ERR_OK;
-    a->retry_ms = a->failed ? loop_now_ms(n->loop) + RETRY_MS : 0;
+    if (a->err != ERR_OK || a->sent == a->writing.len)
+        set_failed(a, a->err != ERR_OK ? a->why : NULL);
+    a->retry_ms = a->err != ERR_OK ? loop_now_ms(n->loop) + RETRY_MS : 0;
     /* Lines that are kept are written again, which also shows when the log has recovered. */
     if (a->sent < a->writing.len && (a->streams || n->params.audit_required))
         return;
@@ -142,14 +152,31 @@ static void submit_lines(struct node *n)
     }
     if (a->writing.len && loop_now_ms(n->loop) >= a->retry_ms) {
         a->busy = true;
+        a->is_searched = a->searches && a->searcher != a->worker;
         a->job = (struct job){ .run = run_job, .done = done };
         thread_submit(a->worker, &a->job);
     }
     audit_submit_searches(a);
 }
 
+enum err audit_flush(struct node *n)
+{
+    struct audit *a = n->state.audit;
+    while (n->params.audit_required && a && !is_failing(a) && (a->lines.len || a->writing.len)) {
+        int64_t start_us = loop_clock_us();
+        submit_lines(n);
+        thread_drain_within(a->worker, AUDIT_WAIT_MS - a->waited_ms);
+        if (a->busy)
+            set_failed(a, "a write takes too long");
+        a->waited_ms += (loop_clock_us() - start_us) / 1000;
+    }
+    return audit_permits_secrets(n);
+}
+
 static bool on_iteration(struct node *n)
 {
+    if (n->state.audit)
+        n->state.audit->waited_ms = 0;
     submit_lines(n);
     return false;
 }
@@ -178,7 +205,9 @@ static bool audit_open(struct node *n)
     }
     /* Not background priority: mq-deadline lets such I/O wait up to 10 s, which is too long for
      * audit lines. */
-    a->worker = thread_open(&n->alloc, n->loop, "confman-audit", THREAD_NORMAL);
+    a->searcher = a->worker = thread_open(&n->alloc, n->loop, "confman-audit", THREAD_NORMAL);
+    if (n->params.audit_required)
+        a->searcher = thread_pool_open(&n->alloc, n->loop, "confman-audit", THREAD_NORMAL, 1);
     n->state.audit = a;
     return true;
 }
@@ -196,6 +225,9 @@ static void audit_close(struct node *n)
     buf_reset(&a->lines);
     submit_lines(n);
     thread_drain(a->worker);
+    thread_drain(a->searcher);
+    if (a->searcher != a->worker)
+        thread_close(a->searcher);
     thread_close(a->worker);
     if (a->writing.len)
         slog(SLOG_ERROR, "stopping with unwritten audit records", "records=%zu",

@@ -1,5 +1,5 @@
-/* Searches the audit log, newest lines first and up to a byte limit. The search runs on the thread
- * that writes the log, so all lines from before the request are in the file by then. */
+/* Searches the audit log, newest lines first and up to a byte limit. The search is queued behind
+ * the log's writes or follows a flush, so all lines from before the request are in the file. */
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"
@@ -265,6 +265,7 @@ enum err audit_start_search(struct node *n, const struct audit_query *ask, audit
         return a ? ERR_OVERLOADED : ERR_AUDIT_OFF;
     if (a->streams && !a->outlet.regular)
         return ERR_AUDIT_STREAM;
+    (void)!audit_flush(n); /* A log that cannot be written can still be searched. */
     struct audit_search *s = mem_zero(&n->alloc, sizeof(*s));
     s->job = (struct job){ .run = run_search, .done = done };
     s->done = found;
@@ -291,6 +292,6 @@ void audit_submit_searches(struct audit *a)
     while (a->asked) {
         struct audit_search *s = a->asked;
         a->asked = s->next;
-        thread_submit(a->worker, &s->job);
+        thread_submit(a->searcher, &s->job);
     }
 }

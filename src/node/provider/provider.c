@@ -80,7 +80,9 @@ enum err secret_provider_resolve_reference(struct call *call, struct span name, 
     struct referenced_secret s = { .provider = name, .path = path };
     enum err e = read_value(call, &s, true);
     if (!s.pending)
-        audit_log_provider_read(call, name, path, e);
+        e = audit_log_reference(call, &s, e);
+    if (e == ERR_AUDIT_FAILING)
+        mem_wipe((void *)(uintptr_t)s.data.data, s.data.len);
     if (e == ERR_OK && call->conn)
         conn_mark_sensitive(call->conn);
     *data = s.data;

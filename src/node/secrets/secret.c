@@ -146,6 +146,8 @@ static void get_secret(struct call *call, struct secret_work *w)
                  : !is_readable(n, v)                            ? ERR_SECRET_NOT_FOUND
                                       : secrets_decrypt_version(n, ask, v, &a.data);
     audit_log_secret_read(call, ask, v ? v->number : ask->version, e);
+    if (e == ERR_OK && (e = audit_flush(n)) != ERR_OK)
+        cipher_wipe((void *)(uintptr_t)a.data.data, a.data.len);
     if (e == ERR_SECRET_NOT_FOUND && v && w->responder) {
         respond(w, &a); /* responds with the metadata only */
         return;
@@ -192,9 +194,10 @@ static enum err read_newest(struct call *call, const struct secret_ask *ask,
 enum err secrets_read_for_reference(struct call *call, const struct secret_ask *ask,
                                     struct span *data)
 {
-    struct referenced_secret s = { .version = 0 };
-    enum err e = read_newest(call, ask, &s);
-    audit_log_secret_read(call, ask, s.version, e);
+    struct referenced_secret s = { .name_space = ask->name_space, .path = ask->path };
+    enum err e = audit_log_reference(call, &s, read_newest(call, ask, &s));
+    if (e == ERR_AUDIT_FAILING)
+        cipher_wipe((void *)(uintptr_t)s.data.data, s.data.len);
     *data = s.data;
     return e;
 }
@@ -519,6 +522,8 @@ static void copy_seal(struct call *call, struct secret_work *w)
                                      : seal_export_settings(call->node, &out.data, &detail);
     if (a->verb == SECRET_EXPORT)
         audit_event(call, "seal_export", NULL, NULL, 0, e);
+    if (a->verb == SECRET_EXPORT && e == ERR_OK && (e = audit_flush(call->node)) != ERR_OK)
+        audit_event(call, "seal_export", NULL, NULL, 0, e);
     if (e != ERR_OK)
         secrets_refuse(call, e, detail);
     else if (a->verb == SECRET_EXPORT)
@@ -678,7 +683,10 @@ void secrets_execute_request(struct call *call, const struct secrets_responder *
     w->responder = responder;
     /* The seal stays in reach, so that an operator can still seal or unseal. */
     bool of_secret = a->verb == SECRET_EXPORT || (a->verb > SECRET_LIST && a->verb < SECRET_INIT);
-    if (of_secret && audit_permits_secrets(call->node) != ERR_OK)
+    bool writes =
+        (a->verb >= SECRET_PUT && a->verb <= SECRET_PATCH) || a->verb == SECRET_SETTINGS_PUT;
+    if ((of_secret && audit_permits_secrets(call->node) != ERR_OK) ||
+        (writes && audit_announce_write(call, call->rest->request.range.key) != ERR_OK))
         fail_request(w, ERR_AUDIT_FAILING);
     else if (a->verb == SECRET_STATUS)
         respond_status(w);

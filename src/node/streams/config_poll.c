@@ -154,10 +154,10 @@ static struct config_poll_result result_of(struct resolved_view_reader *r, bool 
     return result;
 }
 
-void config_poll_audit_secret_reads(const struct config_poll *p,
-                                    const struct config_poll_result *result)
+enum err config_poll_audit_secret_reads(const struct config_poll *p,
+                                        const struct config_poll_result *result)
 {
-    resolved_view_audit_all_secrets(result->read, p->request.call);
+    return resolved_view_audit_all_secrets(result->read, p->request.call);
 }
 
 static int64_t newer(int64_t revision, const struct kv *kv, struct push_range range)

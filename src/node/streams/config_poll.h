@@ -58,8 +58,8 @@ struct config_poll {
 void config_poll_submit_request(struct call *call, struct config_poll *poll);
 /* Writes audit records for the secrets that the read used. Call it before sending the result or its
  * error. */
-void config_poll_audit_secret_reads(const struct config_poll *poll,
-                                    const struct config_poll_result *result);
+enum err config_poll_audit_secret_reads(const struct config_poll *poll,
+                                        const struct config_poll_result *result);
 /* Returns a revision since which the poll's result has not changed. Writes to unrelated configs do
  * not raise that revision. Call it only for polls that return no secrets. */
 int64_t config_poll_last_change_revision(const struct config_poll *poll,

@@ -66,8 +66,9 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
         send_response(call, d, &a);
         return true;
     }
-    config_poll_audit_secret_reads(p, r);
-    if (r->err == ERR_OK)
+    if (config_poll_audit_secret_reads(p, r) != ERR_OK)
+        on_encoded(call, d, &(struct encoded){ .err = ERR_AUDIT_FAILING });
+    else if (r->err == ERR_OK)
         call_run_response_encoder(call, document_create_encoder(&file, &call->arena), on_encoded,
                                   d);
     else

@@ -393,10 +393,10 @@ static bool needs_newer_revision(const struct resolved_subscriber *v, uint64_t w
     return u->known && (waves != v->waves || delivery_wanted_revision(u->known) > u->seen);
 }
 
-/* Sends the subscriber the configs that changed since its last message. Returns false if there is
- * not enough memory for the message now. */
-static bool send_difference(struct resolved_views *x, struct resolved_subscriber *v,
-                            struct cached_read *c, uint64_t waves)
+/* Sends the subscriber the configs that changed since its last message. Returns ERR_ANSWERS_FULL
+ * if there is not enough memory for the message now. */
+static enum err send_difference(struct resolved_views *x, struct resolved_subscriber *v,
+                                struct cached_read *c, uint64_t waves)
 {
     struct node *n = x->node;
     struct buf *configs = &n->state.streams->subscriptions->tail;
@@ -404,13 +404,14 @@ static bool send_difference(struct resolved_views *x, struct resolved_subscriber
     buf_shrink(configs, KEEP_BYTES);
     size_t n_sent = encode_difference(v, &c->read, configs, sent);
     bool fits = configs->len <= SMALL_VIEW || v->snapshot || admit_has_space_for_new_stream(n);
-    if (fits && !v->snapshot)
-        record_running_revision(v);
-    if (fits && (configs->len || v->forced || needs_newer_revision(v, waves))) {
-        x->messages++;
-        for (size_t i = 0; i < n_sent; i++)
-            resolved_view_audit_secrets_of_config(&c->read, sent[i], v->subscription->stream->call,
+    enum err e = fits ? ERR_OK : ERR_ANSWERS_FULL;
+    x->messages++;
+    for (size_t i = 0; i < n_sent && e == ERR_OK; i++)
+        e = resolved_view_audit_secrets_of_config(&c->read, sent[i], v->subscription->stream->call,
                                                   x->messages);
+    if (e == ERR_OK && !v->snapshot)
+        record_running_revision(v);
+    if (e == ERR_OK && (configs->len || v->forced || needs_newer_revision(v, waves))) {
         send_view(v, configs);
         v->waves = waves;
         v->forced = false;
@@ -418,7 +419,7 @@ static bool send_difference(struct resolved_views *x, struct resolved_subscriber
     if (c->read.secrets.n && configs->len)
         mem_wipe(configs->data, configs->len);
     mem_free(&n->alloc, sent, size);
-    return fits;
+    return e;
 }
 
 static void adopt_snapshot(struct resolved_views *x, struct resolved_subscriber *v,
@@ -511,16 +512,18 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
         rollout_make_client_view(rollout_get_active_rollouts(config_get_rollout_index(n)),
                                  n->machine.kv, kv_revision(n->machine.kv), u->stream->labels);
     struct cached_read *c = read_configs(x, v, user, &rollouts);
+    if (c->read.err == ERR_AUDIT_FAILING)
+        (void)resolved_view_audit_all_secrets(&c->read, u->stream->call);
     if (needs_quorum(n, v, &c->read))
         fail(x, v, ERR_NO_LEADER, NULL);
     else if (c->read.pending)
         retry_or_fail(x, v, c->read.err, c->read.detail);
     else if (c->read.err != ERR_OK)
         fail(x, v, c->read.err, c->read.detail);
-    else if (send_difference(x, v, c, hash_waves(&rollouts)))
+    else if ((e = send_difference(x, v, c, hash_waves(&rollouts))) == ERR_OK)
         adopt_snapshot(x, v, c->snapshot);
     else
-        retry_or_fail(x, v, ERR_ANSWERS_FULL, NULL);
+        (e == ERR_ANSWERS_FULL ? retry_or_fail : fail)(x, v, e, NULL);
 }
 
 static bool is_ready(const struct node *n, const struct resolved_subscriber *v)

@@ -205,32 +205,30 @@ void resolved_view_reader_close(struct resolved_view_reader *r)
     arena_close(&r->arena);
 }
 
-static void audit_secrets(struct resolved_view_reader *r, size_t first, size_t end,
-                          struct call *call, uint64_t message)
+static enum err audit_secrets(struct resolved_view_reader *r, size_t first, size_t end,
+                              struct call *call, uint64_t message)
 {
+    enum err e = ERR_OK;
     for (size_t k = first; k < end; k++) {
         struct used_secret *used = r->secrets.items[k];
-        const struct referenced_secret *s = &used->secret;
-        struct secret_ask request = secret_ask_for_reference(s->name_space, s->path);
         if (used->audited == message)
             continue;
         used->audited = message;
         conn_mark_sensitive(call->conn);
-        if (s->provider.len)
-            audit_log_provider_read(call, s->provider, s->path, used->err);
-        else
-            audit_log_secret_read(call, &request, s->version, used->err);
+        if (audit_log_reference(call, &used->secret, used->err) == ERR_AUDIT_FAILING)
+            e = ERR_AUDIT_FAILING;
     }
+    return e;
 }
 
-void resolved_view_audit_secrets_of_config(struct resolved_view_reader *r, size_t config_index,
-                                           struct call *call, uint64_t message_id)
+enum err resolved_view_audit_secrets_of_config(struct resolved_view_reader *r, size_t config_index,
+                                               struct call *call, uint64_t message_id)
 {
-    audit_secrets(r, config_index ? r->configs.items[config_index - 1].secrets_end : 0,
-                  r->configs.items[config_index].secrets_end, call, message_id);
+    return audit_secrets(r, config_index ? r->configs.items[config_index - 1].secrets_end : 0,
+                         r->configs.items[config_index].secrets_end, call, message_id);
 }
 
-void resolved_view_audit_all_secrets(struct resolved_view_reader *r, struct call *call)
+enum err resolved_view_audit_all_secrets(struct resolved_view_reader *r, struct call *call)
 {
-    audit_secrets(r, 0, r->secrets.n, call, 1);
+    return audit_secrets(r, 0, r->secrets.n, call, 1);
 }

@@ -62,8 +62,8 @@ void resolved_view_reader_open(struct resolved_view_reader *r, const struct reso
                                const struct resolved_hash_keys *keys);
 void resolved_view_reader_close(struct resolved_view_reader *r);
 /* Writes an audit record for each secret that config `config_index` uses. A secret is recorded only
- * once per `message_id`. */
-void resolved_view_audit_secrets_of_config(struct resolved_view_reader *r, size_t config_index,
-                                           struct call *call, uint64_t message_id);
+ * once per `message_id`. After an error, the config must not be sent. */
+enum err resolved_view_audit_secrets_of_config(struct resolved_view_reader *r, size_t config_index,
+                                               struct call *call, uint64_t message_id);
 /* Audits all secrets of a read that is sent as one response. */
-void resolved_view_audit_all_secrets(struct resolved_view_reader *r, struct call *call);
+enum err resolved_view_audit_all_secrets(struct resolved_view_reader *r, struct call *call);

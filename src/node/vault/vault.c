@@ -233,9 +233,8 @@ static bool handles_secrets(const struct vault_route *r)
 
 static bool run_route(struct vault_work *w)
 {
-    if (!w->judged && handles_secrets(w->route) &&
-        !vault_check_err(w, audit_permits_secrets(w->node)))
-        return false;
+    if (!w->judged && handles_secrets(w->route) && audit_permits_secrets(w->node) != ERR_OK)
+        return vault_deny(w, ERR_AUDIT_FAILING);
     /* Clients retry a rate-limited request, so the token's use is counted only here. The region
      * catches up before the fields are refused, because a new mount can change the route. */
     if (!vault_consume_token_use(w) || w->err != ERR_OK ||
@@ -442,6 +441,9 @@ static void finish_pass(struct vault_work *w)
     t.n_compares = t.n_ops = 0;
     w->txn = &t;
     w->action(w);
+    if (w->err == ERR_OK && w->judged && !w->waits && !w->delegated && handles_secrets(w->route) &&
+        (t.n_ops ? audit_announce_write(w->call, audited_key(w)) : audit_flush(w->node)) != ERR_OK)
+        vault_deny(w, ERR_AUDIT_FAILING);
     if (w->err == ERR_OK && !w->waits && !w->stepped && !w->delegated)
         write_answer(w);
     end_pass(w);

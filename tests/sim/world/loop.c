@@ -494,6 +494,12 @@ void thread_drain(struct worker *w)
     call_back_finished(w);
 }
 
+void thread_drain_within(struct worker *w, int64_t ms)
+{
+    (void)ms;
+    thread_drain(w);
+}
+
 void thread_close(struct worker *w)
 {
     struct loop *loop = w->loop;
