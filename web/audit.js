@@ -4,6 +4,7 @@ import { get, queryOf } from "./http.js";
 import {
   bar,
   card,
+  checkbox,
   chip,
   empty,
   failure,
@@ -72,6 +73,7 @@ export function audit(view) {
     text: view.get("find"),
     project: view.project?.name,
     brief: true,
+    previews: view.get("previews"),
     since: new Date(view.get("since")).toJSON() || "",
   });
   let lines = [],
@@ -87,6 +89,7 @@ export function audit(view) {
       search(view, "Name, or words of a row"),
       user,
       h("label", { class: "with" }, hint("Since"), since),
+      checkbox("Show previews", !!view.get("previews"), (on) => view.set({ previews: on || "" })),
     ),
     body,
   );
@@ -120,7 +123,7 @@ export function audit(view) {
     }
   }
   const soon = debounced(PAUSE_MS, read);
-  view.watch(["find", "user", "since"], () => {
+  view.watch(["find", "user", "since", "previews"], () => {
     user.value = view.get("user");
     if (since.value !== view.get("since")) since.value = view.get("since");
     exporter.href = `/v1/audit?${queryOf({ ...filters(), limit: 1000, format: "lines" })}`;

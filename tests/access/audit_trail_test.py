@@ -69,22 +69,37 @@ class SentenceTest(ProjectTest):
         for line in STORY.strip().splitlines():
             command, row = line.split(" > ")
             who, *words = command.replace("ID", str(last)).split(" ")
-            before = self.search("brief=true")
+            query = "brief=true&previews=" + json.dumps("--dry-run" in words)
+            before = self.search(query)
             done = self.node.cli.run(*words, token=tokens[who])
-            rows = [r for r in self.search("brief=true") if r not in before and r.get("request_id")
-                    and ("--dry-run" in words or not r.get("dry_run"))]
+            rows = [r for r in self.search(query) if r not in before and r.get("request_id")]
             self.assertEqual(len(rows), 1, (line, done.output, rows))
             self.assertRegex(rows[0]["summary"], row.replace("N", r"\d+").replace("?", r"\?"))
             last = rows[0].get("draft", rows[0].get("rollout"))
         self.assertNotIn("hunter2", json.dumps(self.search("")))
         seen = self.node.cli.on_terminal("audit", "workers", *P.split()[:2], token=tokens["owner"])
         self.assertIn("shop-approver approved draft ", seen)
-        self.assertNotIn("--all-members", seen)
+        self.assertNotRegex(seen, "--all-members|previewed")
+        for word, row in ("beta", "off flag"), ("db", "read secret"), ("--previews", "previewed"):
+            self.assertIn(row, self.node.cli.on_terminal(
+                "audit", word, *P.split()[:2], token=tokens["owner"]))
         logins = self.search("brief=true&user=shop-viewer&text=logged")
         self.assertEqual([r["summary"] for r in logins], ["shop-viewer logged in"])
         self.root.put("vault/secret/data/v", dict(data=dict(a="b")))
         self.assertEqual(self.search("text=secret/v")[0]["action"], "secret.set")
         self.assertEqual(len(self.search("brief=true&prefix=shop/k299")), 1)
+
+    def test_mixed_and_large_drafts_are_found_by_short_names(self):
+        flag = dict(kind="flag", key="shop.mixed", value=FLAG)
+        self.root.post("txn?environment=dev&as=draft",
+                       dict(changes=[dict(key="shop/threads", value=1), flag]))
+        for query in "text=threads", "text=mixed", "project=shop&prefix=shop/mixed":
+            self.assertRegex(self.search("brief=true&" + query)[0]["summary"],
+                             "shop/threads and 1 more object in dev")
+        changes = [dict(key="shop/big/k%d" % i, value=i) for i in range(500)]
+        draft = self.root.post("drafts?environment=dev", dict(title="t", changes=changes))["id"]
+        self.root.post("drafts/%d:publish" % draft, {})
+        self.assertIn("for draft %d" % draft, self.search("brief=true&text=big/k499")[0]["summary"])
 
     def test_released_filters_match_only_keys_and_requests(self):
         cli = self.node.cli.using(user="root:pw")

@@ -12,6 +12,9 @@ module.exports = {
       lines = page.locator("tbody tr");
     await page.see("anonymous set config audited/two in default");
     await lines.filter({ hasText: "POST /v1/txn" }).first().waitFor();
+    const asked = page.waitForResponse((r) => r.url().includes("previews=true") && r.ok());
+    await page.getByLabel("Show previews").check();
+    await asked;
     await page.getByRole("searchbox").fill("config audited/o");
     await lines.filter({ hasText: "audited/two" }).waitFor({ state: "detached" });
     await becomes(() => lines.count(), 1);

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "api/rest/access/audit.h"
+#include "core/project/project.h"
 #include "core/secret/secret.h"
 #include "io/file/file.h"
 #include "node/audit/audit_int.h"
@@ -49,6 +50,26 @@ static struct span key_of(const struct jdoc *line, struct arena *arena)
     return secret_store_key(jdoc_get_text(line, "namespace"), jdoc_get_text(line, "path"), arena);
 }
 
+/* True if an object of the record starts with `prefix` once its project is left out. A secret's
+ * environment may be left out too. */
+static bool has_short_name(const struct jdoc *line, struct span project, struct span prefix)
+{
+    const struct jdoc *list = jdoc_member(line, SPAN("objects"));
+    bool several = jdoc_is(list, JDOC_ARRAY), any = false;
+    bool secret = span_starts(jdoc_get_text(line, "action"), SPAN("secret."));
+    for (uint32_t i = 0; i < (several ? list->n : 1) && !any; i++) {
+        struct span name = several ? list->items[i].text : jdoc_get_text(line, "object");
+        struct span own = project_name_of(name);
+        if (!own.len || !span_equal(own, project.len ? project : jdoc_get_text(line, "project")))
+            continue;
+        name = span_from(name, own.len + 1);
+        any = span_starts(name, prefix) ||
+              (secret && span_equal(span_cut(&name, '/'), jdoc_get_text(line, "environment")) &&
+               span_starts(name, prefix));
+    }
+    return any;
+}
+
 static bool is_about(const struct jdoc *line, struct span prefix, bool by_name, struct arena *arena)
 {
     return span_starts(key_of(line, arena), prefix) ||
@@ -76,21 +97,28 @@ static bool is_in_project(const struct audit_query *q, const struct jdoc *line, 
            any_starts(objects, ARENA_JOIN(arena, q->project, SPAN(".")));
 }
 
+/* The command line sends a short name as PROJECT/NAME, although it may be a flag's or secret's. */
+static bool has_prefix(const struct audit_query *q, const struct jdoc *line, struct arena *arena)
+{
+    struct span rest = q->prefix;
+    /* Programs for release 0.3 rely on `prefix` matching only keys. */
+    return is_about(line, q->prefix, q->brief || q->project.len, arena) ||
+           (q->project.len && span_equal(span_cut(&rest, '/'), q->project) &&
+            has_short_name(line, q->project, rest));
+}
+
 static bool matches(const struct audit_query *q, const struct jdoc *line, struct arena *arena)
 {
-    /* Programs for release 0.3 rely on `prefix` and `user` matching only keys and requests. */
-    bool by_name = q->brief || q->project.len;
+    bool named = is_about(line, q->text, true, arena) || has_short_name(line, q->project, q->text);
     /* The step of a batch is the only record of most of its configs, so a search for a name inside
      * the batch's folder needs it. */
     struct span name = q->prefix.len ? q->prefix : q->text;
-    bool inside = name.len && name.data[name.len - 1] != '/' && jdoc_get(line, "batch") &&
-                  is_about(line, name, true, arena);
-    return (!q->brief || inside || !jdoc_get_bool(line, "step")) &&
+    bool inside = name.len && name.data[name.len - 1] != '/' && jdoc_get(line, "batch");
+    return (!q->brief || q->previews || !jdoc_get_bool(line, "dry_run")) &&
+           (!q->brief || (inside && named) || !jdoc_get_bool(line, "step")) &&
            (!q->has_user || is_by(line, q->user, q->brief)) &&
-           (!q->project.len || is_in_project(q, line, arena)) &&
-           is_about(line, q->prefix, by_name, arena) &&
-           (span_contains(jdoc_get_text(line, "summary"), q->text) ||
-            is_about(line, q->text, true, arena));
+           (!q->project.len || is_in_project(q, line, arena)) && has_prefix(q, line, arena) &&
+           (named || span_contains(jdoc_get_text(line, "summary"), q->text));
 }
 
 /* Parses a line. Returns NULL if it is malformed, for example truncated by a crash. */

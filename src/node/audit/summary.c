@@ -155,16 +155,19 @@ static void put_list(struct buf *b, const char *start, const struct span *items,
     }
 }
 
-/* Appends "config shop/a", or "3 configs" and the folder that they are in. */
+/* Appends "config shop/a", "3 configs below shop/", or "shop/a and 2 more objects". */
 static void put_objects(struct buf *b, const struct action *a, struct span noun, struct span object)
 {
     struct span words = look_up(
         "permission=permissions_of_role password=password_of account_key=a_key_of_account", noun);
+    object = a->n > 1 && span_is(noun, "object") ? SPAN_NONE : object;
+    bool names_first = a->n > 1 && !object.len;
+    put_after(b, " ", names_first ? a->names[0] : SPAN_NONE);
     if (a->n > 1)
-        buf_format(b, " %zu", a->n);
+        buf_format(b, names_first ? " and %zu more" : " %zu", a->n - names_first);
     buf_u8(b, ' ');
     put_words(b, words.len ? words : noun);
-    if (a->n > 1 || a->range)
+    if (a->n - names_first > 1 || a->range)
         buf_u8(b, 's');
     put_after(b, a->n > 1 ? " below " : a->range ? " starting at " : " ", object);
     put_after(b, " in ", a->environment);
@@ -187,6 +190,8 @@ static void put_rest(struct buf *b, const struct action *a, struct span noun, st
     put_text(b, a->tail, AUDIT_KEY_BYTES_MAX, "\\");
     if (a->batch && !span_is(noun, "batch"))
         buf_format(b, ", as batch %lld", (long long)a->batch);
+    else if (a->batch && a->draft)
+        buf_format(b, ", for draft %lld", (long long)a->draft);
     put_after(b, ", proposed by ", a->author);
     for (size_t i = 0; i < a->n_approvers; i++)
         put_after(b, i ? " and " : ", approved by ", a->approvers[i]);

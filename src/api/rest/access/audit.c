@@ -42,13 +42,14 @@ static enum err take_pair(void *context, struct span name, struct span value)
         *a->detail = "format must be json or lines";
         return q->as_lines || span_is(value, "json") ? ERR_OK : ERR_BAD_REQUEST;
     }
-    if (span_is(name, "brief")) {
-        q->brief = span_is(value, "true");
-        *a->detail = "brief must be true or false";
-        return q->brief || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
+    if (span_is(name, "brief") || span_is(name, "previews")) {
+        bool *flag = span_is(name, "brief") ? &q->brief : &q->previews;
+        *flag = span_is(value, "true");
+        *a->detail = "brief and previews must be true or false";
+        return *flag || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
     }
     *a->detail = "unknown query parameter; known are: prefix text project user since until limit "
-                 "format brief";
+                 "format brief previews";
     if (span_is(name, "prefix"))
         q->prefix = value;
     else if (span_is(name, "text"))

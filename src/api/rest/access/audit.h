@@ -14,6 +14,7 @@ struct audit_query {
     int64_t limit;
     bool has_user, as_lines;
     bool brief;    /* leaves out steps; `prefix` also matches names, and `user` logins */
+    bool previews; /* keeps the records of dry runs, which `brief` leaves out */
     bool as_owner; /* set by the node: the caller may see only the records of `project` */
 };
 

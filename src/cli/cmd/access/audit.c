@@ -16,6 +16,7 @@ static void path_of(const struct options *o, bool brief, struct buf *path, struc
     path_query(path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(path, "project", o->project);
     path_query(path, "brief", brief ? "true" : NULL);
+    path_query(path, "previews", option_flag(o, "previews") ? "true" : NULL);
     path_query(path, "user", option_text(o, "by"));
     path_query(path, "since", cli_time_argument_to_unix_ms(option_text(o, "since"), arena));
     path_query(path, "until", cli_time_argument_to_unix_ms(option_text(o, "until"), arena));
@@ -152,12 +153,17 @@ static const struct cli_option opt_all_members = {
 };
 
 static const struct cli_option opt_brief = {
-    "brief", OPTION_FLAG, .text = "search as on a terminal: by name too, and without steps"
+    "brief", OPTION_FLAG, .text = "search as on a terminal: by name too, without steps or previews"
 };
+
+static const struct cli_option opt_previews = { "previews", OPTION_FLAG,
+                                                .text =
+                                                    "also show refused dry runs on a terminal" };
 
 static const struct cli_verb audit_verbs[] = {
     { "[PREFIX]", VERB_READS, run_audit, .names = { NAMES_ANY, .arg = 0 },
-      .options = { &opt_by, &opt_since, &opt_until, &opt_limit, &opt_all_members, &opt_brief },
+      .options = { &opt_by, &opt_since, &opt_until, &opt_limit, &opt_all_members, &opt_brief,
+                   &opt_previews },
       .per_member = true },
     { 0 },
 };
