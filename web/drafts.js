@@ -202,10 +202,11 @@ async function publishedItems(d) {
   return items.every(Boolean) ? items : [];
 }
 
-const stateChip = ({ state, approvals: a }) =>
-  state === "open" && a?.given.length >= Math.max(1, a?.needed)
-    ? chip("approved", "good")
-    : chip(state, TONES[state]);
+function stateChip({ state, approvals: a, conflicts }) {
+  if (state === "open" && (conflicts?.length || a?.blocked)) return chip("blocked", "bad");
+  const approved = state === "open" && a?.given.length >= Math.max(1, a?.needed);
+  return approved ? chip("approved", "good") : chip(state, TONES[state]);
+}
 const nameOf = (d, x) =>
   x.kind === "environment" || x.kind === "schema"
     ? `the ${x.kind === "schema" ? "schema" : "parent"} of ${x.key}`

@@ -137,6 +137,7 @@ export async function addValues(events) {
 }
 /** @type {(change: any) => string} */
 const actionOf = (c) => {
+  if (c.switched) return `switched ${c.switched}`;
   if (c.kind === "maintenance") return c.action === "deleted" ? "ended" : "began";
   if (c.kind === "rollout") {
     const wave = rolloutAndWave(c.about)[1],

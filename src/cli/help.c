@@ -8,8 +8,7 @@
 enum { COLUMN = 30, LINE_BYTES = 1024 };
 
 #define VALUE_SYNTAX "A DURATION is written as 90s, 1h30m or 7d, a SIZE as 500MB or 2GiB."
-#define VERB_SYNTAX                                                                                \
-    "Every noun, such as config, takes the verbs list, get, set, delete and history."
+#define VERB_SYNTAX "Most nouns, such as config, take the verbs list, get, set, delete and history."
 
 /* The commands of the first help screen. */
 static const char everyday[] = "project config environment run diff promote rollback draft rollout "

@@ -268,7 +268,7 @@ static const char *advise(const struct cli_command *c, const char *word)
         { "rollout", "set", "use confman rollout start KEY VALUE" },
         { "rollout", "delete rm remove stop cancel",
           "a rollout stays on record; the verb pause stops it, and abort rolls it back" },
-        { "quota sink member alarm", "get show", "use the verb list" },
+        { "quota sink alarm", "get show", "use the verb list" },
         { "service", "history",
           "no history of instances is kept; use the verbs explain and watch" },
         { "context", "history", "a context is a local setting without history; use the verb get" },

@@ -54,6 +54,21 @@ int cli_map_http_error_to_exit_status(const struct options *o, int http_status, 
     return exit_status_for(o, http_status, e);
 }
 
+/* A guard's advice is for callers of REST. Commands have options for the same purpose. */
+static void reword_advice(const json_t *problem)
+{
+    json_t *errors = json_object_get(problem, "errors"), *error;
+    for (size_t i = 0; (error = json_array_get(errors, i)) != NULL; i++) {
+        const char *text = jsonr_get_string(error, "detail"), *now = strstr(text, "now=true");
+        const char *start = strstr(text, ": use confman rollout start");
+        if (now)
+            json_object_set_new(error, "detail",
+                                json_sprintf("%.*s--now%s", (int)(now - text), text, now + 8));
+        else if (start && json_object_get(problem, "works_as"))
+            json_object_set_new(error, "detail", json_stringn(text, (size_t)(start - text)));
+    }
+}
+
 static void print_next_step(const struct options *o, const json_t *problem, const char *code,
                             const char *detail)
 {
@@ -67,7 +82,7 @@ static void print_next_step(const struct options *o, const json_t *problem, cons
     stdout = out;
     if (code && option_flag_if_declared(o, "rollout") &&
         space_separated_list_contains("rollout_invalid rollout_reaches_nobody", code))
-        cli_error(EXIT_DONE, "unless a guard requires a rollout, leave out --rollout");
+        cli_error(EXIT_DONE, "leave out --rollout; if a guard requires one, give --now instead");
     else if (!cli_print_working_command(o, way))
         cli_print_server_error_hint(o, strcmp(way, "draft") ? code : "guard_approvals", detail);
 }
@@ -90,6 +105,8 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
         json_decref(json);
         return EXIT_REFUSED;
     }
+    if (code && strcmp(code, "guard_rollout") == 0)
+        reword_advice(json);
     if (!detail)
         detail = json_string_value(json_array_get(errors, 0));
     else if (json_object_get(json, "works_as") && strcmp(detail, "permission denied") == 0)

@@ -349,7 +349,7 @@ class ReachTest(CommandTest):
         self.expect(200, "PUT", "/v1/flags/old", FLAG)
         self.guard("", rollout=True, flags=True)
         flag = json.dumps(dict(FLAG, defaultVariant="off"))
-        advice = ["DISABLED", "unchanged copy", "rollout start"]
+        advice = ["DISABLED", "unchanged copy", "--rollout"]
         for (name, environment), expected in zip(
                 (("new", "prod"), ("old", "prod"), ("old", "default")), advice):
             text = self.attempt("flag", "set", name, flag, "-e", environment, status=1).stderr

@@ -72,6 +72,27 @@ class Ways(ProjectTest):
                 self.assertIn("done", self.sh("developer", works + " --wait", 0, stdin).stdout)
                 self.assertEqual(self.value("dev"), value)
 
+    def test_advice_under_a_guard_that_requires_a_rollout(self):
+        self.prepare("must", "dev")
+        self.sh("owner", "confman flag set f --percentage 5 -e dev")
+        for name in "must/", "must.":
+            self.root.put("guards/" + name, dict(rollout=True, flags=name == "must."))
+        for line, advice, wrong in (
+                ("config set k 4", "dev --rollout", "rollout start"),
+                ("config set k 4 --rollout", "give --now", "now=true"),
+                ("flag delete f", "use --now", "now=true"),
+                ("flag delete f --rollout", "give --now", "create"),
+                ("rollback f", "confman flag rollback", "delete it")):
+            said = self.sh("owner", f"confman {line} -e dev", 1).stderr
+            self.assertTrue(advice in said and wrong not in said, said)
+        self.assertIn("flag rollback", self.sh("owner", "confman rollback f -e prod", 1).stderr)
+        for line, option in ("config set k 4", "--rollout"), ("flag delete f", "--now"):
+            proposed = self.sh("developer", f"confman {line} -e dev --draft").stdout
+            number = re.search(r"publish (\d+) " + option, proposed)[1]
+            self.assertIn(f"publish {number} {option}", self.node.cli.on_terminal(
+                "draft", "approve", number, "--user", "must-owner:pw"))
+        self.sh("owner", f"confman draft publish {number} --now")
+
     def test_the_flag_verbs_preview_and_propose(self):
         self.prepare("flags", "prod")
         for share in 1, 2:
@@ -153,5 +174,5 @@ class Ways(ProjectTest):
                 ("txn?as=draft", service, "services"), ("txn?as=later", [], "as must be"),
                 ("txn?title=t", [], "needs as=draft"), ("txn?as=rollout&now=true", [], "excludes"),
                 ("import?format=json&as=rollout", {"m%d" % i: i for i in many}, "at most 120"),
-                ("rollback?as=draft", dict(key="none", version="previous"), "no previous")):
+                ("rollback?as=draft", dict(key="none", version="previous"), "no history")):
             self.assertIn(said, self.root.ask("POST", path, body).json["detail"])

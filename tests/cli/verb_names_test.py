@@ -78,6 +78,19 @@ def test_input_is_inline_a_file_or_standard_input(cli, write, read, document):
     assert "only one of them" in said(cli, f"{write} x --file in.json", 2)
 
 
+def test_get_and_history_of_members_and_batches(cli):
+    assert cli.output("member get").split()[0] == cli.output("member list").split()[0]
+    assert cli.output("batch history") == cli.output("batch list")
+
+
+def test_the_timeline_names_a_switch_only_on_a_terminal(cli):
+    for line in "set lit --percentage 5", "disable lit", "enable lit", "set lit --percentage 6":
+        cli.output("flag " + line)
+    assert re.findall(r"lit (.*), version", cli.node.cli.on_terminal("timeline", "lit")) == [
+        "changed", "switched on", "switched off", "created"]
+    assert "switched" not in cli.output("timeline lit")
+
+
 def test_options_have_common_names(cli):
     cli.output("service set db 127.0.0.1:5 --ttl 600 --namespace east")
     assert "127.0.0.1:5" in cli.output("service get db --ns east")
@@ -102,6 +115,8 @@ def test_no_suggestion_is_destructive(cli):
     ("guard set g/ guard.json", "guard set g/ '{\"flags\": false}'", "removes approvals 1"),
     ("flag set few --users a,b,c", "flag set few --users b,d", "drops a, c"),
     ("flag set ruled --users a,b --rule 'x = 1'", "flag set ruled --users b", "drops a"),
+    ("flag set two --rule 'a = 1' --rule 'b in x,y' --rule 'c = 1'", "flag set two --rule c=1",
+     "drops 'a = 1', 'b in x, y'"),
     ("secret put two a=1 b=2", "secret put two a=2", "drops 1 field"),
     ("service-account set ci --roles r", "service-account set ci --roles root", "the role r"),
     *((f"role grant w a/ {scope} --verbs write", f"role revoke w a/ {scope} --verbs write", lost)

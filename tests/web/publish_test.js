@@ -129,7 +129,7 @@ module.exports = {
     await page.see(/Draft \d+ is proposed/);
     assert.strictEqual((await put("shop/drafted", 7)).version, 2);
     await page.hit(/^Drafts \d/, "link");
-    await row(page, "more of it").click();
+    await row(page, "more of it").getByText("blocked").click();
     await page.hit("Propose again");
     await page.see("can be published");
     await page.locator(".change .new", { hasText: "2" }).waitFor();

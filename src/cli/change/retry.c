@@ -78,3 +78,21 @@ bool cli_print_working_command(const struct options *o, const char *way)
     arena_close(&arena);
     return true;
 }
+
+const char *cli_publish_option(const json_t *draft)
+{
+    const char *option = "";
+    const json_t *x, *guard;
+    size_t i, k;
+    json_array_foreach(json_object_get(draft, "reaches"), i, x)
+        json_array_foreach(json_object_get(x, "guards"), k, guard) option =
+            jsonr_get_bool(guard, "rollout") ? " --rollout" : option;
+    /* No rollout creates or deletes a flag. The guard admits a new flag that is off. */
+    json_array_foreach(json_object_get(draft, "items"), i, x)
+    {
+        struct span change = jsonr_get_text(x, "change");
+        if (*option && span_is(jsonr_get_text(x, "kind"), "flag") && !span_is(change, "changed"))
+            return span_is(change, "removed") ? " --now" : "";
+    }
+    return option;
+}

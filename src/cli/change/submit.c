@@ -52,14 +52,8 @@ static void print_proposal(const struct options *o, const json_t *draft)
     if (needed)
         printf("it needs %lld approval%s: confman draft approve %lld\n", needed,
                needed > 1 ? "s" : "", id);
-    bool rolls = false;
-    const json_t *reached, *guard;
-    size_t i, k;
-    json_array_foreach(json_object_get(draft, "reaches"), i, reached)
-        json_array_foreach(json_object_get(reached, "guards"), k, guard) rolls =
-            rolls || jsonr_get_bool(guard, "rollout");
     printf("%s: confman draft publish %lld%s\n", needed ? "then publish it" : "to publish it", id,
-           rolls ? " --rollout" : "");
+           cli_publish_option(draft));
 }
 
 int cli_submit_change(const struct options *o, struct buf *path, struct span body)

@@ -263,28 +263,44 @@ const char *flagset_dropped(struct span before, struct span after, struct arena 
     return names[0] ? arena_format(arena, "this drops the flag's %s; %s", names, advice) : NULL;
 }
 
-const char *flagset_dropped_users(struct span before, const struct jdoc *users, struct arena *arena)
+/* Returns a user's name, or a rule in words. */
+static struct span name_entry(const struct fval *v, struct arena *arena)
 {
-    enum { NAMED_MAX = 3, NAME_MAX_BYTES = 30 };
-    const char *names = "";
-    uint32_t n = 0;
+    const char *words = flagset_describe_rule(v, arena);
+    return v->type == FVAL_TEXT ? fval_span(v) : words ? span_text(words) : json_of(v, arena);
+}
+
+const char *flagset_dropped_entries(struct span before, struct span after, bool rules,
+                                    struct arena *arena)
+{
+    enum { NAMED_MAX = 3 };
+    const char *names = "", *noun = rules ? "rules" : "users";
+    char why[FLAG_WHY_MAX];
+    uint32_t n = 0, stride = rules ? 2 : 1; /* Each rule is followed by its variant. */
+    struct fval lists[2] = { 0 }, *old = &lists[0], *new = &lists[1];
     struct plan p;
     struct map kept;
-    if (!users || !users->n || !read_plan(flagset_switch_on(before, arena), arena, &p) || !p.listed)
-        return NULL;
+    for (int i = 0; i < 2; i++) {
+        if (!read_plan(flagset_switch_on(i ? after : before, arena), arena, &p) ||
+            (rules &&
+             fval_read(ARENA_JOIN(arena, SPAN("["), p.rules, SPAN("0]")), arena, &lists[i], why)))
+            return NULL;
+        if (!rules && p.listed)
+            lists[i] = *p.listed;
+    }
     map_open(&kept, arena->alloc);
-    for (uint32_t i = 0; i < users->n; i++)
-        map_set(&kept, hash_bytes(users->items[i].text, 0), &p);
-    for (uint32_t i = 0; i < p.listed->n; i++) {
-        struct span user = fval_span(&p.listed->items[i]);
-        if (!map_get(&kept, hash_bytes(user, 0)) && n++ < NAMED_MAX)
-            names = arena_format(arena, "%s%s%.*s", names, n > 1 ? ", " : "",
-                                 SPAN_ARG(utf8_truncate(user, NAME_MAX_BYTES)));
+    for (uint32_t i = 0; i < new->n; i += stride)
+        map_set(&kept, hash_bytes(name_entry(&new->items[i], arena), 0), &p);
+    for (uint32_t i = 0; i < old->n; i += stride) {
+        struct span name = name_entry(&old->items[i], arena);
+        if (!map_get(&kept, hash_bytes(name, 0)) && n++ < NAMED_MAX)
+            names = arena_format(arena, rules ? "%s%s'%.*s'" : "%s%s%.*s", names, n > 1 ? ", " : "",
+                                 SPAN_ARG(utf8_truncate(name, WORDS_MAX)));
     }
     map_close(&kept);
     if (n > NAMED_MAX)
         names = arena_format(arena, "%s and %u more", names, n - NAMED_MAX);
-    return n ? arena_format(arena, "this replaces the flag's users, and drops %s", names) : NULL;
+    return n ? arena_format(arena, "this replaces the flag's %s, and drops %s", noun, names) : NULL;
 }
 
 /* ---- updating ---- */

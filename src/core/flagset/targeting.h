@@ -16,6 +16,6 @@ const char *flagset_update(struct span *definition, const struct jdoc *change, s
 
 /* Returns a warning if `after` lacks parts of `before` and has no field for them, or NULL. */
 const char *flagset_dropped(struct span before, struct span after, struct arena *arena);
-/* Returns a warning if the list `users` lacks users of `before`, unless it is empty or NULL. */
-const char *flagset_dropped_users(struct span before, const struct jdoc *users,
-                                  struct arena *arena);
+/* Returns a warning if `after` lacks some of the rules, or else users, of `before`, or NULL. */
+const char *flagset_dropped_entries(struct span before, struct span after, bool rules,
+                                    struct arena *arena);

@@ -208,18 +208,18 @@ static const char *update(struct rest_call *call, const struct jdoc *item, struc
     const char *refusal = flagset_update(definition, item, arena), *state = NULL;
     if (refusal || flagset_is_killed_but_on(*definition, arena))
         return refusal;
-    const char *lost =
-        before.len ? flagset_dropped_users(before, jdoc_get(item, "users"), arena) : NULL;
     if (flagset_is_flag_switched_off(*definition, arena))
         state = "the flag is still off; confman flag enable switches it on";
     else if (!jdoc_get(item, "percentage") &&
              span_is(span_text(flagset_audience(*definition, arena)), "everyone"))
         state = "everyone still gets the flag; to limit it, set the percentage to 0";
-    warn(call, key,
-         lost && state ? arena_format(arena, "%s; %s", lost, state)
-         : lost        ? lost
-                       : state,
-         arena);
+    for (int rules = 1; rules >= 0 && before.len; rules--) {
+        const struct jdoc *list = jdoc_get(item, rules ? "rules" : "users");
+        const char *lost =
+            list && list->n ? flagset_dropped_entries(before, *definition, rules, arena) : NULL;
+        state = lost && state ? arena_format(arena, "%s; %s", lost, state) : lost ? lost : state;
+    }
+    warn(call, key, state, arena);
     return NULL;
 }
 

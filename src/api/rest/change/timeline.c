@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/change/origin.h"
+#include "core/flagset/flagset.h"
 
 enum {
     EVENTS_DEFAULT = 50,
@@ -136,14 +137,23 @@ static const char *scope_name(const struct timeline_change *c)
     return !c->line && c->row == KEYS_SECRET ? "namespace" : "environment";
 }
 
-static void write_change(struct jsonw *w, const struct timeline_change *c)
+static void write_change(struct jsonw *w, const struct timeline_change *c, const struct kv *kv,
+                         struct arena *arena)
 {
+    const struct kv_version *v[2];
     jsonw_object(w);
     jsonw_put_text_if_set(w, "kind", span_text(timeline_kind_name(c)));
     jsonw_put_text_if_set(w, "action", span_text(timeline_action_name(c)));
     jsonw_put_text_if_set(w, scope_name(c), c->scope);
     jsonw_put_text_if_set(w, "name", c->name);
     jsonw_put_text_if_set(w, "about", c->more);
+    if (!c->line && c->row == KEYS_FLAG && c->action == TIMELINE_CHANGED) {
+        struct span key = ARENA_JOIN(arena, keys_prefix(KEYS_FLAG), c->scope, SPAN("/"), c->name);
+        bool known = kv_versions(kv, key, c->revision, v, 2) == 2;
+        bool off = known && flagset_is_flag_switched_off(kv_value(v[0]), arena);
+        if (known && off != flagset_is_flag_switched_off(kv_value(v[1]), arena))
+            jsonw_put_string(w, "switched", off ? "off" : "on");
+    }
     jsonw_put_number_if_set(w, "version", c->version);
     if (c->revision > c->place.revision)
         jsonw_put_number(w, "revision", c->revision);
@@ -188,7 +198,7 @@ static void write_event(struct jsonw *w, const struct timeline_change *c, size_t
     origin_write_json(w, c->origin, kv, arena);
     jsonw_put_array(w, "changes");
     for (size_t i = 1; i <= listed; i++) /* lists the changes oldest first */
-        write_change(w, &c[n - i]);
+        write_change(w, &c[n - i], kv, arena);
     jsonw_array_end(w);
     jsonw_put_number_if_set(w, "more", (int64_t)(total - listed));
     if (batched) {

@@ -72,10 +72,12 @@ static void print_ending(const json_t *d, bool approved, bool blocked)
         print_template("all changes: confman draft show {id} --output json\n", d);
     if (strcmp(text_in(d, "state"), "published") == 0)
         print_template("Draft {id} is published.\n", d);
-    else if (strcmp(text_in(d, "state"), "open") == 0 && !blocked)
-        print_template(approved ? "Draft {id} is ready: confman draft publish {id}\n"
-                                : "Draft {id} needs approval: confman draft approve {id}\n",
+    else if (strcmp(text_in(d, "state"), "open") == 0 && !blocked) {
+        print_template(approved ? "Draft {id} is ready: confman draft publish {id}"
+                                : "Draft {id} needs approval: confman draft approve {id}",
                        d);
+        puts(approved ? cli_publish_option(d) : "");
+    }
 }
 
 static void print_draft(const json_t *d)

@@ -68,7 +68,10 @@ static void append_change(const json_t *c, struct buf *out)
         buf_format(out, "%s ", jsonr_get_string(c, "name"));
     bool is_version =
         span_is(jsonr_get_text(c, "action"), "level raised") && terminal_stdout_is_tty();
-    buf_text(out, is_version ? "version raised" : jsonr_get_string(c, "action"));
+    if (json_object_get(c, "switched") && terminal_stdout_is_tty())
+        buf_format(out, "switched %s", jsonr_get_string(c, "switched"));
+    else
+        buf_text(out, is_version ? "version raised" : jsonr_get_string(c, "action"));
     if (about[0])
         buf_format(out, ": %s", about);
     if (version)

@@ -195,8 +195,9 @@ static void report_missing_version(struct change_set *c, const struct kv *kv, st
                            (long long)c->version, what, SPAN_ARG(name), SPAN_ARG(environment), what)
             : arena_format(arena,
                            "%s %.*s has no history in environment %.*s; check the name, and "
-                           "whether it is inherited",
-                           what, SPAN_ARG(name), SPAN_ARG(environment));
+                           "whether it is inherited%s",
+                           what, SPAN_ARG(name), SPAN_ARG(environment),
+                           kind == LINK_FLAG ? "" : "; for a flag, use confman flag rollback");
     change_set_add_error(c, ERR_COMPACTED, SPAN_NONE, detail);
 }
 
@@ -226,6 +227,8 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, str
         const struct kv_version *last[2];
         if (kv_distinct_versions(kv, c->keys[0], 0, last, 2) == 2)
             c->revision = last[1]->mod_revision;
+        else if (!kv_versions(kv, c->keys[0], 0, last, 1))
+            report_missing_version(c, kv, arena);
         else
             change_set_add_error(c, ERR_COMPACTED, SPAN_NONE,
                                  "it has no previous version in this environment; check the name "

@@ -281,7 +281,9 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
         if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
             return refuse(out, ERR_ROLLOUT_INVALID,
                           "a parent, a schema and rules that flags share cannot be rolled out");
-        if (flag && (x->deletes || !x->before))
+        if (flag && x->deletes)
+            return refuse(out, ERR_ROLLOUT_INVALID, "a rollout cannot delete a flag");
+        if (flag && !x->before)
             return refuse(out, ERR_ROLLOUT_INVALID,
                           key_error_message(
                               x->key,
