@@ -297,6 +297,9 @@ async function createBase(item) {
   item.from = { type: "json", value, version: done.items[0].version };
 }
 
+// The server makes no draft or rollout of values that are already there.
+const requireChange = (x) => (x.changed === 0 ? Promise.reject(new Error("Nothing changes.")) : x);
+
 // After a server error or a rate limit, the same request may succeed later.
 const isLasting = (e) => e.status < 500 && e.status !== 429;
 
@@ -430,7 +433,8 @@ export function review({
       e = await refusal(send);
     }
     const denied = e?.status === 403,
-      way = (e && write ? await refusal(send) : e)?.body?.works_as;
+      problem = (e && write ? await refusal(send) : e)?.body,
+      way = problem?.obstacle ? "draft" : problem?.works_as;
     direct = way !== "draft";
     if (way) e = await refusal(send, "draft");
     if (way === "rollout") {
@@ -486,7 +490,7 @@ export function review({
     // The user's own words make a better title than the server's.
     const isTitle = reason() !== suggested && new Blob([why.value]).size <= TITLE_MAX,
       query = { ...consent, as: "draft", title: isTitle ? reason() : "" };
-    const { id } = await send(query, reason()).catch(refused);
+    const { id } = await send(query, reason()).catch(refused).then(requireChange);
     recheck();
     const schedule = `/v1/drafts/${id}:schedule?${queryOf({ force: consent.force })}`;
     if (time)
@@ -508,7 +512,7 @@ export function review({
     const time = new Date(at.value);
     if (!direct) return propose();
     if (how.value) {
-      const start = (query) => send({ ...query, as: "rollout" }, reason()),
+      const start = (query) => send({ ...query, as: "rollout" }, reason()).then(requireChange),
         listed = { changes: items.map(changeOf), change_log: reason() };
       return orStay(startRollout(planned ? start : listed, consent)).catch(refused);
     }

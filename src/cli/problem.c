@@ -83,6 +83,8 @@ static void print_next_step(const struct options *o, const json_t *problem, cons
     if (code && option_flag_if_declared(o, "rollout") &&
         space_separated_list_contains("rollout_invalid rollout_reaches_nobody", code))
         cli_error(EXIT_DONE, "leave out --rollout; if a guard requires one, give --now instead");
+    else if (json_object_get(problem, "obstacle"))
+        cli_print_server_error_hint(o, jsonr_get_string(problem, "obstacle"), detail);
     else if (!cli_print_working_command(o, way))
         cli_print_server_error_hint(o, strcmp(way, "draft") ? code : "guard_approvals", detail);
 }

@@ -111,11 +111,69 @@ class Ways(ProjectTest):
                 ("", f"config set k 3 {user}:pw", f"{user} -e prod --draft"),
                 ("developer", "config set u db://a:pw@host", "repeat the command with --draft"),
                 ("developer", "rollout start k 3", "with --rollout in waves"),
-                ("viewer", "config set k 3", "project member add`"),
-                ("developer", "config set k 2 --draft", "it would change nothing")):
+                ("viewer", "config set k 3", "project member add`")):
             printed = self.sh(who, f"confman {line} -e prod", 1).stderr
             self.assertRegex(printed, re.escape(ending) + "(; see .*)?\n$")
             self.assertNotRegex(printed, ":pw|" + re.escape(token))
+
+    def test_a_way_is_recommended_only_if_it_works(self):
+        self.prepare("blocked", "prod")
+        self.sh("owner", "confman secret set db password=x -e staging")
+        self.sh("owner", "confman config set s '${secret:blocked/@env/db#password}' -e staging")
+        for who in "developer", "approver":
+            for dry in "", " --dry-run":
+                done = self.sh(who, "confman promote s --from staging --to prod" + dry, 1)
+                self.assertRegex(done.stderr, "cannot be resolved in environment prod")
+                self.assertNotIn("--draft", done.stderr)
+        changes = [dict(kind="schema", key=self.key, value={}), dict(key=self.key, value=3)]
+        developer = self.team.rest["developer"]
+        refusal = developer.expect(403, "POST", "txn?environment=prod", changes).json
+        developer.expect(201, "POST", "txn?environment=prod&as=" + refusal["works_as"], changes)
+
+    def test_no_change_succeeds_in_every_way(self):
+        self.prepare("same", "prod")
+        self.team.publish(dict(key=self.key, value=2, environment="dev"),
+                          dict(kind="flag", key="same.f", value=FLAG, environment="prod"))
+        self.sh("owner", "confman flag disable f -e prod")
+        for line, way in itertools.product(
+                ("config set k 2 -e prod", "import - --format json -e prod",
+                 "flag disable f -e prod", "promote k --from dev --to prod"),
+                ("--draft", "--draft --dry-run", "--rollout --wait")):
+            done = self.sh("developer", f"confman {line} {way}", 0, '{"k": 2}')
+            self.assertIn("nothing changes", done.stdout)
+        changes = [dict(key=self.key, value=2, environment="prod")]
+        self.assertEqual(self.root.expect(200, "POST", "txn?as=draft", changes).json["changed"], 0)
+        self.root.expect(400, "POST", "drafts", dict(changes=changes))
+        pruned = self.sh("developer", "confman promote k --prune --from staging --to prod --draft")
+        self.assertIn(": Delete same/k in prod", pruned.stdout)
+
+    def test_a_draft_does_not_hide_an_active_rollout(self):
+        self.prepare("busy", "prod")
+        self.root.put("guards/busy/k", dict(rollout=dict(waves=[{}], bake_s=600)))
+        with contextlib.closing(Program([self.node.endpoint], "prod", "app; instance=1",
+                                        user="root")):
+            draft = self.team.rest["developer"].post(
+                "txn?as=draft&environment=prod", [dict(key=self.key, value=3)])["id"]
+            self.team.rest["approver"].post(f"drafts/{draft}:approve", {})
+            abort = "confman rollout abort %d" % self.root.post("rollouts", dict(draft=draft))["id"]
+            for line, status in (("rollback k", 1), ("rollback k --draft", 1),
+                                 ("rollback v2 k --draft", 1), ("config set k 4 --draft", 0)):
+                said = self.sh("developer", f"confman {line} -e prod", status).stderr
+                self.assertIn(abort, said)
+                self.assertNotIn("--draft", said)
+            self.sh("owner", abort)
+        self.sh("developer", "confman rollback k --draft -e prod")
+
+    def test_the_rollout_of_a_flag_follows_the_guard_and_warns_of_a_slow_switch(self):
+        self.prepare("slow", "dev")
+        for name in "f", "g":
+            self.sh("owner", f"confman flag set {name} --percentage 50 -e dev")
+        self.root.put("guards/slow.", dict(flags=True, rollout=dict(waves=[dict(percent=10), {}])))
+        done = self.sh("owner", "confman flag set f --percentage 60 -e dev --rollout")
+        self.assertEqual(re.findall(r"(\S+?)(?: of)? users", done.stdout), ["10%", "all"])
+        self.assertEqual(done.stderr, "")
+        done = self.sh("owner", "confman flag disable g -e dev --rollout")
+        self.assertIn("stays on for most users", done.stderr)
 
     def test_a_rollback_of_any_size_restores_exactly_through_a_draft(self):
         before = self.root.post("import?format=json", dict(n=0))["revision"]

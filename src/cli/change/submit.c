@@ -26,7 +26,7 @@ bool cli_verb_has_option(const struct options *o, const struct cli_option *optio
     return i >= 0 && o->verb->options[i] == option;
 }
 
-/* Prints a new draft and the next commands, or the dry run of one. */
+/* Prints a new draft and the next commands, the dry run of one, or that nothing changes. */
 static void print_proposal(const struct options *o, const json_t *draft)
 {
     long long id = jsonr_get_integer(draft, "id"),
@@ -38,12 +38,12 @@ static void print_proposal(const struct options *o, const json_t *draft)
         putchar('\n');
         return;
     }
-    if (!o->previewed)
-        cli_print_changes(draft);
     if (!id && !jsonr_get_integer(draft, "changed")) {
-        puts("dry run: nothing would change, so there would be no draft");
+        printf("nothing changes, so no %s is needed\n", cli_change_way(o));
         return;
     }
+    if (!o->previewed)
+        cli_print_changes(draft);
     if (!id) {
         printf("dry run: would propose a draft; approvals needed: %lld\n", needed);
         return;
@@ -65,7 +65,7 @@ int cli_submit_change(const struct options *o, struct buf *path, struct span bod
     if (o->dry_run && !span_contains(buf_all(path), SPAN("dry_run=")))
         path_query(path, "dry_run", "true");
     int status = door_read(&patient, "POST", path, body, &answer);
-    if (status == EXIT_DONE && option_flag_if_declared(o, "rollout"))
+    if (status == EXIT_DONE && json_object_get(answer, "waves"))
         status = cli_follow_rollout(o, answer);
     else if (status == EXIT_DONE)
         print_proposal(o, answer);

@@ -533,6 +533,17 @@ void change_set_check_versions(struct change_set *c, const struct kv *kv, struct
  * requested value. Returns the ID of an active rollout on one of those keys, or 0. Call this after
  * the commit, because the commit may end the rollout. */
 int64_t change_set_find_noop_rollout(const struct change_set *c, struct arena *arena);
+/* Returns the ID of an active rollout that changes the key of one of the items, or 0. */
+int64_t change_set_find_rollout(const struct change_set *c);
+/* Appends the operation for one change to ops, and another for the change log if there is one.
+ * Returns the number of operations. */
+size_t change_append_kv_ops(const struct change_set *c, const struct change *change,
+                            struct arena *arena, struct kv_op *ops);
+/* Checks that as_user (empty for the caller) can propose the changes. Each key needs one of the
+ * permissions put, delete, "propose", "approve" or "publish". Write access to the key
+ * "confman/draft" (without the trailing slash) also suffices. */
+enum err draft_check_permission_to_propose(const struct change_set *c,
+                                           struct span as_user) MUST_CHECK;
 /* True if the changes are too many or too large for one transaction. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
 /* Runs all stages: plans the changes (or performs the draft action), drops those that have no

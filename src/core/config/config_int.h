@@ -319,10 +319,6 @@ void change_set_digest(struct change_set *c, const struct kv *kv, size_t from, s
 /* Builds the transaction, unless the set has errors, is empty or is too large.
  * Call change_set_check_versions first. */
 void change_set_build_txn(struct change_set *c, struct arena *arena, struct change_outcome *out);
-/* Appends the operation for one change to ops, and another for the change log if there is one.
- * Returns the number of operations. */
-size_t change_append_kv_ops(const struct change_set *c, const struct change *change,
-                            struct arena *arena, struct kv_op *ops);
 void change_outcome_set_error(struct change_outcome *out, enum err e, const char *detail);
 
 /* ---- draft.c, draft_permissions.c: authorization returns the errors of machine_permits ---- */
@@ -352,11 +348,6 @@ enum err draft_authorize_publish(const struct change_set *c) MUST_CHECK;
  * NULL unless the caller can read every changed key, because the message could reveal a key's
  * name. */
 const char *draft_explain_publish_denial(const struct change_set *c, struct arena *arena);
-/* Checks that as_user (empty for the caller) can propose the changes. Each key needs one of the
- * permissions put, delete, "propose", "approve" or "publish". Write access to the key
- * "confman/draft" (without the trailing slash) also suffices. */
-enum err draft_check_permission_to_propose(const struct change_set *c,
-                                           struct span as_user) MUST_CHECK;
 /* Checks that as_user (empty for the caller) may review the changes. For every key, that needs
  * either the "approve" permission, or both put and delete. */
 enum err draft_authorize_review_of_all_keys(const struct change_set *c,

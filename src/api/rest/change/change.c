@@ -246,7 +246,12 @@ static void plan(struct rest_call *call, const struct kv *kv, struct arena *aren
     }
     if ((call->route == ROUTE_TXN || call->route == ROUTE_ROLLBACK) && !c->n_faults)
         flag_warn_of_changes(call, kv, arena);
-    if (c->as && is_convertible(&o)) {
+    refusal = c->as && is_convertible(&o) ? change_check_rollback(call, c, arena) : NULL;
+    if (refusal) {
+        http_build_error(ERR_ROLLOUT_UNDER_WAY, refusal, arena, out);
+        return;
+    }
+    if (c->as && c->n && is_convertible(&o)) {
         convert(call, kv, arena, out, writes);
         return;
     }

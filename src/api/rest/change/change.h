@@ -49,6 +49,9 @@ enum err change_read_way(struct change_set *c, struct span name, struct span val
                          const char **detail) MUST_CHECK;
 /* Returns why the request cannot take effect in the way that it asks for, or NULL. */
 const char *change_check_way(const struct rest_call *call);
+/* Returns why the planned rollback `c` must wait for an active rollout, or NULL. */
+const char *change_check_rollback(const struct rest_call *call, const struct change_set *c,
+                                  struct arena *arena);
 /* Turns the request into the proposal of a draft (a new call->change), or the start of a rollout
  * (call->rollout), with the planned changes of call->change. */
 enum err change_convert_request(struct rest_call *call, struct arena *arena,

@@ -197,7 +197,10 @@ static struct span switched_off(struct rest_call *call, const struct kv *kv, str
               "off variant; name one in its metadata, as \"" FLAG_OFF_VARIANT "\""
             : "applications use the fallback in their code, which may be on; the flag "
               "can serve its off variant once all members run release 0.4";
-    warn_of_switch_off(call, kv, key, off.len || disables ? "" : fallback, arena);
+    const char *text = off.len || disables ? "" : fallback;
+    if (call->change->as == CHANGE_AS_ROLLOUT && !flagset_is_flag_switched_off(definition, arena))
+        text = "the flag stays on for most users; without --rollout, it is switched off at once";
+    warn_of_switch_off(call, kv, key, text, arena);
     return off.len ? off : flagset_disable(definition, arena);
 }
 

@@ -44,6 +44,17 @@ const char *change_check_way(const struct rest_call *call)
     return NULL;
 }
 
+const char *change_check_rollback(const struct rest_call *call, const struct change_set *c,
+                                  struct arena *arena)
+{
+    if (call->route != ROUTE_ROLLBACK || call->consent.now)
+        return NULL;
+    long long id = change_set_find_rollout(c);
+    id = id ? id : change_set_find_noop_rollout(c, arena);
+    return id ? arena_format(arena, "it is being rolled out; run confman rollout abort %lld", id)
+              : NULL;
+}
+
 /* Writes a change as an item of POST /v1/txn. `pinned` makes it fail if the key changes first. */
 static void write_item(struct jsonw *w, const struct change *x, bool pinned, struct arena *arena)
 {
@@ -94,15 +105,17 @@ static struct span make_title(const struct rest_call *call, const struct change_
     const struct jdoc *first = &c->list->items[0];
     const struct jdoc *ops = call->flag_switch;
     struct span op = ops && ops->n == 1 ? jdoc_get_text(ops->items, "op") : SPAN_NONE;
-    const char *verb = c->verb                          ? c->verb
-                       : span_is(op, "switch_on")       ? "Switch on"
-                       : span_is(op, "switch_off")      ? "Switch off"
-                       : c->list->n > 1                 ? "Change"
-                       : jdoc_get_text(first, "op").len ? "Delete"
-                                                        : "Set";
-    bool same = true;
-    for (uint32_t i = 0; i < c->list->n; i++)
-        same = same && span_equal(jdoc_get_text(&c->list->items[i], "environment"), c->environment);
+    bool deletes = true, same = true;
+    for (const struct jdoc *x = first; x < first + c->list->n; x++) {
+        deletes = deletes && jdoc_get_text(x, "op").len;
+        same = same && span_equal(jdoc_get_text(x, "environment"), c->environment);
+    }
+    const char *verb = c->verb && !(deletes && c->promotion) ? c->verb
+                       : span_is(op, "switch_on")            ? "Switch on"
+                       : span_is(op, "switch_off")           ? "Switch off"
+                       : deletes                             ? "Delete"
+                       : c->list->n > 1                      ? "Change"
+                                                             : "Set";
     struct span title = arena_format_span(
         arena, "%s %.*s%s%s%.*s", verb, SPAN_ARG(jdoc_get_text(first, "key")),
         c->list->n > 1 ? arena_format(arena, " and %u more", c->list->n - 1) : "",
@@ -135,8 +148,6 @@ enum err change_convert_request(struct rest_call *call, struct arena *arena, con
 {
     const struct change_set *planned = call->change;
     struct jdoc *list;
-    if (!planned->n)
-        return http_refuse(detail, ERR_BAD_REQUEST, "it would change nothing");
     if (planned->as == CHANGE_AS_ROLLOUT && change_set_exceeds_one_txn(planned))
         return http_refuse(detail, ERR_CHANGES,
                            "a rollout can have at most 120 changes, or 60 with a change_log; roll "

@@ -28,10 +28,33 @@ static bool copy_changes(const struct rest_call *call, const struct kv *kv, stru
     for (struct change *x = c->items; x < c->items + c->n; x++) {
         x->before = kv_get(kv, x->key, 0);
         x->there = x->before != NULL;
-        if (draft_authorize_action_on_key(c->world, kv, DRAFT_PROPOSE, x->key, arena) != ERR_OK)
+        if (!config_caller_may_read(c->world, x->key))
             return false;
     }
-    return true;
+    return draft_check_permission_to_propose(c, SPAN_NONE) == ERR_OK;
+}
+
+/* Returns the error that the changes would get even as a draft. It does not validate more changes
+ * than fit in one transaction, because that takes several steps. */
+static enum err find_obstacle(const struct rest_call *call, const struct change_set *c,
+                              const struct kv *kv, struct arena *arena,
+                              struct config_errors *faults)
+{
+    struct config_write_options consent = call->consent;
+    const char *why = change_check_rollback(call, c, arena);
+    if (why) {
+        config_error_add(faults, &(struct config_error){ .message = span_text(why) }, arena);
+        return ERR_ROLLOUT_UNDER_WAY;
+    }
+    if (c->draft || change_set_exceeds_one_txn(c))
+        return ERR_OK;
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * c->n);
+    struct kv_txn txn = { .success = ops };
+    for (size_t i = 0; i < c->n; i++)
+        txn.n_success += change_append_kv_ops(c, &c->items[i], arena, ops + txn.n_success);
+    consent.as_draft = true;
+    consent.accepted = consent.restores_all = false;
+    return config_validate_txn(c->world, &consent, kv, &txn, arena, NULL, faults);
 }
 
 static const char *find_way(const struct rest_call *call, const struct change_set *c, enum err e,
@@ -69,13 +92,17 @@ const struct http_answer *rest_add_works_as(const struct rest_call *call, const 
     if (!way)
         return a;
     struct http_answer *out = memcpy(ARENA_NEW(arena, struct http_answer), a, sizeof(*a));
+    struct config_errors *faults = ARENA_NEW(arena, struct config_errors);
+    enum err obstacle = find_obstacle(call, &c, kv, arena, faults);
+    if (obstacle && e == ERR_PERMISSION_DENIED) /* A guard's refusal lists the faults already. */
+        faults_answer(e, "permission denied, and a draft would fail too", faults, arena, out);
     struct buf b;
     struct jsonw w = { .out = &b, .comma = true };
     buf_open(&b, arena->alloc);
-    buf_put(&b, a->body.data, a->body.len - 1); /* without the closing brace */
-    jsonw_put_string(&w, "works_as", way);
+    buf_put(&b, out->body.data, out->body.len - 1); /* without the closing brace */
+    jsonw_put_string(&w, obstacle ? "obstacle" : "works_as", obstacle ? err_code(obstacle) : way);
     if (dry_run) {
-        if (!span_contains(a->body, SPAN("\"reaches")))
+        if (!span_contains(out->body, SPAN("\"reaches")))
             change_set_write_impact_json(&w, &c, kv, arena);
         jsonw_put_number(&w, "changed", (int64_t)c.n);
         change_write(&w, &c, kv, arena);

@@ -242,6 +242,15 @@ int64_t change_set_find_noop_rollout(const struct change_set *c, struct arena *a
     return 0;
 }
 
+int64_t change_set_find_rollout(const struct change_set *c)
+{
+    const struct rollout *r = NULL;
+    for (size_t i = 0; i < c->n && c->world->rollouts && !r; i++)
+        r = rollout_find_active_by_changed_key(
+            rollout_get_rollouts_still_in_effect(c->world->rollouts), c->items[i].key);
+    return r ? r->id : 0;
+}
+
 /* Selects the cases in which a key is written even though its value stays the same. Each mode
  * includes the cases of the modes before it. */
 enum rewrite {
@@ -506,7 +515,8 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
         return;
     }
     bool names_keys = c->plan == change_set_plan_from_request_items || c->services || c->n_keys;
-    drop_unchanged(c, kv, names_keys ? REWRITE_FOR_KILL_SWITCHES : REWRITE_FOR_ROLLOUTS, arena);
+    drop_unchanged(c, kv, names_keys && !c->as ? REWRITE_FOR_KILL_SWITCHES : REWRITE_FOR_ROLLOUTS,
+                   arena);
     change_set_digest(c, kv, 0, c->n, arena);
     change_set_build_txn(c, arena, out);
 }

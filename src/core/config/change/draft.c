@@ -352,6 +352,7 @@ static struct change_set *copy_changed_items(const struct change_set *c, const s
 static bool validate_proposal(struct change_set *c, const struct kv *kv, struct arena *arena,
                               struct change_outcome *out)
 {
+    c->unchanged_key_rollout = change_set_find_rollout(c); /* The response warns of it. */
     struct change_set *tried = copy_changed_items(c, kv, arena);
     struct config_write_options consent = *c->consent;
     struct kv_txn guards;
