@@ -69,7 +69,7 @@ module.exports = {
     await page.publish();
     await page.see("is published");
     await page.goBack();
-    await cell(page, "gift-cards", FLAG_PROD).getByText("10%, 1 person").waitFor();
+    await cell(page, "gift-cards", FLAG_PROD).getByText("10% plus 1 user").waitFor();
   }),
 
   job_why_a_user_got_a_variant: job("developer", 3, async (page) => {
