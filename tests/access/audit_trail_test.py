@@ -57,6 +57,16 @@ class SentenceTest(ProjectTest):
     def search(self, query, client=None):
         return (client or self.root).get("audit?limit=1000&" + query)["items"]
 
+    def test_a_terminal_folds_repeated_logins(self):
+        add_user(self.root, "often")
+        for _ in range(5):
+            self.root.login("often")
+        cli = self.node.cli.using(token=self.root.login("root"))
+        seen = cli.on_terminal("audit", "--by", "often")
+        self.assertIn(seen.count("often logged in"), (1, 2))     # A new minute may have begun.
+        self.assertIn("repeated logins", seen)
+        self.assertEqual(cli.must("audit", "--by", "often", "--brief").count("often logged in"), 5)
+
     def test_each_action_is_one_row(self):
         tokens = dict(self.shop.tokens, root=self.root.login("root"))
         add_user(self.root, "ann")

@@ -56,6 +56,12 @@ class UpdateTest(ProjectTest):
         self.assertIn("drops the flag's target users, owner;",
                       self.flag("""set f '{"percentage": 25}' -e dev""").stderr)
 
+    def test_a_terminal_is_told_of_a_new_flag(self):
+        for said in "created", "changed":
+            self.assertEqual(self.node.cli.on_terminal(
+                "flag", "set", "shop.told", "--users", said, "-e", "dev", user="root:pw"
+            ).splitlines()[-1], said + " flag shop.told in dev")
+
     def test_flags_of_other_shapes(self):
         split = {"fractional": [{"var": "org"}, ["off", 2], ["on", 1]]}
         for definition, audience, after in (

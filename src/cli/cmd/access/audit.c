@@ -1,6 +1,7 @@
 /* `confman audit`: what the audit logs of one server, or of all members, have, newest first. */
 #include <stdlib.h>
 #include <string.h>
+#include "base/format.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/message.h"
@@ -53,7 +54,21 @@ static void add_record(struct table *t, json_t *record)
     table_end_row(t, record);
 }
 
-static void print_newest(const struct options *o, json_t *all)
+/* With --user, every command logs in, which would hide the actions among logins. Returns true if
+ * `seen` has the same successful login in the same minute, and adds it otherwise. */
+static bool repeats_login(json_t *seen, const json_t *record, struct arena *arena)
+{
+    if (strcmp(jsonr_get_string(record, "action"), "user.log_in") != 0 ||
+        strcmp(jsonr_get_string(record, "result"), "ok") != 0)
+        return false;
+    const char *id = arena_format(arena, "%.16s %s", jsonr_get_string(record, "time"),
+                                  jsonr_get_string(record, "summary"));
+    bool repeats = json_object_get(seen, id);
+    json_object_set_new(seen, id, json_true());
+    return repeats;
+}
+
+static void print_newest(const struct options *o, json_t *all, struct arena *arena)
 {
     int64_t limit = option_number(o, "limit");
     size_t n = json_array_size(all);
@@ -64,15 +79,22 @@ static void print_newest(const struct options *o, json_t *all)
         items[i] = json_array_get(all, i);
     qsort(items, n, sizeof(json_t *), newer_first);
     struct table *t = n && !o->json ? table_open(columns, NULL) : NULL;
+    json_t *logins = json_object();
+    size_t repeated = 0;
     for (size_t i = 0; i < n && (!limit || (int64_t)i < limit); i++) {
-        if (t) {
+        if (!t) {
+            door_print(items[i], false);
+            putchar('\n');
+        } else if (terminal_stdout_is_tty() && repeats_login(logins, items[i], arena)) {
+            repeated++;
+        } else {
             add_record(t, items[i]);
-            continue;
         }
-        door_print(items[i], false);
-        putchar('\n');
     }
     table_close(t);
+    json_decref(logins);
+    if (repeated)
+        printf("(repeated logins within a minute: %zu; --json shows all)\n", repeated);
     if (limit && (int64_t)n > limit)
         cli_error(EXIT_DONE, "warning: --limit hides some of the records that were found");
     free(items);
@@ -141,7 +163,7 @@ static int run_audit(const struct options *o, struct arena *arena)
 {
     json_t *all = json_array();
     int status = option_flag(o, "all-members") ? gather_all(o, all, arena) : gather(o, all, arena);
-    print_newest(o, all);
+    print_newest(o, all, arena);
     json_decref(all);
     return status;
 }

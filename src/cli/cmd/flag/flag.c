@@ -200,6 +200,19 @@ static json_t *operation(const struct options *o, const char *op, json_t *value)
                      value);
 }
 
+/* A terminal is told of a new flag, because a mistyped name creates one. */
+static void print_done(const struct options *o, const json_t *answer)
+{
+    const json_t *item = json_array_get(json_object_get(answer, "items"), 0);
+    if (!terminal_stdout_is_tty() || !item || strcmp(o->args[0], "set") != 0) {
+        puts("OK");
+        return;
+    }
+    printf("%s flag %s in %s\n",
+           strcmp(jsonr_get_string(item, "change"), "added") == 0 ? "created" : "changed",
+           terminal_escape_single_line(o->args[1]), jsonr_get_string(item, "environment"));
+}
+
 /* Takes over `change`. See door_post_expecting for `expected` and `met`. */
 static int send_change(const struct options *o, json_t *change, const char *expected, bool *met)
 {
@@ -234,7 +247,7 @@ static int send_change(const struct options *o, json_t *change, const char *expe
         door_print(answer, false);
         putchar('\n');
     } else if (status == EXIT_DONE && answer && !report_local_override(answer)) {
-        puts("OK");
+        print_done(o, answer);
     }
     json_decref(answer);
     buf_close(&path);
