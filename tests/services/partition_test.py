@@ -113,17 +113,21 @@ class PartitionTest(unittest.TestCase):
         for m in self.members:
             self.assertEqual(self.found(m), {"unchecked": 3, "new": 6})
 
+    def put(self, m, path, body=None):
+        """A merge orders the two sides' writes by their times in milliseconds, so this returns
+        only when the next write will get a later one."""
+        m.consul_api.expect(200, "PUT", path, body or {}, token=self.token)
+        written_ms = time.time_ns() // 1_000_000
+        wait_until(lambda: time.time_ns() // 1_000_000 > written_ms, SECONDS, "the clock ticks")
+
     def put_service(self, m, id, name="web", query="", port=1):
         """Its check has the same ID."""
-        m.consul_api.expect(
-            200, "PUT", "agent/service/register" + query,
-            dict(Name=name, ID=id, Port=port,
-                 Check={"CheckID": id, "TTL": "1h", "Status": "passing"}), token=self.token)
+        self.put(m, "agent/service/register" + query,
+                 dict(Name=name, ID=id, Port=port,
+                      Check={"CheckID": id, "TTL": "1h", "Status": "passing"}))
 
     def put_check(self, m, id, service, notes=""):
-        m.consul_api.expect(200, "PUT", "agent/check/register",
-                            dict(Name=id, ServiceID=service, TTL="1h", Notes=notes),
-                            token=self.token)
+        self.put(m, "agent/check/register", dict(Name=id, ServiceID=service, TTL="1h", Notes=notes))
 
     def wait_for_merges(self, members):
         for m in members:
@@ -156,57 +160,50 @@ class PartitionTest(unittest.TestCase):
         self.put_check(a, "added", "add")
 
         self.put_service(c, "remove")
-        a.consul_api.expect(200, "PUT", "agent/check/deregister/remove", {}, token=self.token)
+        self.put(a, "agent/check/deregister/remove")
 
         self.put_check(c, "edit", "edit", "old")
         self.put_check(a, "edit", "edit", "new")
 
         self.put_check(c, "extra", "again")
-        c.consul_api.expect(200, "PUT", "agent/check/deregister/extra", {}, token=self.token)
+        self.put(c, "agent/check/deregister/extra")
         self.put_check(a, "extra", "again")
 
-        c.consul_api.expect(200, "PUT", "agent/service/deregister/status", {}, token=self.token)
+        self.put(c, "agent/service/deregister/status")
         self.put_service(c, "status")
-        c.consul_api.expect(200, "PUT", "agent/check/fail/status", {}, token=self.token)
-        a.consul_api.expect(200, "PUT", "agent/check/fail/status", {}, token=self.token)
+        self.put(c, "agent/check/fail/status")
+        self.put(a, "agent/check/fail/status")
 
-        c.consul_api.expect(200, "PUT", "agent/service/maintenance/rename1?enable=true&reason=on",
-                            {}, token=self.token)
+        self.put(c, "agent/service/maintenance/rename1?enable=true&reason=on")
         self.put_check(c, "kept", "rename1")
         self.put_service(a, "rename1", "api")
 
         self.put_service(c, "rename2", "api")
-        a.consul_api.expect(200, "PUT", "agent/service/maintenance/rename2?enable=true&reason=on",
-                            {}, token=self.token)
+        self.put(a, "agent/service/maintenance/rename2?enable=true&reason=on")
 
-        c.consul_api.expect(200, "PUT", "agent/service/maintenance/rename3?enable=true", {},
-                            token=self.token)
+        self.put(c, "agent/service/maintenance/rename3?enable=true")
         self.put_service(a, "rename3", "api")
-        a.consul_api.expect(200, "PUT", "agent/service/maintenance/rename3?enable=true", {},
-                            token=self.token)
-        a.consul_api.expect(200, "PUT", "agent/service/maintenance/rename3?enable=false", {},
-                            token=self.token)
+        self.put(a, "agent/service/maintenance/rename3?enable=true")
+        self.put(a, "agent/service/maintenance/rename3?enable=false")
 
         self.put_service(c, "rename4")
-        c.consul_api.expect(200, "PUT", "agent/check/warn/rename4", {}, token=self.token)
+        self.put(c, "agent/check/warn/rename4")
         self.put_service(a, "rename4", "api")
-        a.consul_api.expect(200, "PUT", "agent/check/fail/rename4", {}, token=self.token)
+        self.put(a, "agent/check/fail/rename4")
 
         self.put_service(c, "rename5", "api", "?replace-existing-checks=true")
-        a.consul_api.expect(200, "PUT", "agent/service/maintenance/rename5?enable=true&reason=on",
-                            {}, token=self.token)
+        self.put(a, "agent/service/maintenance/rename5?enable=true&reason=on")
 
-        c.consul_api.expect(200, "PUT", "agent/service/deregister/rename6", {}, token=self.token)
+        self.put(c, "agent/service/deregister/rename6")
         self.put_service(c, "rename6", "api")
         self.put_check(a, "rename6", "rename6", "new")
 
-        c.consul_api.expect(200, "PUT", "agent/service/deregister/late1", {}, token=self.token)
-        c.consul_api.expect(200, "PUT", "agent/service/deregister/late2", {}, token=self.token)
+        self.put(c, "agent/service/deregister/late1")
+        self.put(c, "agent/service/deregister/late2")
 
         self.put_check(c, "host2", "")
-        c.consul_api.expect(200, "PUT", "agent/maintenance?enable=true&reason=on", {},
-                            token=self.token)
-        a.consul_api.expect(200, "PUT", "agent/check/deregister/host1", {}, token=self.token)
+        self.put(c, "agent/maintenance?enable=true&reason=on")
+        self.put(a, "agent/check/deregister/host1")
 
         self.cluster.proxy.tell("heal")
         self.wait_for_merges(self.members)
@@ -237,7 +234,7 @@ class PartitionTest(unittest.TestCase):
         for id, (_, update, _) in cases.items():
             c.consul_api.expect(200, "PUT", "agent/check/%s/%s" % (update, id), {},
                                 token=self.token)
-        a.consul_api.expect(200, "PUT", "agent/service/deregister/new", {}, token=self.token)
+        self.put(a, "agent/service/deregister/new")
         for id, (_, _, second) in cases.items():
             register(id, second)
         self.cluster.proxy.tell("heal")
@@ -263,7 +260,7 @@ class PartitionTest(unittest.TestCase):
                     200, "PUT", "agent/service/register",
                     dict(Name="web", ID=id, Check={"CheckID": id, "TTL": "1h", "Status": initial}),
                     token=self.token)
-        c.consul_api.expect(200, "PUT", "agent/check/pass/manual", {}, token=self.token)
+        self.put(c, "agent/check/pass/manual")
         node = self.client(a).health.service("web")[1][0]["Node"]
         self.assertTrue(self.client(a).catalog.register(node["Node"], node["Address"], check={
             "CheckID": "manual", "Name": "manual", "ServiceID": "manual", "Status": "warning"}))
@@ -278,8 +275,8 @@ class PartitionTest(unittest.TestCase):
         self.wait_for_merges(self.members)
         self.cluster.separate([c.number], [a.number, b.number])
         a.kill()
-        b.consul_api.expect(200, "PUT", "agent/check/deregister/check", {}, token=self.token)
-        b.consul_api.expect(200, "PUT", "agent/check/deregister/service", {}, token=self.token)
+        self.put(b, "agent/check/deregister/check")
+        self.put(b, "agent/check/deregister/service")
         self.put_service(b, "name", "api")
         b.kill()
         b.start()   # It forgets the ages of the registrations.
@@ -368,7 +365,7 @@ class PartitionTest(unittest.TestCase):
         self.wait_for_merges(self.members)
         self.cluster.separate([c.number], [a.number, b.number])
         wait_until(lambda: not self.is_up_to_date(c), SECONDS, "the loss of the quorum")
-        c.consul_api.expect(200, "PUT", "agent/service/deregister/one", {}, token=self.token)
+        self.put(c, "agent/service/deregister/one")
         c.kill()
         self.put_service(a, "one")   # This changes nothing, so it is not in the log.
         self.cluster.proxy.tell("heal")
