@@ -232,8 +232,7 @@ class PartitionTest(unittest.TestCase):
         self.wait_for_merges(self.members)
         self.cluster.separate([c.number], [a.number, b.number])
         for id, (_, update, _) in cases.items():
-            c.consul_api.expect(200, "PUT", "agent/check/%s/%s" % (update, id), {},
-                                token=self.token)
+            self.put(c, "agent/check/%s/%s" % (update, id))
         self.put(a, "agent/service/deregister/new")
         for id, (_, _, second) in cases.items():
             register(id, second)
@@ -249,12 +248,12 @@ class PartitionTest(unittest.TestCase):
             a.consul_api.expect(200, "PUT", "agent/service/register",
                                 dict(Name="web", ID=id, Check={"CheckID": id, "TTL": "1h"}),
                                 token=self.token)
-            a.consul_api.expect(200, "PUT", "agent/check/warn/" + id, {}, token=self.token)
+            self.put(a, "agent/check/warn/" + id)
         self.wait_for_merges(self.members)
         self.cluster.separate([c.number], [a.number, b.number])
         for id, status in expected.items():
-            c.consul_api.expect(200, "PUT", "agent/check/%s/%s" % (id, id), {}, token=self.token)
-            a.consul_api.expect(200, "PUT", "agent/check/deregister/" + id, {}, token=self.token)
+            self.put(c, "agent/check/%s/%s" % (id, id))
+            self.put(a, "agent/check/deregister/" + id)
             for initial in (status, "passing"):   # The second registration keeps the status.
                 a.consul_api.expect(
                     200, "PUT", "agent/service/register",
