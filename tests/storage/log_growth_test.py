@@ -133,7 +133,8 @@ class LogGrowth(unittest.TestCase):
             self.assertEqual(node.put("kept", MIB), 201)
             self.assertIn(507, (node.put("k", MIB) for _ in range(200)))
             # The spare fills the disk while it is being written, before it counts as log space.
-            wait_until(lambda: node.log_left_bytes() > 33 * MIB, SECONDS, "the spare is ready")
+            # It has 16 or 32 MiB, depending on timing, and may already be the current segment.
+            wait_until(lambda: node.log_left_bytes() >= 16 * MIB, SECONDS, "the spare is ready")
             self.delete_and_recover(node)
 
     @pytest.mark.check
