@@ -91,6 +91,8 @@ def make_certificate(folder):
 
 
 class Node(NodeClients):
+    shows_certificate = False   # to a server that requires one, when asking whether it is ready
+
     def __init__(self, kind=None, tls=False, args=()):
         self.kind = kind or target()
         self.args = list(args)
@@ -154,6 +156,8 @@ class Node(NodeClients):
             raise AssertionError("the server ended with %d" % self.process.returncode)
         path = "/health" if self.kind == "etcd" else "/health/ready"
         context = ssl.create_default_context(cafile=self.cert) if self.cert else None
+        if self.shows_certificate:
+            context.load_cert_chain(self.cert, self.key)
         try:
             with urllib.request.urlopen(self.url + path, timeout=2, context=context) as answer:
                 return answer.status == 200

@@ -19,6 +19,23 @@ It reads one command a line, and closes the client at the end of its input:
     bench                               bench {ns}: the cost of reading `timeout`
     clients N                           opened; then all {timeout, at_us} whenever N further clients
                                         have all been called back with one `timeout`
+
+The drivers of the SDKs have more commands. JSON is the rest of the line.
+
+    evaluate FILE                       evaluated {results, hooked}. FILE has one {flag, context} a
+                                        line; a result has value, variant, reason, error and source.
+                                        `hooked` counts the calls of the evaluation hook. From then
+                                        on, each change of flags prints flags_changed
+    read KEY                            read {value, version}; both are null if there is none
+    put KEY JSON, delete KEY            written
+    transact JSON                       written or conflict; JSON is a list of {key, value or
+                                        delete, if_version}
+    balance SERVICE ZONE                like watch, but picks by weight, and by zone unless it is -
+    picks SERVICE N                     picks {counts}, by address
+    failing SERVICE ADDRESS             reported
+
+A command that fails prints `error`. With DRIVER_TOKEN_CALLBACK, a callback reads the token from
+that file.
 """
 import base64
 import contextlib
@@ -38,6 +55,7 @@ from lib.node import ROOT, free_port, make_certificate
 from lib.seal import make_key
 
 LANGUAGES = os.environ.get("SDK_LANGUAGES", "c,python,go,java,node").split(",")
+SDKS = [language for language in LANGUAGES if language != "c"]
 BUILD = os.environ.get("SDK_BUILD", os.path.join(ROOT, "build", "sdk"))
 SECONDS = 60    # only ends a test that would hang
 REUSE_SECONDS = 5   # far below the time after which a member closes an idle connection
@@ -86,8 +104,9 @@ class SecureCluster(Cluster):
     def urls(self):
         return ",".join(m.url for m in self.running())
 
-    def call(self, method, path, body=None):
-        member = self.running()[0]
+    def call(self, method, path, body=None, member=None, also=None):
+        """Asserts that the status is a success, or `also`."""
+        member = member or self.running()[0]
         # A TLS handshake costs more than a request, so each thread keeps its connection.
         links = vars(self.links)
         link, used = links.pop(member.process.pid, (None, 0))
@@ -98,7 +117,8 @@ class SecureCluster(Cluster):
         response = link.getresponse()
         text = response.read()
         links[member.process.pid] = link, time.monotonic()
-        assert response.status < 300, (method, path, response.status, text)
+        status = response.status
+        assert status < 300 or status == also, (method, path, status, text)
         return json.loads(text) if text else None
 
     def find_leader(self):
@@ -112,6 +132,10 @@ class SecureCluster(Cluster):
     def kill_leader(self):
         self.leader().kill()
         self.leader()
+
+    def kill_all(self):
+        for member in self.running():
+            member.kill()
 
     def compact(self):
         revision = self.call("GET", "/v1/config?limit=1&consistency=linearizable")["revision"]
@@ -248,6 +272,12 @@ class Driver(Program):
 
     def events(self, event, start=0):
         return [e for e in map(json.loads, self.lines[start:]) if e["event"] == event]
+
+    def ask(self, event, *words):
+        """Sends a command, and returns the event that answers it."""
+        start = len(self.lines)
+        self.send(*words)
+        return self.expect(event, start)
 
     def current(self):
         self.send("get")
