@@ -7,6 +7,7 @@ SDK_LANGUAGES=c,go selects languages too. tests/lib/sdk_scenarios.py says how a 
 """
 import contextlib
 import importlib
+import itertools
 import os
 import subprocess
 
