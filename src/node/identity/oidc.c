@@ -9,8 +9,8 @@ enum { ROLE_UPDATES_MAX = 3 };
 
 bool oidc_token_looks_like_jwt(const struct node *n, struct span token)
 {
-    return (n->state.identity->oidc || n->state.identity->issuers[1]) && token.len > 2 &&
-           memcmp(token.data, "ey", 2) == 0;
+    return (n->state.identity->oidc || n->state.identity->issuers[1]) &&
+           token_looks_like_jwt(token);
 }
 
 /* Only a few rejections per second are logged as warnings, because any client can send invalid

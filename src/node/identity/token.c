@@ -247,6 +247,14 @@ bool token_parse_simple(struct span token, struct span *letters, uint64_t *index
     return number_digits(digits, index) == digits.len;
 }
 
+bool token_looks_like_jwt(struct span token)
+{
+    struct span letters;
+    uint64_t index;
+    return token.len > 2 && span_starts(token, SPAN("ey")) &&
+           !token_parse_simple(token, &letters, &index);
+}
+
 void token_hash(struct span secret, uint8_t out[TOKEN_HASH])
 {
     CHECK(EVP_Digest(secret.data, secret.len, out, NULL, EVP_sha256(), NULL) == 1);

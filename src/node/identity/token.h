@@ -89,4 +89,7 @@ bool token_make_random_letters(const uint8_t random[TOKEN_RANDOM], char out[TOKE
 /* Splits a simple token into its letters and log index. Returns false if it is not a simple
  * token. */
 bool token_parse_simple(struct span token, struct span *letters, uint64_t *index);
+/* True if the token begins as a JWT does. A simple token's random letters can begin like that too,
+ * but do not count. */
+bool token_looks_like_jwt(struct span token);
 void token_hash(struct span secret, uint8_t out[TOKEN_HASH]);

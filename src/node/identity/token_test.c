@@ -97,6 +97,13 @@ TEST(token_user_outlives_its_token)
     EXPECT(teardown());
 }
 
+TEST(token_simple_is_never_taken_for_a_jwt)
+{
+    EXPECT(token_looks_like_jwt(SPAN("eyJhbGciOiJub25lIn0.e30.")));
+    EXPECT(!token_looks_like_jwt(SPAN("eyJdefghijklmnOP.7")));
+    EXPECT(!token_looks_like_jwt(SPAN("abcdefghijklmnOP.7")));
+}
+
 TEST(token_simple_form)
 {
     struct span letters;
