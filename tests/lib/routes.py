@@ -197,6 +197,7 @@ REST = [
     *of_rest("FLAG", "DELETE", "/v1/flags/{t}?" + E, None, WRITE, FLAG_PUT),
     *of_rest("FLAG_EVALUATE", "POST", "/v1/flags/{t}:evaluate?" + E, {}, READ, FLAG_PUT),
     *of_rest("FLAG_EXPLAIN", "POST", "/v1/flags/{t}:explain?" + E, {}, READ, FLAG_PUT),
+    *of_rest("FLAG_USAGE", "POST", "/v1/flag-usage?" + E, dict(counts=dict(none=1)), KNOWN),
     *of_rest("OFREP_ONE", "POST", "/ofrep/v1/evaluate/flags/{t}?" + E, {}, READ, FLAG_PUT),
     *of_rest("OFREP_ALL", "POST", "/ofrep/v1/evaluate/flags?" + E, {}, READ),
     *of_rest("OFREP_EVENTS", "GET", "/ofrep/v1/events?" + E, None, ROOT_ONLY),
@@ -714,7 +715,7 @@ class Selection:
 
 # The row of ROLLOUTS is a dry run. Renewals of leases and sessions do not enter the log.
 READS_BY_POST = Selection(
-    rest="(SCHEMA|DIRECTORY):POST FLAG_EVALUATE FLAG_EXPLAIN OFREP_.* SAY ROLLOUTS:POST",
+    rest="(SCHEMA|DIRECTORY):POST FLAG_(EVALUATE|EXPLAIN|USAGE) OFREP_.* SAY ROLLOUTS:POST",
     etcd="/kv/range.* /kv/txn /watch .*/(keepalive|timetolive|leases|list|get|status) "
          "/maintenance/(defragment|hash.*|snapshot|downgrade) /election/(leader|observe)",
     vault="AUDIT_HASH .*RANDOM .*HASH CAPABILITIES.* TOKEN_SELF .*LOOKUP "
@@ -759,7 +760,8 @@ NOT_RATE_LIMITED = Selection(
 # Reads that count against no limit on confman/: those of plain keys, and those that quotas.md
 # limits only by user.
 NO_PREFIX = Selection(
-    etcd=".*", xds=".*", rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS",
+    etcd=".*", xds=".*",
+    rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS FLAG_USAGE",
     vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
           "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
           "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE")

@@ -50,7 +50,7 @@ bool rest_sheds_when_degraded(struct rest_call *c)
 
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http)
 {
-    if (c->flag || c->trial || c->route == ROUTE_DIRECTORY)
+    if (c->flag || c->trial || c->route == ROUTE_DIRECTORY || c->route == ROUTE_FLAG_USAGE)
         return c->writes || c->deletes;
     return !http_method_in_list("GET, HEAD, LIST", http->method);
 }

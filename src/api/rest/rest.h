@@ -66,6 +66,7 @@ struct rest_call {
         struct directory_request *directory;
         struct document_request *document;
         struct enroll_request *enroll;
+        struct flag_report *flag_report;
         struct project_request *project;
         struct region_rest_request *regions;
         struct search_query *search;

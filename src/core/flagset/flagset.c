@@ -359,6 +359,17 @@ void flagsets_serve(struct flagsets *f, flagset_serve *serve, const void *contex
     f->serve_context = context;
 }
 
+void flagsets_count_in(struct flagsets *f, struct usage_table *usage)
+{
+    CHECK(!f->first);
+    f->usage = usage;
+}
+
+struct usage_table *flagsets_usage(const struct flagsets *f)
+{
+    return f->usage;
+}
+
 void flagsets_forget(struct flagsets *f)
 {
     while (f->first)
@@ -510,40 +521,26 @@ int64_t flagset_revision(const struct flagset *s, size_t i)
     return s->entries.items[i]->revision;
 }
 
-enum { HOUR_MS = 3600 * 1000 };
-
-/* Moves the hours on to that of now_ms. A clock that went back moves nothing. */
-static void usage_advance(struct flagset_usage *u, int64_t now_ms)
-{
-    int64_t passed = now_ms / HOUR_MS - u->last_ms / HOUR_MS;
-    for (int64_t i = 0; passed > 0 && i < FLAGSET_USAGE_HOURS; i++)
-        u->hours[i] = i + passed < FLAGSET_USAGE_HOURS ? u->hours[i + passed] : 0;
-}
-
 static const struct flag *use(struct flagset *s, struct entry *e)
 {
-    if (s->counting_ms) {
-        uint32_t *hour = &e->usage.hours[FLAGSET_USAGE_HOURS - 1];
-        usage_advance(&e->usage, s->counting_ms);
-        *hour += *hour < UINT32_MAX;
-        e->usage.last_ms = s->counting_ms;
-        if (!s->counted_since_ms)
-            s->counted_since_ms = s->counting_ms;
-    }
+    if (s->counting_ms && !e->usage)
+        e->usage = usage_record_of(s->all->usage, s->environment, e->name);
+    if (s->counting_ms)
+        usage_count(e->usage, 1, s->counting_ms);
     return flag_of(s, e);
 }
 
-bool flagset_usage(struct flagset *s, struct span name, int64_t now_ms, struct flagset_usage *out)
+static const struct flag *use_uncached(struct flagset *s, struct span name, char **why)
 {
-    size_t i;
-    if (!place_of(s, name, &i))
-        return false;
-    if (!s->counted_since_ms)
-        s->counted_since_ms = now_ms;
-    *out = s->entries.items[i]->usage;
-    out->since_ms = s->counted_since_ms;
-    usage_advance(out, now_ms);
-    return true;
+    const struct flag *flag = flag_behind(s, name, why);
+    if (s->counting_ms && (flag || *why))
+        usage_count(usage_record_of(s->all->usage, s->environment, name), 1, s->counting_ms);
+    return flag;
+}
+
+static void begin_counting(struct flagset *s, const struct flag_context *c)
+{
+    s->counting_ms = c->explain || !s->all->usage ? 0 : c->now_ms;
 }
 
 static const struct flag *find(void *user, struct span name)
@@ -551,7 +548,7 @@ static const struct flag *find(void *user, struct span name)
     struct flagset *s = user;
     char *why;
     size_t i;
-    return place_of(s, name, &i) ? use(s, s->entries.items[i]) : flag_behind(s, name, &why);
+    return place_of(s, name, &i) ? use(s, s->entries.items[i]) : use_uncached(s, name, &why);
 }
 
 static void answer(struct flagset *s, const struct flag *flag, const char *why,
@@ -572,7 +569,7 @@ static void evaluate(struct flagset *s, size_t i, struct flag_context *c, struct
 {
     struct entry *e = s->entries.items[i];
     CHECK(i < s->entries.n);
-    s->counting_ms = c->explain ? 0 : c->now_ms;
+    begin_counting(s, c);
     const struct flag *flag = use(s, e);
     answer(s, flag, e->why, c, out);
     s->counting_ms = 0;
@@ -590,6 +587,7 @@ void flagset_evaluate(struct flagset *s, size_t i, struct flag_context *c, struc
     if (i + 4 < s->entries.n) {
         const struct entry *soon = s->entries.items[i + 2];
         prefetch(s->entries.items[i + 4], sizeof(*soon) + 16);
+        prefetch(soon->usage, 160);
         if (soon->flag) /* its definition stands before it, and its rule behind */
             prefetch((const void *)((uintptr_t)soon->flag - 192), 1024);
     }
@@ -613,8 +611,10 @@ bool flagset_evaluate_named(struct flagset *s, struct span name, struct flag_con
         evaluate(s, i, c, out);
         return true;
     }
-    const struct flag *flag = flag_behind(s, name, &why);
+    begin_counting(s, c);
+    const struct flag *flag = use_uncached(s, name, &why);
     if (flag || why)
         answer(s, flag, why, c, out);
+    s->counting_ms = 0;
     return flag || why;
 }

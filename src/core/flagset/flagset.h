@@ -60,6 +60,11 @@ struct flagsets *flagsets_open(struct alloc *alloc, size_t bytes_max, struct fla
 typedef const struct kv_version *flagset_serve(const void *context, const struct kv *kv,
                                                struct span key, const struct kv_version *stored);
 void flagsets_serve(struct flagsets *f, flagset_serve *serve, const void *context);
+/* From now on, evaluations are counted in the table, also those of prerequisites. Explanations are
+ * not. The table must be told of every change that the sets are told of. */
+struct usage_table;
+void flagsets_count_in(struct flagsets *f, struct usage_table *usage);
+struct usage_table *flagsets_usage(const struct flagsets *f);
 void flagsets_close(struct flagsets *f);
 void flagsets_changed(struct flagsets *f, const struct kv_change *changes, size_t n);
 void flagsets_flag_changed(struct flagsets *f, struct span key); /* only how it is served */
@@ -94,16 +99,6 @@ bool flagset_evaluate_named(struct flagset *s, struct span name, struct flag_con
 /* Evaluates a definition that is not stored, with the shared rules and prerequisites of the set. */
 void flagset_try(struct flagset *s, struct span name, struct span definition,
                  struct flag_context *c, struct flag_result *out);
-
-/* How often this member has evaluated a flag, also as a prerequisite. Explanations do not count.
- * The counts live as long as the set. */
-enum { FLAGSET_USAGE_HOURS = 24 };
-struct flagset_usage {
-    int64_t since_ms, last_ms;           /* last_ms 0: never */
-    uint32_t hours[FLAGSET_USAGE_HOURS]; /* oldest first; the last is the current hour */
-};
-/* False: the flag is not counted. */
-bool flagset_usage(struct flagset *s, struct span name, int64_t now_ms, struct flagset_usage *out);
 
 /* A period in which time alone changes no result. Its bounds come from schedules, and from rules
  * that compare $flagd.timestamp with a constant. Without a bound, they are 0 and INT64_MAX. */

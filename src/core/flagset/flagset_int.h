@@ -2,6 +2,7 @@
 #pragma once
 #include "base/vec.h"
 #include "core/flagset/part.h"
+#include "core/usage/usage.h"
 
 /* One flag of a set. */
 struct entry {
@@ -12,7 +13,7 @@ struct entry {
     const struct flag *flag;
     char *why;
     struct flagset_period stable; /* cached; empty if unknown */
-    struct flagset_usage usage;   /* its hours end with that of last_ms */
+    struct usage_record *usage;   /* NULL until the first evaluation */
 };
 
 struct flagset {
@@ -31,7 +32,6 @@ struct flagset {
     size_t uncached_bytes; /* see flagset_uncached_compiled_bytes */
     uint64_t generation;
     struct flagset_period stable; /* cached; empty if unknown */
-    int64_t counted_since_ms;
     int64_t counting_ms; /* the time of the running evaluation; 0: it does not count */
     struct buf document[FLAGSET_HASHES];
     bool documented[FLAGSET_HASHES];
@@ -51,6 +51,7 @@ struct flagsets {
     flagset_chain *chain;
     flagset_serve *serve; /* NULL: flags are as they are stored */
     const void *serve_context;
+    struct usage_table *usage; /* NULL: nothing is counted */
     struct flagset *first; /* the one asked for last */
     size_t n;
     uint64_t generation; /* of the set that was made or changed last */

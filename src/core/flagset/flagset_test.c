@@ -115,26 +115,6 @@ TEST(flagset_is_compiled_once_and_follows_changes)
     EXPECT(close_all(&t));
 }
 
-TEST(flagset_usage_moves_with_the_hours)
-{
-    const int64_t hour = 3600000, times[] = { 100 * hour, 101 * hour - 1, 103 * hour };
-    struct bench t;
-    struct flagset_usage u;
-    struct flag_result r;
-    open_all(&t, 1 << 20);
-    put(&t, "confman/flag/e/one", ON);
-    struct flagset *s = flagsets_get(t.f, t.kv, SPAN("e"));
-    for (size_t i = 0; i < 3; i++)
-        flagset_evaluate(s, 0, &(struct flag_context){ .now_ms = times[i] }, &r);
-    EXPECT(flagset_usage(s, SPAN("one"), 104 * hour, &u) && u.since_ms == times[0]);
-    EXPECT(u.hours[19] == 2 && u.hours[20] == 0 && u.hours[22] == 1 && u.hours[23] == 0);
-    EXPECT(flagset_usage(s, SPAN("one"), 126 * hour, &u) && u.hours[0] == 1);
-    EXPECT(flagset_usage(s, SPAN("one"), 127 * hour, &u) && !u.hours[0] && u.last_ms == times[2]);
-    EXPECT(flagset_usage(s, SPAN("one"), hour, &u) && u.hours[23] == 1); /* the clock went back */
-    EXPECT(!flagset_usage(s, SPAN("two"), hour, &u));
-    EXPECT(close_all(&t));
-}
-
 TEST(flagset_shared_rules_and_prerequisites)
 {
     struct bench t;

@@ -4,6 +4,7 @@
 #include "core/region/table/table.h"
 #include "core/rollout/rollout.h"
 #include "core/txn/txn.h"
+#include "core/usage/usage.h"
 #include "node/config/config_int.h"
 
 static const struct kv_version *serve_flag(const void *index, const struct kv *kv, struct span key,
@@ -29,6 +30,8 @@ static bool open(struct node *n)
     c->links = links_open(&n->alloc);
     c->rollouts = rollout_index_open(&n->alloc);
     flagsets_serve(c->flags, serve_flag, c->rollouts);
+    c->usage = usage_open(&n->alloc);
+    flagsets_count_in(c->flags, c->usage);
     return true;
 }
 
@@ -46,6 +49,7 @@ static void close(struct node *n)
     for (size_t i = 0; i < CONFIG_LIST_BODIES; i++)
         buf_close(&c->list_tags.bodies[i].text);
     flagsets_close(c->flags);
+    usage_close(c->usage);
     CHECK(c->flag_alloc.used == 0);
     schema_cache_close(c->schemas);
     links_close(c->links);
@@ -72,6 +76,7 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
         rollout_synthesize_flag_change_events(rollouts, n->machine.kv, &n->apply, &served);
     flagsets_changed(n->state.config->flags, served, count);
     flagsets_changed(n->state.config->flags, d->own, d->n_own);
+    usage_follow(n->state.config->usage, n->machine.kv, d->own, d->n_own);
     for (size_t i = 0; i < d->n_own; i++)
         if (rollout_override_key_to_flag_key(kv_key(d->own[i].now), &buffer).len)
             flagsets_flag_changed(n->state.config->flags, buffer.key);
@@ -89,6 +94,7 @@ static void on_state_installed(struct node *n)
 {
     n->state.config->changes++;
     flagsets_forget(n->state.config->flags);
+    usage_sweep(n->state.config->usage, n->machine.kv);
     links_rebuild(n->state.config->links, n->machine.kv);
     rollout_index_rebuild_from_store(n->state.config->rollouts, n->machine.kv,
                                      regions_local_name(n->machine.regions));
@@ -128,6 +134,7 @@ static void measure(struct node *n, struct gauges *g)
     schemas_stats(c->schemas, &schemas);
     g->flag_overrides = (double)rollout_get_active_rollouts(c->rollouts)->n_overrides;
     g->flag_sets = (double)flagsets_count(c->flags);
+    g->flag_usage_records = (double)usage_record_count(c->usage);
     g->flag_cache_bytes = (double)c->flag_alloc.used;
     g->schemas_compiled = (double)schemas.n;
     g->schemas_compiled_bytes = (double)schemas.bytes;
@@ -151,6 +158,11 @@ const struct subsystem config_subsystem = { .name = "config",
 struct flagsets *config_get_flag_cache(const struct node *n)
 {
     return n->state.config->flags;
+}
+
+struct usage_table *config_get_flag_usage(const struct node *n)
+{
+    return n->state.config->usage;
 }
 
 struct rollout_index *config_get_rollout_index(const struct node *n)

@@ -14,6 +14,7 @@ struct subsystem;
 extern const struct subsystem config_subsystem, batches_subsystem;
 
 struct flagsets *config_get_flag_cache(const struct node *n);
+struct usage_table *config_get_flag_usage(const struct node *n); /* this member's own counts */
 struct rollout_index *config_get_rollout_index(const struct node *n);
 struct config_callbacks;
 /* config_fill_validation_context fills in the node's schemas, references and rollouts, against

@@ -32,6 +32,7 @@ struct config {
     struct pace pace;
     struct alloc flag_alloc;
     struct flagsets *flags;
+    struct usage_table *usage;
     struct schemas *schemas;
     struct rollout_index *rollouts;
     struct links *links;

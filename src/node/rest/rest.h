@@ -22,6 +22,9 @@ void transaction_on_rest_reply(struct call *call, const struct reply *reply);
 extern const struct subsystem large_subsystem; /* changes that need more than one transaction */
 void batches_handle_rest(struct call *call);
 
+/* Evaluation counts of flags. */
+void flag_usage_handle_report(struct call *call);
+
 extern const struct subsystem figures_subsystem; /* the web UI's time series */
 void time_series_handle_rest(struct call *call);
 

@@ -3,12 +3,14 @@
 #include "api/rest/change/change.h"
 #include "api/rest/project_key.h"
 #include "api/rest/push/watch.h"
+#include "api/rest/flag/usage.h"
 #include "api/rest/flag/values.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/change/origin.h"
 #include "core/config/change/flag_hash.h"
 #include "core/flagset/targeting.h"
+#include "core/usage/usage.h"
 #include "wire/protobuf/protobuf.h"
 
 enum flag_ask {
@@ -116,6 +118,11 @@ static bool is_name(struct span s, size_t max)
     return utf8_valid(s);
 }
 
+bool flag_is_environment_name(struct span s)
+{
+    return is_name(s, FLAG_ENVIRONMENT_MAX);
+}
+
 /* Earlier releases ignored Flagd-Selector, so the parts that name no environment, such as flagd's
  * source= or a file path, are still ignored. The caller validates an explicit flagSetId. */
 static void read_selector(struct span selector, struct span *environment)
@@ -159,10 +166,8 @@ static enum err read_environment(struct asking *a)
         http_header_find(a->http, "flagd-selector", &header))
         read_selector(arena_copy(a->arena, header), &f->environment);
     a->call->names_environment = f->environment.data != fallback.data;
-    if (e == ERR_OK && !is_name(f->environment, FLAG_ENVIRONMENT_MAX))
-        e = http_refuse(a->detail, ERR_BAD_REQUEST,
-                        "an environment's name has 1 to 50 bytes, none of them a "
-                        "blank or slash");
+    if (e == ERR_OK && !flag_is_environment_name(f->environment))
+        e = http_refuse(a->detail, ERR_BAD_REQUEST, FLAG_ENVIRONMENT_RULE);
     if (e == ERR_OK && (f->change_log.len > CHANGE_LOG_MAX || !utf8_valid(f->change_log)))
         e = http_refuse(a->detail, ERR_BAD_REQUEST, "change_log has at most 1000 bytes of UTF-8");
     if (e == ERR_OK && f->revision && f->ask == FLAG_GET && !f->history)
@@ -750,18 +755,16 @@ static void history_answer(struct answering *a, struct http_answer *out)
 
 static void usage_write(struct answering *a, struct jsonw *w, struct span name)
 {
-    struct flagset_usage u;
-    if (!a->set)
-        open_answering(a);
-    if (!flagset_usage(a->set, name, a->call->now_ms, &u))
-        return;
+    struct usage_table *none = usage_open(a->arena->alloc);
+    struct usage_tally u = usage_read(flagsets_usage(a->call->flags) ? flagsets_usage(a->call->flags) : none, none, 0, a->kv, a->flag->environment, name);
+    usage_close(none);
     jsonw_put_object(w, "usage");
-    jsonw_put_time(w, "since", u.since_ms);
+    jsonw_put_time(w, "since", u.last_ms ? u.last_ms : a->call->now_ms);
     if (u.last_ms) {
         jsonw_put_time(w, "last", u.last_ms);
         jsonw_put_array(w, "hours");
-        for (size_t i = 0; i < FLAGSET_USAGE_HOURS; i++)
-            jsonw_number(w, u.hours[i]);
+        for (size_t i = 0; i < USAGE_HOURS; i++)
+            jsonw_number(w, usage_tally_hour(&u, i, a->call->now_ms));
         jsonw_array_end(w);
     }
     jsonw_object_end(w);
