@@ -139,10 +139,10 @@ $O/sim_region: $(call runner,sim/region)
 FLAGS_lib = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong -fPIC -fvisibility=hidden \
             -ffunction-sections -fdata-sections
 LIB      = $(patsubst %.c,$O/%.o,$(foreach d,$(LIB_OF),$(wildcard src/$d/*.c)))
-LIB_OF   = base libconfman core/balance core/flag core/mesh io/file io/loop io/monitor io/tcp io/tls wire/grpc wire/http \
+LIB_OF   = base libconfman core/balance core/flag core/mesh core/pattern io/file io/loop io/monitor io/tcp io/tls wire/grpc wire/http \
            wire/http2 wire/jdoc wire/protobuf
 LIB_SRC  = $(filter-out %_test.o %_fuzz.o,$(LIB)) $(addsuffix .o,$(GEN))
-LIB_USES = -lnghttp2 -lssl -lcrypto -lz -lpthread -lm
+LIB_USES = -lnghttp2 -lssl -lcrypto -lz -lpcre2-8 -lpthread -lm
 SOVERSION = 0
 VERSION  = $(shell sed -n 's/.*CONFMAN_VERSION "\(.*\)"/\1/p' src/base/version.h)
 LIBRARY  = build/lib/libconfman.so.$(SOVERSION) build/lib/libconfman.a

@@ -97,7 +97,12 @@ static void evaluate(void *context)
             a->error = "INVALID_CONTEXT";
         }
     if (a->code == CONFMAN_OK) {
+        static _Thread_local struct prng random;
+        if (!random.state)
+            random.state = loop_random();
         struct flag_context c = { .values = &values,
+                                  .alloc = &alloc,
+                                  .random = &random,
                                   .environment = span_text(a->copy->environment),
                                   .now_ms = loop_wall_now_ms(),
                                   .find = find,

@@ -798,6 +798,15 @@ static void check_variants(struct validator *c, const struct kv_put *put)
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 
+/* Members of release 0.3 could not evaluate the operations that were added since. */
+static void check_operations(struct validator *c, const struct kv_put *put)
+{
+    const struct machine *m = c->callbacks->machine;
+    if (m && m->level < MACHINE_LEVEL_0_4 && flag_put_needs_release_0_4(put, c->scratch))
+        add_error(c, ERR_LEVEL,
+                  &(struct config_error){ .message = span_text(err_native_text(ERR_LEVEL)) });
+}
+
 /* A draft may propose a guarded schema, because its publisher is checked instead. */
 static bool restricts_schemas(const struct validator *c)
 {
@@ -822,6 +831,8 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
      * them. */
     if (!deletes && check_prerequisites(c, &op->put))
         check_variants(c, &op->put);
+    if (!deletes)
+        check_operations(c, &op->put);
     project_warn_of_nested_name(c->callbacks, c->kv, key, c->scratch);
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
         check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);

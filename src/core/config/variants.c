@@ -130,10 +130,10 @@ static const struct fval *result_argument(struct span op, const struct fval *arg
         return i % 2 || last ? arg : NULL;
     /* Each [variant, weight] argument of "fractional" is a possible result. If the first argument
      * is not a list, it is the value to hash and cannot be a result. */
-    if (span_is(op, "fractional")) {
+    if (span_is(op, "fractional") || span_is(op, "split")) {
         if (arg->type == FVAL_LIST)
             return arg->n ? &arg->items[0] : NULL;
-        return i ? arg : NULL;
+        return i > (span_is(op, "split") ? 3U : 0U) ? arg : NULL;
     }
     bool any = span_is(op, "or") || span_is(op, "??") || span_is(op, "try");
     return any || (last && span_is(op, "and")) ? arg : NULL;
@@ -353,4 +353,19 @@ bool flag_put_has_unknown_variant(struct variant_checker *c, const struct kv_put
                                      "add it to /variants or correct the rule",
                                      SPAN_ARG(missing));
     return true;
+}
+
+bool flag_put_needs_release_0_4(const struct kv_put *put, struct arena *arena)
+{
+    if (span_starts(put->key, keys_prefix(KEYS_FLAG))) {
+        struct fval targeting = field_of(put->value, "targeting", arena);
+        return rule_needs_release_0_4(&targeting);
+    }
+    if (!span_starts(put->key, keys_prefix(KEYS_FLAGSET)))
+        return false;
+    struct fval rules = field_of(put->value, "$evaluators", arena);
+    for (uint32_t i = 0; rules.type == FVAL_OBJECT && i < rules.n; i++)
+        if (rule_needs_release_0_4(&rules.members[i].value))
+            return true;
+    return false;
 }

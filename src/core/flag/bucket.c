@@ -139,7 +139,27 @@ double flag_bucket(enum flag_bucketing how, struct span seed, struct span salt, 
     return 0;
 }
 
-/* ---- fractional ---- */
+bool flag_bucketing_find(struct span name, enum flag_bucketing *out)
+{
+    static const char *const names[] = {
+#define BUCKETING(NAME, name, text) name,
+#include "core/flag/bucketing.def"
+#undef BUCKETING
+    };
+    for (int i = 0; i < BUCKETING_COUNT; i++)
+        if (span_is(name, names[i])) {
+            *out = (enum flag_bucketing)i;
+            return true;
+        }
+    return false;
+}
+
+/* ---- fractional and split ---- */
+
+struct hashing {
+    enum flag_bucketing algorithm;
+    struct span seed, salt;
+};
 
 static bool is_flagds(enum flag_bucketing how)
 {
@@ -208,20 +228,22 @@ static bool encode(struct run *r, const struct fval *v, struct span *out)
 }
 
 /* By the targeting key, and the flag's own: so each flag deals users anew. */
-static void by_targeting_key(const struct run *r, struct span *seed, struct span *value)
+static void by_targeting_key(const struct run *r, const struct hashing *h, struct span *seed,
+                             struct span *value)
 {
     const struct fval *key = fval_find(r->values, SPAN("targetingKey"));
     struct span text = key ? fval_span(key) : SPAN_NONE;
     if (!text.len)
         return;
-    *seed = r->seed;
+    *seed = h->seed;
     *value = text;
 }
 
 /* What to bucket by: the first argument when it is no entry, else the targeting key. Where the
  * first is not there, flagd took the targeting key too, until its core 0.19. */
-static bool bucket_by(struct run *r, const struct rule *rule, const struct frame *f,
-                      uint32_t *entries, struct span *seed, struct span *value)
+static bool bucket_by(struct run *r, const struct hashing *h, const struct rule *rule,
+                      const struct frame *f, uint32_t *entries, struct span *seed,
+                      struct span *value)
 {
     struct fval v = { .type = FVAL_NULL };
     const struct rule *first = &rule->args[0];
@@ -230,37 +252,38 @@ static bool bucket_by(struct run *r, const struct rule *rule, const struct frame
     *seed = SPAN_NONE;
     if (!is_entry && !run_rule(r, first, f, &v))
         return false;
-    bool skips = v.type == FVAL_NULL && is_flagds(r->bucketing) && r->bucketing != BUCKET_FLAGD3;
+    bool skips = v.type == FVAL_NULL && is_flagds(h->algorithm) && h->algorithm != BUCKET_FLAGD3;
     if (v.type == FVAL_LIST) /* an entry that a rule has made */
         *entries = 0;
     if (is_entry || skips || v.type == FVAL_LIST) {
-        by_targeting_key(r, seed, value);
+        by_targeting_key(r, h, seed, value);
         return true;
     }
     if (v.type == FVAL_NULL)
         return true;
-    if (r->bucketing == BUCKET_FLAGD3)
+    if (h->algorithm == BUCKET_FLAGD3)
         return encode(r, &v, value);
     if (v.type > FVAL_TEXT)
         return true;
-    if (!is_flagds(r->bucketing))
-        *seed = r->seed; /* theirs always take it */
+    if (!is_flagds(h->algorithm))
+        *seed = h->seed; /* theirs always take it */
     *value = run_text(r, &v);
     return value->data != NULL;
 }
 
-bool op_fractional(struct run *r, const struct rule *rule, const struct frame *f, struct fval *out)
+static bool choose(struct run *r, const struct hashing *h, const struct rule *rule,
+                   const struct frame *f, struct fval *out)
 {
     struct span seed, value = SPAN_NONE;
     double total = 0, weight, at = 0;
     uint32_t start = 0;
     size_t used = r->used;
     *out = (struct fval){ .type = FVAL_NULL };
-    if (!rule->n || !bucket_by(r, rule, f, &start, &seed, &value))
+    if (!rule->n || !bucket_by(r, h, rule, f, &start, &seed, &value))
         return rule->n == 0;
     uint32_t n = rule->n - start;
     struct fval few[8], *entries = few, variant;
-    bool whole = is_flagds(r->bucketing);
+    bool whole = is_flagds(h->algorithm);
     if (n > 8 && !(entries = run_alloc(r, sizeof(*entries) * n)))
         return false;
     for (uint32_t i = 0; i < n; i++) {
@@ -275,8 +298,8 @@ bool op_fractional(struct run *r, const struct rule *rule, const struct frame *f
     if (!run_charge(r, value.len))
         return false;
     r->split = true;
-    bool floats = r->bucketing == BUCKET_LAUNCHDARKLY;
-    double bucket = flag_bucket(r->bucketing, seed, r->salt, value, floats ? 1 : total);
+    bool floats = h->algorithm == BUCKET_LAUNCHDARKLY;
+    double bucket = flag_bucket(h->algorithm, seed, h->salt, value, floats ? 1 : total);
     float sum = 0; /* LaunchDarkly adds up shares of one, as floats; at the edges it shows */
     for (uint32_t i = 0; i < n; i++) {
         entry_of(&entries[i], whole, &variant, &weight);
@@ -291,6 +314,43 @@ bool op_fractional(struct run *r, const struct rule *rule, const struct frame *f
     if (out->type <= FVAL_NUMBER)
         r->used = used;
     return true;
+}
+
+LAZY(fractional)
+{
+    const struct hashing h = { r->bucketing, r->seed, r->salt };
+    return choose(r, &h, rule, f, out);
+}
+
+/* "split" has an algorithm, a seed and a salt, and then the arguments of "fractional". Returns
+ * false unless those three are constants and the algorithm exists. */
+static bool read_split(const struct rule *rule, struct hashing *h, struct rule *fractional)
+{
+    for (int i = 0; i < 3; i++)
+        if (!rule_is_literal(&rule->args[i]) || rule->args[i].value.type != FVAL_TEXT)
+            return false;
+    h->seed = fval_span(&rule->args[1].value);
+    h->salt = fval_span(&rule->args[2].value);
+    *fractional = (struct rule){ .n = rule->n - 3, .args = rule->args + 3 };
+    return flag_bucketing_find(fval_span(&rule->args[0].value), &h->algorithm);
+}
+
+const char *split_validation_error(const struct rule *rule)
+{
+    struct hashing h;
+    struct rule fractional;
+    if (!read_split(rule, &h, &fractional))
+        return "must begin with three strings: a name for \"bucketing\", a seed and a salt";
+    return fractional_validation_error(&fractional, h.algorithm);
+}
+
+LAZY(split)
+{
+    struct hashing h;
+    struct rule fractional;
+    if (!read_split(rule, &h, &fractional))
+        return run_fail(r, "Invalid Arguments");
+    return choose(r, &h, &fractional, f, out);
 }
 
 /* ---- texts ---- */

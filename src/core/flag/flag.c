@@ -132,11 +132,6 @@ static enum err take_metadata(struct making *m, const struct fval_member *v)
 
 static enum err take_bucketing(struct making *m, const struct fval_member *v)
 {
-    static const char *const names[] = {
-#define BUCKETING(NAME, name, text) name,
-#include "core/flag/bucketing.def"
-#undef BUCKETING
-    };
     const struct fval *how = &v->value;
     if (how->type == FVAL_OBJECT) {
         const struct fval *seed = fval_find(how, SPAN("seed"));
@@ -147,11 +142,8 @@ static enum err take_bucketing(struct making *m, const struct fval_member *v)
             m->flag->salt = fval_span(salt);
         how = fval_find(how, SPAN("algorithm"));
     }
-    for (int i = 0; how && i < BUCKETING_COUNT; i++)
-        if (span_is(fval_span(how), names[i])) {
-            m->flag->bucketing = (enum flag_bucketing)i;
-            return ERR_OK;
-        }
+    if (how && flag_bucketing_find(fval_span(how), &m->flag->bucketing))
+        return ERR_OK;
     return refuse(m, "/bucketing: flagd2, flagd1, flagd3, unleash, unleash-variant, launchdarkly, "
                      "growthbook1, growthbook2, goff or flipt");
 }
@@ -504,6 +496,8 @@ static void open_run(struct run *r, const struct flag *f, const struct flag_cont
     r->salt = f->salt;
     r->bucketing = f->bucketing;
     r->values = c->values;
+    r->alloc = c->alloc;
+    r->random = c->random;
     r->own_members[0] = (struct fval_member){ SPAN("flagKey"), SPAN_NONE, fval_of(f->name) };
     r->own_members[1] = (struct fval_member){
         SPAN("timestamp"), SPAN_NONE, { .type = FVAL_NUMBER, .number = (double)(c->now_ms / 1000) }

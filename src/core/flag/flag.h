@@ -2,8 +2,8 @@
  *
  * A flag is compiled once into an arena and then evaluated without allocation: what an evaluation
  * makes (lists, texts) goes into a scratch of fixed size, and it ends after FLAG_STEPS_MAX steps,
- * so a rule that would run away is an error and nothing else. Nothing here is replicated state, so
- * numbers are doubles.
+ * so a rule that would run away is an error and nothing else. Only a pattern borrows memory, while
+ * it is matched. Nothing here is replicated state, so numbers are doubles.
  *
  * Sources: flagd's flag definitions and custom operations (flagd.dev/reference), JSONLogic with the
  * suites of json-logic/compat-tables, each bucketing as enum flag_bucketing says. */
@@ -13,6 +13,7 @@
 #include "base/arena.h"
 #include "base/buf.h"
 #include "base/err.h"
+#include "base/prng.h"
 #include "base/span.h"
 
 enum {
@@ -22,7 +23,8 @@ enum {
     FLAG_STEPS_MAX = 100000,      /* of one rule */
     FLAG_ALL_STEPS_MAX = 1000000, /* of all rules of one response: typically 20 ms */
     FLAG_SCRATCH_BYTES = 64 << 10,
-    FLAG_CHAIN_MAX = 8, /* prerequisites of prerequisites */
+    FLAG_PATTERN_BYTES_MAX = 4 << 20, /* compiled patterns of a flag, or of all shared rules */
+    FLAG_CHAIN_MAX = 8,               /* prerequisites of prerequisites */
     /* Steps for all prerequisites of one flag. Each costs one, and one more for each 4 KiB. */
     FLAG_PREREQUISITE_STEPS_MAX = 10000,
     FLAG_WHY_MAX = 240,
@@ -84,6 +86,8 @@ enum flag_bucketing {
  * flag's key unless it is told; salt: LaunchDarkly's alone. */
 double flag_bucket(enum flag_bucketing how, struct span seed, struct span salt, struct span value,
                    double total);
+/* Returns false if the name is not in bucketing.def. */
+bool flag_bucketing_find(struct span name, enum flag_bucketing *out);
 uint32_t flag_murmur3(struct span s, uint32_t seed);
 
 /* ---- rules ---- */
@@ -108,6 +112,13 @@ enum err rule_compile(const struct fval *json, struct shared_rules *shared, stru
  * a $ref. Errors are those of rule_compile. */
 enum err rule_validate(const struct fval *json, enum flag_bucketing bucketing, struct arena *arena,
                        char *why) MUST_CHECK;
+
+bool operator_is_since_0_4(struct span name);
+/* True if the rule has an operation that release 0.3 cannot evaluate. It does not follow a $ref. */
+bool rule_needs_release_0_4(const struct fval *json);
+/* These parse a string as the operations "time" and "ipv4" do. */
+bool flag_rule_time_read(struct span text, int64_t *ms);
+bool flag_rule_ipv4_read(struct span text, int64_t *out);
 
 /* False: the rule failed, and *out is its error: {"type": ...} or what it threw. For tests and
  * playgrounds; scratch has FLAG_SCRATCH_BYTES and must outlive *out. */
@@ -145,6 +156,8 @@ struct flag_context {
     const struct flag *(*find)(void *user, struct span name);
     void *user;
     void *scratch;       /* FLAG_SCRATCH_BYTES */
+    struct alloc *alloc; /* for "matches", which fails without it */
+    struct prng *random; /* for "random", which fails without it */
     struct buf *explain; /* not NULL: lines of what was decided and why */
     int64_t *steps;      /* left to all that share it, FLAG_ALL_STEPS_MAX at first; may be NULL */
 };

@@ -30,10 +30,12 @@ struct run {
     struct span flag, environment, seed, salt;
     enum flag_bucketing bucketing;
     const struct fval *values;
+    struct alloc *alloc;
+    struct prng *random;
     struct fval_member own_members[2];
     struct fval own_object;
-    bool split;     /* a fractional took part */
-    bool needs_key; /* the rule read $flagd.needsTargetingKey; see core/flagset/document.c */
+    bool split;        /* a fractional took part */
+    bool needs_key;    /* the rule read $flagd.needsTargetingKey; see core/flagset/document.c */
     bool scratch_full; /* the rule ran out of memory, rather than steps */
 };
 
@@ -43,6 +45,7 @@ struct rule {
     uint32_t n;
     const struct rule *args;
     struct fval value;
+    const struct pattern *pattern; /* of "matches" */
 };
 
 static inline bool rule_is_literal(const struct rule *r)
@@ -51,6 +54,7 @@ static inline bool rule_is_literal(const struct rule *r)
 }
 /* These return why the operation fails whatever the context is, or NULL. */
 const char *fractional_validation_error(const struct rule *rule, enum flag_bucketing bucketing);
+const char *split_validation_error(const struct rule *rule);
 const char *flag_semver_rule_validation_error(const struct rule *rule);
 
 struct operator
@@ -63,6 +67,8 @@ struct operator
     bool (*lazy)(struct run * r, const struct rule *rule, const struct frame *f, struct fval *out);
 };
 const struct operator* operator_find(struct span name);
+/* Compiles the pattern of "matches", and adds its size to *bytes. Returns an error, or NULL. */
+const char *matches_compile(struct rule *rule, struct arena *arena, size_t *bytes);
 
 bool run_rule(struct run *r, const struct rule *rule, const struct frame *f, struct fval *out);
 void *run_alloc(struct run *r, size_t size); /* NULL: the scratch is full, the error is set */
@@ -149,3 +155,10 @@ LAZY(reduce);
 LAZY(all);
 LAZY(some);
 LAZY(none);
+LAZY(split);
+LAZY(matches);
+LAZY(lower);
+LAZY(time);
+LAZY(ipv4);
+LAZY(random);
+LAZY(type);

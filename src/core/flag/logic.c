@@ -16,8 +16,9 @@ struct compiling {
     struct shared_rules *shared;
     char *why;
     const char *reason; /* of the error, without its place */
-    size_t rules;
+    size_t rules, pattern_bytes;
     int deepest;
+    bool is_shared;
     bool validates;                /* see rule_validate */
     enum flag_bucketing bucketing; /* only if `validates` is set */
 };
@@ -40,6 +41,7 @@ struct shared_rules {
     struct shared_rule *rules;
     uint32_t *slots; /* A hash table of member indexes plus one; 0 is a free slot. */
     size_t n_slots;
+    size_t pattern_bytes; /* of all rules that have been compiled */
 };
 
 static uint32_t *shared_slot(const struct shared_rules *s, struct span name)
@@ -147,7 +149,9 @@ static enum err compile_list(struct compiling *c, const struct fval *v, const st
 static enum err compile_once(struct compiling *c, size_t index, const struct place *p, int depth)
 {
     struct shared_rule *s = &c->shared->rules[index];
-    struct compiling inner = { .arena = c->shared->arena, .shared = c->shared, .why = c->why };
+    struct compiling inner = {
+        .arena = c->shared->arena, .shared = c->shared, .why = c->why, .is_shared = true
+    };
     if (s->compiled)
         return ERR_OK;
     if (s->failure && depth >= s->failed_depth)
@@ -195,6 +199,12 @@ static bool invalid(struct run *r, const struct rule *rule, const struct frame *
 
 static const struct operator invalid_arguments = { "", 0, NULL, invalid };
 
+static bool takes_one_argument(const struct operator* op)
+{
+    return op->lazy == op_lower || op->lazy == op_time || op->lazy == op_ipv4 ||
+           op->lazy == op_type;
+}
+
 /* Returns why the operation fails whatever the context is, or NULL. */
 static const char *validation_error(const struct rule *r, enum flag_bucketing bucketing)
 {
@@ -206,6 +216,12 @@ static const char *validation_error(const struct rule *r, enum flag_bucketing bu
         return "the operation has too few arguments";
     if (r->op->lazy == op_fractional)
         return fractional_validation_error(r, bucketing);
+    if (r->op->lazy == op_split)
+        return split_validation_error(r);
+    if (r->op->lazy == op_random)
+        return r->n ? "takes no arguments; write {\"random\": []}" : NULL;
+    if (takes_one_argument(r->op))
+        return r->n == 1 ? NULL : "needs one argument";
     if (r->op->eager == op_sem_ver)
         return flag_semver_rule_validation_error(r);
     if (r->op->eager != op_starts_with && r->op->eager != op_ends_with)
@@ -224,6 +240,15 @@ static bool is_inside_try(const struct place *p)
     return p != NULL;
 }
 
+static enum err compile_matches(struct compiling *c, const struct fval *args, const struct place *p,
+                                int depth, struct rule *out)
+{
+    enum err e = compile_items(c, args, p, depth, out);
+    size_t *bytes = c->is_shared ? &c->shared->pattern_bytes : &c->pattern_bytes;
+    const char *error = e == ERR_OK ? matches_compile(out, c->arena, bytes) : NULL;
+    return error ? refuse(c, p, error) : e;
+}
+
 static enum err compile_operation(struct compiling *c, const struct fval_member *m,
                                   const struct place *p, int depth, struct rule *out)
 {
@@ -238,6 +263,8 @@ static enum err compile_operation(struct compiling *c, const struct fval_member 
     if (!op)
         return refuse(c, &here, "no operation has this name");
     out->op = op;
+    if (m->value.type == FVAL_LIST && op->lazy == op_matches)
+        return compile_matches(c, &m->value, &here, depth, out);
     if (m->value.type == FVAL_LIST)
         return compile_items(c, &m->value, &here, depth, out);
     struct rule *arg = ARENA_NEW(c->arena, struct rule);

@@ -506,10 +506,30 @@ static const struct operator operators[] = {
     { "version", 4, op_version, NULL },
 };
 
+static const struct operator operators_since_0_4[] = {
+    { "split", 4, NULL, op_split }, { "matches", 2, NULL, op_matches },
+    { "lower", 0, NULL, op_lower }, { "time", 0, NULL, op_time },
+    { "ipv4", 0, NULL, op_ipv4 },   { "random", 0, NULL, op_random },
+    { "type", 0, NULL, op_type },
+};
+
+static const struct operator* find_since_0_4(struct span name)
+{
+    for (size_t i = 0; i < sizeof(operators_since_0_4) / sizeof(operators_since_0_4[0]); i++)
+        if (span_is(name, operators_since_0_4[i].name))
+            return &operators_since_0_4[i];
+    return NULL;
+}
+
+bool operator_is_since_0_4(struct span name)
+{
+    return find_since_0_4(name) != NULL;
+}
+
 const struct operator* operator_find(struct span name)
 {
     for (size_t i = 0; i < sizeof(operators) / sizeof(operators[0]); i++)
         if (span_is(name, operators[i].name))
             return &operators[i];
-    return NULL;
+    return find_since_0_4(name);
 }

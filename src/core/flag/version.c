@@ -4,6 +4,7 @@
 
 struct version {
     double part[3];
+    int parts; /* how many of them were written */
     struct span pre;
 };
 
@@ -57,7 +58,7 @@ static int read_numbers(struct span *s, double out[3])
 static bool read_version(struct span s, bool brief, struct version *out)
 {
     *out = (struct version){ .pre = SPAN_NONE };
-    int parts = read_numbers(&s, out->part);
+    int parts = out->parts = read_numbers(&s, out->part);
     if (!parts || !s.len)
         return parts > 0;
     const uint8_t *plus = memchr(s.data, '+', s.len);
@@ -199,8 +200,8 @@ static struct span growthbook_pad(struct run *r, struct span s)
     return text ? span_of(text, (size_t)(at - text)) : SPAN_NONE;
 }
 
-/* Compares two versions by the rules of another flag service. The arguments are "launchdarkly" or
- * "growthbook", a version, a comparison such as ">=", and a second version. Imported flags use this
+/* Compares two versions by the rules of another flag service. The arguments are "launchdarkly",
+ * "growthbook" or "strict", a version, a comparison such as ">=", and a second version. Imported flags use this
  * extension, which other flagd evaluators do not support. */
 EAGER(version)
 {
@@ -209,9 +210,10 @@ EAGER(version)
     *out = fval_bool(false);
     if (n == 4 && !run_charge_parsing(r, fval_span(&a[1]).len + fval_span(&a[3]).len))
         return false;
-    if (span_is(fval_span(&a[0]), "launchdarkly")) {
-        if (n == 4 && a[1].type == FVAL_TEXT && a[3].type == FVAL_TEXT &&
-            read_version(fval_span(&a[1]), true, &v) && read_version(fval_span(&a[3]), true, &w))
+    bool strict = span_is(fval_span(&a[0]), "strict");
+    if (strict || span_is(fval_span(&a[0]), "launchdarkly")) {
+        if (n == 4 && read_version(fval_span(&a[1]), true, &v) &&
+            read_version(fval_span(&a[3]), true, &w) && (!strict || v.parts + w.parts == 6))
             (void)apply_operator(compare_versions(&v, &w), fval_span(&a[2]), out);
         return true;
     }

@@ -70,6 +70,8 @@ static bool is_ours(const struct fval *v, struct flagset *s, int refs)
     for (size_t i = 0; i < sizeof(ours) / sizeof(ours[0]); i++)
         if (span_is(v->members[0].name, ours[i]))
             return true;
+    if (operator_is_since_0_4(v->members[0].name))
+        return true;
     if (!span_is(v->members[0].name, "$ref"))
         return is_ours(&v->members[0].value, s, refs);
     return shared_is_ours(s, fval_span(&v->members[0].value), refs);

@@ -370,6 +370,11 @@ struct usage_table *flagsets_usage(const struct flagsets *f)
     return f->usage;
 }
 
+void flagsets_seed(struct flagsets *f, uint64_t seed)
+{
+    f->random.state = seed;
+}
+
 void flagsets_forget(struct flagsets *f)
 {
     while (f->first)
@@ -559,6 +564,8 @@ static void answer(struct flagset *s, const struct flag *flag, const char *why,
     c->find = find;
     c->user = s;
     c->scratch = s->all->scratch;
+    c->alloc = s->all->alloc;
+    c->random = &s->all->random;
     if (flag)
         flag_evaluate(flag, c, out);
     else

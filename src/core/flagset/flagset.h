@@ -65,6 +65,7 @@ void flagsets_serve(struct flagsets *f, flagset_serve *serve, const void *contex
 struct usage_table;
 void flagsets_count_in(struct flagsets *f, struct usage_table *usage);
 struct usage_table *flagsets_usage(const struct flagsets *f);
+void flagsets_seed(struct flagsets *f, uint64_t seed); /* for the operation "random" */
 void flagsets_close(struct flagsets *f);
 void flagsets_changed(struct flagsets *f, const struct kv_change *changes, size_t n);
 void flagsets_flag_changed(struct flagsets *f, struct span key); /* only how it is served */
@@ -89,7 +90,7 @@ uint64_t flagset_generation(const struct flagset *s);
 struct span flagset_name(const struct flagset *s, size_t i); /* in order of name */
 int64_t flagset_revision(const struct flagset *s, size_t i); /* when it was written */
 
-/* What is asked: environment, find, user and scratch of *c are filled in here. The result is valid
+/* What is asked: *c needs only values, now_ms, explain and steps. The result is valid
  * as long as the set. A definition that no flag can be made of gives FLAG_FAILED, FLAG_PARSE. */
 void flagset_evaluate(struct flagset *s, size_t i, struct flag_context *c, struct flag_result *out);
 /* By name; false: there is none. */

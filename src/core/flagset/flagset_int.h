@@ -57,6 +57,7 @@ struct flagsets {
     uint64_t generation; /* of the set that was made or changed last */
     struct arena spare;  /* for one question: of flags that are not kept, of documents */
     void *scratch;
+    struct prng random;
 };
 
 /* The definition as it is served; .data NULL: there is none. In the spare arena for as long as

@@ -23,7 +23,6 @@ enum {
     SCHEMA_STEPS_MAX = 1000000,   /* of one report: rules applied, values compared, ... */
     SCHEMA_DEPTH_MAX = 1000,      /* of schemas applied within one another */
     SCHEMA_ERRORS_MAX = 50,       /* told of one document */
-    SCHEMA_PATTERN_BYTES_MAX = 4096,
 };
 
 enum schema_draft { DRAFT_04, DRAFT_06, DRAFT_07, DRAFT_2019_09, DRAFT_2020_12 };

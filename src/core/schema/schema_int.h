@@ -1,10 +1,11 @@
 /* schema_int: what the files of core/schema share. */
 #pragma once
-#define PCRE2_CODE_UNIT_WIDTH 8
-#include <pcre2.h>
 #include "base/tree.h"
 #include "base/vec.h"
+#include "core/pattern/pattern.h"
 #include "core/schema/schema.h"
+
+_Static_assert((int)SCHEMA_STEPS_MAX == (int)PATTERN_STEPS_MAX, "they count the same steps");
 
 enum keyword {
 #define KEYWORD(NAME, text, first, last, vocabulary, shape) KEYWORD_##NAME,
@@ -159,23 +160,6 @@ struct uri_parts {
 struct uri_parts uri_split(struct span s);
 /* The base must be empty or the result of an earlier call, which has removed its dot segments. */
 struct uri uri_resolve(const struct uri_parts *base, struct span reference, struct arena *arena);
-
-/* ---- patterns ---- */
-struct pattern_memory {
-    struct arena *arena;
-    const size_t *used; /* bytes of what the arena stands in */
-    size_t limit;
-};
-/* The context lives in the arena, as does what is compiled with it: nothing is given back. */
-pcre2_general_context *pattern_context(struct pattern_memory *m);
-/* NULL: *why says so; *too_large: it is not the pattern's fault. The text is not copied. */
-struct pattern *pattern_compile(struct span pattern, pcre2_general_context *context,
-                                struct arena *arena, struct alloc *scratch, const char **why,
-                                bool *too_large);
-/* Takes from *steps; false and *stopped: none are left. */
-bool pattern_match(const struct pattern *pattern, struct span text, pcre2_match_data *data,
-                   pcre2_match_context *context, struct alloc *scratch, uint64_t *steps,
-                   bool *stopped);
 
 /* ---- formats ---- */
 typedef bool format_check(struct span text);

@@ -26,6 +26,7 @@ static bool open(struct node *n)
     alloc_heap(&c->flag_alloc);
     c->flags = flagsets_open(&c->flag_alloc, (size_t)n->params.flag_cache_bytes, counts,
                              environment_load_current_ancestry);
+    flagsets_seed(c->flags, loop_random());
     c->schemas = schema_cache_open(&n->alloc);
     c->links = links_open(&n->alloc);
     c->rollouts = rollout_index_open(&n->alloc);

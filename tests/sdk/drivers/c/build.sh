@@ -14,5 +14,5 @@ for program in driver example flags_example; do
     # shellcheck disable=SC2086 # LIBCONFMAN may have several words
     "${CC:-gcc}" -std=c11 -D_GNU_SOURCE -O1 -Wall -Wextra -Werror -Isrc/libconfman \
         "tests/sdk/drivers/c/$program.c" -o "$out/$program" \
-        $LIBCONFMAN -lnghttp2 -lssl -lcrypto -lz -pthread -lm
+        $LIBCONFMAN -lnghttp2 -lssl -lcrypto -lz -lpcre2-8 -pthread -lm
 done

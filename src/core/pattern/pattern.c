@@ -1,9 +1,9 @@
 /* Patterns: ECMA-262 with the flag u, told to pcre2. What the two write alike but mean otherwise is
  * rewritten, what only pcre2 knows is refused; matching is bounded in steps, depth and memory. */
+#include "core/pattern/pattern.h"
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/text.h"
-#include "core/schema/schema_int.h"
 
 enum {
     MATCH_STEPS_FIRST = 1000, /* of pcre2's match limit, then four times as many, ... */
@@ -407,7 +407,7 @@ static struct pattern *compile(struct span pattern, uint8_t expand, pcre2_genera
     struct rewriting r = { .in = pattern, .out = &out, .expand = expand };
     *too_large = false;
     *why = "it is longer than 4096 bytes";
-    if (pattern.len > SCHEMA_PATTERN_BYTES_MAX)
+    if (pattern.len > PATTERN_BYTES_MAX)
         return NULL;
     pcre2_compile_context *c = pcre2_compile_context_create(context);
     *too_large = !c;
@@ -439,6 +439,13 @@ struct pattern *pattern_compile(struct span pattern, pcre2_general_context *cont
     return compile(pattern, 0, context, arena, scratch, why, too_large);
 }
 
+size_t pattern_bytes(const struct pattern *pattern)
+{
+    size_t bytes = 0;
+    pcre2_pattern_info(pattern->code, PCRE2_INFO_SIZE, &bytes);
+    return bytes;
+}
+
 struct match_work {
     const struct pattern *pattern;
     size_t position;
@@ -464,7 +471,7 @@ static uint64_t worst_case_steps(const struct pattern *p, struct span text, uint
     double positions = p->is_anchored ? 1 : (double)text.len + 1;
     double item = (double)(p->item_bytes + text.len * p->byte_weight);
     double steps = positions * limit * item / STEP_BYTES;
-    return steps > SCHEMA_STEPS_MAX ? SCHEMA_STEPS_MAX + 1 : (uint64_t)steps;
+    return steps > PATTERN_STEPS_MAX ? PATTERN_STEPS_MAX + 1 : (uint64_t)steps;
 }
 
 /* Runs one match, and charges its work. PCRE2_ERROR_CALLOUT: no steps are left. */
@@ -474,10 +481,10 @@ static int match_counted(const struct pattern *pattern, struct span text, uint32
     *steps += 1 + text.len / 64;
     if (!pattern->has_callouts)
         *steps += worst_case_steps(pattern, text, limit);
-    if (*steps > SCHEMA_STEPS_MAX)
+    if (*steps > PATTERN_STEPS_MAX)
         return PCRE2_ERROR_CALLOUT;
     struct match_work work = { .pattern = pattern,
-                               .bytes_max = (SCHEMA_STEPS_MAX - *steps) * STEP_BYTES };
+                               .bytes_max = (PATTERN_STEPS_MAX - *steps) * STEP_BYTES };
     /* One item can read the whole text before the next callout has a chance to stop it. */
     if (text.len * pattern->byte_weight > work.bytes_max)
         return PCRE2_ERROR_CALLOUT;
@@ -502,7 +509,7 @@ static bool match(const struct pattern *pattern, struct span text, pcre2_match_d
             return n >= 0;
         *steps += limit / 10;
         if (n != PCRE2_ERROR_MATCHLIMIT || limit * 4 > MATCH_STEPS_MAX ||
-            *steps > SCHEMA_STEPS_MAX) {
+            *steps > PATTERN_STEPS_MAX) {
             *stopped = true;
             return false;
         }
@@ -535,7 +542,7 @@ bool pattern_match(const struct pattern *pattern, struct span text, pcre2_match_
         return match(pattern, text, data, context, steps, stopped);
     struct arena arena;
     const size_t used = 0;
-    struct pattern_memory memory = { &arena, &used, SCHEMA_MEMORY_MAX };
+    struct pattern_memory memory = { &arena, &used, PATTERN_MEMORY_MAX };
     const char *why;
     bool too_large, found = false;
     arena_open(&arena, scratch);
@@ -543,9 +550,7 @@ bool pattern_match(const struct pattern *pattern, struct span text, pcre2_match_
                                           scratch, &why, &too_large);
     *steps += pattern->source.len * COMPILE_BYTE_STEPS;
     if (exact) {
-        size_t code_bytes = 0;
-        pcre2_pattern_info(exact->code, PCRE2_INFO_SIZE, &code_bytes);
-        *steps += code_bytes / ITEM_BYTES;
+        *steps += pattern_bytes(exact) / ITEM_BYTES;
         found = match(exact, text, data, context, steps, stopped);
     } else {
         *stopped = true;
