@@ -23,7 +23,7 @@ VALUES = dict(
     org=[dict(id="acme"), dict(id=42), dict(id="globex", tier="pro"), {}])
 ODD = [None, True, False, 0, 1, -1, 0.1, 1e21, "", "0", "1", "a", "on", "off", "\U0001f600",
        "\uffff", "7\n", "٣", [], [1], ["a", "b"], {}]
-PATTERNS = ["^qa-", r"@example\.(com|org)$", r"(?i)^bob@", r"^\w+-\d+@", "^[^@]{3}@", "j.rg",
+PATTERNS = ["^qa-", r"@example\.(com|org)$", "^[bB]ob@", r"^\w+-\d+@", "^[^@]{3}@", "j.rg",
             r"\bqa\b", "(a+)+$"]
 VARIANTS = [dict(on=True, off=False), dict(on="new", off="old", third="ü"),
             dict(on=1, off=0, third=2.5), dict(on=dict(a=[1]), off={}), dict(true=1, false=0)]

@@ -174,7 +174,7 @@ void deletion_answer(struct span key, int64_t revision, struct arena *arena,
                      struct http_answer *out);
 /* Subscriptions and deliveries: ERR_BAD_REQUEST. */
 enum { PUSH_SAY_MAX = 4096 }; /* bytes of one message, as over a WebSocket */
-#define PUSH_TOPICS "must be drafts, deliveries or services"
+#define PUSH_TOPICS "must be drafts, deliveries, services or flags"
 bool push_topic(struct span word, struct push_message *out); /* false: there is none so named */
 /* Of a subscription with so many of key, prefix and flags: NULL, or what is wrong with it. */
 const char *push_wants(struct push_message *m, size_t wants);

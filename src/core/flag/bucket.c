@@ -57,8 +57,8 @@ static inline struct span join(char *out, struct span a, const char *between, st
     return span_of(out, n);
 }
 
-/* LaunchDarkly: the first 60 bits of SHA-1, as a float of [0, 1]. */
-static double sha_unit(struct span s)
+/* LaunchDarkly takes the first 60 bits of SHA-1. */
+static uint64_t sha_bits(struct span s)
 {
     uint8_t hash[SHA_DIGEST_LENGTH];
     uint64_t bits = 0;
@@ -67,7 +67,7 @@ static double sha_unit(struct span s)
         return 0;
     for (int i = 0; i < 8; i++)
         bits = bits << 8 | hash[i];
-    return (double)((float)(bits >> 4) / (float)0xFFFFFFFFFFFFFFFull);
+    return bits >> 4;
 }
 
 /* Multiplied first: where total is the modulus, or divides it, nothing is rounded. */
@@ -92,51 +92,71 @@ static struct span pair(uint8_t room[JOINED_MAX], struct span seed, struct span 
     return out.len <= JOINED_MAX ? out : value;
 }
 
-static double spread(struct span bytes, double total)
-{
-    return (double)((uint64_t)flag_murmur3(bytes, 0) * (uint64_t)total >> 32);
-}
-
-double flag_bucket(enum flag_bucketing how, struct span seed, struct span salt, struct span value,
-                   double total)
+static uint64_t hash_of(enum flag_bucketing how, struct span seed, struct span salt,
+                        struct span value)
 {
     char text[JOINED_MAX], first[JOINED_MAX], digits[NUMBER_TEXT_MAX];
     struct span both = join(text, seed, "", value);
     switch (how) {
     case BUCKET_FLAGD2:
-        return spread(both, total);
+        return flag_murmur3(both, 0);
     case BUCKET_FLAGD3: /* without a seed the value is encoded already */
-        return spread(seed.len ? pair((uint8_t *)first, seed, value) : value, total);
+        return flag_murmur3(seed.len ? pair((uint8_t *)first, seed, value) : value, 0);
     case BUCKET_FLAGD1: {
-        int32_t h = (int32_t)flag_murmur3(both, 0);
-        double positive = h < 0 ? -(double)h : (double)h;
-        return positive / 2147483647.0 * total;
+        int64_t h = (int32_t)flag_murmur3(both, 0);
+        return (uint64_t)(h < 0 ? -h : h);
     }
     case BUCKET_UNLEASH:
     case BUCKET_UNLEASH_VARIANT:
-        if (total < 1)
-            return 0;
-        return (double)(flag_murmur3(join(text, seed, ":", value),
-                                     how == BUCKET_UNLEASH ? 0 : 86028157u) %
-                        (uint32_t)total);
+        return flag_murmur3(join(text, seed, ":", value), how == BUCKET_UNLEASH ? 0 : 86028157u);
     case BUCKET_LAUNCHDARKLY:
         both = salt.len ? join(first, seed, ".", salt) : join(first, seed, "", salt);
-        return sha_unit(join(text, both, ".", value)) * total;
+        return sha_bits(join(text, both, ".", value));
     case BUCKET_GROWTHBOOK1:
-        return share(fnv1a(join(text, value, "", seed), FNV1A_START), 1000, near(total, 1));
-    case BUCKET_GROWTHBOOK2: {
-        uint32_t h = fnv1a(both, FNV1A_START);
-        struct span again = span_of(digits, number_text(h, digits));
-        return share(fnv1a(again, FNV1A_START), 10000, near(total, 1));
-    }
+        return fnv1a(join(text, value, "", seed), FNV1A_START);
+    case BUCKET_GROWTHBOOK2:
+        return fnv1a(span_of(digits, number_text(fnv1a(both, FNV1A_START), digits)), FNV1A_START);
     case BUCKET_GOFF:
-        return share(fnv1a(both, FNV1A_START), 100000, near(total, 100000));
+        return fnv1a(both, FNV1A_START);
     case BUCKET_FLIPT:
-        return share((uint32_t)crc32(0, both.data, (unsigned)both.len), 1000, total);
+        return (uint32_t)crc32(0, both.data, (unsigned)both.len);
     case BUCKETING_COUNT:
         break;
     }
     return 0;
+}
+
+double flag_bucket_of_hash(enum flag_bucketing how, uint64_t hash, double total)
+{
+    switch (how) {
+    case BUCKET_FLAGD2:
+    case BUCKET_FLAGD3:
+        return (double)(hash * (uint64_t)total >> 32);
+    case BUCKET_FLAGD1:
+        return (double)hash / 2147483647.0 * total;
+    case BUCKET_UNLEASH:
+    case BUCKET_UNLEASH_VARIANT:
+        return total < 1 ? 0 : (double)((uint32_t)hash % (uint32_t)total);
+    case BUCKET_LAUNCHDARKLY:
+        return (double)((float)hash / (float)0xFFFFFFFFFFFFFFFull) * total;
+    case BUCKET_GROWTHBOOK1:
+        return share((uint32_t)hash, 1000, near(total, 1));
+    case BUCKET_GROWTHBOOK2:
+        return share((uint32_t)hash, 10000, near(total, 1));
+    case BUCKET_GOFF:
+        return share((uint32_t)hash, 100000, near(total, 100000));
+    case BUCKET_FLIPT:
+        return share((uint32_t)hash, 1000, total);
+    case BUCKETING_COUNT:
+        break;
+    }
+    return 0;
+}
+
+double flag_bucket(enum flag_bucketing how, struct span seed, struct span salt, struct span value,
+                   double total)
+{
+    return flag_bucket_of_hash(how, hash_of(how, seed, salt, value), total);
 }
 
 bool flag_bucketing_find(struct span name, enum flag_bucketing *out)
@@ -156,18 +176,13 @@ bool flag_bucketing_find(struct span name, enum flag_bucketing *out)
 
 /* ---- fractional and split ---- */
 
-struct hashing {
-    enum flag_bucketing algorithm;
-    struct span seed, salt;
-};
-
-static bool is_flagds(enum flag_bucketing how)
+bool flag_bucketing_is_flagd(enum flag_bucketing how)
 {
     return how == BUCKET_FLAGD1 || how == BUCKET_FLAGD2 || how == BUCKET_FLAGD3;
 }
 
 /* whole: flagd knows no other weights. */
-static inline bool entry_of(const struct fval *v, bool whole, struct fval *variant, double *weight)
+bool fractional_read_entry(const struct fval *v, bool whole, struct fval *variant, double *weight)
 {
     *variant = *v;
     *weight = 1;
@@ -204,7 +219,7 @@ const char *fractional_validation_error(const struct rule *rule, enum flag_bucke
         }
         struct fval variant, pair[] = { entry->args[0].value, entry->args[1].value };
         struct fval list = { .type = FVAL_LIST, .n = 2, .items = pair };
-        if (!entry_of(&list, is_flagds(bucketing), &variant, &weight))
+        if (!fractional_read_entry(&list, flag_bucketing_is_flagd(bucketing), &variant, &weight))
             return pair[1].type != FVAL_NUMBER
                        ? "a weight is not a number"
                        : "weights must be integers; for 99.5% and 0.5%, write 995 and 5";
@@ -252,7 +267,7 @@ static bool bucket_by(struct run *r, const struct hashing *h, const struct rule 
     *seed = SPAN_NONE;
     if (!is_entry && !run_rule(r, first, f, &v))
         return false;
-    bool skips = v.type == FVAL_NULL && is_flagds(h->algorithm) && h->algorithm != BUCKET_FLAGD3;
+    bool skips = v.type == FVAL_NULL && flag_bucketing_is_flagd(h->algorithm) && h->algorithm != BUCKET_FLAGD3;
     if (v.type == FVAL_LIST) /* an entry that a rule has made */
         *entries = 0;
     if (is_entry || skips || v.type == FVAL_LIST) {
@@ -265,7 +280,7 @@ static bool bucket_by(struct run *r, const struct hashing *h, const struct rule 
         return encode(r, &v, value);
     if (v.type > FVAL_TEXT)
         return true;
-    if (!is_flagds(h->algorithm))
+    if (!flag_bucketing_is_flagd(h->algorithm))
         *seed = h->seed; /* theirs always take it */
     *value = run_text(r, &v);
     return value->data != NULL;
@@ -283,13 +298,13 @@ static bool choose(struct run *r, const struct hashing *h, const struct rule *ru
         return rule->n == 0;
     uint32_t n = rule->n - start;
     struct fval few[8], *entries = few, variant;
-    bool whole = is_flagds(h->algorithm);
+    bool whole = flag_bucketing_is_flagd(h->algorithm);
     if (n > 8 && !(entries = run_alloc(r, sizeof(*entries) * n)))
         return false;
     for (uint32_t i = 0; i < n; i++) {
         if (!run_rule(r, &rule->args[start + i], f, &entries[i]))
             return false;
-        if (!entry_of(&entries[i], whole, &variant, &weight))
+        if (!fractional_read_entry(&entries[i], whole, &variant, &weight))
             return true;
         total += weight;
     }
@@ -302,7 +317,7 @@ static bool choose(struct run *r, const struct hashing *h, const struct rule *ru
     double bucket = flag_bucket(h->algorithm, seed, h->salt, value, floats ? 1 : total);
     float sum = 0; /* LaunchDarkly adds up shares of one, as floats; at the edges it shows */
     for (uint32_t i = 0; i < n; i++) {
-        entry_of(&entries[i], whole, &variant, &weight);
+        fractional_read_entry(&entries[i], whole, &variant, &weight);
         at += weight;
         sum += (float)weight / (float)total;
         bool below = bucket < (floats ? (double)sum : at);
@@ -322,9 +337,7 @@ LAZY(fractional)
     return choose(r, &h, rule, f, out);
 }
 
-/* "split" has an algorithm, a seed and a salt, and then the arguments of "fractional". Returns
- * false unless those three are constants and the algorithm exists. */
-static bool read_split(const struct rule *rule, struct hashing *h, struct rule *fractional)
+bool split_read(const struct rule *rule, struct hashing *h, struct rule *fractional)
 {
     for (int i = 0; i < 3; i++)
         if (!rule_is_literal(&rule->args[i]) || rule->args[i].value.type != FVAL_TEXT)
@@ -339,7 +352,7 @@ const char *split_validation_error(const struct rule *rule)
 {
     struct hashing h;
     struct rule fractional;
-    if (!read_split(rule, &h, &fractional))
+    if (!split_read(rule, &h, &fractional))
         return "must begin with three strings: a name for \"bucketing\", a seed and a salt";
     return fractional_validation_error(&fractional, h.algorithm);
 }
@@ -348,7 +361,7 @@ LAZY(split)
 {
     struct hashing h;
     struct rule fractional;
-    if (!read_split(rule, &h, &fractional))
+    if (!split_read(rule, &h, &fractional))
         return run_fail(r, "Invalid Arguments");
     return choose(r, &h, &fractional, f, out);
 }

@@ -5,33 +5,6 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-struct variant {
-    struct span name, value;
-};
-
-struct need { /* a prerequisite */
-    struct span flag, variant;
-};
-
-struct flag {
-    struct span name, metadata, seed, salt;
-    const struct variant *variants;
-    uint32_t n_variants;
-    int first; /* variant to give without a rule; -1: the caller's own */
-    bool disabled, killed, shorthand;
-    bool enabled;            /* told, and nothing else may say for whom */
-    bool everybody;          /* "enabled" is the only field that says who gets "on" */
-    const struct rule *rule; /* NULL: none */
-    enum flag_bucketing bucketing;
-    double percentage;
-    const struct fval *users; /* target_users, a list of texts */
-    const struct need *needs;
-    uint32_t n_needs;
-    int64_t from_ms, until_ms;
-    const char *tolerated; /* an error that is refused in a write, but not in a stored flag */
-    size_t bytes;          /* of its definition */
-};
-
 void why_put(char *why, const char *text, int64_t place)
 {
     if (place < 0)
@@ -89,7 +62,7 @@ static enum err take_variants(struct making *m, const struct fval_member *v)
 {
     if (v->value.type != FVAL_OBJECT || !v->value.n)
         return refuse(m, "/variants: must be an object of at least one variant");
-    struct variant *list = ARENA_ARRAY(m->arena, struct variant, v->value.n);
+    struct flag_variant *list = ARENA_ARRAY(m->arena, struct flag_variant, v->value.n);
     for (uint32_t i = 0; i < v->value.n; i++) {
         const struct fval_member *one = &v->value.members[i];
         unsigned type = one->value.type == FVAL_FALSE ? FVAL_TRUE : one->value.type;
@@ -97,7 +70,7 @@ static enum err take_variants(struct making *m, const struct fval_member *v)
         first = first == FVAL_FALSE ? FVAL_TRUE : first;
         if (type == FVAL_NULL || type != first)
             return refuse(m, "/variants: all must be of one type, and none null");
-        list[i] = (struct variant){ one->name, one->raw };
+        list[i] = (struct flag_variant){ one->name, one->raw };
     }
     m->flag->variants = list;
     m->flag->n_variants = v->value.n;
@@ -182,7 +155,7 @@ static enum err take_needs(struct making *m, const struct fval_member *v)
     const char *wrong = "/prerequisites: must be a list of {\"flag\": name, \"variant\": name}";
     if (v->value.type != FVAL_LIST)
         return refuse(m, wrong);
-    struct need *needs = ARENA_ARRAY(m->arena, struct need, v->value.n + 1);
+    struct flag_need *needs = ARENA_ARRAY(m->arena, struct flag_need, v->value.n + 1);
     for (uint32_t i = 0; i < v->value.n; i++) {
         const struct fval *flag = fval_find(&v->value.items[i], SPAN("flag"));
         const struct fval *variant = fval_find(&v->value.items[i], SPAN("variant"));
@@ -190,7 +163,7 @@ static enum err take_needs(struct making *m, const struct fval_member *v)
             return refuse(m, wrong);
         if (v->value.items[i].n > 2)
             m->flag->tolerated = "/prerequisites: unknown member; known are flag and variant";
-        needs[i] = (struct need){ fval_span(flag), fval_span(variant) };
+        needs[i] = (struct flag_need){ fval_span(flag), fval_span(variant) };
     }
     m->flag->needs = needs;
     m->flag->n_needs = v->value.n;
@@ -292,7 +265,7 @@ static void check_switch_metadata(struct flag *f, const struct fval *metadata)
 
 static enum err finish(struct making *m, const struct fval *def)
 {
-    static const struct variant on_off[] = { { SPAN("on"), SPAN("true") },
+    static const struct flag_variant on_off[] = { { SPAN("on"), SPAN("true") },
                                              { SPAN("off"), SPAN("false") } };
     struct flag *f = m->flag;
     const struct fval *first = fval_find(def, SPAN("defaultVariant"));
@@ -534,6 +507,18 @@ static struct span targeting_key(const struct flag_context *c)
     return key ? fval_span(key) : SPAN_NONE;
 }
 
+static struct span chosen_name(const struct fval *v)
+{
+    return v->type == FVAL_TRUE    ? SPAN("true")
+           : v->type == FVAL_FALSE ? SPAN("false")
+                                   : fval_span(v);
+}
+
+int flag_find_chosen_variant(const struct flag *f, const struct fval *v)
+{
+    return find_variant(f, chosen_name(v));
+}
+
 static void by_rule(const struct flag *f, const struct flag_context *c, struct flag_result *out)
 {
     static const struct fval nothing = { .type = FVAL_OBJECT };
@@ -548,7 +533,7 @@ static void by_rule(const struct flag *f, const struct flag_context *c, struct f
         return;
     }
     if (r.needs_key && !targeting_key(c).len) {
-        fail(f, FLAG_NO_TARGETING_KEY, "a percentage needs a targetingKey", out);
+        fail(f, FLAG_NO_TARGETING_KEY, FLAG_NO_KEY_DETAIL, out);
         return;
     }
     if (v.type == FVAL_NULL) {
@@ -556,14 +541,12 @@ static void by_rule(const struct flag *f, const struct flag_context *c, struct f
         give(f, f->first, FLAG_DEFAULT, out);
         return;
     }
-    struct span name = v.type == FVAL_TRUE    ? SPAN("true")
-                       : v.type == FVAL_FALSE ? SPAN("false")
-                                              : fval_span(&v);
+    struct span name = chosen_name(&v);
     int variant = find_variant(f, name);
     tell(c, "the rule chose \"%.*s\"%s", (int)(name.len < 100 ? name.len : 100),
          (const char *)name.data, r.split ? ", by a split" : "");
     if (variant < 0)
-        fail(f, FLAG_GENERAL, "the targeting rule chose a variant that the flag does not have",
+        fail(f, FLAG_GENERAL, FLAG_NO_VARIANT_DETAIL,
              out);
     else
         give(f, variant, FLAG_TARGETED, out);
@@ -586,7 +569,7 @@ static void by_shorthand(const struct flag *f, const struct flag_context *c,
             return;
         }
     if (f->percentage > 0 && !user.len) {
-        fail(f, FLAG_NO_TARGETING_KEY, "a percentage needs a targetingKey", out);
+        fail(f, FLAG_NO_TARGETING_KEY, FLAG_NO_KEY_DETAIL, out);
         return;
     }
     int64_t hashing_steps = (int64_t)(user.len / STEP_BYTES);
@@ -630,7 +613,7 @@ static bool needs_met(const struct flag *f, const struct flag_context *c, int de
     struct flag_context untraced = *c;
     untraced.explain = NULL;
     for (uint32_t i = 0; i < f->n_needs; i++) {
-        const struct need *need = &f->needs[i];
+        const struct flag_need *need = &f->needs[i];
         const struct flag *other = c->find ? c->find(c->user, need->flag) : NULL;
         struct flag_result theirs = { .reason = FLAG_FAILED };
         if (other && !charge_prerequisite(other, c, steps)) {

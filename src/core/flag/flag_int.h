@@ -1,4 +1,4 @@
-/* flag_int: what the files of core/flag share. */
+/* flag_int: what the files of core/flag share, also with the compiler in core/flagrule. */
 #pragma once
 #include "base/number.h"
 #include "core/flag/flag.h"
@@ -9,6 +9,60 @@ void why_put(char *why, const char *text, int64_t place);
 /* cbor.c: the value's bytes, as flagd3 hashes them, in room; .len may be above size: then nothing
  * stands there. .data NULL: an object has too many members. */
 struct span flag_encode_cbor(const struct fval *v, uint8_t *room, size_t size);
+
+/* ---- flags ---- */
+
+#define FLAG_NO_KEY_DETAIL "a percentage needs a targetingKey"
+#define FLAG_NO_VARIANT_DETAIL "the targeting rule chose a variant that the flag does not have"
+
+struct flag_variant {
+    struct span name, value;
+};
+
+struct flag_need { /* a prerequisite */
+    struct span flag, variant;
+};
+
+struct flag {
+    struct span name, metadata, seed, salt;
+    const struct flag_variant *variants;
+    uint32_t n_variants;
+    int first; /* variant to give without a rule; -1: the caller's own */
+    bool disabled, killed, shorthand;
+    bool enabled;            /* told, and nothing else may say for whom */
+    bool everybody;          /* "enabled" is the only field that says who gets "on" */
+    const struct rule *rule; /* NULL: none */
+    enum flag_bucketing bucketing;
+    double percentage;
+    const struct fval *users; /* target_users, a list of texts */
+    const struct flag_need *needs;
+    uint32_t n_needs;
+    int64_t from_ms, until_ms;
+    const char *tolerated; /* an error that is refused in a write, but not in a stored flag */
+    size_t bytes;          /* of its definition */
+};
+
+/* Returns the index of the variant that this value of a targeting rule chooses, or -1. */
+int flag_find_chosen_variant(const struct flag *f, const struct fval *v);
+
+/* ---- splits and versions ---- */
+
+struct hashing {
+    enum flag_bucketing algorithm;
+    struct span seed, salt;
+};
+
+bool flag_bucketing_is_flagd(enum flag_bucketing how);
+/* The second half of flag_bucket. Below the bucketing's modulus, it never falls as `hash` rises. */
+double flag_bucket_of_hash(enum flag_bucketing how, uint64_t hash, double total);
+/* Returns false if `v` is no valid entry. With `whole`, its weight must be an integer. */
+bool fractional_read_entry(const struct fval *v, bool whole, struct fval *variant, double *weight);
+/* "split" has an algorithm, a seed and a salt, and then the arguments of "fractional". Returns
+ * false unless those three are constants and the algorithm exists. */
+bool split_read(const struct rule *rule, struct hashing *h, struct rule *fractional);
+/* Appends the string that sorts as the version does; see docs/internals/formats/flag-rules.md.
+ * `style` is flagd, launchdarkly or strict. Returns false if the text is no such version. */
+bool flag_version_sort_key(struct span style, struct span text, struct buf *out);
 
 /* ---- rules in running ---- */
 
@@ -41,12 +95,16 @@ struct run {
 
 struct rule {
     const struct operator* op; /* NULL: a value, or a list when dynamic */
-    bool dynamic; /* the one argument is a rule whose list is the arguments; or a list to make */
+    bool dynamic : 1; /* the one argument is a rule whose list is the arguments; or a list to make */
+    uint32_t shared : 31; /* 1 + the index of the shared rule that this is a copy of, or 0 */
     uint32_t n;
     const struct rule *args;
     struct fval value;
     const struct pattern *pattern; /* of "matches" */
 };
+
+/* Returns the shared rule with this index, or NULL if it is not valid. */
+const struct rule *shared_rules_compile(struct shared_rules *shared, size_t index);
 
 static inline bool rule_is_literal(const struct rule *r)
 {

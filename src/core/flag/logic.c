@@ -166,6 +166,14 @@ static enum err compile_once(struct compiling *c, size_t index, const struct pla
     return e;
 }
 
+const struct rule *shared_rules_compile(struct shared_rules *shared, size_t index)
+{
+    char why[FLAG_WHY_MAX];
+    struct compiling c = { .arena = shared->arena, .shared = shared, .why = why };
+    struct shared_rule *s = &shared->rules[index];
+    return compile_once(&c, index, NULL, 1) == ERR_OK ? &s->rule : NULL;
+}
+
 /* Stands for a $ref during validation, so that it is not taken for a constant. It is never run. */
 static const struct operator unknown_shared_rule = { "$ref", 0, NULL, NULL };
 
@@ -188,6 +196,7 @@ static enum err compile_shared(struct compiling *c, const struct fval *name, con
     if (depth + s->height > c->deepest)
         c->deepest = depth + s->height;
     *out = s->rule;
+    out->shared = (uint32_t)(index + 1) & INT32_MAX;
     return c->deepest >= FLAG_DEPTH_MAX || c->rules > RULES_MAX ? refuse(c, p, too_large) : ERR_OK;
 }
 

@@ -164,6 +164,28 @@ const char *flag_semver_rule_validation_error(const struct rule *rule)
     return NULL;
 }
 
+bool flag_version_sort_key(struct span style, struct span text, struct buf *out)
+{
+    struct version v;
+    bool is_flagd = span_is(style, "flagd");
+    if (!read_version(is_flagd ? without_v(text) : text, !is_flagd, &v) ||
+        (span_is(style, "strict") && v.parts < 3))
+        return false;
+    buf_format(out, "%015.0f%015.0f%015.0f%s", v.part[0], v.part[1], v.part[2],
+               v.pre.len ? "" : "~");
+    for (struct span rest = v.pre; rest.len;) {
+        const uint8_t *dot = memchr(rest.data, '.', rest.len);
+        struct span one = span_of(rest.data, dot ? (size_t)(dot - rest.data) : rest.len);
+        if (is_digits(one))
+            buf_format(out, " #%04zu", one.len);
+        else
+            buf_text(out, " $");
+        buf_span(out, one);
+        rest = span_from(rest, one.len + (dot != NULL));
+    }
+    return true;
+}
+
 /* ---- version comparison of other flag systems ---- */
 
 /* GrowthBook compares versions as strings. It splits at dots and dashes, left-pads numbers with

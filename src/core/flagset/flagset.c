@@ -178,11 +178,25 @@ static const struct flag *flag_behind(struct flagset *s, struct span name, char 
     return compile(s, arena_copy(spare, name), definition, spare, why);
 }
 
-bool flagset_sound(struct flagset *s, struct span name)
+const struct flag *flagset_flag(struct flagset *s, struct span name, const char **why)
 {
     size_t i;
-    char *why;
-    return place_of(s, name, &i) ? flag_of(s, s->entries.items[i]) : flag_behind(s, name, &why);
+    char *reason = NULL;
+    struct entry *e = place_of(s, name, &i) ? s->entries.items[i] : NULL;
+    const struct flag *flag = e ? flag_of(s, e) : flag_behind(s, name, &reason);
+    *why = e ? e->why : reason;
+    return flag;
+}
+
+bool flagset_sound(struct flagset *s, struct span name)
+{
+    const char *why;
+    return flagset_flag(s, name, &why);
+}
+
+struct shared_rules *flagset_shared_rules(struct flagset *s)
+{
+    return s->rules;
 }
 
 const struct fval *flagset_shared(const struct flagset *s)
@@ -377,6 +391,7 @@ void flagsets_seed(struct flagsets *f, uint64_t seed)
 
 void flagsets_forget(struct flagsets *f)
 {
+    f->epoch++;
     while (f->first)
         drop(&f->first);
 }
@@ -393,6 +408,11 @@ void flagsets_close(struct flagsets *f)
 size_t flagsets_count(const struct flagsets *f)
 {
     return f->n;
+}
+
+uint64_t flagsets_epoch(const struct flagsets *f)
+{
+    return f->epoch;
 }
 
 /* ---- changes ---- */
@@ -450,6 +470,7 @@ static bool flag_changed(struct flagset *s, struct span name)
 static void environment_changed(struct flagsets *f, struct span environment,
                                 const struct span *name)
 {
+    f->epoch++;
     for (struct flagset **at = &f->first; *at;) {
         if (looks_through(*at, environment) && !(name && flag_changed(*at, *name)))
             drop(at);

@@ -71,6 +71,8 @@ void flagsets_changed(struct flagsets *f, const struct kv_change *changes, size_
 void flagsets_flag_changed(struct flagsets *f, struct span key); /* only how it is served */
 void flagsets_forget(struct flagsets *f); /* the store has become another one */
 size_t flagsets_count(const struct flagsets *f);
+/* Changes whenever the generation of a set that flagsets_get has returned may have changed. */
+uint64_t flagsets_epoch(const struct flagsets *f);
 
 /* Valid until the next call of a flagsets_ function. */
 struct flagset *flagsets_get(struct flagsets *f, const struct kv *kv, struct span environment);
@@ -82,6 +84,12 @@ const struct kv_version *flagset_find(struct flagset *s, struct span name, size_
 
 /* {name: rule}: what all levels share, each rule from the nearest that has it. */
 const struct fval *flagset_shared(const struct flagset *s);
+struct shared_rules *flagset_shared_rules(struct flagset *s);
+/* Returns the definition as it is served, or a span without data if there is none. */
+struct span flagset_definition(const struct flagset *s, struct span name);
+/* Returns NULL if there is no such flag, or if it is not valid; *why then has the reason. This does
+ * not count as an evaluation. */
+const struct flag *flagset_flag(struct flagset *s, struct span name, const char **why);
 
 size_t flagset_count(const struct flagset *s);
 bool flagset_over(const struct flagset *s); /* there are more than FLAGSET_FLAGS_MAX */

@@ -54,15 +54,13 @@ struct flagsets {
     struct usage_table *usage; /* NULL: nothing is counted */
     struct flagset *first; /* the one asked for last */
     size_t n;
+    uint64_t epoch;      /* see flagsets_epoch */
     uint64_t generation; /* of the set that was made or changed last */
     struct arena spare;  /* for one question: of flags that are not kept, of documents */
     void *scratch;
     struct prng random;
 };
 
-/* The definition as it is served; .data NULL: there is none. In the spare arena for as long as
- * the question. */
-struct span flagset_definition(const struct flagset *s, struct span name);
 bool flagset_sound(struct flagset *s, struct span name); /* its definition makes a flag */
 
 /* ---- document.c ---- */

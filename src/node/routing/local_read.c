@@ -161,6 +161,11 @@ bool routing_check_xds_consistency(struct call *call)
 
 /* ---- REST ---- */
 
+static bool is_shared_topic(const struct push_message *m)
+{
+    return m->topic == PUSH_OF_CONFIGS || m->topic == PUSH_OF_DRAFTS || m->topic == PUSH_OF_FLAGS;
+}
+
 /* True if the request may subscribe to configs or drafts. Regions share configs and drafts, so such
  * a request needs its session token checked.
  *
@@ -172,7 +177,7 @@ static bool subscribes_to_shared_keys(const struct call *call)
     const struct push_message *m = call->rest->push;
     if (call->rest->route == ROUTE_SUBSCRIBE && ws_wanted(&call->http))
         return true;
-    return m->ask == PUSH_SUBSCRIBE && (m->topic == PUSH_OF_CONFIGS || m->topic == PUSH_OF_DRAFTS);
+    return m->ask == PUSH_SUBSCRIBE && is_shared_topic(m);
 }
 
 static bool reads_own_keys(const struct call *call)
@@ -193,7 +198,7 @@ static bool subscribes_by_query(const struct call *call)
 {
     const struct push_message *m = call->rest->push;
     return call->rest->route == ROUTE_SUBSCRIBE && m->ask == PUSH_SUBSCRIBE &&
-           (m->topic == PUSH_OF_CONFIGS || m->topic == PUSH_OF_DRAFTS);
+           is_shared_topic(m);
 }
 
 /* True if the response would be wrong without this region's copy of the shared keys. */

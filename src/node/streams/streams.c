@@ -1,6 +1,7 @@
 /* The streams subsystem. It passes events to locks, watches and subscriptions in a fixed order, and
  * reports their metrics. */
 #include "base/check.h"
+#include "node/streams/flag_topic.h"
 #include "node/streams/resolved.h"
 #include "node/streams/secret_rotation.h"
 #include "node/streams/streams_int.h"
@@ -115,6 +116,7 @@ static void changed(struct node *n, const struct machine_done *d)
         resolved_views_invalidate_on_kv_changes(n, d->own, d->n_own);
         secret_rotation_notify_subscribers(n, d->own, d->n_own);
     }
+    flag_topic_schedule(n);
 }
 
 static void reauthorize(struct node *n)
@@ -122,6 +124,7 @@ static void reauthorize(struct node *n)
     watch_stream_reauthorize(n);
     subscription_reauthorize(n);
     locks_reauthorize(n);
+    flag_topic_schedule(n);
 }
 
 static void stop_all(struct node *n)
@@ -142,6 +145,7 @@ static void installed(struct node *n)
     watch_on_store_replaced(n->state.streams->hub);
     subscription_on_state_replaced(n);
     secret_rotation_notify_subscribers(n, NULL, 0);
+    flag_topic_schedule(n);
 }
 
 static bool step(struct node *n)
@@ -152,6 +156,7 @@ static bool step(struct node *n)
     bool more = watch_stream_catch_up(n);
     more = watch_stream_check_schedules_step(n) || more;
     more = resolved_views_send_updates_step(n) || more;
+    more = flag_topic_step(n) || more;
     return subscriptions_catch_up_step(n) || more;
 }
 

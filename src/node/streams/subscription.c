@@ -5,6 +5,7 @@
 #include "core/region/state.h"
 #include "node/call/call.h"
 #include "node/call/rest/project_key.h"
+#include "node/streams/flag_topic.h"
 #include "node/streams/resolved.h"
 #include "node/streams/secret_rotation.h"
 #include "node/streams/subscription_view.h"
@@ -17,6 +18,7 @@ void subscription_open(struct node *n)
     p->hub = watch_open(&n->alloc);
     subscriptions_init_catch_up_callbacks(p);
     resolved_views_open(n);
+    flag_topic_open(n);
     p->table =
         delivery_open(&n->alloc, (size_t)n->params.deliveries_max, n->params.deliveries_keep_ms);
     p->pollers = delivery_open(&n->alloc, DELIVERY_POLLERS_MAX, n->params.deliveries_keep_ms);
@@ -32,6 +34,7 @@ void subscription_close(struct node *n)
     struct subscriptions *p = n->state.streams->subscriptions;
     CHECK(!p->streams && !p->n_subscriptions && !p->summaries);
     resolved_views_close(n);
+    flag_topic_close(n);
     map_close(&p->by_number);
     map_close(&p->forwarded);
     delivery_close(p->table);
@@ -65,6 +68,7 @@ void subscription_collect_gauges(const struct node *n, struct gauges *g)
     g->push_views = (double)p->n_views;
     g->push_summaries = (double)p->n_summaries;
     resolved_views_collect_gauges(n, g);
+    flag_topic_collect_gauges(n, g);
     g->push_behind = (double)stats.behind;
     g->deliveries = (double)delivered.clients;
     g->deliveries_connected = (double)delivered.connected;
@@ -84,6 +88,7 @@ void subscription_tick(struct node *n)
     delivery_sweep(n->state.streams->subscriptions->pollers, loop_wall_ms(n->loop));
     push_refresh_delivery_stats(n);
     resolved_views_tick(n);
+    flag_topic_tick(n);
     sse_ping_streams(n);
 }
 
@@ -361,7 +366,7 @@ static bool admit_subscription(struct push_stream *s, int64_t id)
     bool full = s->n == PUSH_SUBSCRIPTIONS_MAX;
     const struct push_topic_ops *services = s->call->node->state.streams->subscriptions->services;
     if (!full && !find(s, id) && !push_has_delivery_stats_subscription(s, id) &&
-        !services->has(s, id))
+        !services->has(s, id) && !flag_topic_has(s, id))
         return true;
     push_send_error(s, PUSH_ERROR, &id, full ? ERR_OVERLOADED : ERR_CONFLICT,
                     full ? "a connection has at most 256 subscriptions" : "/id: is in use");
@@ -515,7 +520,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     struct node *n = s->call->node;
     s->subscribed = true;
     enum err unavailable = region_check_configs_complete(n->machine.region);
-    if (unavailable == ERR_OK && m->resolve)
+    if (unavailable == ERR_OK && (m->resolve || m->topic == PUSH_OF_FLAGS))
         unavailable = call_check_corrupt_alarm(s->call);
     if (m->topic == PUSH_OF_DELIVERIES)
         push_subscribe_to_delivery_stats(s, m);
@@ -523,6 +528,8 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
         n->state.streams->subscriptions->services->subscribe(s, m);
     else if (unavailable != ERR_OK)
         push_send_error(s, PUSH_ERROR, &m->id, unavailable, NULL);
+    else if (m->topic == PUSH_OF_FLAGS)
+        flag_topic_subscribe(s, m);
     else
         subscribe_to_keys(s, m);
 }
@@ -620,7 +627,7 @@ static void leave(struct push_stream *s)
 static void unsubscribe(struct push_stream *s, const struct push_message *m)
 {
     struct subscription *u = find(s, m->id);
-    bool ended = push_unsubscribe_delivery_stats(s, m->id) ||
+    bool ended = push_unsubscribe_delivery_stats(s, m->id) || flag_topic_unsubscribe(s, m->id) ||
                  s->call->node->state.streams->subscriptions->services->unsubscribe(s, m->id);
     if (!u && !ended) {
         push_send_error(s, PUSH_ERROR, &m->id, ERR_NOT_FOUND, "there is no such subscription");
@@ -667,6 +674,8 @@ static void send_due_progress(void *context)
     for (const struct subscription *u = s->first; u; u = u->sibling)
         if (u->behind || u->seen > revision || subscription_awaits_resolved(u))
             return;
+    if (flag_topic_is_pending(s))
+        return;
     s->progress_due = false;
     push_send_notice(s, PUSH_PROGRESS, NULL, revision);
 }
@@ -813,6 +822,7 @@ static void on_call_ended(struct call *call)
         subscription_drop(s->first);
     push_unsubscribe_all_delivery_stats(s);
     p->services->drop_all(s);
+    flag_topic_unsubscribe_all(s);
     sse_stream_unregister(s);
     stream_cancel_progress_notification(&s->progress);
     if (s->prev)
@@ -831,7 +841,7 @@ void subscription_end_absent(struct node *n)
         return;
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
         next = s->next;
-        if (!s->first)
+        if (!s->first && !s->flags)
             continue;
         push_send_error(s, PUSH_ERROR, NULL, ERR_REGION_ABSENT, NULL);
         call_end(s->call, ERR_REGION_ABSENT);

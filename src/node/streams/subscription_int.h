@@ -7,6 +7,7 @@
 struct subscription; /* subscription.c: a subscription to configs, flags or drafts */
 struct summary;      /* subscription_summary.c: a count of clients by applied revision */
 struct summary_sub;
+struct flag_subscription; /* flag_topic.c: a subscription to compiled flags */
 struct push_feed; /* defined by the module that serves the services topic */
 
 struct push_stream {
@@ -16,6 +17,7 @@ struct push_stream {
     struct subscription *first;
     struct summary_sub *sums;
     struct push_feed *feeds;
+    struct flag_subscription *flags;
     size_t n; /* number of subscriptions of all kinds */
     /* The client's acknowledgement record; NULL if it gave no name, or another stream claimed the
      * name. */
@@ -61,6 +63,7 @@ struct subscriptions {
     int64_t secrets_revision;
     struct summary *summaries;
     struct resolved_views *resolved;
+    struct flag_topic *flags;
     struct rest_call rest; /* placeholder call->rest of all established WebSockets */
     /* `text` is the message being built; `tail` is the body that all subscribers of a view
      * share. */

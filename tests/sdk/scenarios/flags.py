@@ -118,7 +118,7 @@ def store_accepted(cluster, flags):
                 dict(kind="flag", key=name, value=flags[name]) for name in names]))
             return names
         except AssertionError as refusal:
-            if refusal.args[0][2] != 422:
+            if refusal.args[0][2] not in (400, 422):
                 raise
             half = len(names) // 2
             return store(names[:half]) + store(names[half:]) if half else []

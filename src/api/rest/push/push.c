@@ -165,8 +165,8 @@ bool push_topic(struct span word, struct push_message *out)
 {
     static const char *const words[] = { [PUSH_OF_DRAFTS] = "drafts",
                                          [PUSH_OF_DELIVERIES] = "deliveries",
-                                         [PUSH_OF_SERVICES] = "services" };
-    for (unsigned i = PUSH_OF_DRAFTS; i <= PUSH_OF_SERVICES; i++)
+                                         [PUSH_OF_SERVICES] = "services", [PUSH_OF_FLAGS] = "flags" };
+    for (unsigned i = PUSH_OF_DRAFTS; i <= PUSH_OF_FLAGS; i++)
         if (span_is(word, words[i])) {
             out->topic = (uint8_t)i;
             return true;
@@ -249,6 +249,14 @@ static const char *wants_service(struct push_message *m, size_t wants)
                : NULL;
 }
 
+static const char *wants_flags(struct push_message *m, size_t wants)
+{
+    m->kind = DELIVERY_FLAGS;
+    return wants || m->own || m->has_revision || m->has_runs || m->fresh
+               ? "topic flags takes only environment; it always starts with all readable flags"
+               : NULL;
+}
+
 static const char *check_config_options(const struct push_message *m)
 {
     bool of_configs = m->topic == PUSH_OF_CONFIGS && m->kind != DELIVERY_FLAGS;
@@ -276,6 +284,8 @@ const char *push_wants(struct push_message *m, size_t wants)
         return "service and ns belong to topic services";
     if (m->topic == PUSH_OF_DRAFTS)
         return wants_drafts(m, wants);
+    if (m->topic == PUSH_OF_FLAGS)
+        return wants_flags(m, wants);
     if (wants > 1 || (!wants && m->topic == PUSH_OF_CONFIGS))
         return "give one of key, prefix and flags (an empty prefix is everything)";
     if (m->text.len > CONFIG_KEY_MAX)
@@ -720,6 +730,7 @@ void push_encode_welcome(int64_t revision, uint64_t member, const char *stream, 
     jsonw_put_bool(&w, "secrets", true);
     jsonw_put_bool(&w, "resolve", true);
     jsonw_put_bool(&w, "restart", true);
+    jsonw_put_bool(&w, "flags", true);
     jsonw_put_text_if_set(&w, "labels", labels);
     places_write(&w, p);
     jsonw_object_end(&w);

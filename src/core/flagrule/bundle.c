@@ -1,0 +1,340 @@
+/* Keeps the compiled flags of one reader, and encodes the difference between two such sets. */
+#include "core/flagrule/flagrule_int.h"
+#include "base/check.h"
+#include "base/hash.h"
+#include "wire/jdoc/jdoc.h"
+
+enum {
+    BUILD_BYTES = 512 << 10, /* the work of one flagrule_build, in bytes read and written */
+    RULE_BYTES = 16,         /* the work of translating one operation */
+    SHARED_BYTES_MAX = 4 << 20,
+};
+
+/* A compiled flag, or all shared rules. Its name and its JSON follow it. */
+struct item {
+    size_t holders;
+    struct span name, json;
+    uint64_t digest; /* of all that it was compiled from */
+    struct flag_summary summary;
+};
+
+struct slot {
+    struct item *item;
+    bool gives_up;     /* The flag is sent without its rule, because of a limit. */
+};
+
+struct flagrule_bundle {
+    struct alloc *alloc;
+    size_t holders, capacity, n, n_remote;
+    bool complete;
+    struct item *shared;
+    struct slot slots[]; /* sorted by name */
+};
+
+static struct item *item_new(struct alloc *alloc, struct span name, struct span json,
+                             uint64_t digest)
+{
+    struct item *item = mem_zero(alloc, sizeof(*item) + name.len + json.len);
+    uint8_t *texts = (uint8_t *)(item + 1);
+    if (name.len)
+        memcpy(texts, name.data, name.len);
+    memcpy(texts + name.len, json.data, json.len);
+    *item = (struct item){ .holders = 1,
+                           .name = span_of(texts, name.len),
+                           .json = span_of(texts + name.len, json.len),
+                           .digest = digest };
+    return item;
+}
+
+static void item_release(struct alloc *alloc, struct item *item)
+{
+    if (item && !--item->holders)
+        mem_free(alloc, item, sizeof(*item) + item->name.len + item->json.len);
+}
+
+static struct item *item_retain(struct item *item)
+{
+    item->holders++;
+    return item;
+}
+
+struct flagrule_bundle *flagrule_retain(struct flagrule_bundle *b)
+{
+    b->holders++;
+    return b;
+}
+
+void flagrule_release(struct flagrule_bundle *b)
+{
+    CHECK(!b || b->holders > 0);
+    if (!b || --b->holders)
+        return;
+    for (size_t i = 0; i < b->n; i++)
+        item_release(b->alloc, b->slots[i].item);
+    item_release(b->alloc, b->shared);
+    mem_free(b->alloc, b, sizeof(*b) + b->capacity * sizeof(struct slot));
+}
+
+bool flagrule_is_complete(const struct flagrule_bundle *b)
+{
+    return b->complete;
+}
+
+size_t flagrule_count_remote(const struct flagrule_bundle *b)
+{
+    return b->n_remote;
+}
+
+/* ---- building ---- */
+
+/* The most that the server spends on a flag and on its prerequisites. */
+struct chain {
+    const struct flag *flag; /* NULL unless its prerequisites are evaluated */
+    double visit_steps, prerequisite_steps, steps;
+    unsigned height; /* 0 until the others are known */
+};
+
+struct builder {
+    const struct flagrule_reader *reader;
+    struct flagrule_bundle *bundle;
+    struct shared_translations shared;
+    struct arena arena, flag_arena;
+    struct buf json;
+    struct chain *chains; /* one for each flag of the part */
+    size_t work, bytes;
+    uint64_t compiled;
+};
+
+static struct item *build_shared(struct builder *b, struct item *previous)
+{
+    const struct fval *named = b->shared.named;
+    uint64_t digest = b->shared.readable;
+    for (uint32_t i = 0; b->shared.readable && i < named->n; i++)
+        digest = hash_bytes(named->members[i].raw, hash_bytes(named->members[i].name, digest));
+    if (previous && previous->digest == digest)
+        return item_retain(previous);
+    buf_text(&b->json, "{");
+    for (uint32_t i = 0; b->shared.readable && i < named->n; i++) {
+        const struct fval_member *m = &named->members[i];
+        bool is_last = shared_rules_find(b->shared.rules, m->name) == (long)i;
+        const struct expr *e = is_last ? translate_shared(&b->shared, i) : NULL;
+        if (!e)
+            continue;
+        buf_text(&b->json, b->json.len > 1 ? "," : "");
+        jdoc_write_text(m->name, &b->json);
+        buf_u8(&b->json, ':');
+        expr_write(b->json.len < SHARED_BYTES_MAX ? e : &expr_remote, digest, &b->json);
+    }
+    buf_text(&b->json, "}");
+    return item_new(b->bundle->alloc, SPAN_NONE, buf_all(&b->json), digest);
+}
+
+/* Returns the index of the flag in the part, or -1. */
+static long find(const struct flagset_part *part, struct span name)
+{
+    size_t low = 0, high = part->n;
+    while (low < high) {
+        size_t middle = (low + high) / 2;
+        if (span_compare(part->names[middle], name) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low < part->n && span_equal(part->names[low], name) ? (long)low : -1;
+}
+
+/* The server treats a prerequisite that is not valid like one that does not exist. */
+static uint8_t state_of(const struct flagrule_reader *r, struct span name)
+{
+    const char *why;
+    if (find(&r->part, name) >= 0)
+        return flagset_flag(r->set, name, &why) ? PREREQUISITE_PRESENT : PREREQUISITE_MISSING;
+    bool is_missing = !flagset_find(r->set, name, NULL) && r->may_miss(r->context, name);
+    return is_missing ? PREREQUISITE_MISSING : PREREQUISITE_HIDDEN;
+}
+
+/* True if the JSON text may have this name, perhaps with escapes. */
+static bool may_mention(struct span json, struct span name)
+{
+    return span_contains(json, name) || span_contains(json, SPAN("\\u00"));
+}
+
+/* Returns NULL if the flag needs compiling, but this call has done enough. */
+static struct item *build_flag(struct builder *b, size_t i, struct item *previous)
+{
+    const struct flagrule_reader *r = b->reader;
+    struct flag_source source = { .name = r->part.names[i] };
+    struct span definition = flagset_definition(r->set, source.name);
+    bool has_needs = may_mention(definition, SPAN("prerequisites"));
+    if (b->work > BUILD_BYTES && !previous)
+        return NULL;
+    arena_reset(&b->flag_arena);
+    source.digest =
+        hash_bytes(definition, may_mention(definition, SPAN("$ref")) ? b->bundle->shared->digest : 0);
+    const struct flag *f = has_needs ? flagset_flag(r->set, source.name, &source.why) : NULL;
+    size_t visit_steps = 1 + definition.len / 4096;
+    b->chains[i].visit_steps = (double)visit_steps;
+    if (f && !f->disabled && !f->killed) {
+        uint8_t *states = arena_alloc(&b->flag_arena, f->n_needs + 1);
+        for (uint32_t k = 0; k < f->n_needs; k++)
+            states[k] = state_of(r, f->needs[k].flag);
+        source.states = states;
+        source.digest = hash_bytes(span_of(states, f->n_needs), source.digest);
+        b->chains[i].flag = f;
+    }
+    if (previous && previous->digest == source.digest)
+        return item_retain(previous);
+    if (b->work > BUILD_BYTES)
+        return NULL;
+    struct flag_summary summary = { .has_remote = true };
+    buf_reset(&b->json);
+    source.flag = flagset_flag(r->set, source.name, &source.why);
+    if (b->bytes > FLAGRULE_BUNDLE_BYTES_MAX)
+        flagrule_write_remote(source.name, source.digest, &b->json);
+    else
+        summary = flagrule_write_flag(&source, &b->shared, &b->flag_arena, &b->json);
+    b->work += definition.len + b->json.len + summary.work * RULE_BYTES;
+    b->compiled++;
+    struct item *item = item_new(b->bundle->alloc, source.name, buf_all(&b->json), source.digest);
+    item->summary = summary;
+    return item;
+}
+
+/* Marks the flags whose prerequisites can exceed the server's limits. `depth` only bounds the
+ * recursion: an SDK that reaches a flag that gives up, gives up too. */
+static const struct chain *check_chain(struct builder *b, size_t i, unsigned depth)
+{
+    struct chain *c = &b->chains[i];
+    struct slot *slot = &b->bundle->slots[i];
+    if (c->height)
+        return c;
+    unsigned height = 1;
+    c->height = FLAG_CHAIN_MAX + 1; /* A cycle finds this. */
+    c->steps = slot->item->summary.steps;
+    for (uint32_t k = 0; c->flag && k < c->flag->n_needs; k++) {
+        long other = find(&b->reader->part, c->flag->needs[k].flag);
+        const struct chain *next =
+            other >= 0 && depth < 4 * FLAG_CHAIN_MAX ? check_chain(b, (size_t)other, depth + 1) : c;
+        if (other < 0) { /* The server checks the depth before it looks for the flag. */
+            height = height > 2 ? height : 2;
+            continue;
+        }
+        height = next->height < height ? height : next->height + 1;
+        c->prerequisite_steps += next->visit_steps + next->prerequisite_steps;
+        c->steps += next->visit_steps + next->steps;
+    }
+    c->height = height;
+    slot->gives_up = height > FLAG_CHAIN_MAX || c->steps > FLAG_ALL_STEPS_MAX ||
+                     c->prerequisite_steps > FLAG_PREREQUISITE_STEPS_MAX;
+    return c;
+}
+
+static void build_flags(struct builder *b, const struct flagrule_bundle *previous)
+{
+    struct flagrule_bundle *bundle = b->bundle;
+    const struct flagset_part *part = &b->reader->part;
+    size_t at = 0, n_previous = previous ? previous->n : 0;
+    bundle->complete = true;
+    for (size_t i = 0; i < part->n; i++) {
+        int order = 1;
+        while (at < n_previous &&
+               (order = span_compare(previous->slots[at].item->name, part->names[i])) < 0)
+            at++;
+        struct item *item = build_flag(b, i, order == 0 ? previous->slots[at].item : NULL);
+        bundle->complete &= item != NULL;
+        if (!item)
+            continue;
+        bundle->slots[bundle->n++].item = item;
+        b->bytes += item->json.len;
+    }
+    for (size_t i = 0; bundle->complete && i < bundle->n; i++) {
+        check_chain(b, i, 0);
+        bundle->n_remote += bundle->slots[i].gives_up || bundle->slots[i].item->summary.has_remote;
+    }
+}
+
+struct flagrule_bundle *flagrule_build(const struct flagrule_reader *reader,
+                                       const struct flagrule_bundle *previous, struct alloc *alloc,
+                                       uint64_t *compiled)
+{
+    size_t n = reader->part.n;
+    struct builder b = { .reader = reader };
+    b.bundle = mem_zero(alloc, sizeof(*b.bundle) + n * sizeof(struct slot));
+    *b.bundle = (struct flagrule_bundle){ .alloc = alloc, .holders = 1, .capacity = n };
+    arena_open(&b.arena, alloc);
+    arena_open(&b.flag_arena, alloc);
+    buf_open(&b.json, alloc);
+    const struct fval *named = flagset_shared(reader->set);
+    b.shared = (struct shared_translations){
+        .arena = &b.arena,
+        .named = named,
+        .rules = flagset_shared_rules(reader->set),
+        .summaries = ARENA_ARRAY(&b.arena, struct shared_summary, named->n + 1),
+        .readable = reader->reads_shared,
+        .scratch = arena_alloc(&b.arena, FLAG_SCRATCH_BYTES),
+    };
+    b.chains = ARENA_ARRAY(&b.arena, struct chain, n + 1);
+    b.bundle->shared = build_shared(&b, previous ? previous->shared : NULL);
+    build_flags(&b, previous);
+    *compiled += b.compiled;
+    buf_close(&b.json);
+    arena_close(&b.flag_arena);
+    arena_close(&b.arena);
+    return b.bundle;
+}
+
+/* ---- encoding ---- */
+
+static bool is_same(const struct slot *a, const struct slot *b)
+{
+    return a->gives_up == b->gives_up &&
+           (a->item == b->item || (!a->gives_up && span_equal(a->item->json, b->item->json)));
+}
+
+/* `slot` is NULL if the flag is gone. */
+static void write_change(struct span name, const struct slot *slot, struct buf *out)
+{
+    if (out->data[out->len - 1] != '[')
+        buf_u8(out, ',');
+    if (!slot) {
+        buf_text(out, "{\"name\":");
+        jdoc_write_text(name, out);
+        buf_text(out, ",\"deleted\":true}");
+    } else if (slot->gives_up) {
+        flagrule_write_remote(name, slot->item->digest, out);
+    } else {
+        buf_span(out, slot->item->json);
+    }
+}
+
+bool flagrule_encode(const struct flagrule_bundle *from, const struct flagrule_bundle *to,
+                     struct flagrule_cursor *c, struct buf *out)
+{
+    CHECK(to->complete && !c->done);
+    bool full = !from || (from->shared != to->shared &&
+                          !span_equal(from->shared->json, to->shared->json));
+    bool needed = full || c->started;
+    size_t n_from = full ? 0 : from->n, end = out->len + FLAGRULE_CHUNK_BYTES;
+    buf_text(out, full ? "\"full\":true," : "\"full\":false,");
+    if (full) {
+        buf_text(out, "\"shared\":");
+        buf_span(out, c->started ? SPAN("{}") : to->shared->json);
+        buf_u8(out, ',');
+    }
+    buf_text(out, "\"flags\":[");
+    while ((c->from < n_from || c->to < to->n) && out->len < end) {
+        const struct slot *old = c->from < n_from ? &from->slots[c->from] : NULL;
+        const struct slot *now = c->to < to->n ? &to->slots[c->to] : NULL;
+        int order = !old ? 1 : !now ? -1 : span_compare(old->item->name, now->item->name);
+        c->from += order <= 0;
+        c->to += order >= 0;
+        if (order == 0 && is_same(old, now))
+            continue;
+        write_change(order < 0 ? old->item->name : now->item->name, order < 0 ? NULL : now, out);
+        needed = true;
+    }
+    c->started = true;
+    c->done = c->from == n_from && c->to == to->n;
+    buf_text(out, c->done ? "],\"more\":false" : "],\"more\":true");
+    return needed;
+}
