@@ -267,7 +267,8 @@ static bool bucket_by(struct run *r, const struct hashing *h, const struct rule 
     *seed = SPAN_NONE;
     if (!is_entry && !run_rule(r, first, f, &v))
         return false;
-    bool skips = v.type == FVAL_NULL && flag_bucketing_is_flagd(h->algorithm) && h->algorithm != BUCKET_FLAGD3;
+    bool skips = v.type == FVAL_NULL && flag_bucketing_is_flagd(h->algorithm) &&
+                 h->algorithm != BUCKET_FLAGD3;
     if (v.type == FVAL_LIST) /* an entry that a rule has made */
         *entries = 0;
     if (is_entry || skips || v.type == FVAL_LIST) {

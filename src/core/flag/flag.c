@@ -266,7 +266,7 @@ static void check_switch_metadata(struct flag *f, const struct fval *metadata)
 static enum err finish(struct making *m, const struct fval *def)
 {
     static const struct flag_variant on_off[] = { { SPAN("on"), SPAN("true") },
-                                             { SPAN("off"), SPAN("false") } };
+                                                  { SPAN("off"), SPAN("false") } };
     struct flag *f = m->flag;
     const struct fval *first = fval_find(def, SPAN("defaultVariant"));
     if (f->enabled && !f->shorthand && !f->n_variants && !f->rule) {
@@ -546,8 +546,7 @@ static void by_rule(const struct flag *f, const struct flag_context *c, struct f
     tell(c, "the rule chose \"%.*s\"%s", (int)(name.len < 100 ? name.len : 100),
          (const char *)name.data, r.split ? ", by a split" : "");
     if (variant < 0)
-        fail(f, FLAG_GENERAL, FLAG_NO_VARIANT_DETAIL,
-             out);
+        fail(f, FLAG_GENERAL, FLAG_NO_VARIANT_DETAIL, out);
     else
         give(f, variant, FLAG_TARGETED, out);
 }

@@ -95,7 +95,8 @@ struct run {
 
 struct rule {
     const struct operator* op; /* NULL: a value, or a list when dynamic */
-    bool dynamic : 1; /* the one argument is a rule whose list is the arguments; or a list to make */
+    bool
+        dynamic : 1; /* the one argument is a rule whose list is the arguments; or a list to make */
     uint32_t shared : 31; /* 1 + the index of the shared rule that this is a copy of, or 0 */
     uint32_t n;
     const struct rule *args;

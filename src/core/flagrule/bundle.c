@@ -20,7 +20,7 @@ struct item {
 
 struct slot {
     struct item *item;
-    bool gives_up;     /* The flag is sent without its rule, because of a limit. */
+    bool gives_up; /* The flag is sent without its rule, because of a limit. */
 };
 
 struct flagrule_bundle {
@@ -169,8 +169,8 @@ static struct item *build_flag(struct builder *b, size_t i, struct item *previou
     if (b->work > BUILD_BYTES && !previous)
         return NULL;
     arena_reset(&b->flag_arena);
-    source.digest =
-        hash_bytes(definition, may_mention(definition, SPAN("$ref")) ? b->bundle->shared->digest : 0);
+    source.digest = hash_bytes(
+        definition, may_mention(definition, SPAN("$ref")) ? b->bundle->shared->digest : 0);
     const struct flag *f = has_needs ? flagset_flag(r->set, source.name, &source.why) : NULL;
     size_t visit_steps = 1 + definition.len / 4096;
     b->chains[i].visit_steps = (double)visit_steps;
@@ -311,8 +311,8 @@ bool flagrule_encode(const struct flagrule_bundle *from, const struct flagrule_b
                      struct flagrule_cursor *c, struct buf *out)
 {
     CHECK(to->complete && !c->done);
-    bool full = !from || (from->shared != to->shared &&
-                          !span_equal(from->shared->json, to->shared->json));
+    bool full =
+        !from || (from->shared != to->shared && !span_equal(from->shared->json, to->shared->json));
     bool needed = full || c->started;
     size_t n_from = full ? 0 : from->n, end = out->len + FLAGRULE_CHUNK_BYTES;
     buf_text(out, full ? "\"full\":true," : "\"full\":false,");

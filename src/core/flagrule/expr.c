@@ -3,9 +3,10 @@
 
 #define GIVES_UP(more)                                                                             \
     {                                                                                              \
-        .op = "remote", .traits = MAY_FAIL | HAS_REMOTE | (more), .depth = 1, .size = 32           \
+        .op = "remote", .traits = MAY_FAIL | (more), .depth = 1, .size = 32                        \
     }
-const struct expr expr_remote = GIVES_UP(0);
+const struct expr expr_remote = GIVES_UP(HAS_REMOTE);
+const struct expr expr_unusual = GIVES_UP(0);
 const struct expr expr_throw = GIVES_UP(HAS_THROW);
 const struct expr expr_no_key = GIVES_UP(HAS_NO_KEY);
 const struct expr expr_null = { .value = { .type = FVAL_NULL }, .types = TYPE_NULL, .size = 5 };
@@ -260,8 +261,9 @@ const struct expr *expr_map_branches(struct arena *a, const struct expr *e,
     if (!is_split)
         return expr_if(a, args, list->n);
     const struct expr *const *x = e->args;
-    return expr_new(a, "split", types,
-                    EXPRS(x[0], x[1], x[2], x[3], x[4], x[5], expr_new(a, "", types, args, list->n)));
+    return expr_new(
+        a, "split", types,
+        EXPRS(x[0], x[1], x[2], x[3], x[4], x[5], expr_new(a, "", types, args, list->n)));
 }
 
 /* Returns an expression that is true only if `e` throws. Where it misses a case, the SDK gives up,

@@ -100,10 +100,10 @@ static const struct expr *result_of_branch(void *context, const struct expr *e)
     if (e == &expr_no_key)
         return error_result(c, FLAG_NO_TARGETING_KEY, FLAG_NO_KEY_DETAIL);
     if (!e->op || !e->types)
-        return e->op ? &expr_remote : result_of_value(c, e->value);
+        return e->op ? e : result_of_value(c, e->value);
     if (e->types == TYPE_BOOLEAN)
-        return expr_if(a, EXPRS(e, result_of_value(c, fval_bool(true)),
-                                result_of_value(c, fval_bool(false))));
+        return expr_if(
+            a, EXPRS(e, result_of_value(c, fval_bool(true)), result_of_value(c, fval_bool(false))));
     const struct expr **cases = EXPR_ARRAY(a, c->flag->n_variants + 4);
     uint32_t n = 0;
     if (e->types & TYPE_NULL)
@@ -114,10 +114,10 @@ static const struct expr *result_of_branch(void *context, const struct expr *e)
         cases[n++] = case_of(c, fval_of(c->flag->variants[i].name));
     /* The server takes a number, list or object for the name "", unlike an unknown name. */
     bool has_blank = flag_find_chosen_variant(c->flag, &(struct fval){ .type = FVAL_TEXT }) >= 0;
-    return expr_new(a, "switch", TYPE_NUMBER,
-                    EXPRS(e, expr_new(a, "", 0, cases, n),
-                          has_blank ? &expr_remote
-                                    : error_result(c, FLAG_GENERAL, FLAG_NO_VARIANT_DETAIL)));
+    return expr_new(
+        a, "switch", TYPE_NUMBER,
+        EXPRS(e, expr_new(a, "", 0, cases, n),
+              has_blank ? &expr_unusual : error_result(c, FLAG_GENERAL, FLAG_NO_VARIANT_DETAIL)));
 }
 
 static const struct expr *by_shorthand(struct compiler *c)

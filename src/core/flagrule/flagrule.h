@@ -34,7 +34,7 @@ struct flagrule_bundle *flagrule_build(const struct flagrule_reader *reader,
                                        const struct flagrule_bundle *previous, struct alloc *alloc,
                                        uint64_t *compiled);
 bool flagrule_is_complete(const struct flagrule_bundle *b);
-/* Returns how many flags have a rule that can make an SDK ask the server. */
+/* Returns how many flags have a part that the format cannot express. */
 size_t flagrule_count_remote(const struct flagrule_bundle *b);
 struct flagrule_bundle *flagrule_retain(struct flagrule_bundle *b);
 void flagrule_release(struct flagrule_bundle *b); /* `b` may be NULL. */

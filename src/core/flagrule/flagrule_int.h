@@ -20,7 +20,7 @@ enum {
     IS_RANDOM = 2,   /* It must not be evaluated twice. */
     HAS_THROW = 4,   /* It contains expr_throw. */
     HAS_NO_KEY = 8,  /* It contains expr_no_key. */
-    HAS_REMOTE = 16, /* It contains an expression that is written as "remote". */
+    HAS_REMOTE = 16, /* It contains expr_remote. */
 };
 
 enum {
@@ -46,9 +46,11 @@ struct expr {
     const struct expr *test; /* If not NULL, a faster expression that is true when this one is. */
 };
 
-/* These three give up. The second stands for an error that "try" can catch. The third becomes
- * TARGETING_KEY_MISSING where it is the result of a flag. */
-extern const struct expr expr_remote, expr_throw, expr_no_key;
+/* These all give up. */
+extern const struct expr expr_remote;  /* at something that the format cannot express */
+extern const struct expr expr_unusual; /* at a context of an unusual type or size */
+extern const struct expr expr_throw;   /* at an error that "try" can catch */
+extern const struct expr expr_no_key;  /* unless it becomes the result TARGETING_KEY_MISSING */
 extern const struct expr expr_null, expr_false, expr_true;
 
 #define EXPRS(...)                                                                                 \
@@ -121,7 +123,7 @@ struct translation {
     enum { ROOT_CONTEXT, ROOT_ITEM, ROOT_ERROR } root;
     int trying;                 /* levels of "try" */
     const struct rule *lenient; /* a comparison whose "try" gives false for a failure */
-    bool avoids_lists;          /* Loops give up at a list from the context. */
+    bool frugal;                /* see translate_within_limits */
     bool in_loop_source;
     size_t work; /* how many rules have been translated */
     /* The worst case of the server's evaluation. `times` is how often the current rule runs. */

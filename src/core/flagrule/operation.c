@@ -47,10 +47,10 @@ static const struct expr *look_up(struct translation *t, const struct fval *name
     if (t->root == ROOT_CONTEXT && n && span_is(fval_span(&names[0]), "$flagd"))
         return own_variable(t, names, n, fallback);
     const struct expr *e = expr_var(a, names, n, fallback);
-    if (!t->avoids_lists || !t->in_loop_source)
+    if (!t->frugal || !t->in_loop_source)
         return e;
     return expr_new(a, "if", TYPE_ANY - TYPE_LIST,
-                    EXPRS(expr_has_type(a, e, TYPE_LIST), &expr_remote, e));
+                    EXPRS(expr_has_type(a, e, TYPE_LIST), &expr_unusual, e));
 }
 
 /* Looks up a path such as "org.id". */
@@ -212,14 +212,14 @@ static const struct operation {
     const struct expr *(*translate)(struct translation *t, struct operands x);
     bool reads_root;
 } operations[] = {
-    { "var", var, true },         { "val", val, true },          { "exists", exists, true },
-    { "missing", missing, true }, { "missing_some", NULL, true }, { "!", negation, false },
-    { "!!", negation, false },    { "+", arithmetic, false },    { "-", arithmetic, false },
-    { "*", arithmetic, false },   { "/", arithmetic, false },    { "%", arithmetic, false },
-    { "cat", cat, false },        { "merge", merge, false },     { "in", in, false },
-    { "starts_with", edge, false }, { "ends_with", edge, false }, { "sem_ver", sem_ver, false },
-    { "version", version, false }, { "substr", NULL, false },    { "max", NULL, false },
-    { "min", NULL, false },       { "throw", NULL, false },
+    { "var", var, true },           { "val", val, true },           { "exists", exists, true },
+    { "missing", missing, true },   { "missing_some", NULL, true }, { "!", negation, false },
+    { "!!", negation, false },      { "+", arithmetic, false },     { "-", arithmetic, false },
+    { "*", arithmetic, false },     { "/", arithmetic, false },     { "%", arithmetic, false },
+    { "cat", cat, false },          { "merge", merge, false },      { "in", in, false },
+    { "starts_with", edge, false }, { "ends_with", edge, false },   { "sem_ver", sem_ver, false },
+    { "version", version, false },  { "substr", NULL, false },      { "max", NULL, false },
+    { "min", NULL, false },         { "throw", NULL, false },
 };
 
 /* Lets core/flag compute an operation on constants. */
@@ -284,7 +284,7 @@ const struct expr *translate_eager(struct translation *t, const struct rule *rul
         args[i] = translate(t, &rule->args[i]);
     const struct expr *e = apply(t, rule->op, (struct operands){ rule->op->name, args, rule->n });
     if (rule->dynamic && may_spread(rule, args[0]))
-        e = expr_if(a, EXPRS(expr_has_type(a, args[0], TYPE_LIST), &expr_remote, e));
+        e = expr_if(a, EXPRS(expr_has_type(a, args[0], TYPE_LIST), &expr_unusual, e));
     if (!(e->types & (TYPE_STRING | TYPE_LIST | TYPE_OBJECT)))
         t->kept_bytes = kept_bytes;
     return e;

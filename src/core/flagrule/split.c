@@ -149,7 +149,8 @@ static bool read_entry(struct translation *t, const struct rule *rule, bool whol
     if (is_computed ? e->traits & MAY_FAIL || (weight && weight->op) : e->op != NULL)
         return false;
     pair[1] = weight ? weight->value : pair[0];
-    entry = is_computed ? (struct fval){ .type = FVAL_LIST, .n = rule->n, .items = pair } : e->value;
+    entry =
+        is_computed ? (struct fval){ .type = FVAL_LIST, .n = rule->n, .items = pair } : e->value;
     if (is_computed)
         translate_allocate(t, 3 * sizeof(struct fval));
     if (!fractional_read_entry(&entry, whole, &variant, &out->weight))
@@ -191,8 +192,8 @@ static const struct expr *by_targeting_key(struct translation *t, const struct s
     t->needs_caller = true;
     if (t->root != ROOT_CONTEXT)
         return &expr_remote;
-    return expr_if(a, EXPRS(expr_has_targeting_key(a), split(a, s, true, expr_targeting_key(a)),
-                            &expr_null));
+    return expr_if(
+        a, EXPRS(expr_has_targeting_key(a), split(a, s, true, expr_targeting_key(a)), &expr_null));
 }
 
 static const struct expr *by_value(struct translation *t, const struct shares *s,
@@ -211,9 +212,9 @@ static const struct expr *by_value(struct translation *t, const struct shares *s
         return hash;
     bool falls_back = is_flagd && !is_cbor && value->types & TYPE_NULL;
     /* The server takes a list for the first entry. */
-    return expr_if(a, EXPRS(expr_has_type(a, value, hashed), hash,
-                            expr_has_type(a, value, TYPE_NULL),
-                            falls_back ? by_targeting_key(t, s) : &expr_null, &expr_remote));
+    return expr_if(a,
+                   EXPRS(expr_has_type(a, value, hashed), hash, expr_has_type(a, value, TYPE_NULL),
+                         falls_back ? by_targeting_key(t, s) : &expr_null, &expr_unusual));
 }
 
 static const struct expr *choose(struct translation *t, struct hashing h, const struct rule *rule)
@@ -225,7 +226,8 @@ static const struct expr *choose(struct translation *t, struct hashing h, const 
     const struct expr *value = start ? translate(t, first) : NULL;
     struct entry *entries = ARENA_ARRAY(t->arena, struct entry, rule->n);
     translate_allocate(t, (double)sizeof(struct fval) * rule->n);
-    translate_charge(t, (CONTEXT_STRING_BYTES + (value ? value->bytes : 0)) * (STEP_ITEM_BYTES + 1));
+    translate_charge(t,
+                     (CONTEXT_STRING_BYTES + (value ? value->bytes : 0)) * (STEP_ITEM_BYTES + 1));
     for (uint32_t i = start; i < rule->n; i++)
         if (!read_entry(t, &rule->args[i], flag_bucketing_is_flagd(h.algorithm),
                         &entries[i - start]))

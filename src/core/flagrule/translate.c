@@ -28,8 +28,8 @@ static const struct expr *translate_list(struct translation *t, const struct rul
     const struct expr **args = translate_args(t, rule);
     translate_allocate(t, (double)sizeof(struct fval) * (rule->n + 1));
     for (uint32_t i = 0; i < rule->n; i++) /* "merge" would flatten an item that is a list. */
-        args[i] = expr_if(t->arena, EXPRS(expr_has_type(t->arena, args[i], TYPE_LIST), &expr_remote,
-                                          args[i]));
+        args[i] = expr_if(
+            t->arena, EXPRS(expr_has_type(t->arena, args[i], TYPE_LIST), &expr_unusual, args[i]));
     struct expr *e = expr_new(t->arena, "merge", TYPE_LIST, args, rule->n);
     e->items = rule->n;
     return e;
@@ -106,8 +106,8 @@ static const struct expr *translate_coalesce(struct translation *t, const struct
 static const struct expr *translate_try(struct translation *t, const struct rule *rule)
 {
     const struct expr *e = &expr_remote;
-    bool gives_false = rule->n == 2 && rule_is_literal(&rule->args[1]) &&
-                       rule->args[1].value.type == FVAL_FALSE;
+    bool gives_false =
+        rule->n == 2 && rule_is_literal(&rule->args[1]) && rule->args[1].value.type == FVAL_FALSE;
     struct translation outer = *t;
     t->trying++;
     t->lenient = gives_false ? &rule->args[0] : NULL;
@@ -139,7 +139,8 @@ static const struct expr *are_comparable(struct arena *a, const struct expr *x,
 {
     const struct expr *texts = expr_and(a, EXPRS(expr_has_type(a, x, TYPE_NULL | TYPE_STRING),
                                                  expr_has_type(a, y, TYPE_NULL | TYPE_STRING)));
-    return expr_or(a, EXPRS(texts, expr_and(a, EXPRS(expr_has_number(a, x), expr_has_number(a, y)))));
+    return expr_or(a,
+                   EXPRS(texts, expr_and(a, EXPRS(expr_has_number(a, x), expr_has_number(a, y)))));
 }
 
 const struct expr *expr_compare(struct arena *a, struct span how, const struct expr *x,
@@ -200,7 +201,7 @@ static const struct expr *translate_source(struct translation *t, const struct r
     t->in_loop_source = was_source;
     if (t->trying) /* "filter" accepts a null that is not a constant. */
         list = expr_if(t->arena, EXPRS(expr_has_type(t->arena, list, TYPE_LIST), list,
-                                       filters ? &expr_remote : &expr_throw));
+                                       filters ? &expr_unusual : &expr_throw));
     if (!filters)
         return list;
     translate_allocate(t, (double)sizeof(struct fval) * (list->items + 1));
@@ -256,30 +257,18 @@ static const struct {
     const char *name;
     const struct expr *(*translate)(struct translation *t, const struct rule *rule);
 } lazy_operations[] = {
-    { "if", translate_if },
-    { "?:", translate_if },
-    { "and", translate_and },
-    { "or", translate_or },
-    { "??", translate_coalesce },
-    { "try", translate_try },
-    { "==", translate_comparison },
-    { "!=", translate_comparison },
-    { "===", translate_comparison },
-    { "!==", translate_comparison },
-    { "<", translate_comparison },
-    { "<=", translate_comparison },
-    { ">", translate_comparison },
-    { ">=", translate_comparison },
-    { "some", translate_loop },
-    { "all", translate_loop },
-    { "none", translate_loop },
-    { "fractional", translate_fractional },
-    { "split", translate_split },
-    { "matches", translate_matches },
-    { "lower", translate_unary },
-    { "time", translate_unary },
-    { "ipv4", translate_unary },
-    { "type", translate_unary },
+    { "if", translate_if },          { "?:", translate_if },
+    { "and", translate_and },        { "or", translate_or },
+    { "??", translate_coalesce },    { "try", translate_try },
+    { "==", translate_comparison },  { "!=", translate_comparison },
+    { "===", translate_comparison }, { "!==", translate_comparison },
+    { "<", translate_comparison },   { "<=", translate_comparison },
+    { ">", translate_comparison },   { ">=", translate_comparison },
+    { "some", translate_loop },      { "all", translate_loop },
+    { "none", translate_loop },      { "fractional", translate_fractional },
+    { "split", translate_split },    { "matches", translate_matches },
+    { "lower", translate_unary },    { "time", translate_unary },
+    { "ipv4", translate_unary },     { "type", translate_unary },
     { "random", translate_random },
 };
 
@@ -327,7 +316,7 @@ const struct expr *translate(struct translation *t, const struct rule *rule)
     size_t index = rule->shared - 1U;
     if (!t->shared->readable)
         return &expr_remote;
-    if (t->trying || t->avoids_lists || !translate_shared(t->shared, index))
+    if (t->trying || t->frugal || !translate_shared(t->shared, index))
         return translate_inline(t, rule);
     const struct shared_summary *s = summarize(t->shared, index);
     double kept_bytes = t->kept_bytes + s->kept_bytes;
@@ -342,12 +331,12 @@ const struct expr *translate(struct translation *t, const struct rule *rule)
     return e;
 }
 
-/* A long test for each item of a list is often too much only in theory. Contexts without such lists
- * can still be evaluated. */
+/* A rule often exceeds the limits only for contexts that hardly occur. So a second, frugal attempt
+ * gives up at a loop over a list from the context, and at a pattern on a long text. */
 const struct expr *translate_within_limits(struct translation *t, const struct rule *rule)
 {
     for (int attempt = 0; attempt < 2; attempt++) {
-        t->avoids_lists = attempt > 0;
+        t->frugal = attempt > 0;
         t->times = 1;
         t->steps = t->kept_bytes = t->peak_bytes = 0;
         const struct expr *e = translate(t, rule);

@@ -32,7 +32,7 @@ struct flagset {
     size_t uncached_bytes; /* see flagset_uncached_compiled_bytes */
     uint64_t generation;
     struct flagset_period stable; /* cached; empty if unknown */
-    int64_t counting_ms; /* the time of the running evaluation; 0: it does not count */
+    int64_t counting_ms;          /* the time of the running evaluation; 0: it does not count */
     struct buf document[FLAGSET_HASHES];
     bool documented[FLAGSET_HASHES];
     /* The document of the part that was asked for last. The streams of one project follow each
@@ -52,7 +52,7 @@ struct flagsets {
     flagset_serve *serve; /* NULL: flags are as they are stored */
     const void *serve_context;
     struct usage_table *usage; /* NULL: nothing is counted */
-    struct flagset *first; /* the one asked for last */
+    struct flagset *first;     /* the one asked for last */
     size_t n;
     uint64_t epoch;      /* see flagsets_epoch */
     uint64_t generation; /* of the set that was made or changed last */

@@ -197,8 +197,7 @@ static bool reads_own_keys(const struct call *call)
 static bool subscribes_by_query(const struct call *call)
 {
     const struct push_message *m = call->rest->push;
-    return call->rest->route == ROUTE_SUBSCRIBE && m->ask == PUSH_SUBSCRIBE &&
-           is_shared_topic(m);
+    return call->rest->route == ROUTE_SUBSCRIBE && m->ask == PUSH_SUBSCRIBE && is_shared_topic(m);
 }
 
 /* True if the response would be wrong without this region's copy of the shared keys. */

@@ -7,7 +7,7 @@
 enum {
     SEND_BUDGET_US = 2000,
     SERVED_MIN = 16, /* subscribers in one step, whatever time is left */
-    RETRY_MS = 50, /* for a subscriber that waits for space in its queue, or for a read index */
+    RETRY_MS = 50,   /* for a subscriber that waits for space in its queue, or for a read index */
     /* How long a member without a leader keeps a subscription that began during the outage. */
     STAY_MS = 30000,
 };
@@ -183,8 +183,8 @@ static void join_audience(struct flag_subscription *u, struct span environment)
     buf_open(&key, &n->alloc);
     buf_span(&key, environment);
     write_readable_ranges(u->stream, &key);
-    while (a && (a->environment_len != environment.len ||
-                 !span_equal(buf_all(&a->key), buf_all(&key))))
+    while (a &&
+           (a->environment_len != environment.len || !span_equal(buf_all(&a->key), buf_all(&key))))
         a = a->next;
     if (a) {
         buf_close(&key);
@@ -551,7 +551,8 @@ void flag_topic_collect_gauges(const struct node *n, struct gauges *g)
     g->push_flag_subscriptions = (double)topic_of(n)->n_subscriptions;
     g->flag_rules_remote = 0;
     for (const struct audience *a = topic_of(n)->audiences; a; a = a->next)
-        g->flag_rules_remote += a->first && a->bundle ? (double)flagrule_count_remote(a->bundle) : 0;
+        g->flag_rules_remote +=
+            a->first && a->bundle ? (double)flagrule_count_remote(a->bundle) : 0;
 }
 
 void flag_topic_open(struct node *n)

@@ -8,7 +8,7 @@ struct subscription; /* subscription.c: a subscription to configs, flags or draf
 struct summary;      /* subscription_summary.c: a count of clients by applied revision */
 struct summary_sub;
 struct flag_subscription; /* flag_topic.c: a subscription to compiled flags */
-struct push_feed; /* defined by the module that serves the services topic */
+struct push_feed;         /* defined by the module that serves the services topic */
 
 struct push_stream {
     struct work work;

@@ -128,7 +128,8 @@ static enum err subscribe_call(struct asking *a)
     if (e != ERR_OK)
         return e;
     /* An EventSource sends this header by itself. Views and compiled flags start over anyway. */
-    if (!a->push->resolve && a->push->topic != PUSH_OF_FLAGS && http_header_find(a->http, "last-event-id", &seen)) {
+    if (!a->push->resolve && a->push->topic != PUSH_OF_FLAGS &&
+        http_header_find(a->http, "last-event-id", &seen)) {
         a->push->has_revision = true;
         if (!watch_parse_resume_token(seen, &a->push->region, &a->push->revision))
             return http_refuse(a->detail, ERR_BAD_REQUEST, "last-event-id must be a revision");

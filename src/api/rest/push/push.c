@@ -165,7 +165,8 @@ bool push_topic(struct span word, struct push_message *out)
 {
     static const char *const words[] = { [PUSH_OF_DRAFTS] = "drafts",
                                          [PUSH_OF_DELIVERIES] = "deliveries",
-                                         [PUSH_OF_SERVICES] = "services", [PUSH_OF_FLAGS] = "flags" };
+                                         [PUSH_OF_SERVICES] = "services",
+                                         [PUSH_OF_FLAGS] = "flags" };
     for (unsigned i = PUSH_OF_DRAFTS; i <= PUSH_OF_FLAGS; i++)
         if (span_is(word, words[i])) {
             out->topic = (uint8_t)i;

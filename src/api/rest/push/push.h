@@ -23,7 +23,13 @@ enum push_server_type {
     PUSH_TELLS
 };
 
-enum push_topic { PUSH_OF_CONFIGS, PUSH_OF_DRAFTS, PUSH_OF_DELIVERIES, PUSH_OF_SERVICES, PUSH_OF_FLAGS };
+enum push_topic {
+    PUSH_OF_CONFIGS,
+    PUSH_OF_DRAFTS,
+    PUSH_OF_DELIVERIES,
+    PUSH_OF_SERVICES,
+    PUSH_OF_FLAGS
+};
 
 /* A parsed client message. push.def describes the fields of each message type. */
 struct push_message {
