@@ -57,7 +57,7 @@ import { importFile } from "./transfer.js";
 import { address } from "./view.js";
 
 const USAGE_MS = 60000,
-  UNUSED_MS = 86400e3;
+  UNUSED_FOR = "30d";
 const SAME_FOR_ALL = /^(off|nobody|everyone( gets .*)?|fallback in code|invalid)$/;
 const KINDS = {
   "On or off": { on: true, off: false },
@@ -148,23 +148,36 @@ async function create(project, store, names, environment) {
   if (done) location.hash = address("flag", created);
 }
 
-// By flag, over all environments: evaluations an hour, and since when there has been none.
+// Returns the flags of all pages. Throws if the server does not answer.
+async function listFlags(query) {
+  const all = [];
+  for (let after = ""; after !== undefined;) {
+    const page = await probe(`/v1/flags?${queryOf({ ...query, after })}`);
+    all.push(...(page?.flags || []));
+    after = page?.next;
+  }
+  return all;
+}
+
+// By flag, over all environments: evaluations an hour, the last one, and whether it is unused.
 async function readUsage(names, prefix) {
   const all = new Map();
-  for (const environment of names)
-    for (let after = ""; after !== undefined;) {
-      const query = queryOf({ environment, prefix, after, usage: true });
-      const page = await probe(`/v1/flags?${query}`).catch(() => undefined);
-      if (page === undefined) return new Map(); // a partial sum would mark used flags as unused
-      for (const { name, usage, updated_at } of page?.flags.filter((x) => x.usage) || []) {
-        const { hours = [], quiet = "" } = all.get(name) || {};
-        all.set(name, {
-          hours: usage.hours?.map((n, i) => n + (hours[i] || 0)) || hours,
-          quiet: [quiet, usage.last || usage.since, updated_at].sort().pop(),
-        });
-      }
-      after = page?.next;
+  for (const environment of names) {
+    const listed = await listFlags({ environment, prefix, usage: true });
+    const idle = await listFlags({ environment, prefix, unused_for: UNUSED_FOR });
+    const idleNames = new Set(idle.map((x) => x.name));
+    for (const { name, from, usage = {} } of listed) {
+      const { hours = [], last = "", quiet = "", unused = true } = all.get(name) || {};
+      // An environment's counts include those of the environments that inherit the flag.
+      const more = names.includes(from) ? undefined : usage.hours;
+      all.set(name, {
+        hours: more?.map((n, i) => n + (hours[i] || 0)) || hours,
+        last: [last, usage.last || ""].sort().pop(),
+        quiet: [quiet, usage.unused_since || ""].sort().pop(),
+        unused: unused && idleNames.has(name),
+      });
     }
+  }
   return all;
 }
 
@@ -184,8 +197,7 @@ export async function flags(view) {
   const anywhere = (test) => (name) => across(name).some((x) => isFlag(x.value) && test(x.value));
   // A flag may be in use in an environment that this user cannot read.
   const unused = (name) =>
-    Date.now() - Date.parse(usage.get(name)?.quiet) > UNUSED_MS &&
-    known.every((x) => may("read", `confman/flag/${x.name}/${name}`));
+    usage.get(name)?.unused && known.every((x) => may("read", `confman/flag/${x.name}/${name}`));
   const sumOf = (name) => usage.get(name)?.hours.reduce((a, b) => a + b, 0);
   const abouts = (name) => across(name).map((x) => (x.about ||= aboutOf(x.value)));
   const valuesOf = {
@@ -196,8 +208,7 @@ export async function flags(view) {
   const footnote = h(
     "p",
     { class: "hint wide-only" },
-    "Evaluation counts are for this member and the environments that you can read. " +
-      "Other members, and SDKs that evaluate flags themselves, are not counted.",
+    "Evaluation counts cover the last 24 hours, in the environments that you can read.",
   );
   const grid = new Comparison(view, known, {
     kind: "flag",
@@ -321,13 +332,13 @@ export async function flags(view) {
   }
   function evaluations(name) {
     if (!usage.has(name)) return null;
-    const { hours, quiet } = usage.get(name),
+    const { hours, last, quiet } = usage.get(name),
       sum = sumOf(name);
     return unused(name)
       ? chip(`Unused for ${ago(quiet)}`, "warn")
       : sum
         ? [sparkline(hours), count(sum)]
-        : h("span", { class: "hint", title: `None in the last ${ago(quiet)}` }, "None yet");
+        : h("span", { class: "hint" }, last ? `Last used ${ago(last)} ago` : "None yet");
   }
   const make = () => create(project, store, writable, grid.firstShown(writable)),
     bring = () => importFile("flag", writable, current());
@@ -378,6 +389,9 @@ export async function flags(view) {
   if (writes) view.keys.n = make;
   list.choose(view.get("row"));
   grid.start();
-  view.every(USAGE_MS, async () => ((usage = await readUsage(names, prefix)), grid.draw()));
+  view.every(USAGE_MS, async () => {
+    usage = await readUsage(names, prefix).catch(() => new Map());
+    grid.draw();
+  });
   if (view.get("do")) (view.set({ do: "" }), make());
 }

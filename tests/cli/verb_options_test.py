@@ -27,6 +27,7 @@ CASES = {
     ("import", "select"): ("import configs.json --format yaml", None),
     ("import spring", "source-profiles"): (None, "--source-profiles prod"),
     ("join-token create", "this-region"): ("join-token create --region us", "--this-region eu"),
+    ("flag list", "unused"): (None, "--unused 30d"),
     ("flag import", "format"): ("flag import unleash.json", "--format unleash"),
     **{("flag set", option): ("flag set h --percentage 1", None)
        for option in ("percentage", "users", "rule", "no-users", "no-rules")},

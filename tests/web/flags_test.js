@@ -480,10 +480,12 @@ module.exports = {
     });
     assert.deepStrictEqual(d.prerequisites, [{ flag: "a-base", variant: "on" }]);
     assert.strictEqual(Date.parse(d.schedule.until), Date.parse("2040-06-15T12:00"));
-    // Two days later, nobody has asked for it.
-    await page.clock.setFixedTime(Date.now() + 49 * 3600e3);
+    // The server decides what is unused. Here it is asked about a millisecond instead of 30 days.
+    await page.route(/unused_for=30d/, (route) =>
+      route.continue({ url: route.request().url().replace("=30d", "=1ms") }),
+    );
     await page.visit("#/flags?filter=unused&find=colour");
-    await page.see("Unused for 2 d");
+    await page.see("Unused for");
     await close(page);
   },
 };

@@ -253,7 +253,7 @@ static inline int drive_request(struct drive *d, const struct http_request *http
     d->call.world = &d->world;
     if (e == ERR_OK)
         e = rest_plan_store_request(&d->call, d->m.kv, &d->arena, &detail);
-    if (e == ERR_OK && !drive_has_handler(d, "store, transaction, watch, secrets"))
+    if (e == ERR_OK && !drive_has_handler(d, "store, flags, transaction, watch, secrets"))
         return 0; /* the node answers */
     if (e == ERR_OK)
         e = request_check(r, &d->arena);

@@ -379,11 +379,6 @@ void flagsets_count_in(struct flagsets *f, struct usage_table *usage)
     f->usage = usage;
 }
 
-struct usage_table *flagsets_usage(const struct flagsets *f)
-{
-    return f->usage;
-}
-
 void flagsets_seed(struct flagsets *f, uint64_t seed)
 {
     f->random.state = seed;

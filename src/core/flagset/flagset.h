@@ -64,7 +64,6 @@ void flagsets_serve(struct flagsets *f, flagset_serve *serve, const void *contex
  * not. The table must be told of every change that the sets are told of. */
 struct usage_table;
 void flagsets_count_in(struct flagsets *f, struct usage_table *usage);
-struct usage_table *flagsets_usage(const struct flagsets *f);
 void flagsets_seed(struct flagsets *f, uint64_t seed); /* for the operation "random" */
 void flagsets_close(struct flagsets *f);
 void flagsets_changed(struct flagsets *f, const struct kv_change *changes, size_t n);

@@ -484,14 +484,26 @@ static enum err apply_level(struct apply *a)
     }
     if (m->level < a->request->level)
         m->level = a->request->level;
+    if (m->level >= MACHINE_LEVEL_0_4 && !m->usage_since_ms)
+        m->usage_since_ms = a->command->now_ms;
     machine_level_begins(m);
     return ERR_OK;
 }
 
-/* All there is to it is its line: journal_add_entries_for_applied_command. */
+/* journal_add_entries_for_applied_command writes its line. */
 static enum err apply_tell(struct apply *a)
 {
-    (void)a;
+    struct machine *m = a->machine;
+    uint64_t was = journal_get_cluster_id(m->journal);
+    if (m->level >= MACHINE_LEVEL_0_4 && a->request->tell.what == JOURNAL_RESTORE && was &&
+        was != a->request->tell.cluster)
+        m->restored_ms = a->command->now_ms;
+    return ERR_OK;
+}
+
+static enum err apply_flag_usage(struct apply *a)
+{
+    usage_apply(a->machine->usage, a->machine->kv, a->request->flag_usage);
     return ERR_OK;
 }
 
@@ -629,6 +641,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         if (reply->err == ERR_OK && c.number > COMMAND_TXN)
             journal_add_entries_for_applied_command(m, &c, before, reply->auth_changes, arena);
         machine_follow_projects(m, &c, a.changes, a.n_changes, a.group != 0);
+        usage_follow(m->usage, m->kv, a.changes, a.n_changes);
     }
     apply_finish_command(m, index, term, command, reply);
     CHECK(reply->revision == revision + (a.n_changes > 0) && (!reply->err || !a.n_changes));

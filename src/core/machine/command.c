@@ -192,6 +192,11 @@ static void encode_region(struct buf *out, const struct request *r)
     region_command_encode(&r->region, out);
 }
 
+static void encode_flag_usage(struct buf *out, const struct request *r)
+{
+    encode_bytes(out, r->flag_usage);
+}
+
 static void encode_nothing(struct buf *out, const struct request *r)
 {
     (void)out, (void)r;
@@ -546,6 +551,12 @@ static void decode_tell(struct reader *r, struct request *out)
 static void decode_region(struct reader *r, struct request *out)
 {
     r->bad = r->bad || !region_command_decode(&r->rest, &out->region);
+}
+
+static void decode_flag_usage(struct reader *r, struct request *out)
+{
+    out->flag_usage = take_bytes(r);
+    r->bad = r->bad || !usage_batch_is_valid(out->flag_usage);
 }
 
 static void decode_nothing(struct reader *r, struct request *out)

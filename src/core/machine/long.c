@@ -194,6 +194,7 @@ static void commit_command(struct machine *m, struct machine_long *l)
     else if (l->reply.type == REQUEST_DELETE)
         l->reply.del = l->result.ops[0].del;
     machine_follow_projects(m, &l->command, l->own.items, l->own.n, false);
+    usage_follow(m->usage, m->kv, l->own.items, l->own.n);
     apply_finish_command(m, l->index, l->term, buf_all(&l->bytes), &l->reply);
     d->reply = &l->reply;
     d->puts = l->puts.items;

@@ -8,6 +8,7 @@ void machine_open(struct machine *m, struct alloc *alloc)
                            .auth = auth_open(alloc),
                            .limit = limit_open(alloc),
                            .journal = journal_open(alloc),
+                           .usage = usage_open(alloc),
                            .level = MACHINE_LEVEL_FIRST,
                            .alloc = alloc };
     buf_open(&m->members, alloc);
@@ -22,6 +23,7 @@ void machine_close(struct machine *m)
     auth_close(m->auth);
     limit_close(m->limit);
     journal_close(m->journal);
+    usage_close(m->usage);
     buf_close(&m->members);
     *m = (struct machine){ 0 };
 }

@@ -24,6 +24,7 @@
 #include "core/lease/lease.h"
 #include "core/limit/limit.h"
 #include "core/region/command.h"
+#include "core/usage/usage.h"
 
 /* The level is what may stand in the log and in checkpoints: which commands, rules and formats. A
  * build knows all up to MACHINE_LEVEL; in force is what every member of the cluster knows, and it
@@ -135,6 +136,10 @@ struct machine {
     struct alarms alarms;
     struct limit_table *limit;
     struct journal *journal;
+    struct usage_table *usage; /* when flags were last evaluated */
+    /* When the cluster began to save those times, and when it was last restored from a backup. Both
+     * are 0 below MACHINE_LEVEL_0_4. */
+    int64_t usage_since_ms, restored_ms;
     struct region_state *region; /* NULL until the first command of regions */
     struct regions *regions;     /* its table */
     uint64_t applied_index, applied_term;
@@ -204,9 +209,10 @@ enum request_type {
     REQUEST_ALARM,
     REQUEST_LIMIT_SET,
     REQUEST_LIMIT_DELETE,
-    REQUEST_LEVEL,  /* the leader's own */
-    REQUEST_TELL,   /* the node's own: a line of the journal that no other command writes */
-    REQUEST_REGION, /* the node's own: core/region/command.h */
+    REQUEST_LEVEL,      /* the leader's own */
+    REQUEST_TELL,       /* the node's own: a line of the journal that no other command writes */
+    REQUEST_REGION,     /* the node's own: core/region/command.h */
+    REQUEST_FLAG_USAGE, /* the node's own: core/usage */
     /* answered by the node itself */
     REQUEST_LEASE_RENEW,
     REQUEST_WATCH_ADD,
@@ -334,6 +340,7 @@ struct request {
         } tell;                  /* TELL; author is who asked for it */
         struct limit_rule limit; /* LIMIT_SET; LIMIT_DELETE: kind and name alone */
         struct region_command region;
+        struct span flag_usage; /* a batch for usage_apply */
         int64_t hash_revision;
         struct {
             struct alarm which; /* LIST: only the type counts, NONE is all */

@@ -358,6 +358,7 @@ enum err machine_permits(const struct machine *m, const struct request *r)
         [REQUEST_LEASE_EXPIRE] = anybody,
         [REQUEST_TELL] = anybody,
         [REQUEST_REGION] = anybody,
+        [REQUEST_FLAG_USAGE] = anybody,
         [REQUEST_AUTHENTICATE] = anybody,
         [REQUEST_LEASE_RENEW] = permit_lease_write,
         [REQUEST_WATCH_ADD] = permit_watch,

@@ -8,7 +8,8 @@
  *   7 ALARMS   as alarm_save; not before format 5                                      the fifth
  *   8 LIMITS   as limit_save; not before format 6                                      the sixth
  *   9 JOURNAL  as journal_save; not before format 10                                   the seventh
- *  10 REGION   as region_state_begin_checkpoint_save; from format 10 on, and only  the eighth
+ *  12 USAGE    u64 usage_since_ms, u64 restored_ms, as usage_write_all; from format 11 on
+ *  10 REGION   as region_state_begin_checkpoint_save; from format 10 on, and only   the ninth
  *              of a region
  *  11 ENTRIES  as region_snapshot_save_non_kv_items_step: tombstones, users and roles; behind
  *  REGION      any number
@@ -46,12 +47,13 @@ enum piece_kind {
     PIECE_JOURNAL,
     PIECE_REGION,
     PIECE_ENTRIES,
+    PIECE_USAGE,
     PIECE_KINDS
 };
 
 /* The pieces before the store, in their order: made at once, so that what comes later is not in
  * them. */
-enum { PIECES_FIRST = 8 };
+enum { PIECES_FIRST = 9 };
 
 struct machine_save {
     struct alloc *alloc;
@@ -84,6 +86,13 @@ static uint32_t format_at(uint8_t level)
                                             : FORMAT_WITHOUT_LEVEL;
 }
 
+static void save_usage(const struct machine *m, struct buf *out)
+{
+    buf_u64(out, (uint64_t)m->usage_since_ms);
+    buf_u64(out, (uint64_t)m->restored_ms);
+    usage_write_all(m->usage, out);
+}
+
 struct machine_save *machine_save_open(struct machine *m, struct alloc *alloc)
 {
     struct machine_save *s = mem_zero(alloc, sizeof(*s));
@@ -105,6 +114,8 @@ struct machine_save *machine_save_open(struct machine *m, struct alloc *alloc)
     limit_save(m->limit, begin_piece(s, PIECE_LIMITS));
     if (m->level >= MACHINE_LEVEL_JOURNAL)
         journal_save(m->journal, begin_piece(s, PIECE_JOURNAL));
+    if (m->level >= MACHINE_LEVEL_0_4)
+        save_usage(m, begin_piece(s, PIECE_USAGE));
     if (m->region)
         s->entries = region_state_begin_checkpoint_save(m->region, begin_piece(s, PIECE_REGION));
     s->kv = kv_save_open(m->kv);
@@ -229,6 +240,19 @@ static enum err load_journal(struct machine *m, struct span *s)
     return m->loading.format > FORMAT_WITHOUT_JOURNAL ? journal_load(m->journal, s) : ERR_CORRUPT;
 }
 
+static enum err load_usage(struct machine *m, struct span *s)
+{
+    uint64_t since_ms, restored_ms;
+    if (m->level < MACHINE_LEVEL_0_4 || !span_u64(s, &since_ms) || !span_u64(s, &restored_ms) ||
+        !usage_batch_is_valid(*s))
+        return ERR_CORRUPT;
+    m->usage_since_ms = (int64_t)since_ms;
+    m->restored_ms = (int64_t)restored_ms;
+    usage_apply(m->usage, NULL, *s);
+    s->len = 0;
+    return ERR_OK;
+}
+
 static enum err load_region(struct machine *m, struct span *s)
 {
     machine_open_region_replication_state(m);
@@ -270,11 +294,12 @@ static const struct piece {
     [PIECE_ALARMS] = { load_alarms, 1 << PIECE_AUTH },
     [PIECE_LIMITS] = { load_limits, 1 << PIECE_ALARMS },
     [PIECE_JOURNAL] = { load_journal, 1 << PIECE_LIMITS },
-    [PIECE_REGION] = { load_region, 1 << PIECE_JOURNAL },
+    [PIECE_USAGE] = { load_usage, 1 << PIECE_JOURNAL },
+    [PIECE_REGION] = { load_region, 1 << PIECE_JOURNAL | 1 << PIECE_USAGE },
     [PIECE_ENTRIES] = { load_entries, 1 << PIECE_REGION | 1 << PIECE_ENTRIES },
     [PIECE_STORE] = { load_store, 1 << PIECE_LEASES | 1 << PIECE_MEMBERS | 1 << PIECE_AUTH |
                                       1 << PIECE_ALARMS | 1 << PIECE_LIMITS | 1 << PIECE_JOURNAL |
-                                      1 << PIECE_ENTRIES | 1 << PIECE_STORE },
+                                      1 << PIECE_USAGE | 1 << PIECE_ENTRIES | 1 << PIECE_STORE },
     [PIECE_END] = { load_last, 1 << PIECE_STORE },
 };
 

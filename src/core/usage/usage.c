@@ -127,8 +127,8 @@ static struct span copy_to(uint8_t *at, struct span s)
     return span_of(at, s.len);
 }
 
-struct usage_record *usage_record_of(struct usage_table *t, struct span environment,
-                                     struct span name)
+static struct usage_record *find_or_add(struct usage_table *t, struct span environment,
+                                        struct span name)
 {
     struct usage_record *r = find(t, environment, name);
     if (r)
@@ -144,6 +144,13 @@ struct usage_record *usage_record_of(struct usage_table *t, struct span environm
     t->last = r;
     t->n++;
     return r;
+}
+
+struct usage_record *usage_record_of(struct usage_table *t, struct span environment,
+                                     struct span name)
+{
+    bool fits = t->n < USAGE_RECORDS_MAX || find(t, environment, name);
+    return find_or_add(t, environment, fits ? name : SPAN(""));
 }
 
 static void delete_record(struct usage_table *t, struct usage_record *r)
@@ -184,6 +191,10 @@ static bool is_unsaved(const struct usage_record *r)
 
 void usage_count(struct usage_record *r, int64_t count, int64_t now_ms)
 {
+    if (!r->name.len) {
+        usage_note_uncounted(r, now_ms);
+        return;
+    }
     if (now_ms != r->tally.last_ms) {
         advance(&r->tally, now_ms);
         r->table->may_have_unsaved |= is_unsaved(r);
@@ -285,9 +296,13 @@ void usage_follow(struct usage_table *t, const struct kv *kv, const struct kv_ch
 
 /* ---- saving ---- */
 
-static struct times times_of(const struct usage_record *r)
+static struct times saved_times(const struct usage_table *saved, const struct usage_record *own)
 {
-    return r ? (struct times){ r->tally.last_ms, r->uncounted_ms } : (struct times){ 0 };
+    const struct usage_record *r = find(saved, own->environment, own->name);
+    if (r)
+        return (struct times){ r->tally.last_ms, r->uncounted_ms };
+    r = saved->n >= USAGE_RECORDS_MAX ? find(saved, own->environment, SPAN("")) : NULL;
+    return r ? (struct times){ r->uncounted_ms, r->uncounted_ms } : (struct times){ 0 };
 }
 
 static void write_record(const struct usage_record *r, struct buf *out)
@@ -323,7 +338,7 @@ void usage_write_unsaved(struct usage_table *own, const struct usage_table *save
     for (struct usage_record *r = own->first; r && out->len - start < USAGE_BATCH_BYTES;
          r = r->next) {
         if (is_unsaved(r))
-            r->saved = times_of(find(saved, r->environment, r->name));
+            r->saved = saved_times(saved, r);
         if (is_unsaved(r))
             write_record(r, out);
     }
@@ -353,8 +368,10 @@ void usage_apply(struct usage_table *t, const struct kv *kv, struct span batch)
     while (take_record(&batch, &environment, &name, &times)) {
         if (kv && !exists(t, kv, environment, name))
             continue;
-        struct usage_record *r = usage_record_of(t, environment, name);
-        r->tally.last_ms = later(r->tally.last_ms, times.last_ms);
+        struct usage_record *r =
+            kv ? usage_record_of(t, environment, name) : find_or_add(t, environment, name);
+        int64_t *last_ms = r->name.len ? &r->tally.last_ms : &r->uncounted_ms;
+        *last_ms = later(*last_ms, times.last_ms);
         r->uncounted_ms = later(r->uncounted_ms, times.uncounted_ms);
     }
 }

@@ -19,6 +19,8 @@ enum {
     USAGE_PRECISION_MS = 24 * 3600 * 1000,
     /* A stream whose client does not count calls usage_note_uncounted at least this often. */
     USAGE_UNCOUNTED_MS = 10 * 60 * 1000,
+    /* Further flags share their environment's record, and are never known to be unused. */
+    USAGE_RECORDS_MAX = 100000,
     USAGE_BATCH_BYTES = 256 << 10, /* One log entry saves about this much at most. */
 };
 
@@ -33,7 +35,7 @@ size_t usage_record_count(const struct usage_table *t);
 const struct kv_version *usage_find_flag(struct usage_table *t, const struct kv *kv,
                                          struct span environment, struct span name);
 /* Finds or adds the record of a flag that exists. It is valid as long as the environment has or
- * inherits the flag. The empty name stands for all flags, and is only for usage_note_uncounted. */
+ * inherits the flag. The empty name stands for all flags of the environment. */
 struct usage_record *usage_record_of(struct usage_table *t, struct span environment,
                                      struct span name);
 /* Neither function allocates. The second records that the definition was sent to a client that
@@ -55,7 +57,8 @@ bool usage_may_have_unsaved(const struct usage_table *own);
 void usage_write_unsaved(struct usage_table *own, const struct usage_table *saved, struct buf *out);
 void usage_write_all(const struct usage_table *t, struct buf *out);
 bool usage_batch_is_valid(struct span batch);
-/* Takes the later times of a valid batch. Unless kv is NULL, it skips flags that do not exist. */
+/* Takes the later times of a valid batch. It skips flags that do not exist. With a kv of NULL, it
+ * takes every record of a checkpoint. */
 void usage_apply(struct usage_table *t, const struct kv *kv, struct span batch);
 
 /* ---- reading ---- */

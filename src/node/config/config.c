@@ -135,7 +135,6 @@ static void measure(struct node *n, struct gauges *g)
     schemas_stats(c->schemas, &schemas);
     g->flag_overrides = (double)rollout_get_active_rollouts(c->rollouts)->n_overrides;
     g->flag_sets = (double)flagsets_count(c->flags);
-    g->flag_usage_records = (double)usage_record_count(c->usage);
     g->flag_cache_bytes = (double)c->flag_alloc.used;
     g->schemas_compiled = (double)schemas.n;
     g->schemas_compiled_bytes = (double)schemas.bytes;

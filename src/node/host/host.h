@@ -184,6 +184,7 @@ struct states {
     struct looks *looks;
     struct rollouts *rollouts;
     struct figures *figures;
+    struct flag_counting *flag_counting;
     struct replication *region;
     struct federation *federation;
     struct secrets *secrets;

@@ -23,7 +23,9 @@ extern const struct subsystem large_subsystem; /* changes that need more than on
 void batches_handle_rest(struct call *call);
 
 /* Evaluation counts of flags. */
+extern const struct subsystem flag_usage_subsystem;
 void flag_usage_handle_report(struct call *call);
+void flag_usage_on_list_reply(struct call *call, const struct reply *reply);
 
 extern const struct subsystem figures_subsystem; /* the web UI's time series */
 void time_series_handle_rest(struct call *call);

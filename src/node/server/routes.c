@@ -44,6 +44,8 @@ static const struct rest_handler
     on_directories = { .start = directories_handle_rest },
     on_document    = { .start = document_handle_rest_download },
     on_figures     = { .start = time_series_handle_rest },
+    on_flags       = { .start = call_send_rest_to_store, .replied = flag_usage_on_list_reply,
+                       .answering = polling_clients_record_config_read },
     on_flag_usage  = { .start = flag_usage_handle_report },
     on_openapi     = { .start = openapi_handle_rest },
     on_doctor      = { .start = doctor_handle_rest },

@@ -7,10 +7,10 @@
 #include "api/rest/flag/values.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/time.h"
 #include "core/config/change/origin.h"
 #include "core/config/change/flag_hash.h"
 #include "core/flagset/targeting.h"
-#include "core/usage/usage.h"
 #include "wire/protobuf/protobuf.h"
 
 enum flag_ask {
@@ -39,7 +39,8 @@ struct flag_call {
     enum flag_ask ask;
     struct span environment, name, if_version, after, prefix;
     bool create_only, own; /* own: without what is inherited */
-    bool usage, history, rules;
+    bool wants_usage, history, rules;
+    struct flag_usage usage;
     bool narrowed;    /* The caller's key has supplied `prefix`. */
     struct span body; /* of a PUT */
     int64_t revision; /* of a list, or where a history starts; 0: the newest */
@@ -74,7 +75,7 @@ static bool take_read_parameter(struct asking *a, struct span name, struct span 
     else if (span_is(name, "prefix") && lists)
         f->prefix = value;
     else if (span_is(name, "usage") && lists)
-        f->usage = yes;
+        f->wants_usage = yes;
     else if (span_is(name, "rules") && lists)
         f->rules = yes;
     else if (span_is(name, "history") && !lists)
@@ -82,6 +83,14 @@ static bool take_read_parameter(struct asking *a, struct span name, struct span 
     else
         return span_is(name, "revision") && number_read(value, &f->revision);
     return true;
+}
+
+static enum err take_unused_for(struct asking *a, struct span value)
+{
+    int64_t *ms = &a->flag->usage.unused_for_ms;
+    if (duration_parse_ms(value, DURATION_DAYS, ms) && *ms)
+        return ERR_OK;
+    return http_refuse(a->detail, ERR_BAD_REQUEST, "unused_for must be a duration such as 30d");
 }
 
 static enum err take_pair(void *context, struct span name, struct span value)
@@ -92,6 +101,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
         a->flag->environment = value;
     else if (what <= FLAG_GET && take_read_parameter(a, name, value))
         return ERR_OK;
+    else if (span_is(name, "unused_for") && what == FLAG_LIST)
+        return take_unused_for(a, value);
     else if (span_is(name, "force") && what == FLAG_DELETE)
         a->call->consent.forced = span_is(value, "true");
     else if (span_is(name, "change_log") && (what == FLAG_PUT || what == FLAG_DELETE))
@@ -103,7 +114,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return http_refuse(
             a->detail, ERR_BAD_REQUEST,
             "unknown query parameter; known are environment, own, stable and "
-            "history to read, prefix, after, rules and usage for lists, a numeric "
+            "history to read, prefix, after, rules, usage and unused_for for lists, a numeric "
             "revision for lists and history, change_log to write, and force to delete");
     return ERR_OK;
 }
@@ -473,7 +484,10 @@ enum err rest_parse_flags_request(const struct http_request *http, struct arena 
                                   struct rest_call *c, const char **detail)
 {
     c->filterable = !rest_is_client_library_request(http);
-    return read_ask(http, arena, c, FLAG_LIST, detail);
+    enum err e = read_ask(http, arena, c, FLAG_LIST, detail);
+    if (e == ERR_OK && c->flag->revision && c->flag->usage.unused_for_ms)
+        return http_refuse(detail, ERR_BAD_REQUEST, "unused_for excludes revision");
+    return e;
 }
 
 enum err rest_parse_flag_evaluate_request(const struct http_request *http, struct arena *arena,
@@ -753,23 +767,6 @@ static void history_answer(struct answering *a, struct http_answer *out)
     http_finish_json_response(w, 200, a->arena, out);
 }
 
-static void usage_write(struct answering *a, struct jsonw *w, struct span name)
-{
-    struct usage_table *none = usage_open(a->arena->alloc);
-    struct usage_tally u = usage_read(flagsets_usage(a->call->flags) ? flagsets_usage(a->call->flags) : none, none, 0, a->kv, a->flag->environment, name);
-    usage_close(none);
-    jsonw_put_object(w, "usage");
-    jsonw_put_time(w, "since", u.last_ms ? u.last_ms : a->call->now_ms);
-    if (u.last_ms) {
-        jsonw_put_time(w, "last", u.last_ms);
-        jsonw_put_array(w, "hours");
-        for (size_t i = 0; i < USAGE_HOURS; i++)
-            jsonw_number(w, usage_tally_hour(&u, i, a->call->now_ms));
-        jsonw_array_end(w);
-    }
-    jsonw_object_end(w);
-}
-
 static void overridden(struct answering *a, int64_t revision, struct http_answer *out)
 {
     const struct kv_put *put = &a->call->request.txn.success[0].put;
@@ -843,33 +840,75 @@ static enum err rules_write(const struct answering *a, struct jsonw *w)
     return e;
 }
 
-static void list(struct answering *a, const struct reply *reply, struct http_answer *out)
+/* Returns the number of levels. */
+static size_t ranges_of(const struct reply *reply, const struct kv_range_result **levels)
+{
+    levels[0] = &reply->range;
+    for (size_t i = 0; reply->type == REQUEST_TXN && i < reply->txn.n_ops; i++)
+        levels[i] = &reply->txn.ops[i].range;
+    return reply->type == REQUEST_TXN ? reply->txn.n_ops : 1;
+}
+
+struct flag_usage *rest_flag_usage(const struct rest_call *call)
+{
+    struct flag_call *f = call->flag;
+    return f->wants_usage || f->usage.unused_for_ms ? &f->usage : NULL;
+}
+
+void rest_name_listed_flags(const struct rest_call *call, const struct reply *reply,
+                            struct arena *arena)
+{
+    struct flag_usage *u = &call->flag->usage;
+    const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX];
+    size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 }, n = ranges_of(reply, levels);
+    const struct kv_version *v;
+    u->environment = call->flag->environment;
+    u->names = ARENA_ARRAY(arena, struct span, FLAG_LIST_MAX);
+    while (u->n < FLAG_LIST_MAX && (v = next_flag(levels, at, n)) != NULL)
+        if (name_of(v).len <= OFREP_NAME_MAX)
+            u->names[u->n++] = arena_copy(arena, name_of(v));
+}
+
+/* Writes a page of flags. Returns the last one that it has looked at if there are more, or NULL. */
+static const struct kv_version *flags_write(const struct answering *a, const struct reply *reply,
+                                            struct jsonw *w)
 {
     enum { PAGE_BYTES = 4 << 20 };
-    const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX] = { &reply->range };
-    size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 }, n = 1, told = 0;
+    const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX];
+    size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 }, n = ranges_of(reply, levels), told = 0;
     size_t needed = rest_max_items_to_list_for_page(a->call);
+    struct flag_usage *usage = rest_flag_usage(a->call);
     const struct kv_version *v, *last = NULL;
-    if (reply->type == REQUEST_TXN)
-        for (n = 0; n < reply->txn.n_ops; n++)
-            levels[n] = &reply->txn.ops[n].range;
-    struct jsonw *w = http_begin_json_response(a->arena);
     jsonw_put_array(w, "flags");
     while ((v = next_flag(levels, at, n)) != NULL && told++ < FLAG_LIST_MAX && needed &&
            w->out->len < PAGE_BYTES) {
         last = v;
-        if (!is_listed(a, name_of(v)))
+        if (!is_listed(a, name_of(v)) || (usage && !flag_usage_passes_filter(usage, name_of(v), v)))
             continue;
         needed--;
         jsonw_object(w);
         definition_write(a, w, v);
-        if (a->flag->usage)
-            usage_write(a, w, name_of(v));
+        if (usage)
+            flag_usage_write(usage, a->kv, name_of(v), v, w);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
+    if (usage)
+        jsonw_put_string_if_set(w, "warning", flag_usage_warning(usage, a->arena));
+    return v ? last : NULL;
+}
+
+static void list(struct answering *a, const struct reply *reply, struct http_answer *out)
+{
+    const struct flag_usage *usage = &a->flag->usage;
+    if (usage->unused_for_ms && usage->incomplete) {
+        http_build_error(ERR_USAGE_UNKNOWN, flag_usage_warning(usage, a->arena), a->arena, out);
+        return;
+    }
+    struct jsonw *w = http_begin_json_response(a->arena);
+    const struct kv_version *last = flags_write(a, reply, w);
     jsonw_put_number(w, "revision", a->flag->revision ? a->flag->revision : reply->revision);
-    if (v)
+    if (last)
         jsonw_put_text(w, "next", name_of(last));
     rest_mark_list_if_acl_filtered(w, a->call);
     bool merged = !a->flag->own && !a->flag->after.len &&

@@ -37,6 +37,7 @@ static const struct column list_columns[] = {
     { NULL, .pipe = " %-9s" },
     { NULL, .pipe = " %s" },
     { "WHO GETS IT", .pipe = NULL },
+    { "LAST USED", NULL, .kind = COLUMN_TIME },
     { "UPDATED", NULL, .field = "updated_at", .kind = COLUMN_TIME },
     { "FROM", "\t(from %s)", .field = "from", .optional = true },
     { 0 },
@@ -52,22 +53,50 @@ static const char *state_of(const json_t *definition)
     return killed ? "KILLED" : "ENABLED";
 }
 
-static int run_list(const struct options *o, struct arena *arena)
+static void list_path(struct buf *path, const struct options *o, const char *after)
+{
+    buf_reset(path);
+    path_of(path, o, NULL, "");
+    path_query(path, "prefix", o->args[1]);
+    path_query(path, "after", after);
+    path_query(path, "own", option_flag(o, "own") ? "true" : NULL);
+    path_query(path, "unused_for", option_text(o, "unused"));
+}
+
+/* A terminal also shows the last use, which a server of release 0.1 refuses to list. */
+static int read_page(const struct options *o, const char *after, struct arena *arena, json_t **page)
 {
     struct buf path;
+    int status = EXIT_DONE;
+    buf_open(&path, arena->alloc);
+    *page = NULL;
+    if (!o->json && isatty(STDOUT_FILENO) && !option_text(o, "unused")) {
+        list_path(&path, o, after);
+        path_query(&path, "usage", "true");
+        *page = door_try(o, "GET", &path, SPAN_NONE);
+    }
+    if (!*page) {
+        list_path(&path, o, after);
+        status = door_ask(o, "GET", &path, SPAN_NONE, page);
+    }
+    buf_close(&path);
+    return status;
+}
+
+static int run_list(const struct options *o, struct arena *arena)
+{
     json_t *page = NULL, *f;
     char *after = NULL;
     size_t i;
     int status;
+    bool warned = false;
     struct table *t = NULL;
     do {
-        buf_open(&path, arena->alloc);
-        path_of(&path, o, NULL, "");
-        path_query(&path, "prefix", o->args[1]);
-        path_query(&path, "after", after);
-        path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
-        status = door_ask(o, "GET", &path, SPAN_NONE, &page);
-        buf_close(&path);
+        status = read_page(o, after, arena, &page);
+        const char *warning = jsonr_get_string(page, "warning");
+        if (warning[0] && !warned)
+            cli_error(EXIT_DONE, "warning: %s", terminal_escape_single_line(warning));
+        warned |= warning[0] != '\0';
         if (page && !t)
             t = table_open(list_columns,
                            "NAME                             VERSION  STATE     DEFAULT");
@@ -79,6 +108,8 @@ static int run_list(const struct options *o, struct arena *arena)
             table_add_cell(t, "%s", jsonr_get_string(d, "defaultVariant"));
             const char *audience = jsonr_get_string(f, "audience"); /* since release 0.4 */
             table_add_cell(t, "%s", audience[0] ? audience : state_of(d));
+            const char *last = jsonr_get_string(json_object_get(f, "usage"), "last");
+            table_add_cell(t, "%s", last[0] ? last : "-");
             table_end_row(t, f);
         }
         if (json_object_get(page, "next"))
@@ -651,6 +682,9 @@ static const struct cli_option
     opt_rule = { "rule", OPTION_LIST, "RULE",
                  .text = "give it as well to users who match, such as 'country in DE,AT and plan = "
                          "pro'; repeat it for alternatives; replaces all rules" },
+    opt_unused = { "unused", OPTION_TEXT, "DURATION",
+                   .text = "only flags that nobody has evaluated or changed for this long, such as "
+                           "30d" },
     opt_no_users = { "no-users", OPTION_FLAG, .text = "remove its users", .excludes = "users" },
     opt_no_rules = { "no-rules", OPTION_FLAG, .text = "remove its rules", .excludes = "rule" };
 
@@ -659,8 +693,8 @@ static const struct cli_option
 
 static const struct cli_verb flag_verbs[] = {
     { "list [PREFIX]", VERB_READS, run_list, .names = { NAMES_FLAG, .arg = 1, .or_all = true },
-      .text = "list flags, and on a terminal who gets each",
-      .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
+      .text = "list flags, and on a terminal who gets each and when it was last used",
+      .options = { &opt_environment, &opt_own, &opt_unused }, .ignores = "dry-run format" },
     { "get NAME", VERB_READS, run_get_one, .names = { NAMES_FLAG, .arg = 1 }, .method = "GET",
       .path = "/v1/flags/$1?environment&own", .text = "print a definition",
       .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },

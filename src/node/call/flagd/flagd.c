@@ -64,6 +64,31 @@ static enum err list_part(struct call *call, struct span user, const struct flag
     return ERR_OK;
 }
 
+/* In-process providers report no counts, so the flags that they hold must not look unused. A
+ * narrowed call needs its part listed. */
+static void note_uncounted(struct call *call)
+{
+    struct flagd_call *f = call_flagd(call);
+    struct usage_table *own = config_get_flag_usage(call->node);
+    f->noted_ms = loop_wall_ms(call->node->loop);
+    if (!f->scope && flagset_count(flagset_of_call(call)))
+        usage_note_uncounted(usage_record_of(own, f->environment, SPAN("")), f->noted_ms);
+    for (size_t i = 0; f->scope && i < f->part.n; i++)
+        usage_note_uncounted(usage_record_of(own, f->environment, f->part.names[i]), f->noted_ms);
+}
+
+void call_flagd_keep_noting_sync(struct call *call, struct span user)
+{
+    struct flagd_call *f = call_flagd(call);
+    struct arena scratch;
+    if (loop_wall_ms(call->node->loop) - f->noted_ms < USAGE_UNCOUNTED_MS / 2)
+        return;
+    arena_open(&scratch, &call->node->mem.pool.alloc);
+    if (!f->scope || list_part(call, user, flagset_of_call(call), &scratch) == ERR_OK)
+        note_uncounted(call);
+    arena_close(&scratch);
+}
+
 static enum err get_part_document(struct call *call, struct span user, struct span *out)
 {
     struct flagset *set = flagset_of_call(call);
@@ -190,6 +215,8 @@ void call_flagd_respond(struct call *call)
         call_end(call, e);
         return;
     }
+    if (call_flagd(call)->ask == FLAGD_FETCH)
+        note_uncounted(call);
     buf_open(&out, &n->mem.pool.alloc);
     int code =
         flagd_answer(call_flagd(call), set, loop_wall_ms(n->loop), &call->arena, &out, &text);
@@ -221,6 +248,8 @@ static void send_document(struct call *call, struct span user)
     flagd_sync(document, call_message_begin(call));
     call_message_end(call);
     f->told = revision;
+    f->noted_ms = 0; /* The document may have other flags than the last one. */
+    call_flagd_keep_noting_sync(call, user);
 }
 
 void call_flagd_send_names(struct call *call, struct span user,
