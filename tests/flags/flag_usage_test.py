@@ -2,6 +2,7 @@
 import os
 import tempfile
 import unittest
+import urllib.request
 from pathlib import Path
 
 import grpc
@@ -147,6 +148,12 @@ class OneMemberTest(unittest.TestCase):
         self.assertIn("cluster version",
                       node.cli.expect(1, "flag", "list", "--unused", "1s").stderr)
         self.assertEqual(node.rest.metric("confman_flag_usage_saves_total"), 0)
+
+    def test_a_subscriber_to_definitions_hides_its_flags(self):
+        node = self.start("shop.cart", "idle")
+        for prefix, left in ("shop.", ["idle"]), ("", []):
+            with urllib.request.urlopen(node.url + "/v1/subscribe?flags=" + prefix, timeout=60):
+                wait_until(lambda: unused(node.rest) == left, 60, f"{left} are unused")
 
     def test_the_command_line(self):
         node = self.start("cart", "idle")

@@ -84,6 +84,7 @@ void subscription_collect_gauges(const struct node *n, struct gauges *g)
 void subscription_tick(struct node *n)
 {
     subscriptions_resync_ahead(n);
+    subscriptions_note_uncounted(n);
     delivery_sweep(n->state.streams->subscriptions->table, loop_wall_ms(n->loop));
     delivery_sweep(n->state.streams->subscriptions->pollers, loop_wall_ms(n->loop));
     push_refresh_delivery_stats(n);
@@ -231,6 +232,7 @@ void subscription_add_view_watchers(struct node *n, struct view *v)
     if (!v->scope->own)
         add_view_watcher(n, v, push_get_environments_range());
     arena_close(&scratch);
+    subscription_note_uncounted_view(n, v);
 }
 
 void subscription_remove_view_watchers(struct node *n, struct view *v)

@@ -59,6 +59,7 @@ struct subscriptions {
     int64_t n_streams, n_subscriptions, n_views, n_summaries;
     int64_t progress; /* the store's revision at the last progress interval */
     bool ahead;       /* some subscription has seen a revision newer than the state */
+    int64_t noted_ms; /* when subscriptions_note_uncounted last visited the views */
     /* No secret has changed after this revision. It is 0 until a subscriber depends on that. */
     int64_t secrets_revision;
     struct summary *summaries;

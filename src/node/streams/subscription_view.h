@@ -18,6 +18,7 @@ struct view {
     struct view_history *past;
     uint64_t past_step;
     int64_t delivered_revision; /* the last revision delivered to the view */
+    int64_t noted_ms;           /* see subscription_note_uncounted_view */
 };
 
 /* A batch of history, encoded once for all subscribers of a view. */
@@ -72,6 +73,12 @@ void subscription_drop(struct subscription *u);
 enum err subscription_check_permission(struct push_stream *s, const struct delivery_scope *scope);
 void subscription_send_denial(struct push_stream *s, int64_t id, enum err e,
                               const struct delivery_scope *scope);
+
+/* ---- subscription_usage.c ---- */
+
+/* Records that the view's flags are evaluated without counts, unless that was done lately. */
+void subscription_note_uncounted_view(struct node *n, struct view *v);
+void subscriptions_note_uncounted(struct node *n); /* called every second */
 
 /* ---- subscription_send.c ---- */
 
