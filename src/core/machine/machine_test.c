@@ -595,7 +595,7 @@ TEST(machine_compaction_keeps_history)
     static const char older[] = "confman/config/default/b";
     struct bench b, c;
     struct buf all;
-    size_t ends[9];
+    size_t ends[10];
     struct request read;
     bench_open(&b);
     bench_open(&c);
@@ -611,7 +611,7 @@ TEST(machine_compaction_keeps_history)
     EXPECT(compact(&b, 9, 0, 0) == ERR_OK && history(&b, config) == 4); /* as an older one asks */
     EXPECT(compact(&b, 11, 3, 10) == ERR_OK);
     EXPECT(history(&b, config) == 3 && history(&b, secret) == 1 && history(&b, older) == 2);
-    size_t n = save_all(&b, &all, ends, 9);
+    size_t n = save_all(&b, &all, ends, 10);
     EXPECT(all.data[1] == 11 && load_pieces(&c.m, &all, ends, n) == ERR_OK &&
            kv_is_retention_enabled(c.m.kv));
     EXPECT(history(&c, config) == 3 && kv_oldest_retained_revision(c.m.kv) == 3);
