@@ -14,6 +14,7 @@ from lib.cluster import Cluster
 from lib.etcd_api import load
 from lib.node import ROOT, Node, confman_only, wait_until
 from lib.projects import FLAG, ProjectTest
+from lib.regions import Federation
 
 pb = load(os.path.join(ROOT, "proto", "flagd.proto"))
 SAVED = "confman_flag_usage_saved_records"
@@ -151,7 +152,7 @@ class OneMemberTest(unittest.TestCase):
 
     def test_a_subscriber_to_definitions_hides_its_flags(self):
         node = self.start("shop.cart", "idle")
-        for prefix, left in ("shop.", ["idle"]), ("", []):
+        for prefix, left in ("&own=true", ["idle", "shop.cart"]), ("shop.", ["idle"]), ("", []):
             with urllib.request.urlopen(node.url + "/v1/subscribe?flags=" + prefix, timeout=60):
                 wait_until(lambda: unused(node.rest) == left, 60, f"{left} are unused")
 
@@ -259,3 +260,17 @@ class ClusterTest(unittest.TestCase):
         stream.cancel()
         self.restart()
         self.everywhere(month, ["early", "idle"])
+
+
+@confman_only
+@pytest.mark.check
+class RegionsTest(unittest.TestCase):
+    def test_a_region_counts_its_own_and_claims_nothing(self):
+        eu, _ = self.enterContext(Federation(eu=1, us=1)).join()
+        member, = eu.members
+        member.rest.put("flags/cart", FLAG)
+        evaluate(member.rest, "cart")
+        await_saved(member, 1)
+        self.assertEqual(totals(member.rest), dict(cart=1))
+        self.assertIn("each region",
+                      member.rest.expect(409, "GET", "flags?unused_for=1ms").json["detail"])

@@ -1,5 +1,6 @@
 /* A subscriber to the definitions of flags, such as libconfman, evaluates them and reports no
- * counts. This file records that, so that its flags do not look unused. */
+ * counts. This file records that, so that its flags do not look unused. A subscriber that omits
+ * inherited flags, as the web UI does, only displays them. */
 #include "node/streams/subscription_view.h"
 
 enum { INTERVAL_MS = USAGE_UNCOUNTED_MS / 2 };
@@ -29,7 +30,7 @@ void subscription_note_uncounted_view(struct node *n, struct view *v)
 {
     int64_t now_ms = loop_wall_ms(n->loop);
     struct arena arena;
-    if (v->scope->kind != DELIVERY_FLAGS || now_ms - v->noted_ms < INTERVAL_MS / 2)
+    if (v->scope->kind != DELIVERY_FLAGS || v->scope->own || now_ms - v->noted_ms < INTERVAL_MS / 2)
         return;
     v->noted_ms = now_ms;
     arena_open(&arena, &n->alloc);
