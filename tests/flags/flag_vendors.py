@@ -18,6 +18,7 @@ from lib.node import ROOT, confman_bin
 
 LEFT_OUT = re.compile(r"^confman: flag import: (.+?) is left out: (.*)$", re.M)
 NOTHING = object()
+UNLEASH_IMPORTED_MIN = 155  # of the 159 flags in version 6.2.1 of the specification
 
 
 class Counted:
@@ -80,22 +81,39 @@ class Counted:
 
 # ---- Unleash: client-specification ----
 
+def unleash_context(given):
+    context = dict(given, **given.get("properties", {}))
+    context.pop("properties", None)
+    if "userId" in context:
+        context["targetingKey"] = context.pop("userId")
+    return context
+
+
+def unleash_variant(c, place, case, flag, context, want):
+    """Checks getVariant. A feature without variants has no second flag, and only says if it is on."""
+    c.check(case, place, flag, context, want["feature_enabled"], False)
+    if place[1] is not None and flag not in place[1]:
+        none = {"name": "disabled", "enabled": False, "feature_enabled": want["feature_enabled"]}
+        c.check(case, place, flag + ".variant", context, want, none)
+
+
 def unleash(node, folder):
-    c = Counted("client-specification", node)
+    c, total, imported = Counted("client-specification", node), 0, 0
     for path in sorted(glob.glob(os.path.join(folder, "specifications", "[0-9]*.json"))):
         with open(path, encoding="utf-8") as f:
             suite = json.load(f)
         place = c.bring("unleash", suite["state"])
-        for t in suite.get("tests", []) + suite.get("variantTests", []):
-            context = dict(t["context"], **t["context"].get("properties", {}))
-            context.pop("properties", None)
-            if "userId" in context:
-                context["targetingKey"] = context.pop("userId")
-            want = t["expectedResult"]
-            if isinstance(want, dict):
-                want = want["feature_enabled"]
-            c.check(t["description"], place, t["toggleName"], context, want, False)
-    return c.done()
+        for feature in suite["state"].get("features", []):
+            total += 1
+            imported += not {feature["name"], feature["name"] + ".variant"} & set(place[1])
+        for t in suite.get("tests", []):
+            c.check(t["description"], place, t["toggleName"], unleash_context(t["context"]),
+                    t["expectedResult"], False)
+        for t in suite.get("variantTests", []):
+            unleash_variant(c, place, t["description"], t["toggleName"],
+                            unleash_context(t["context"]), t["expectedResult"])
+    print("client-specification: %d of %d flags are imported" % (imported, total))
+    return c.done() and imported >= UNLEASH_IMPORTED_MIN
 
 
 # ---- GrowthBook: cases.json, which its SDKs share ----
@@ -163,17 +181,17 @@ def suites(path):
 
 
 def launchdarkly_context(given):
-    """None: it is no user, and the import takes flags of users."""
-    if given.get("kind", "user") != "user":
-        return None
-    context = dict(given, **given.get("custom", {}))
+    """Contexts are passed as they are, except for the old form of a user."""
+    if "kind" in given:
+        return given
+    context = dict(given.get("custom", {}), **given)
     context.pop("custom", None)
     context["targetingKey"] = context.pop("key", "")
     return context
 
 
 def launchdarkly(node, folder):
-    c, others = Counted("sdk-test-harness", node), 0
+    c = Counted("sdk-test-harness", node)
     kinds = {"bool": bool, "int": (int, float), "double": (int, float), "string": str}
     for path in sorted(glob.glob(os.path.join(folder, "data/data-files/server-side-eval/*.yml"))):
         for suite in suites(path):
@@ -184,9 +202,6 @@ def launchdarkly(node, folder):
             place = c.bring("launchdarkly", data)
             for t in suite["evaluations"]:
                 context = launchdarkly_context(t.get("context") or suite["context"])
-                if context is None:
-                    others += 1
-                    continue
                 want = t["expect"].get("value")
                 default = t.get("default", False if want is False else None)
                 kind = kinds.get(t.get("valueType"))
@@ -194,7 +209,6 @@ def launchdarkly(node, folder):
                     continue  # the caller's side looks at types
                 c.check("%s, %s" % (os.path.basename(path), t.get("name", suite["name"])), place,
                         t["flagKey"], context, want, default)
-    print("sdk-test-harness: %d more are of contexts that are no users" % others)
     return c.done()
 
 

@@ -11,6 +11,7 @@ struct convert {
     json_t *flags, *shared; /* what is made */
     json_t *gone;           /* flags that are left out */
     json_t *bucketing;      /* of this flag; NULL: no split yet */
+    json_t *warnings;       /* of this flag, as the names of an object */
     bool refused;           /* and it was told why */
     int left_out;
 };
@@ -18,11 +19,22 @@ struct convert {
 /* Tells why the flag is left out; NULL. */
 json_t *convert_refuse(struct convert *c, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
+/* Notes what differs from the original system, or needs the user's attention. It is printed unless
+ * the flag is left out. */
+void convert_warn(struct convert *c, const char *format, ...) __attribute__((format(printf, 2, 3)));
+void convert_print_warnings(struct convert *c);
 /* Refuses when a part of the flag has a member that is not among the names (blanks between them)
  * and that says something: what is not known here may decide who gets what. */
 void convert_only(struct convert *c, const json_t *part, const char *what, const char *names);
 /* Pins the hash; refuses when another split of the flag has another one. */
 void convert_pin(struct convert *c, const char *algorithm, const char *seed, const char *salt);
+/* Returns a split with the arguments of "fractional", which it takes. The flag's first split pins
+ * the hash, and one with another hash names it. */
+json_t *convert_split(struct convert *c, const char *algorithm, const char *seed, const char *salt,
+                      json_t *arguments);
+/* Like convert_split, for a shared rule, which cannot rely on a flag's hash. */
+json_t *convert_named_split(const char *algorithm, const char *seed, const char *salt,
+                            json_t *arguments);
 /* The flag is complete; takes definition. */
 void convert_done(struct convert *c, json_t *definition);
 
@@ -33,6 +45,18 @@ json_t *convert_var(const char *attribute, const char *key);
 /* Leaves the flag out if a custom attribute has a name that the evaluation context reserves. */
 void convert_check_attribute(struct convert *c, const char *name);
 json_t *convert_any(const char *operation, json_t *list); /* of one: that one; takes list */
+json_t *convert_either(json_t *list); /* "or", or false if the list is empty; takes list */
+/* A comparison takes null for 0, so this makes `test` false if x is null. Takes both. */
+json_t *convert_unless_null(json_t *x, json_t *test);
+/* Compares the time x with milliseconds since 1970. Takes ms. */
+json_t *convert_compare_time(json_t *x, const char *comparison, json_t *ms);
+void convert_description(const json_t *theirs, json_t *definition);
+/* Returns an RE2 pattern as one for "matches", or NULL if RE2 rejects it or the flag is refused. */
+json_t *convert_pattern(struct convert *c, const char *pattern, bool ignore_case);
+
+json_t *unleash_attribute(struct convert *c, const char *name);
+json_t *unleash_constraint(struct convert *c, const json_t *constraint);
+json_t *unleash_in_ranges(struct convert *c, const char *attribute, const json_t *ranges);
 
 void convert_launchdarkly(struct convert *c);
 void convert_unleash(struct convert *c);

@@ -1,9 +1,14 @@
 /* LaunchDarkly: the form that its SDKs take ({"flags": {...}, "segments": {...}}): relay and CLI
- * exports. Contexts of kind user alone. A variation is called by its number. */
+ * exports. A variation is called by its number.
+ *
+ * Contexts have the shape that LaunchDarkly's OpenFeature providers take. The attribute "kind" is
+ * "user" if it is absent. If it is "multi", each kind is an object with its own attributes. Where
+ * LaunchDarkly's SDKs disagree, this follows go-server-sdk-evaluation. */
 #include "cli/import/convert_int.h"
 #include "cli/output.h"
+#include "core/flag/flag.h"
 
-enum { SHARES = 100000 };
+enum { SHARES = 100000, SEGMENT_DEPTH_MAX = 32 };
 
 static json_t *variant_of(struct convert *c, const json_t *number)
 {
@@ -12,137 +17,72 @@ static json_t *variant_of(struct convert *c, const json_t *number)
     return json_sprintf("%lld", (long long)json_integer_value(number));
 }
 
-static bool of_users(const json_t *v, const char *member)
+/* ---- contexts ---- */
+
+static const char *kind_of(const json_t *part, const char *member)
 {
-    const char *kind = jsonr_get_string(v, member);
-    return !*kind || strcmp(kind, "user") == 0;
+    const char *kind = jsonr_get_string(part, member);
+    return *kind ? kind : "user";
 }
 
-static json_t *attribute_of(struct convert *c, const json_t *part, const char *name);
-
-/* JSONLogic has no type tests, but only a value of the target type survives a conversion. These
- * functions take the reference to v. The test for a number throws for some other types. */
-static json_t *is_string(json_t *v)
+static json_t *is_multi(void)
 {
-    return json_pack("{s:[{s:[O]}, o]}", "===", "cat", v, v);
+    return json_pack("{s:[{s:s}, s]}", "===", "var", "kind", "multi");
 }
 
-static json_t *is_integer(json_t *v)
+static json_t *single_kind(void)
 {
-    return json_pack("{s:[{s:[{s:[O]}, O]}, {s:[{s:[o, i]}, i]}]}", "and", "===", "+", v, v,
-                     "===", "%", v, 1, 0);
+    return json_pack("{s:[{s:s}, s]}", "or", "var", "kind", "user");
 }
 
-static json_t *split(struct convert *c, const json_t *flag, const json_t *rollout)
+/* Returns the value at a path of names, inside the object `kind` unless that is NULL. */
+static json_t *lookup(const char *kind, const json_t *names)
 {
-    json_t *entries = json_array(), *one, *shares = json_object_get(rollout, "variations");
-    const char *by = jsonr_get_string(rollout, "bucketBy");
-    const json_t *seed = json_object_get(rollout, "seed");
-    size_t i, n = json_array_size(shares), first = 0;
-    json_int_t sum = 0;
-    char digits[32];
-    snprintf(digits, sizeof(digits), "%lld", (long long)json_integer_value(seed));
-    if (!of_users(rollout, "contextKind"))
-        convert_refuse(c, "it splits contexts that are not users");
-    if (json_is_integer(seed))
-        convert_pin(c, "launchdarkly", digits, "");
-    else
-        convert_pin(c, "launchdarkly", jsonr_get_string(flag, "key"),
-                    jsonr_get_string(flag, "salt"));
-    convert_only(c, rollout, "a rollout", "variations bucketBy seed contextKind kind");
-    /* There, experiments do not look at bucketBy. */
-    bool by_key = !*by || strcmp(by, "key") == 0 ||
-                  strcmp(jsonr_get_string(rollout, "kind"), "experiment") == 0;
-    if (!by_key)
-        json_array_append_new(entries, attribute_of(c, rollout, by));
-    json_array_foreach(shares, i, one)
-    {
-        json_int_t weight = jsonr_get_integer(one, "weight");
-        first = sum > 0 ? first : i;
-        sum += weight;
-        if (i + 1 == n && sum < SHARES)
-            weight += SHARES - sum; /* the last one gets what is left */
-        json_t *name = variant_of(c, json_object_get(one, "variation"));
-        json_array_append_new(entries, json_pack("[o?, I]", name, weight));
-    }
-    if (n == 0)
-        convert_refuse(c, "a rollout has no variations");
-    json_t *fractional = json_pack("{s:o}", "fractional", entries);
-    if (by_key || n == 0)
-        return fractional;
-    /* Without a string or an integer, the bucket is 0: the first share that is not empty. */
-    json_t *fallback = variant_of(c, json_object_get(json_array_get(shares, first), "variation"));
-    return json_pack("{s:[{s:[{s:[o, o]}, b]}, o, o?]}", "if", "try", "or",
-                     is_string(attribute_of(c, rollout, by)),
-                     is_integer(attribute_of(c, rollout, by)), 0, fractional, fallback);
-}
-
-static json_t *served(struct convert *c, const json_t *flag, const json_t *v)
-{
-    if (convert_has(v, "rollout"))
-        return split(c, flag, json_object_get(v, "rollout"));
-    return variant_of(c, json_object_get(v, "variation"));
-}
-
-/* ---- clauses ---- */
-
-static json_t *compare(struct convert *c, const char *op, const json_t *value)
-{
-    static const struct {
-        const char *theirs, *ours, *how; /* how: of versions */
-    } ops[] = {
-        { "in", "===", NULL },
-        { "startsWith", "starts_with", NULL },
-        { "endsWith", "ends_with", NULL },
-        { "lessThan", "<", NULL },
-        { "lessThanOrEqual", "<=", NULL },
-        { "greaterThan", ">", NULL },
-        { "greaterThanOrEqual", ">=", NULL },
-        { "semVerEqual", NULL, "=" },
-        { "semVerLessThan", NULL, "<" },
-        { "semVerGreaterThan", NULL, ">" },
-    };
-    json_t *one = (json_t *)(uintptr_t)value;
-    if (strcmp(op, "contains") == 0) /* "in" would also search lists, and convert numbers. */
-        return json_is_string(one)
-                   ? json_pack("{s:[o, {s:[O, {s:s}]}]}", "and",
-                               is_string(json_pack("{s:s}", "var", "")), "in", one, "var", "")
-                   : json_false();
-    for (size_t i = 0; i < sizeof(ops) / sizeof(ops[0]); i++) {
-        if (strcmp(ops[i].theirs, op) != 0)
-            continue;
-        if (ops[i].how)
-            return json_pack("{s:[s, {s:s}, s, O]}", "version", "launchdarkly", "var", "",
-                             ops[i].how, one);
-        bool number = ops[i].ours[0] == '<' || ops[i].ours[0] == '>';
-        if (number && !json_is_number(one))
-            return json_false();
-        json_t *is = json_pack("{s:[{s:s}, O]}", ops[i].ours, "var", "", one);
-        if (number) /* a text with digits is none */
-            is = json_pack("{s:[{s:[{s:[{s:s}]}, {s:s}]}, o]}", "and", "===", "+", "var", "", "var",
-                           "", is);
-        /* What cannot be compared does not match. */
-        return json_pack("{s:[o, b]}", "try", is, 0);
-    }
-    return convert_refuse(c, "the operation \"%s\" is not supported", op);
-}
-
-static json_t *segments(struct convert *c, const json_t *clause)
-{
-    json_t *list = json_array(), *name;
+    json_t *all = kind ? json_pack("[s]", kind) : json_array(), *name;
+    bool plain = true;
+    struct buf path;
     size_t i;
-    json_array_foreach(json_object_get(clause, "values"), i, name)
+    json_array_extend(all, (json_t *)(uintptr_t)names);
+    buf_open(&path, &cli_heap);
+    json_array_foreach(all, i, name)
     {
-        const char *text = json_string_value(name);
-        if (text && !json_object_get(json_object_get(c->file, "segments"), text)) {
-            json_array_append_new(list, json_false());
-            continue;
-        }
-        if (!text || !json_object_get(c->shared, text))
-            convert_refuse(c, "the segment \"%s\" could not be converted", text ? text : "?");
-        json_array_append_new(list, json_pack("{s:O}", "$ref", name));
+        plain = plain && !strchr(json_string_value(name), '.');
+        buf_format(&path, "%s%s", i ? "." : "", json_string_value(name));
     }
-    return convert_any("or", list);
+    json_t *out =
+        plain ? json_pack("{s:s%}", "var", path.len ? (const char *)path.data : "", path.len)
+              : json_pack("{s:O}", "val", all);
+    buf_close(&path);
+    json_decref(all);
+    return out;
+}
+
+/* Chooses by the shape of the context, and gives null if it lacks the kind. Takes both rules. */
+static json_t *by_shape(const char *kind, json_t *if_multi, json_t *if_single)
+{
+    return json_pack("{s:[o, o, {s:[o, s]}, o, n]}", "if", is_multi(), if_multi,
+                     "===", single_kind(), kind, if_single);
+}
+
+static json_t *has_kind(const char *kind)
+{
+    if (!*kind || strcmp(kind, "kind") == 0)
+        return json_false();
+    return by_shape(kind, json_pack("{s:[o]}", "!!", lookup(kind, NULL)), json_true());
+}
+
+static json_t *key_inside(const char *kind)
+{
+    json_t *first = json_pack("[s]", "targetingKey"), *second = json_pack("[s]", "key");
+    json_t *out = json_pack("{s:[o, o]}", "or", lookup(kind, first), lookup(kind, second));
+    json_decref(first);
+    json_decref(second);
+    return out;
+}
+
+static json_t *key_of(const char *kind)
+{
+    return by_shape(kind, key_inside(kind), key_inside(NULL));
 }
 
 /* "/address/city", with ~1 for a slash and ~0 for a tilde. */
@@ -173,56 +113,288 @@ static json_t *path_of(struct convert *c, const char *reference)
         json_array_append_new(names, json_stringn(name, n));
     }
     mem_free(&cli_heap, name, strlen(reference) + 1);
+    return names;
+}
+
+/* An attribute is a reference only in data that names a kind, in the member `kind_member`. */
+static json_t *names_of(struct convert *c, const json_t *part, const char *kind_member,
+                        const char *attribute)
+{
+    if (!*attribute)
+        convert_refuse(c, "a clause has no attribute");
+    json_t *names = *jsonr_get_string(part, kind_member) && attribute[0] == '/'
+                        ? path_of(c, attribute)
+                        : json_pack("[s]", attribute);
     /* A wrong escape can leave a name that is not UTF-8, which the list lacks. */
-    const char *first = json_array_size(names) ? json_string_value(json_array_get(names, 0)) : "";
-    convert_check_attribute(c, first);
-    if (json_array_size(names) != 1 || strcmp(first, "key") != 0)
-        return json_pack("{s:o}", "val", names);
-    json_decref(names);
-    return convert_var("key", "key");
+    if (json_array_size(names))
+        convert_check_attribute(c, json_string_value(json_array_get(names, 0)));
+    return names;
+}
+
+static bool is_named(const json_t *names, const char *name)
+{
+    return json_array_size(names) == 1 &&
+           strcmp(json_string_value(json_array_get(names, 0)), name) == 0;
 }
 
 /* Returns a rule for the attribute's value, which is null if the context lacks it. */
-static json_t *attribute_of(struct convert *c, const json_t *part, const char *name)
+static json_t *attribute_of(const char *kind, const json_t *names)
 {
-    if (!*name)
-        convert_refuse(c, "a clause has no attribute");
-    convert_check_attribute(c, name);
-    if (strcmp(name, "kind") == 0) /* of the context: all are users here */
-        return json_string("user");
-    json_t *value = convert_has(part, "contextKind") && name[0] == '/' ? path_of(c, name)
-                                                                       : convert_var(name, "key");
-    return strcmp(name, "anonymous") == 0 ? json_pack("{s:[o, b]}", "??", value, 0) : value;
+    if (is_named(names, "key"))
+        return key_of(kind);
+    if (is_named(names, "kind"))
+        return json_pack("{s:[o, s, n]}", "if", has_kind(kind), kind);
+    json_t *value = by_shape(kind, lookup(kind, names), lookup(NULL, names));
+    if (!is_named(names, "anonymous"))
+        return value;
+    return json_pack("{s:[o, {s:[o, b]}, n]}", "if", has_kind(kind), "===", value, 1);
+}
+
+static json_t *has_type(json_t *x, const char *type)
+{
+    return json_pack("{s:[{s:[O]}, s]}", "===", "type", x, type);
+}
+
+/* ---- percentages ---- */
+
+/* Returns the value that a rollout or a segment's rule hashes. *usable gets the test of whether it
+ * can be hashed, which only a string or an integer can. Otherwise the bucket is 0. */
+static json_t *bucket_value(struct convert *c, const json_t *part, const char *kind_member,
+                            json_t **usable)
+{
+    const char *by = jsonr_get_string(part, "bucketBy");
+    if (!*by || strcmp(jsonr_get_string(part, "kind"), "experiment") == 0)
+        by = "key";
+    json_t *names = names_of(c, part, kind_member, by);
+    json_t *x = attribute_of(kind_of(part, kind_member), names);
+    *usable = is_named(names, "key")
+                  ? json_incref(x)
+                  : json_pack("{s:[o, {s:[o, {s:[{s:[O, i]}, i]}]}]}", "or", has_type(x, "string"),
+                              "and", has_type(x, "number"), "===", "%", x, 1, 0);
+    json_decref(names);
+    return x;
+}
+
+/* The hash "launchdarkly" omits an empty salt with its dot, but only a seed does so there. */
+static json_t *seed_of(const json_t *owner)
+{
+    return json_sprintf("%s%s", jsonr_get_string(owner, "key"),
+                        *jsonr_get_string(owner, "salt") ? "" : ".");
+}
+
+static json_t *split(struct convert *c, const json_t *flag, const json_t *rollout)
+{
+    json_t *one, *usable, *shares = json_object_get(rollout, "variations");
+    size_t i, n = json_array_size(shares), first = 0;
+    json_int_t sum = 0;
+    convert_only(c, rollout, "a rollout", "variations bucketBy seed contextKind kind");
+    if (n == 0)
+        return convert_refuse(c, "a rollout has no variations");
+    json_t *entries = json_pack("[o]", bucket_value(c, rollout, "contextKind", &usable));
+    json_array_foreach(shares, i, one)
+    {
+        json_int_t weight = jsonr_get_integer(one, "weight");
+        if (weight < 0)
+            convert_refuse(c, "a rollout has a negative weight");
+        if (i + 1 == n || weight < 0 || weight > SHARES - sum)
+            weight = SHARES - sum; /* the last one gets what is left */
+        first = sum > 0 ? first : i;
+        sum += weight;
+        json_t *name = variant_of(c, json_object_get(one, "variation"));
+        json_array_append_new(entries, json_pack("[o?, I]", name, weight));
+    }
+    bool seeded = json_is_integer(json_object_get(rollout, "seed"));
+    json_t *seed =
+        seeded ? json_sprintf("%lld", jsonr_get_integer(rollout, "seed")) : seed_of(flag);
+    json_t *hashed = convert_split(c, "launchdarkly", json_string_value(seed),
+                                   seeded ? "" : jsonr_get_string(flag, "salt"), entries);
+    json_decref(seed);
+    /* Bucket 0 is in the first share that is not empty. A context without any key is invalid, and
+     * must not get that share. */
+    return json_pack("{s:[o, o, {s:[o, o]}, o?, n]}", "if", usable, hashed, "or", is_multi(),
+                     key_inside(NULL),
+                     variant_of(c, json_object_get(json_array_get(shares, first), "variation")));
+}
+
+static json_t *served(struct convert *c, const json_t *flag, const json_t *v)
+{
+    if (convert_has(v, "rollout"))
+        return split(c, flag, json_object_get(v, "rollout"));
+    return variant_of(c, json_object_get(v, "variation"));
+}
+
+/* A context that lacks the kind is not in the percentage of a segment's rule. */
+static json_t *segment_share(struct convert *c, const json_t *segment, const json_t *rule)
+{
+    json_int_t weight = jsonr_get_integer(rule, "weight");
+    if (weight <= 0)
+        return json_false();
+    weight = weight < SHARES ? weight : SHARES;
+    json_t *usable, *x = bucket_value(c, rule, "rolloutContextKind", &usable);
+    json_t *seed = seed_of(segment);
+    json_t *hashed = convert_named_split(
+        "launchdarkly", json_string_value(seed), jsonr_get_string(segment, "salt"),
+        json_pack("[o, [b, I], [b, I]]", x, 1, weight, 0, SHARES - weight));
+    json_decref(seed);
+    return json_pack("{s:[o, o, {s:[o]}]}", "if", usable, hashed, "!!",
+                     key_of(kind_of(rule, "rolloutContextKind")));
+}
+
+/* ---- clauses ---- */
+
+/* Each of these compares x with one value of a clause. NULL means that it never matches. */
+typedef json_t *comparison(struct convert *c, json_t *x, const char *how, json_t *value);
+
+static json_t *compare_edge(struct convert *c, json_t *x, const char *how, json_t *value)
+{
+    (void)c;
+    return json_is_string(value) ? json_pack("{s:[O, O]}", how, x, value) : NULL;
+}
+
+static json_t *compare_part(struct convert *c, json_t *x, const char *how, json_t *value)
+{
+    (void)c;
+    return json_is_string(value)
+               ? json_pack("{s:[o, {s:[O, O]}]}", "and", has_type(x, "string"), how, value, x)
+               : NULL;
+}
+
+static json_t *compare_number(struct convert *c, json_t *x, const char *how, json_t *value)
+{
+    (void)c;
+    return json_is_number(value)
+               ? json_pack("{s:[o, {s:[O, O]}]}", "and", has_type(x, "number"), how, x, value)
+               : NULL;
+}
+
+static json_t *compare_version(struct convert *c, json_t *x, const char *how, json_t *value)
+{
+    (void)c;
+    return json_is_string(value)
+               ? json_pack("{s:[s, O, s, O]}", "version", "launchdarkly", x, how, value)
+               : NULL;
+}
+
+static json_t *compare_time(struct convert *c, json_t *x, const char *how, json_t *value)
+{
+    const char *text = json_string_value(value);
+    int64_t ms;
+    if (json_is_number(value))
+        return convert_compare_time(x, how, json_incref(value));
+    if (text && flag_rule_time_read(span_text(text), &ms))
+        return convert_compare_time(x, how, json_integer(ms));
+    if (text)
+        convert_warn(c, "the time \"%s\" is not written as in RFC 3339, and matches nothing", text);
+    return NULL;
+}
+
+/* Some of LaunchDarkly's SDKs accept more than RE2 does, so what it rejects is not converted. */
+static json_t *compare_pattern(struct convert *c, json_t *x, const char *how, json_t *value)
+{
+    const char *text = json_string_value(value);
+    json_t *pattern = text ? convert_pattern(c, text, false) : NULL;
+    if (text && !pattern)
+        convert_refuse(c, "the pattern \"%s\" is not valid in RE2's syntax", text);
+    return pattern ? json_pack("{s:[O, o]}", how, x, pattern) : NULL;
+}
+
+static const struct {
+    const char *name, *how;
+    comparison *compare;
+} operations[] = {
+    { "startsWith", "starts_with", compare_edge },
+    { "endsWith", "ends_with", compare_edge },
+    { "contains", "in", compare_part },
+    { "matches", "matches", compare_pattern },
+    { "lessThan", "<", compare_number },
+    { "lessThanOrEqual", "<=", compare_number },
+    { "greaterThan", ">", compare_number },
+    { "greaterThanOrEqual", ">=", compare_number },
+    { "before", "<", compare_time },
+    { "after", ">", compare_time },
+    { "semVerEqual", "=", compare_version },
+    { "semVerLessThan", "<", compare_version },
+    { "semVerGreaterThan", ">", compare_version },
+};
+
+/* Returns the test of whether one item of an attribute matches a value of the clause. */
+static json_t *item_test(struct convert *c, const json_t *clause)
+{
+    const char *name = jsonr_get_string(clause, "op");
+    size_t op = 0, count = sizeof(operations) / sizeof(operations[0]), i;
+    bool in = strcmp(name, "in") == 0;
+    while (op < count && strcmp(operations[op].name, name) != 0)
+        op++;
+    if (op == count && !in)
+        return convert_refuse(c, "the operation \"%s\" is not supported", name);
+    json_t *x = json_pack("{s:s}", "var", ""), *list = json_array(), *value;
+    json_array_foreach(json_object_get(clause, "values"), i, value)
+    {
+        if (!in)
+            json_array_append_new(list, operations[op].compare(c, x, operations[op].how, value));
+        else if (json_is_string(value) || json_is_number(value) || json_is_boolean(value))
+            json_array_append(list, value);
+    }
+    if (in)
+        return json_pack("{s:[o, o]}", "in", x, list);
+    json_decref(x);
+    return convert_either(list);
+}
+
+/* A multi-kind context matches if one of its kinds does. A rule cannot list them. */
+static json_t *kind_test(struct convert *c, const json_t *clause)
+{
+    if (strcmp(jsonr_get_string(clause, "op"), "in") != 0)
+        return convert_refuse(c, "a clause on \"kind\" has an operation other than \"in\"");
+    json_t *list = json_array(), *value;
+    size_t i;
+    json_array_foreach(json_object_get(clause, "values"), i, value)
+    {
+        if (json_is_string(value))
+            json_array_append_new(list, has_kind(json_string_value(value)));
+    }
+    return convert_either(list);
+}
+
+static json_t *segments(struct convert *c, const json_t *clause)
+{
+    json_t *list = json_array(), *name;
+    size_t i;
+    json_array_foreach(json_object_get(clause, "values"), i, name)
+    {
+        const char *text = json_string_value(name);
+        if (text && !json_object_get(json_object_get(c->file, "segments"), text)) {
+            json_array_append_new(list, json_false());
+            continue;
+        }
+        if (!text || !json_object_get(c->shared, text))
+            convert_refuse(c, "the segment \"%s\" could not be converted", text ? text : "?");
+        json_array_append_new(list, json_pack("{s:O}", "$ref", name));
+    }
+    return convert_either(list);
+}
+
+static json_t *negated_if(bool negate, json_t *test)
+{
+    return negate ? json_pack("{s:[o]}", "!", test) : test;
 }
 
 /* A list matches if one of its items does. A missing attribute never matches, negated or not, but
  * an empty list matches a negated clause (go-server-sdk-evaluation, evaluator_clause.go). */
 static json_t *clause_of(struct convert *c, const json_t *clause)
 {
-    const char *attribute = jsonr_get_string(clause, "attribute"),
-               *op = jsonr_get_string(clause, "op");
     bool negate = jsonr_get_bool(clause, "negate");
-    json_t *list = json_array(), *value;
-    size_t i;
     convert_only(c, clause, "a clause", "contextKind attribute op values negate");
-    if (!of_users(clause, "contextKind") && strcmp(attribute, "kind") != 0)
-        convert_refuse(c, "a clause targets contexts that are not users");
-    if (strcmp(op, "segmentMatch") == 0) {
-        json_decref(list);
-        json_t *any = segments(c, clause);
-        return negate ? json_pack("{s:[o]}", "!", any) : any;
-    }
-    json_array_foreach(json_object_get(clause, "values"), i, value)
-    {
-        json_array_append_new(list, compare(c, op, value));
-    }
-    json_t *items = json_pack("{s:[{s:[o]}, {s:[{s:s}, n]}]}", "filter", "merge",
-                              attribute_of(c, clause, attribute), "!==", "var", "");
-    json_t *some = json_pack("{s:[o, o]}", "some", items, convert_any("or", list));
-    if (!negate)
-        return some;
-    return json_pack("{s:[{s:[o, n]}, {s:[o]}]}", "and", "!==", attribute_of(c, clause, attribute),
-                     "!", some);
+    if (strcmp(jsonr_get_string(clause, "op"), "segmentMatch") == 0)
+        return negated_if(negate, segments(c, clause));
+    json_t *names = names_of(c, clause, "contextKind", jsonr_get_string(clause, "attribute"));
+    json_t *x =
+        is_named(names, "kind") ? NULL : attribute_of(kind_of(clause, "contextKind"), names);
+    json_decref(names);
+    if (!x)
+        return negated_if(negate, kind_test(c, clause));
+    json_t *some = json_pack("{s:[{s:[o]}, o?]}", "some", "merge", x, item_test(c, clause));
+    return negate ? convert_unless_null(json_incref(x), negated_if(true, some)) : some;
 }
 
 static json_t *clauses_of(struct convert *c, const json_t *rule)
@@ -236,38 +408,77 @@ static json_t *clauses_of(struct convert *c, const json_t *rule)
     return json_array_size(list) ? convert_any("and", list) : (json_decref(list), json_true());
 }
 
-static json_t *is_one_of(json_t *list)
+static json_t *is_one_of(const char *kind, json_t *keys)
 {
-    json_t *own = list ? json_incref(list) : json_array();
-    return json_pack("{s:[{s:s}, o]}", "in", "var", "targetingKey", own);
+    return json_array_size(keys) ? json_pack("{s:[o, O]}", "in", key_of(kind), keys) : NULL;
 }
 
-static void take_segment(struct convert *c, const char *name, const json_t *s)
+/* ---- segments ---- */
+
+static json_t *is_listed(const json_t *segment, const char *users, const char *others)
+{
+    json_t *list = json_array(), *one;
+    size_t i;
+    json_array_append_new(list, is_one_of("user", json_object_get(segment, users)));
+    json_array_foreach(json_object_get(segment, others), i, one)
+    {
+        json_array_append_new(
+            list, is_one_of(kind_of(one, "contextKind"), json_object_get(one, "values")));
+    }
+    return convert_either(list);
+}
+
+static void convert_segment(struct convert *c, const char *name, const json_t *s)
 {
     json_t *list = json_array(), *rule;
     size_t i;
     c->name = name;
     convert_only(c, s, "it",
                  "key version salt included excluded includedContexts excludedContexts rules "
-                 "unbounded generation");
-    if (jsonr_get_bool(s, "unbounded") || json_array_size(json_object_get(s, "includedContexts")) ||
-        json_array_size(json_object_get(s, "excludedContexts")))
-        convert_refuse(c, "it is stored externally, or targets contexts that are not users");
+                 "unbounded unboundedContextKind generation description");
+    if (jsonr_get_bool(s, "unbounded"))
+        convert_refuse(c, "it is a big segment, whose members are not in the file");
     json_array_foreach(json_object_get(s, "rules"), i, rule)
     {
+        convert_only(c, rule, "a rule",
+                     "id clauses weight bucketBy rolloutContextKind description");
+        json_t *test = clauses_of(c, rule);
         if (convert_has(rule, "weight"))
-            convert_refuse(c, "a segment's rule has a percentage");
-        json_array_append_new(list, clauses_of(c, rule));
+            test = json_pack("{s:[o, o]}", "and", test, segment_share(c, s, rule));
+        json_array_append_new(list, test);
     }
-    json_t *rules = json_array_size(list) ? convert_any("or", list) : (json_decref(list), NULL);
-    json_t *made = json_pack(
-        "{s:[o, {s:[{s:[o]}, o]}]}", "or", is_one_of(json_object_get(s, "included")), "and", "!",
-        is_one_of(json_object_get(s, "excluded")), rules ? rules : json_false());
+    json_t *made =
+        json_pack("{s:[o, {s:[{s:[o]}, o]}]}", "or", is_listed(s, "included", "includedContexts"),
+                  "and", "!", is_listed(s, "excluded", "excludedContexts"), convert_either(list));
     if (!c->refused)
         json_object_set(c->shared, name, made);
     json_decref(made);
+    convert_print_warnings(c);
     c->left_out += c->refused;
     c->refused = false;
+}
+
+/* Converts a segment after those that it uses. In a cycle, one of them is found to be missing. */
+static void take_segment(struct convert *c, const char *name, json_t *seen, int depth)
+{
+    const json_t *s = json_object_get(json_object_get(c->file, "segments"), name);
+    json_t *rule, *clause, *other;
+    size_t i, k, n;
+    if (!s || json_object_get(seen, name) || depth > SEGMENT_DEPTH_MAX)
+        return;
+    json_object_set_new(seen, name, json_true());
+    json_array_foreach(json_object_get(s, "rules"), i, rule)
+    {
+        json_array_foreach(json_object_get(rule, "clauses"), k, clause)
+        {
+            if (strcmp(jsonr_get_string(clause, "op"), "segmentMatch") == 0)
+                json_array_foreach(json_object_get(clause, "values"), n, other)
+                {
+                    take_segment(c, json_string_value(other), seen, depth + 1);
+                }
+        }
+    }
+    convert_segment(c, name, s);
 }
 
 /* ---- flags ---- */
@@ -293,25 +504,43 @@ static void needs_of(struct convert *c, const json_t *flag, json_t *out)
     json_decref(list);
 }
 
+static void add_target(struct convert *c, const json_t *target, json_t *chain)
+{
+    json_t *test = is_one_of(kind_of(target, "contextKind"), json_object_get(target, "values"));
+    if (!test)
+        return;
+    json_array_append_new(chain, test);
+    json_array_append_new(chain, variant_of(c, json_object_get(target, "variation")));
+}
+
+/* contextTargets gives the order, and an entry for users without values refers to "targets". */
+static void add_targets(struct convert *c, const json_t *flag, json_t *chain)
+{
+    json_t *users = json_object_get(flag, "targets"), *one, *user;
+    json_t *ordered = json_object_get(flag, "contextTargets");
+    size_t i, k;
+    json_array_foreach(json_array_size(ordered) ? ordered : users, i, one)
+    {
+        add_target(c, one, chain);
+        if (!json_array_size(ordered) || json_array_size(json_object_get(one, "values")) ||
+            strcmp(kind_of(one, "contextKind"), "user") != 0)
+            continue;
+        json_array_foreach(users, k, user)
+        {
+            if (json_equal(json_object_get(user, "variation"), json_object_get(one, "variation")))
+                add_target(c, user, chain);
+        }
+    }
+}
+
 static json_t *targeting_of(struct convert *c, const json_t *flag)
 {
-    static const char *const lists[] = { "targets", "contextTargets" };
     json_t *chain = json_array(), *one;
     size_t i;
-    for (int k = 0; k < 2; k++)
-        json_array_foreach(json_object_get(flag, lists[k]), i, one)
-        {
-            json_t *values = json_object_get(one, "values");
-            if (!json_array_size(values))
-                continue; /* the same stands in targets */
-            if (!of_users(one, "contextKind"))
-                convert_refuse(c, "it targets contexts that are not users");
-            json_array_append_new(chain, is_one_of(values));
-            json_array_append_new(chain, variant_of(c, json_object_get(one, "variation")));
-        }
+    add_targets(c, flag, chain);
     json_array_foreach(json_object_get(flag, "rules"), i, one)
     {
-        convert_only(c, one, "a rule", "id clauses variation rollout trackEvents");
+        convert_only(c, one, "a rule", "id clauses variation rollout trackEvents description");
         json_array_append_new(chain, clauses_of(c, one));
         json_array_append_new(chain, served(c, flag, one));
     }
@@ -331,7 +560,8 @@ static void take_flag(struct convert *c, const char *name, const json_t *flag)
     convert_only(c, flag, "it",
                  "key version salt sel on prerequisites targets contextTargets rules fallthrough "
                  "offVariation variations clientSide clientSideAvailability trackEvents "
-                 "trackEventsFallthrough debugEventsUntilDate samplingRatio excludeFromSummaries");
+                 "trackEventsFallthrough debugEventsUntilDate samplingRatio excludeFromSummaries "
+                 "description");
     json_array_foreach(json_object_get(flag, "variations"), i, value)
     {
         char number[24];
@@ -348,17 +578,19 @@ static void take_flag(struct convert *c, const char *name, const json_t *flag)
     json_object_set_new(out, "targeting", targeting_of(c, flag));
     if (!jsonr_get_bool(flag, "on"))
         json_object_set_new(out, "kill", json_true());
+    convert_description(flag, out);
     convert_done(c, out);
 }
 
 void convert_launchdarkly(struct convert *c)
 {
     const char *name;
-    json_t *one;
+    json_t *one, *seen = json_object();
     json_object_foreach(json_object_get(c->file, "segments"), name, one)
     {
-        take_segment(c, name, one);
+        take_segment(c, name, seen, 0);
     }
+    json_decref(seen);
     json_object_foreach(json_object_get(c->file, "flags"), name, one)
     {
         take_flag(c, name, one);

@@ -1,26 +1,34 @@
-/* Unleash: what its client API and its export have ({"features": [...], "segments": [...]}). A
- * feature is on or off; those with variants of their own are left out, for they hash twice. */
+/* Unleash: what its client API and its export have ({"features": [...], "segments": [...]}). Each
+ * feature becomes a boolean flag, which answers isEnabled. One with variants also gets the flag
+ * NAME.variant, which answers getVariant, and has the first as its prerequisite. */
 #include <stdlib.h>
 #include "cli/import/convert_int.h"
 #include "cli/output.h"
 
-static json_t *attribute_of(struct convert *c, const char *name)
+static bool is_default(const char *stickiness)
 {
-    convert_check_attribute(c, name);
-    return convert_var(name, "userId");
+    return !*stickiness || strcmp(stickiness, "default") == 0;
 }
 
-/* What a rollout sticks to. The default is the user, else the session. There, who has neither gets
- * a random answer each time; here, the default variant. */
-static void add_sticky(struct convert *c, const char *name, json_t *entries)
+static bool is_random(const char *stickiness)
 {
-    if (strcmp(name, "random") == 0)
-        convert_refuse(c, "it gives random answers");
-    else if (!*name || strcmp(name, "default") == 0)
-        json_array_append_new(entries, json_pack("{s:[o, o]}", "or", attribute_of(c, "userId"),
-                                                 attribute_of(c, "sessionId")));
-    else if (strcmp(name, "userId") != 0)
-        json_array_append_new(entries, attribute_of(c, name));
+    return strcmp(stickiness, "random") == 0;
+}
+
+/* Returns the attributes by which a caller keeps their result, in order of preference. */
+static json_t *identifiers_of(struct convert *c, const char *stickiness)
+{
+    if (is_default(stickiness))
+        return json_pack("[o, o]", unleash_attribute(c, "userId"),
+                         unleash_attribute(c, "sessionId"));
+    return is_random(stickiness) ? json_array()
+                                 : json_pack("[o]", unleash_attribute(c, stickiness));
+}
+
+static json_t *or_random(json_t *identifiers)
+{
+    json_array_append_new(identifiers, json_pack("{s:[{s:[]}]}", "cat", "random"));
+    return convert_any("or", identifiers);
 }
 
 static double number_of(const json_t *object, const char *name)
@@ -29,22 +37,54 @@ static double number_of(const json_t *object, const char *name)
     return json_is_string(v) ? strtod(json_string_value(v), NULL) : json_number_value(v);
 }
 
-static json_t *rollout_of(struct convert *c, const json_t *p, const char *share, const char *sticky)
+static const char *group_of(const json_t *feature, const json_t *strategy)
 {
-    const char *group = jsonr_get_string(p, "groupId");
-    double given = number_of(p, share);
-    int percent = given >= 100 ? 100 : 0; /* also for a negative number and for NaN */
+    const char *group = jsonr_get_string(json_object_get(strategy, "parameters"), "groupId");
+    return *group ? group : jsonr_get_string(feature, "name");
+}
+
+/* Returns false if the strategy is no percentage rollout. */
+static bool read_rollout(const json_t *strategy, int *percent, const char **stickiness)
+{
+    static const char *const older[][2] = { { "gradualRolloutUserId", "userId" },
+                                            { "gradualRolloutSessionId", "sessionId" },
+                                            { "gradualRolloutRandom", "random" } };
+    const char *name = jsonr_get_string(strategy, "name");
+    const json_t *p = json_object_get(strategy, "parameters");
+    bool flexible = strcmp(name, "flexibleRollout") == 0;
+    double given = number_of(p, flexible ? "rollout" : "percentage");
+    *percent = given >= 100 ? 100 : 0; /* also for a negative number and for NaN */
     if (given > 0 && given < 100)
-        percent = (int)given; /* users fall on whole ones */
+        *percent = (int)given; /* users fall on whole ones */
+    *stickiness = flexible ? jsonr_get_string(p, "stickiness") : NULL;
+    for (size_t i = 0; i < sizeof(older) / sizeof(older[0]); i++)
+        if (strcmp(name, older[i][0]) == 0)
+            *stickiness = older[i][1];
+    return *stickiness != NULL;
+}
+
+/* A rollout with default stickiness is random for a caller without a user or session. */
+static bool may_be_random(const json_t *strategy)
+{
+    const char *stickiness;
+    int percent;
+    return read_rollout(strategy, &percent, &stickiness) && percent % 100 != 0 &&
+           (is_default(stickiness) || is_random(stickiness));
+}
+
+static json_t *rollout_of(struct convert *c, const char *group, int percent, const char *stickiness)
+{
+    bool anybody = is_default(stickiness) || is_random(stickiness);
+    if (percent % 100 == 0 && anybody)
+        return json_boolean(percent);
     json_t *entries = json_array();
-    bool anybody = !*sticky || strcmp(sticky, "default") == 0 || strcmp(sticky, "random") == 0;
-    if (percent >= 100 && anybody)
-        return json_decref(entries), json_true();
-    convert_pin(c, "unleash", *group ? group : c->name, "");
-    add_sticky(c, sticky, entries);
+    if (anybody)
+        json_array_append_new(entries, or_random(identifiers_of(c, stickiness)));
+    else if (strcmp(stickiness, "userId") != 0)
+        json_array_append_new(entries, unleash_attribute(c, stickiness));
     json_array_append_new(entries, json_pack("[b, i]", 1, percent));
     json_array_append_new(entries, json_pack("[b, i]", 0, 100 - percent));
-    return json_pack("{s:o}", "fractional", entries);
+    return convert_split(c, "unleash", group, "", entries);
 }
 
 /* "a, b ,c" */
@@ -62,93 +102,34 @@ static json_t *words_of(const char *text)
     return list;
 }
 
-static json_t *strategy_itself(struct convert *c, const json_t *s)
+static json_t *strategy_itself(struct convert *c, const json_t *f, const json_t *s)
 {
-    const char *name = jsonr_get_string(s, "name");
+    const char *name = jsonr_get_string(s, "name"), *stickiness;
     const json_t *p = json_object_get(s, "parameters");
+    int percent;
     if (strcmp(name, "default") == 0)
         return json_true();
-    if (strcmp(name, "flexibleRollout") == 0)
-        return rollout_of(c, p, "rollout", jsonr_get_string(p, "stickiness"));
-    if (strcmp(name, "gradualRolloutUserId") == 0)
-        return rollout_of(c, p, "percentage", "userId");
-    if (strcmp(name, "gradualRolloutSessionId") == 0)
-        return rollout_of(c, p, "percentage", "sessionId");
+    if (read_rollout(s, &percent, &stickiness))
+        return rollout_of(c, group_of(f, s), percent, stickiness);
     if (strcmp(name, "userWithId") == 0)
-        return json_pack("{s:[o, o]}", "in", attribute_of(c, "userId"),
+        return json_pack("{s:[o, o]}", "in", unleash_attribute(c, "userId"),
                          words_of(jsonr_get_string(p, "userIds")));
-    return convert_refuse(c, "the strategy \"%s\" is not supported", name);
+    if (strcmp(name, "remoteAddress") != 0)
+        return convert_refuse(c, "the strategy \"%s\" is not supported", name);
+    json_t *ranges = words_of(jsonr_get_string(p, "IPs"));
+    json_t *out = unleash_in_ranges(c, "remoteAddress", ranges);
+    json_decref(ranges);
+    return out;
 }
 
-/* ---- constraints ---- */
-
-static json_t *one_value(struct convert *c, const char *op, json_t *left, json_t *value)
+/* An SDK that gets this file treats what is missing from it as not satisfied. An export, however,
+ * may omit what Unleash has. */
+static void report_missing(struct convert *c, const char *what, const char *name)
 {
-    static const struct {
-        const char *theirs, *ours, *how;
-    } ops[] = {
-        { "STR_STARTS_WITH", "starts_with", NULL },
-        { "STR_ENDS_WITH", "ends_with", NULL },
-        { "NUM_EQ", "==", NULL },
-        { "NUM_GT", ">", NULL },
-        { "NUM_GTE", ">=", NULL },
-        { "NUM_LT", "<", NULL },
-        { "NUM_LTE", "<=", NULL },
-        { "SEMVER_EQ", "sem_ver", "=" },
-        { "SEMVER_GT", "sem_ver", ">" },
-        { "SEMVER_LT", "sem_ver", "<" },
-        { "SEMVER_GTE", "sem_ver", ">=" },
-        { "SEMVER_LTE", "sem_ver", "<=" },
-    };
-    if (strcmp(op, "STR_CONTAINS") == 0)
-        return json_pack("{s:[O, o]}", "in", value, left);
-    for (size_t i = 0; i < sizeof(ops) / sizeof(ops[0]); i++) {
-        if (strcmp(ops[i].theirs, op) != 0)
-            continue;
-        if (ops[i].how) /* there, "v1.0.0" is no version */
-            return json_pack("{s:[{s:[{s:[O, s]}]}, {s:[o, s, O]}]}", "and", "!", "starts_with",
-                             left, "v", ops[i].ours, left, ops[i].how, value);
-        bool number = strncmp(op, "NUM_", 4) == 0;
-        json_t *right = number && json_is_string(value)
-                            ? json_real(strtod(json_string_value(value), NULL))
-                            : json_incref(value);
-        return json_pack("{s:[{s:[o, o]}, b]}", "try", ops[i].ours, left, right, 0);
-    }
-    json_decref(left);
-    return convert_refuse(c, "the operator \"%s\" is not supported", op);
-}
-
-static json_t *constraint_of(struct convert *c, const json_t *k)
-{
-    const char *name = jsonr_get_string(k, "contextName"), *op = jsonr_get_string(k, "operator");
-    bool invert = jsonr_get_bool(k, "inverted");
-    json_t *values = json_object_get(k, "values"), *out, *value;
-    size_t i;
-    convert_only(c, k, "a constraint",
-                 "contextName operator values value inverted caseInsensitive");
-    if (jsonr_get_bool(k, "caseInsensitive"))
-        convert_refuse(c, "a constraint is case-insensitive");
-    if (strcmp(op, "IN") == 0 || strcmp(op, "NOT_IN") == 0) {
-        out = json_pack("{s:[o, o]}", "in", attribute_of(c, name),
-                        values ? json_incref(values) : json_array());
-        invert = invert != (op[0] == 'N');
-    } else {
-        json_t *list = json_array();
-        json_array_foreach(values, i, value)
-        {
-            json_array_append_new(list, one_value(c, op, attribute_of(c, name), value));
-        }
-        if (convert_has(k, "value") && json_array_size(list) == 0)
-            json_array_append_new(
-                list, one_value(c, op, attribute_of(c, name), json_object_get(k, "value")));
-        json_t *any =
-            json_array_size(list) ? convert_any("or", list) : (json_decref(list), json_false());
-        /* Numbers and versions that are not there match nothing. */
-        out = strncmp(op, "STR_", 4) == 0
-                  ? any
-                  : json_pack("{s:[{s:[o, n]}, o]}", "and", "!==", attribute_of(c, name), any);
-    }
-    return invert ? json_pack("{s:[o]}", "!", out) : out;
+    if (json_object_get(c->file, "featureStrategies"))
+        convert_refuse(c, "%s%s is not in the file", what, name);
+    else
+        convert_warn(c, "%s%s is not in the file, and is never satisfied", what, name);
 }
 
 static void add_constraints(struct convert *c, const json_t *of, json_t *list)
@@ -157,7 +138,7 @@ static void add_constraints(struct convert *c, const json_t *of, json_t *list)
     size_t i;
     json_array_foreach(json_object_get(of, "constraints"), i, one)
     {
-        json_array_append_new(list, constraint_of(c, one));
+        json_array_append_new(list, unleash_constraint(c, one));
     }
 }
 
@@ -173,7 +154,8 @@ static const json_t *segment_of(const struct convert *c, const json_t *id)
     return NULL;
 }
 
-static json_t *strategy_of(struct convert *c, const json_t *s)
+/* Returns the strategy's constraints and segments, joined with `test`, which it takes. */
+static json_t *constrained(struct convert *c, const json_t *s, json_t *test)
 {
     json_t *list = json_array(), *id;
     size_t i;
@@ -182,20 +164,192 @@ static json_t *strategy_of(struct convert *c, const json_t *s)
         "name title disabled featureName sortOrder segments constraints parameters variants "
         "id milestoneId projectId environment createdAt");
     convert_only(c, json_object_get(s, "parameters"), "a strategy",
-                 "rollout stickiness groupId percentage userIds");
+                 "rollout stickiness groupId percentage userIds IPs");
     add_constraints(c, s, list);
     json_array_foreach(json_object_get(s, "segments"), i, id)
     {
         const json_t *segment = segment_of(c, id);
-        if (!segment)
-            convert_refuse(c, "one of its segments is not in the file");
+        if (!segment) {
+            report_missing(c, "one of its segments", "");
+            json_array_append_new(list, json_false());
+        }
         add_constraints(c, segment, list);
     }
-    json_array_append_new(list, strategy_itself(c, s));
-    if (json_array_size(json_object_get(s, "variants")))
-        convert_refuse(c, "it has variants");
+    json_array_append_new(list, test);
     return convert_any("and", list);
 }
+
+/* ---- variants ---- */
+
+/* Adds what getVariant returns to the flag's variants, unless it is there, and returns its name.
+ * Strategies may give different payloads to one name, which then gets a number. Takes value. */
+static json_t *add_variant(json_t *variants, const char *wanted, json_t *value)
+{
+    json_t *name = json_string(wanted), *taken;
+    for (int n = 2; (taken = json_object_get(variants, json_string_value(name))) != NULL &&
+                    !json_equal(taken, value);
+         n++) {
+        json_decref(name);
+        name = json_sprintf("%s-%d", wanted, n);
+    }
+    json_object_set_new(variants, json_string_value(name), value);
+    return name;
+}
+
+static json_t *no_variant(bool feature_enabled)
+{
+    return json_pack("{s:s, s:b, s:b}", "name", "disabled", "enabled", 0, "feature_enabled",
+                     feature_enabled);
+}
+
+static json_t *variant_of(struct convert *c, const json_t *v, json_t *variants)
+{
+    const char *name = jsonr_get_string(v, "name");
+    json_t *value = json_pack("{s:s, s:b, s:b}", "name", name, "enabled", 1, "feature_enabled", 1);
+    convert_only(c, v, "a variant", "name weight weightType stickiness payload overrides");
+    if (convert_has(v, "payload"))
+        json_object_set(value, "payload", json_object_get(v, "payload"));
+    return add_variant(variants, name, value);
+}
+
+static bool has_variants(const json_t *owner)
+{
+    json_t *one;
+    size_t i;
+    json_array_foreach(json_object_get(owner, "variants"), i, one)
+    {
+        if (number_of(one, "weight") > 0)
+            return true;
+    }
+    return false;
+}
+
+static void add_overrides(struct convert *c, const json_t *v, json_t *name, json_t *chain)
+{
+    json_t *one;
+    size_t i;
+    json_array_foreach(json_object_get(v, "overrides"), i, one)
+    {
+        json_t *values = json_object_get(one, "values");
+        json_array_append_new(
+            chain, json_pack("{s:[o, o]}", "in",
+                             unleash_attribute(c, jsonr_get_string(one, "contextName")),
+                             json_is_array(values) ? json_incref(values) : json_array()));
+        json_array_append(chain, name);
+    }
+}
+
+/* Returns the rule that chooses among the variants of the strategy s, or else those of the feature.
+ * Whoever lacks the attribute that they stick to gets a random one. */
+static json_t *choice_of(struct convert *c, const json_t *f, const json_t *s, json_t *variants)
+{
+    s = has_variants(s) ? s : NULL;
+    if (!s && !has_variants(f))
+        return add_variant(variants, "disabled", no_variant(true));
+    json_t *all = json_object_get(s ? s : f, "variants"), *chain = json_array(), *one;
+    const char *stickiness = jsonr_get_string(json_array_get(all, 0), "stickiness");
+    if (!*stickiness)
+        stickiness = jsonr_get_string(json_object_get(s, "parameters"), "stickiness");
+    json_t *identifiers = identifiers_of(c, stickiness);
+    if (is_default(stickiness))
+        json_array_append_new(identifiers, unleash_attribute(c, "remoteAddress"));
+    json_t *entries = json_pack("[o]", or_random(identifiers));
+    size_t i;
+    json_array_foreach(all, i, one)
+    {
+        json_t *name = variant_of(c, one, variants);
+        double weight = number_of(one, "weight");
+        bool whole = weight >= 0 && weight <= INT32_MAX && weight == (int)weight;
+        if (!whole)
+            convert_refuse(c, "the weight of a variant is not a whole number");
+        add_overrides(c, one, name, chain);
+        json_array_append_new(entries, json_pack("[o, i]", name, whole ? (int)weight : 0));
+    }
+    json_array_append_new(chain, convert_split(c, "unleash-variant", group_of(f, s), "", entries));
+    return convert_any("if", chain);
+}
+
+/* Returns the rule for the variant of a feature that is known to be on. The first strategy that
+ * matches decides. The prerequisite may have passed by a chance that does not come up again, so a
+ * second round takes each random strategy as won. */
+static json_t *variant_rule_of(struct convert *c, const json_t *f, json_t *variants)
+{
+    json_t *chain = json_array(), *second = json_array(), *last = NULL, *s;
+    bool differ = false;
+    size_t i;
+    json_array_foreach(json_object_get(f, "strategies"), i, s)
+    {
+        if (jsonr_get_bool(s, "disabled"))
+            continue;
+        json_t *choice = choice_of(c, f, s, variants);
+        differ = differ || (last && !json_equal(last, choice));
+        json_array_append_new(chain, constrained(c, s, strategy_itself(c, f, s)));
+        json_array_append_new(chain, last = choice);
+        if (!may_be_random(s))
+            continue;
+        const char *stickiness;
+        int percent;
+        (void)read_rollout(s, &percent, &stickiness);
+        json_t *anonymous =
+            json_pack("{s:[o]}", "!", convert_either(identifiers_of(c, stickiness)));
+        json_array_append_new(second, constrained(c, s, anonymous));
+        json_array_append(second, choice);
+    }
+    if (differ && json_array_size(second) > 2)
+        convert_warn(c, "a caller for whom several strategies are random gets the variants of the "
+                        "first more often than in Unleash");
+    last = last ? json_incref(last) : choice_of(c, f, NULL, variants);
+    json_array_extend(chain, second);
+    json_decref(second);
+    if (!differ)
+        json_array_clear(chain);
+    json_array_append_new(chain, last);
+    return convert_any("if", chain);
+}
+
+static bool needs_variant_flag(const json_t *f)
+{
+    json_t *s;
+    size_t i;
+    json_array_foreach(json_object_get(f, "strategies"), i, s)
+    {
+        if (!jsonr_get_bool(s, "disabled") && has_variants(s))
+            return true;
+    }
+    return has_variants(f);
+}
+
+static json_t *initial_variants(void)
+{
+    return json_pack("{s:o}", "off", no_variant(false));
+}
+
+static json_t *variant_flag_name(const json_t *f)
+{
+    return json_sprintf("%s.variant", jsonr_get_string(f, "name"));
+}
+
+static bool variant_flag_name_is_taken(const json_t *features, const json_t *f)
+{
+    json_t *name = variant_flag_name(f);
+    bool taken = needs_variant_flag(f) && json_object_get(features, json_string_value(name));
+    json_decref(name);
+    return taken;
+}
+
+static void take_variants(struct convert *c, const json_t *f)
+{
+    const char *feature = jsonr_get_string(f, "name");
+    json_t *name = variant_flag_name(f), *variants = initial_variants();
+    c->name = json_string_value(name);
+    json_t *rule = variant_rule_of(c, f, variants);
+    convert_done(c, json_pack("{s:s, s:o, s:s, s:[{s:s, s:s}], s:o?}", "state", "ENABLED",
+                              "variants", variants, "defaultVariant", "off", "prerequisites",
+                              "flag", feature, "variant", "on", "targeting", rule));
+    json_decref(name);
+}
+
+/* ---- dependencies ---- */
 
 /* Those of a list that are of this feature. */
 static json_t *those_of(const json_t *list, const char *member, const char *feature)
@@ -226,36 +380,100 @@ static json_t *dependencies_of(const struct convert *c, const json_t *f)
     return all;
 }
 
-/* Features that must be on, or off, for this one to be on. */
-static json_t *needs_of(struct convert *c, const json_t *f)
+/* Returns the names in `variants` of those that the dependency accepts. */
+static json_t *accepted_variants(const json_t *dependency, json_t *variants)
 {
-    json_t *out = json_array(), *all = dependencies_of(c, f), *one, *other;
-    size_t i, k;
-    json_array_foreach(all, i, one)
+    json_t *out = json_array(), *value, *wanted;
+    const char *name;
+    size_t i;
+    json_object_foreach(variants, name, value)
     {
-        const char *name = jsonr_get_string(one, "feature");
-        bool off = json_is_false(json_object_get(one, "enabled")), known = false;
-        json_array_foreach(json_object_get(c->file, "features"), k, other)
+        bool accepted = false;
+        json_array_foreach(json_object_get(dependency, "variants"), i, wanted)
         {
-            if (strcmp(jsonr_get_string(other, "name"), name) != 0)
-                continue;
-            known = true;
-            json_t *its = dependencies_of(c, other);
-            if (json_array_size(its))
-                convert_refuse(c, "it depends on %s, which depends on others", name);
-            json_decref(its);
+            accepted = accepted || json_equal(wanted, json_object_get(value, "name"));
         }
-        if (!known)
-            convert_refuse(c, "it depends on %s, which is not in the file", name);
-        convert_only(c, one, "a dependency", "feature enabled");
-        json_array_append_new(out,
-                              json_pack("{s:s, s:s}", "flag", name, "variant", off ? "off" : "on"));
+        if (accepted && jsonr_get_bool(value, "feature_enabled"))
+            json_array_append_new(out, json_string(name));
     }
-    json_decref(all);
     return out;
 }
 
-static void take_feature(struct convert *c, const json_t *f)
+/* A prerequisite names one variant. If several are accepted, the parent's rule is copied. */
+static void depend_on_variants(struct convert *c, const json_t *dependency, const json_t *parent,
+                               json_t *needs, json_t *tests)
+{
+    const char *name = jsonr_get_string(parent, "name");
+    /* The parent's flag reports its own problems, and its splits must not pin this flag's hash. */
+    struct convert quiet = { .file = c->file, .refused = true, .bucketing = json_null() };
+    json_t *variants = initial_variants(), *rule = variant_rule_of(&quiet, parent, variants);
+    json_t *accepted = accepted_variants(dependency, variants);
+    size_t n = json_array_size(accepted);
+    if (n == 1 && needs_variant_flag(parent))
+        json_array_append_new(needs, json_pack("{s:o, s:O}", "flag", variant_flag_name(parent),
+                                               "variant", json_array_get(accepted, 0)));
+    else
+        json_array_append_new(needs, json_pack("{s:s, s:s}", "flag", name, "variant", "on"));
+    if (n == 0) {
+        convert_warn(c, "it needs a variant that %s does not have, so it is always off", name);
+        json_array_append_new(tests, json_false());
+    } else if (n > 1) {
+        convert_warn(c, "it has a copy of the rule of %s.variant; change both together", name);
+        json_array_append_new(tests, json_pack("{s:[O?, O]}", "in", rule, accepted));
+    }
+    json_decref(quiet.warnings);
+    json_decref(accepted);
+    json_decref(rule);
+    json_decref(variants);
+}
+
+/* Adds a dependency to the flag's prerequisites, or to the tests that its rule begins with. */
+static void add_dependency(struct convert *c, const json_t *features, const json_t *dependency,
+                           json_t *needs, json_t *tests)
+{
+    const char *name = jsonr_get_string(dependency, "feature");
+    const json_t *parent = json_object_get(features, name);
+    bool off = json_is_false(json_object_get(dependency, "enabled"));
+    json_t *further = parent ? dependencies_of(c, parent) : NULL;
+    convert_only(c, dependency, "a dependency", "feature enabled variants");
+    if (parent && variant_flag_name_is_taken(features, parent))
+        convert_refuse(c, "it needs %s, which is left out", name);
+    else if (!parent)
+        report_missing(c, "its dependency ", name);
+    else if (json_array_size(further))
+        convert_warn(c, "it depends on %s, which depends on others, so it is always off", name);
+    if (!parent || json_array_size(further))
+        json_array_append_new(tests, json_false());
+    else if (!off && json_array_size(json_object_get(dependency, "variants")))
+        depend_on_variants(c, dependency, parent, needs, tests);
+    else
+        json_array_append_new(needs,
+                              json_pack("{s:s, s:s}", "flag", name, "variant", off ? "off" : "on"));
+    json_decref(further);
+}
+
+/* ---- features ---- */
+
+/* Returns the feature's prerequisites. What they cannot say begins the arguments of its "if". */
+static json_t *needs_of(struct convert *c, const json_t *features, const json_t *f, json_t *chain)
+{
+    json_t *needs = json_array(), *tests = json_array(), *all = dependencies_of(c, f), *one;
+    size_t i;
+    json_array_foreach(all, i, one)
+    {
+        add_dependency(c, features, one, needs, tests);
+    }
+    json_array_foreach(tests, i, one)
+    {
+        json_array_append_new(chain, json_pack("{s:[O]}", "!", one));
+        json_array_append_new(chain, json_string("off"));
+    }
+    json_decref(tests);
+    json_decref(all);
+    return needs;
+}
+
+static void take_feature(struct convert *c, const json_t *features, const json_t *f)
 {
     json_t *chain = json_array(), *one, *strategies = json_object_get(f, "strategies");
     size_t i;
@@ -266,14 +484,12 @@ static void take_feature(struct convert *c, const json_t *f)
                  "tags children naming");
     if (!json_object_get(f, "enabled"))
         convert_refuse(c, "the file does not say whether it is enabled");
-    if (json_array_size(json_object_get(f, "variants")))
-        convert_refuse(c, "it has variants");
-    json_t *needs = needs_of(c, f);
+    json_t *needs = needs_of(c, features, f, chain);
     json_array_foreach(strategies, i, one)
     {
         if (jsonr_get_bool(one, "disabled"))
             continue;
-        json_array_append_new(chain, strategy_of(c, one));
+        json_array_append_new(chain, constrained(c, one, strategy_itself(c, f, one)));
         json_array_append_new(chain, json_string("on"));
     }
     json_array_append_new(chain, json_string(json_array_size(strategies) == 0 ? "on" : "off"));
@@ -284,21 +500,29 @@ static void take_feature(struct convert *c, const json_t *f)
     if (json_array_size(needs))
         json_object_set(out, "prerequisites", needs);
     json_decref(needs);
+    convert_description(f, out);
+    json_t *second = needs_variant_flag(f) ? variant_flag_name(f) : NULL;
+    if (variant_flag_name_is_taken(features, f))
+        convert_refuse(c, "its variants need the name %s, which another feature has",
+                       json_string_value(second));
+    bool refused = c->refused;
     convert_done(c, out);
+    if (second && !refused)
+        take_variants(c, f);
+    else if (second && !variant_flag_name_is_taken(features, f))
+        json_object_set_new(c->gone, json_string_value(second), json_null()); /* for its heirs */
+    json_decref(second);
 }
 
 /* ---- exports ---- */
 
 /* Newer exports have what belongs to a feature beside it, for the environment that was exported
  * (Unleash: exportResultSchema). */
-static json_t *whole_feature(struct convert *c, const json_t *f)
+static json_t *whole_feature(const struct convert *c, const json_t *f)
 {
     json_t *out = json_copy((json_t *)(uintptr_t)f);
     const char *name = jsonr_get_string(f, "name");
     json_t *where = those_of(json_object_get(c->file, "featureEnvironments"), "featureName", name);
-    c->name = name;
-    if (json_array_size(where) > 1)
-        convert_refuse(c, "the file has several environments: export one");
     if (json_array_size(where)) {
         const json_t *e = json_array_get(where, 0);
         json_object_set(out, "enabled", json_object_get(e, "enabled"));
@@ -312,15 +536,33 @@ static json_t *whole_feature(struct convert *c, const json_t *f)
     return out;
 }
 
+static bool is_in_several_environments(const struct convert *c)
+{
+    json_t *where =
+        those_of(json_object_get(c->file, "featureEnvironments"), "featureName", c->name);
+    bool several = json_array_size(where) > 1;
+    json_decref(where);
+    return several;
+}
+
 void convert_unleash(struct convert *c)
 {
-    json_t *one;
+    json_t *all = json_array(), *by_name = json_object(), *one;
     size_t i;
     bool apart = json_object_get(c->file, "featureStrategies") != NULL;
     json_array_foreach(json_object_get(c->file, "features"), i, one)
     {
         json_t *feature = apart ? whole_feature(c, one) : json_incref(one);
-        take_feature(c, feature);
-        json_decref(feature);
+        json_object_set(by_name, jsonr_get_string(feature, "name"), feature);
+        json_array_append_new(all, feature);
     }
+    json_array_foreach(all, i, one)
+    {
+        c->name = jsonr_get_string(one, "name");
+        if (apart && is_in_several_environments(c))
+            convert_refuse(c, "the file has several environments: export one");
+        take_feature(c, by_name, one);
+    }
+    json_decref(by_name);
+    json_decref(all);
 }

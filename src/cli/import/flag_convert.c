@@ -21,6 +21,29 @@ json_t *convert_refuse(struct convert *c, const char *format, ...)
     return NULL;
 }
 
+void convert_warn(struct convert *c, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    json_t *text = json_vsprintf(format, args);
+    va_end(args);
+    if (!c->warnings)
+        c->warnings = json_object();
+    json_object_set_new(c->warnings, json_string_value(text), text);
+}
+
+void convert_print_warnings(struct convert *c)
+{
+    for (void *at = json_object_iter(c->warnings); at && !c->refused;
+         at = json_object_iter_next(c->warnings, at)) {
+        fprintf(stderr,
+                "confman: flag import: warning: %s: ", terminal_escape_single_line(c->name));
+        fprintf(stderr, "%s\n", terminal_escape_single_line(json_object_iter_key(at)));
+    }
+    json_decref(c->warnings);
+    c->warnings = NULL;
+}
+
 static bool is_among(const char *names, const char *name)
 {
     size_t n = strlen(name);
@@ -49,16 +72,40 @@ void convert_only(struct convert *c, const json_t *part, const char *what, const
     }
 }
 
-void convert_pin(struct convert *c, const char *algorithm, const char *seed, const char *salt)
+/* Returns false if the flag has another hash already. */
+static bool try_pin(struct convert *c, const char *algorithm, const char *seed, const char *salt)
 {
     json_t *how = json_pack("{s:s, s:s}", "algorithm", algorithm, "seed", seed);
     if (*salt)
         json_object_set_new(how, "salt", json_string(salt));
-    if (c->bucketing && !json_equal(c->bucketing, how))
-        convert_refuse(c, "its splits use different hash methods, but a flag can have only one");
     if (!c->bucketing)
         c->bucketing = json_incref(how);
+    bool same = json_equal(c->bucketing, how);
     json_decref(how);
+    return same;
+}
+
+void convert_pin(struct convert *c, const char *algorithm, const char *seed, const char *salt)
+{
+    if (!try_pin(c, algorithm, seed, salt))
+        convert_refuse(c, "its splits use different hash methods, but a flag can have only one");
+}
+
+json_t *convert_named_split(const char *algorithm, const char *seed, const char *salt,
+                            json_t *arguments)
+{
+    json_t *all = json_pack("[s, s, s]", algorithm, seed, salt);
+    json_array_extend(all, arguments);
+    json_decref(arguments);
+    return json_pack("{s:o}", "split", all);
+}
+
+json_t *convert_split(struct convert *c, const char *algorithm, const char *seed, const char *salt,
+                      json_t *arguments)
+{
+    return try_pin(c, algorithm, seed, salt)
+               ? json_pack("{s:o}", "fractional", arguments)
+               : convert_named_split(algorithm, seed, salt, arguments);
 }
 
 void convert_done(struct convert *c, json_t *definition)
@@ -74,6 +121,7 @@ void convert_done(struct convert *c, json_t *definition)
         c->left_out += earlier != NULL;
         json_object_del(c->flags, c->name);
     }
+    convert_print_warnings(c);
     c->left_out += c->refused;
     json_object_set(c->refused ? c->gone : c->flags, c->name, definition);
     json_decref(definition);
@@ -107,6 +155,31 @@ json_t *convert_any(const char *operation, json_t *list)
         return one;
     }
     return json_pack("{s:o}", operation, list);
+}
+
+json_t *convert_either(json_t *list)
+{
+    if (json_array_size(list))
+        return convert_any("or", list);
+    json_decref(list);
+    return json_false();
+}
+
+json_t *convert_unless_null(json_t *x, json_t *test)
+{
+    return json_pack("{s:[{s:[o, n]}, o]}", "and", "!==", x, test);
+}
+
+json_t *convert_compare_time(json_t *x, const char *comparison, json_t *ms)
+{
+    json_t *time = json_pack("{s:[O]}", "time", x);
+    return convert_unless_null(time, json_pack("{s:[O, o]}", comparison, time, ms));
+}
+
+void convert_description(const json_t *theirs, json_t *definition)
+{
+    if (*jsonr_get_string(theirs, "description"))
+        json_object_set(definition, "description", json_object_get(theirs, "description"));
 }
 
 /* A flag that needs one which was left out would always find that it does not hold. */
