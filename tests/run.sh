@@ -186,7 +186,8 @@ stage_conformance() {
     for script in etcd/packaged flags/openfeature vault/node_vault pipeline/mcp_clients \
         access/node_issuer consul/patroni_consul services/failover_postgres vault/vault_hvac \
         consul/nomad flags/flag_suite etcd/kubernetes cluster/containers rollouts/rollouts \
-        regions/geo_learn services/dns_resolvers consul/consul_differ consul/consul_acl_differ; do
+        regions/geo_learn services/dns_resolvers consul/consul_differ consul/consul_acl_differ \
+        flags/vendor_sdks; do
         step "${script#*/}" tests/py "tests/$script.py"
     done
     for suite in sink/real_peers regions/geodns consul/consul_clients vault/vault_clients \

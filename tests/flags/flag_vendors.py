@@ -1,7 +1,7 @@
 """Imports of other systems' flags, held against those systems' own test data: each evaluation that
 the data describe is equal here, differs, or is of a flag that the import left out; FLAG_WHY=1 tells
-why it was. Called by flag_suite.py with copies of their repositories: client-specification
-(Unleash), growthbook-python, sdk-test-harness (launchdarkly). They are no part of this project."""
+why it was. Called by flag_suite.py with copies of their repositories, growthbook-python and
+sdk-test-harness (launchdarkly), and by vendor_sdks.py. They are no part of this project."""
 import glob
 import itertools
 import json
@@ -90,7 +90,7 @@ def unleash_context(given):
 
 
 def unleash_variant(c, place, case, flag, context, want):
-    """Checks getVariant. A feature without variants has no second flag, and only says if it is on."""
+    """Checks getVariant. A feature without variants has no second flag."""
     c.check(case, place, flag, context, want["feature_enabled"], False)
     if place[1] is not None and flag not in place[1]:
         none = {"name": "disabled", "enabled": False, "feature_enabled": want["feature_enabled"]}
@@ -228,5 +228,4 @@ def goff(node):
     return c.done()
 
 
-VENDORS = (("client-specification", unleash), ("growthbook-python", growthbook),
-           ("sdk-test-harness", launchdarkly))
+VENDORS = (("growthbook-python", growthbook), ("sdk-test-harness", launchdarkly))
