@@ -1,55 +1,17 @@
 """`confman flag` over a real server, and imports of other systems' flags: who is on which side is
-told by their own algorithms, written here anew from their documentation."""
-import hashlib
+told by their own algorithms."""
 import http.client
 import json
 import os
 import re
-import struct
 import subprocess
 import tempfile
 import unittest
 
+from lib.flag_hashes import fnv1a, growthbook, launchdarkly, murmur3
 from lib.node import ServerTest, confman_bin, target
 
 USERS = ["user-%d" % i for i in range(120)] + ["", "ann@example.com", "\u00e4"]
-
-
-def murmur3(data, seed=0):
-    mask, h = 0xFFFFFFFF, seed
-    data = data.encode()
-
-    def rotate(x, r):
-        return ((x << r) | (x >> (32 - r))) & mask
-    whole = len(data) // 4 * 4
-    for (k,) in struct.iter_unpack("<I", data[:whole]):
-        h ^= rotate(k * 0xCC9E2D51 & mask, 15) * 0x1B873593 & mask
-        h = (rotate(h, 13) * 5 + 0xE6546B64) & mask
-    k = int.from_bytes(data[whole:], "little")
-    h ^= rotate(k * 0xCC9E2D51 & mask, 15) * 0x1B873593 & mask
-    h ^= len(data)
-    h = (h ^ h >> 16) * 0x85EBCA6B & mask
-    h = (h ^ h >> 13) * 0xC2B2AE35 & mask
-    return h ^ h >> 16
-
-
-def fnv1a(text):
-    h = 2166136261
-    for byte in text.encode():
-        h = (h ^ byte) * 16777619 & 0xFFFFFFFF
-    return h
-
-
-def launchdarkly(prefix, user):
-    digits = hashlib.sha1(("%s.%s" % (prefix, user)).encode()).hexdigest()[:15]
-    return int(digits, 16) / 0xFFFFFFFFFFFFFFF
-
-
-def growthbook(version, seed, user):
-    if version == 1:
-        return fnv1a(user + seed) % 1000 / 1000
-    return fnv1a(str(fnv1a(seed + user))) % 10000 / 10000
-
 
 LAUNCHDARKLY = {
     "segments": {"staff": {"key": "staff", "included": ["user-1"], "excluded": ["user-2"],
@@ -266,7 +228,8 @@ class FlagImportTest(ServerTest):
         bring({"flags": {}}, "&prefix=a/", status=400)
 
     def test_launchdarkly(self):
-        self.assertIn("pattern is left out", self.bring("launchdarkly", LAUNCHDARKLY, 1))
+        self.bring("launchdarkly", LAUNCHDARKLY)
+        self.assertEqual([self.side("pattern", "u", email=x) for x in ("ab", "ba")], ["yes", "no"])
         for user in filter(None, USERS):
             at = launchdarkly("rollout.s4lt", user)
             want = "a" if at < 0.3 else "b" if at < 0.8 else "c"
@@ -337,7 +300,8 @@ class FlagImportTest(ServerTest):
                   "rules": [{"variation": 1, "clauses": [clause]}]}}}, 1))
 
     def test_unleash(self):
-        self.assertIn("hashed-twice is left out", self.bring("unleash", UNLEASH, 1))
+        self.bring("unleash", UNLEASH)
+        self.assertEqual(self.side("hashed-twice.variant", "u")["name"], "a")
         for user in filter(None, USERS):
             self.assertEqual(self.side("gradual", user),
                              murmur3("group:" + user) % 100 + 1 <= 35, user)
@@ -473,9 +437,9 @@ class FlagImportTest(ServerTest):
         said = self.bring("unleash", {"features": [
             feature("yes", True), feature("no", False), feature("a", True, {"feature": "yes"}),
             feature("b", True, {"feature": "no"}), feature("c", True, {"feature": "a"}),
-            feature("d", True, {"feature": "no", "enabled": False})]}, 1)
-        self.assertIn("c is left out: it depends on a, which depends on others", said)
-        self.assertEqual([self.side(name, "u") for name in "abd"], [True, False, True])
+            feature("d", True, {"feature": "no", "enabled": False})]})
+        self.assertIn("warning: c: it depends on a, which depends on others", said)
+        self.assertEqual([self.side(name, "u") for name in "abcd"], [True, False, False, True])
 
     def test_growthbook(self):
         self.assertIn("spaced is left out", self.bring("growthbook", GROWTHBOOK, 1))

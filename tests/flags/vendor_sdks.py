@@ -146,8 +146,8 @@ def unleash_constraint(rng):
             member: rng.choice(values) if member == "value" else rng.sample(values, 2)}
 
 
-def unleash_variants(rng, stickiness, overrides):
-    names = rng.sample(["red", "blue", "off", "on"], rng.choice([0, 0, 2, 3]))
+def unleash_variants(rng, stickiness, overrides, counts=(0, 0, 2, 3)):
+    names = rng.sample(["red", "blue", "off", "on"], rng.choice(counts))
     return [{"name": name, "weight": weight, "stickiness": stickiness,
              **rng.choice([{}, {"payload": {"type": "string", "value": rng.choice("xy")}}]),
              **({"overrides": [{"contextName": "userId", "values": rng.sample(KEYS, 1)}]}
@@ -166,9 +166,14 @@ def unleash_file(rng):
     def dependency():
         return {"feature": f"f{rng.randrange(12)}", **rng.choice(
             [{}, {"enabled": False}, {"variants": ["red"]}, {"variants": ["blue", "off"]}])}
+
+    def variants(is_parent):
+        # Unleash's SDKs disagree about a parent that is on without a variant.
+        return unleash_variants(rng, rng.choice(["default", "tenant"]), True,
+                                [3] if is_parent else [0, 2])
     return {"version": 2, "features": [
         {"name": f"f{i}", "enabled": rng.random() < 0.95, "strategies": several(rng, strategy, 3),
-         "variants": unleash_variants(rng, rng.choice(["default", "tenant"]), True),
+         "variants": variants(i < 12),
          "dependencies": several(rng, dependency, int(i > 10))} for i in range(FLAGS)]}
 
 

@@ -25,10 +25,11 @@ static json_t *identifiers_of(struct convert *c, const char *stickiness)
                                  : json_pack("[o]", unleash_attribute(c, stickiness));
 }
 
+/* The result is always a string, so that SDKs can hash it without testing its type first. */
 static json_t *or_random(json_t *identifiers)
 {
-    json_array_append_new(identifiers, json_pack("{s:[{s:[]}]}", "cat", "random"));
-    return convert_any("or", identifiers);
+    json_array_append_new(identifiers, json_pack("{s:[]}", "random"));
+    return json_pack("{s:[o]}", "cat", convert_any("or", identifiers));
 }
 
 static double number_of(const json_t *object, const char *name)
@@ -399,6 +400,14 @@ static json_t *accepted_variants(const json_t *dependency, json_t *variants)
     return out;
 }
 
+static bool array_has(const json_t *list, const char *text)
+{
+    for (size_t i = 0; i < json_array_size(list); i++)
+        if (strcmp(json_string_value(json_array_get(list, i)), text) == 0)
+            return true;
+    return false;
+}
+
 /* A prerequisite names one variant. If several are accepted, the parent's rule is copied. */
 static void depend_on_variants(struct convert *c, const json_t *dependency, const json_t *parent,
                                json_t *needs, json_t *tests)
@@ -414,6 +423,9 @@ static void depend_on_variants(struct convert *c, const json_t *dependency, cons
                                                "variant", json_array_get(accepted, 0)));
     else
         json_array_append_new(needs, json_pack("{s:s, s:s}", "flag", name, "variant", "on"));
+    if (json_object_get(variants, "disabled") && !array_has(accepted, "disabled"))
+        convert_warn(c, "it is off where %s is on without a variant; Unleash's SDKs disagree there",
+                     name);
     if (n == 0) {
         convert_warn(c, "it needs a variant that %s does not have, so it is always off", name);
         json_array_append_new(tests, json_false());
