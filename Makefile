@@ -113,7 +113,7 @@ $O/confman $O/confman-dist: tools/hot.ld
 $O/unit: $(OBJ) $(TEST:%.c=$O/%.o) $O/tests/sim/linear.o $O/tests/unit_main.o ; $(LINK) $(LIBS)
 $O/story $O/perf: $O/%: $(OBJ) ; $(LINK) $(LIBS)
 # JSON Schema's own test suite: schema_suite DIR.
-$O/schema_suite: $(filter $O/src/base/% $O/src/wire/jdoc/% $O/src/wire/protobuf/% $O/src/core/schema/%,$(OBJ))
+$O/schema_suite: $(filter $O/src/base/% $O/src/wire/jdoc/% $O/src/wire/protobuf/% $O/src/core/pattern/% $O/src/core/schema/%,$(OBJ))
 	$(LINK) $(LIBS)
 $O/schema_suite: $(call runner,schema)
 # tests/crash has a disk of its own.

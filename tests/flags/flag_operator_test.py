@@ -91,7 +91,7 @@ class OperatorTest(ServerTest):
                          {"flags": {f"f{i}": json.loads(flag({"lower": X} if i == 299 else X))
                                     for i in range(300)}},
                          {"flags": {}, "$evaluators": {"r": {"lower": X}}}):
-                done = old.cli.run("flag", "import", "-", input=json.dumps(file))
+                done = old.cli.run("flag", "import", "-", stdin=json.dumps(file))
                 self.assertIn("newer cluster version", done.stderr)
             self.assertEqual(old.rest.get("flags")["flags"], [])
             old.cli.expect(0, "flag", "set", "f", flag({"version": ["growthbook", X, ">", "1"]}))

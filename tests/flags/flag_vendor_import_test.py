@@ -45,7 +45,7 @@ class ImportTest(ServerTest):
 
     def bring(self, form, status=0, **file):
         return self.flag("import", "-", "--format", form, status=status,
-                         input=json.dumps(file)).stderr
+                         stdin=json.dumps(file)).stderr
 
     def value(self, name, **context):
         return served(self.node.rest, self.environment, name, context).get("value")

@@ -358,6 +358,26 @@ module.exports = {
     await api("DELETE", "flags/modulus");
   },
 
+  async flags_keep_the_operators_of_imported_rules() {
+    const id = { cat: [{ or: [{ var: "targetingKey" }, { random: [] }] }] };
+    const steps = [
+      { matches: [{ var: "email" }, "^qa-\\d+"] },
+      "on",
+      { ends_with: [{ lower: [{ var: "email" }] }, "@example.com"] },
+      { split: ["unleash", "g", "", id, ["on", 1], ["off", 1]] },
+    ];
+    const targeting = (on) => ({
+      if: [...steps, { fractional: [id, ["on", on], ["off", 100 - on]] }],
+    });
+    const page = await opened("ops", { ...ON_OFF, bucketing: "unleash", targeting: targeting(10) });
+    await page.enter("Percentage", "30");
+    await page.publish();
+    await page.see("published as version 2");
+    assert.deepStrictEqual((await stored("ops")).targeting, targeting(30));
+    await close(page);
+    await api("DELETE", "flags/ops");
+  },
+
   async flags_refuse_a_percentage_that_an_unleash_split_cannot_hold() {
     const targeting = (off, on) => ({ fractional: Object.entries({ off, on }) });
     const flag = { ...ON_OFF, bucketing: "unleash", targeting: targeting(1, 2) };

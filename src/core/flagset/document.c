@@ -303,12 +303,16 @@ static void entry_write(struct flagset *s, struct span name, enum flagset_hash h
 }
 
 /* Go's provider rejects the whole document if a shared rule has fewer than 3 bytes, such as [] or
- * 18. Such a constant is sent as a longer rule that gives the same value. */
-static void shared_write(const struct fval *shared, struct buf *out)
+ * 18. Such a constant is sent as a longer rule that gives the same value. A rule that providers
+ * cannot evaluate is left out, like the flags that use it. */
+static void shared_write(struct flagset *s, struct buf *out)
 {
+    const struct fval *shared = &s->shared;
     struct writing w = { .out = out };
     buf_u8(out, '{');
     for (uint32_t i = 0; i < shared->n; i++) {
+        if (shared_is_ours(s, shared->members[i].name, 0))
+            continue;
         name_write(&w, shared->members[i].name);
         size_t start = out->len;
         fval_write(&shared->members[i].value, out);
@@ -343,7 +347,7 @@ static void document_write(struct flagset *s, const struct flagset_part *part,
                s->uncached_bytes - compiled_before > FLAGSET_UNCACHED_BYTES_MAX;
     }
     buf_text(b, "},\"$evaluators\":");
-    shared_write(&s->shared, b);
+    shared_write(s, b);
     buf_text(b, ",\"metadata\":{\"flagSetId\":");
     fval_write(&id, b);
     buf_format(b, ",\"version\":\"%lld\"}}", (long long)kv_revision(s->kv));
