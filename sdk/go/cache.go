@@ -15,27 +15,40 @@ import (
 // cacheFile is the last known good file. An empty path disables it.
 type cacheFile struct{ path, environment, prefix string }
 
-type cacheContent struct {
+var errDamaged = errors.New("it is damaged; it will be replaced when a server answers")
+
+// cacheHeader begins the files of both configs and flags.
+type cacheHeader struct {
 	SHA256      json.RawMessage `json:"sha256,omitempty"` // only read; earlier releases wrote none
 	Format      int             `json:"format"`
 	Environment string          `json:"environment"`
-	Prefix      string          `json:"prefix"`
-	Revision    int64           `json:"revision"`
-	Configs     []item          `json:"configs"`
 }
+
+type cacheContent struct {
+	cacheHeader
+	Prefix   string `json:"prefix"`
+	Revision int64  `json:"revision"`
+	Configs  []item `json:"configs"`
+}
+
+func (f cacheFile) header() cacheHeader { return cacheHeader{nil, 1, f.environment} }
 
 // write replaces the file atomically. Of a secret item it stores only the key.
 func (f cacheFile) write(items []item, revision int64) error {
 	if f.path == "" {
 		return nil
 	}
-	content := cacheContent{nil, 1, f.environment, f.prefix, revision, []item{}}
+	content := cacheContent{f.header(), f.prefix, revision, []item{}}
 	for _, it := range items {
 		if it.Secret {
 			it = item{Key: it.Key, Secret: true}
 		}
 		content.Configs = append(content.Configs, it)
 	}
+	return f.store(content)
+}
+
+func (f cacheFile) store(content any) error {
 	if err := writeAtomically(f.path, content); err != nil {
 		return fmt.Errorf("cannot write cache file %s: %w", f.path, err)
 	}
@@ -52,7 +65,7 @@ func checksumMatches(data []byte) bool {
 	return len(data) > size && bytes.Equal(data[:size], checksumHead(data[size:]))
 }
 
-func writeAtomically(path string, content cacheContent) error {
+func writeAtomically(path string, content any) error {
 	data, err := json.Marshal(content)
 	if err != nil {
 		return err
@@ -82,17 +95,24 @@ func readText(path string) ([]byte, error) {
 	return bytes.TrimPrefix(data, []byte("\uFEFF")), err
 }
 
+// load parses the file into content, which embeds header.
+func (f cacheFile) load(content any, header *cacheHeader) error {
+	data, err := readText(f.path)
+	if err == nil && (json.Unmarshal(data, content) != nil || header.Format != 1 ||
+		(header.SHA256 != nil && !checksumMatches(data))) {
+		return errDamaged
+	}
+	return err
+}
+
 // read returns the stored items sorted by key, and the keys of the secret items that it lacks.
 func (f cacheFile) read() (items []item, secrets []string, revision int64, err error) {
-	data, err := readText(f.path)
-	if err != nil {
+	var content cacheContent
+	if err := f.load(&content, &content.cacheHeader); err != nil {
 		return nil, nil, 0, err
 	}
-	var content cacheContent
-	damaged := errors.New("it is damaged; it will be replaced when a server answers")
-	if json.Unmarshal(data, &content) != nil || content.Format != 1 || content.Configs == nil ||
-		content.Revision < 0 || (content.SHA256 != nil && !checksumMatches(data)) {
-		return nil, nil, 0, damaged
+	if content.Configs == nil || content.Revision < 0 {
+		return nil, nil, 0, errDamaged
 	}
 	// Earlier releases wrote "default" for an account whose name looks like that of a project's key.
 	older := content.Environment == "default" && strings.HasPrefix(f.environment, "key:")
@@ -103,7 +123,7 @@ func (f cacheFile) read() (items []item, secrets []string, revision int64, err e
 	for _, it := range content.Configs {
 		switch {
 		case it.Key == "", !strings.HasPrefix(it.Key, f.prefix), it.Value == nil && !it.Secret:
-			return nil, nil, 0, damaged
+			return nil, nil, 0, errDamaged
 		case it.Secret:
 			secrets = append(secrets, it.Key)
 		default:

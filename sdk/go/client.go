@@ -1,5 +1,5 @@
-// Package confman provides typed configs that reload live, and service discovery, from a confman
-// cluster. Create a Client with New, then call Load.
+// Package confman provides typed configs that reload live, flags and service discovery, from a
+// confman cluster. Create a Client with New, then call Load.
 package confman
 
 import (
@@ -22,11 +22,15 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"confman.invalid/confman/internal/double"
 )
 
 var (
 	// ErrDenied matches errors for refused credentials and missing permissions.
 	ErrDenied = errors.New("access denied")
+	// ErrUnavailable matches errors of calls that no server was able to answer.
+	ErrUnavailable = errors.New("no server is available")
 	// ErrClosed is returned by calls on a closed Client.
 	ErrClosed = errors.New("the client is closed")
 	// ErrRestartNeeded is for Spec.OnChange to return if only a restart can apply the snapshot. The
@@ -50,9 +54,31 @@ func (e *ServerError) Error() string {
 	return fmt.Sprintf("%s (%s)", e.Detail, strings.TrimSpace(fmt.Sprint(e.Status, " ", e.Code)))
 }
 
-// Is makes errors.Is(err, ErrDenied) work.
+// Is makes errors.Is work for ErrDenied, ErrConflict and ErrNotFound.
 func (e *ServerError) Is(target error) bool {
-	return target == ErrDenied && (e.Status == 401 || e.Status == 403 || e.Code == "denied")
+	switch target {
+	case ErrDenied:
+		return e.Status == 401 || e.Status == 403 || e.Code == "denied"
+	case ErrConflict:
+		return e.Code == "precondition"
+	}
+	return target == ErrNotFound && e.Code == "config_not_found"
+}
+
+// marked is an error that matches both mark and its cause.
+type marked struct{ mark, cause error }
+
+func (m marked) Error() string        { return m.mark.Error() + ": " + m.cause.Error() }
+func (m marked) Is(target error) bool { return target == m.mark }
+func (m marked) Unwrap() error        { return m.cause }
+
+// markOutage makes the error of a request match ErrUnavailable, unless a server has refused the
+// request or the caller has canceled it.
+func markOutage(ctx context.Context, err error) error {
+	if serverError(err).Status/100 == 4 || ctx.Err() == context.Canceled {
+		return err
+	}
+	return marked{ErrUnavailable, err}
 }
 
 // serverError returns the ServerError within err, or an empty one.
@@ -112,13 +138,20 @@ type Client struct {
 	preferred atomic.Int64 // index of the endpoint to try first
 
 	authorization atomic.Pointer[string] // the header
+	tokens        *tokenSource           // replaces authorization if it is set
 	throttle      passwordThrottle
+	hasWritten    atomic.Bool
+
+	// Tests replace these.
+	now                      func() time.Time
+	usageInterval, saveDelay time.Duration
 
 	mu            sync.Mutex
 	closed        bool
 	streams       map[*stream]bool
 	registrations map[*Registration]bool
-	services      map[string]*Service
+	lists         map[string]*instanceList
+	flags         *Flags
 }
 
 // New validates the options and returns a Client. It does not connect yet.
@@ -126,13 +159,14 @@ func New(options Options) (*Client, error) {
 	if err := options.setDefaults(); err != nil {
 		return nil, err
 	}
-	config, err := options.tlsConfig()
+	c := newClient(options)
+	certificates, err := loadCertificates(&c.options)
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{options: options, streams: map[*stream]bool{},
-		registrations: map[*Registration]bool{}, services: map[string]*Service{}}
-	c.throttle.now = time.Now
+	if c.tokens, err = newTokenSource(&c.options); err != nil {
+		return nil, err
+	}
 	if err := c.loadCredentials(); err != nil {
 		return nil, err
 	}
@@ -143,10 +177,11 @@ func New(options Options) (*Client, error) {
 		if name = strings.TrimSpace(name); name == "" {
 			continue
 		}
-		e, err := newEndpoint(name, config, options.Timeout)
+		e, err := newEndpoint(name, certificates.config, options.Timeout)
 		if err != nil {
 			return nil, err
 		}
+		certificates.attach(e)
 		c.endpoints = append(c.endpoints, e)
 	}
 	if len(c.endpoints) == 0 {
@@ -156,21 +191,40 @@ func New(options Options) (*Client, error) {
 	return c, nil
 }
 
+func newClient(options Options) *Client {
+	c := &Client{options: options, now: time.Now, usageInterval: time.Minute,
+		saveDelay: 2 * time.Second, streams: map[*stream]bool{},
+		registrations: map[*Registration]bool{}, lists: map[string]*instanceList{}}
+	c.throttle.now = time.Now
+	c.authorization.Store(new(string))
+	return c
+}
+
+func init() {
+	double.NewClient = func(server http.RoundTripper, onError func(error)) any {
+		c := newClient(Options{Name: "test", Timeout: time.Minute, OnError: onError})
+		c.endpoints = []*endpoint{{"confmantest", "memory://confmantest", &http.Transport{}}}
+		c.endpoints[0].transport.RegisterProtocol("memory", server)
+		return c
+	}
+}
+
 // String omits the credentials.
 func (c *Client) String() string { return "confman.Client(" + c.options.Name + ")" }
 
 // GoString omits the credentials.
 func (c *Client) GoString() string { return c.String() }
 
-// Close announces an orderly shutdown, ends all subscriptions, and deregisters all instances.
-// It waits for running callbacks, so do not call it from one.
+// Close announces an orderly shutdown, ends all subscriptions, deregisters all instances, and sends
+// the evaluation counts of flags. It waits for running callbacks, so do not call it from
+// one.
 func (c *Client) Close() (err error) {
 	c.mu.Lock()
 	var streams []*stream // each stays in c.streams until its callbacks have returned
 	for s := range c.streams {
 		streams = append(streams, s)
 	}
-	registrations := c.registrations
+	registrations, flags := c.registrations, c.flags
 	c.closed, c.registrations = true, nil
 	c.mu.Unlock()
 	for _, s := range streams {
@@ -180,6 +234,9 @@ func (c *Client) Close() (err error) {
 		if failure := r.Close(); failure != nil {
 			err = failure
 		}
+	}
+	if flags != nil {
+		flags.close()
 	}
 	for _, e := range c.endpoints {
 		e.transport.CloseIdleConnections()
@@ -229,7 +286,20 @@ func post(path, identity string, body map[string]any) request {
 	return request{method: http.MethodPost, path: path, identity: identity, body: data}
 }
 
-func (c *Client) sendOnce(ctx context.Context, e *endpoint, r request) (*http.Response, error) {
+// inEnvironment adds the Client's environment to a query, unless the server chooses it.
+func (c *Client) inEnvironment(query url.Values) url.Values {
+	if c.options.Environment != "" {
+		query.Set("environment", c.options.Environment)
+	}
+	return query
+}
+
+func withQuery(path string, query url.Values) string {
+	return strings.TrimSuffix(path+"?"+strings.ReplaceAll(query.Encode(), "+", "%20"), "?")
+}
+
+func (c *Client) sendOnce(ctx context.Context, e *endpoint, r request, authorization string,
+) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, r.method, e.base+r.path, bytes.NewReader(r.body))
 	if err != nil {
 		return nil, err
@@ -246,8 +316,8 @@ func (c *Client) sendOnce(ctx context.Context, e *endpoint, r request) (*http.Re
 	if r.identity != "" {
 		req.Header.Set("X-Confman-Client", r.identity)
 	}
-	if header := *c.authorization.Load(); header != "" {
-		req.Header.Set("Authorization", header)
+	if authorization != "" {
+		req.Header.Set("Authorization", authorization)
 	}
 	if c.options.User != "" {
 		return c.throttle.roundTrip(e, req)
@@ -258,7 +328,10 @@ func (c *Client) sendOnce(ctx context.Context, e *endpoint, r request) (*http.Re
 // send makes an authenticated request to one member. If a password is refused, it tries once more,
 // because the password file or the server's users may just have changed.
 func (c *Client) send(ctx context.Context, e *endpoint, r request) (*http.Response, error) {
-	resp, err := c.sendOnce(ctx, e, r)
+	if c.tokens != nil {
+		return c.sendWithToken(ctx, e, r)
+	}
+	resp, err := c.sendOnce(ctx, e, r, *c.authorization.Load())
 	if err != nil || resp.StatusCode != http.StatusUnauthorized || c.options.User == "" {
 		return resp, err
 	}
@@ -266,7 +339,29 @@ func (c *Client) send(ctx context.Context, e *endpoint, r request) (*http.Respon
 	if err := c.loadCredentials(); err != nil {
 		return nil, err
 	}
-	return c.sendOnce(ctx, e, r)
+	return c.sendOnce(ctx, e, r, *c.authorization.Load())
+}
+
+// sendWithToken tries once more if the token is refused and its source has another.
+func (c *Client) sendWithToken(ctx context.Context, e *endpoint, r request,
+) (*http.Response, error) {
+	token, err := c.tokens.get(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	resp, err := c.sendOnce(ctx, e, r, "Bearer "+token)
+	if err != nil || resp.StatusCode != http.StatusUnauthorized {
+		return resp, err
+	}
+	renewed, err := c.tokens.get(ctx, token)
+	if err != nil {
+		return nil, fmt.Errorf("%w; %v", decode(resp, nil), err)
+	}
+	if renewed == token {
+		return resp, nil
+	}
+	resp.Body.Close()
+	return c.sendOnce(ctx, e, r, "Bearer "+renewed)
 }
 
 func (c *Client) loadCredentials() error {
@@ -282,8 +377,17 @@ func decode(resp *http.Response, result any) error {
 	defer resp.Body.Close()
 	data, err := io.ReadAll(resp.Body)
 	if resp.StatusCode/100 != 2 {
-		var problem struct{ Code, Detail string }
+		var problem struct {
+			Code, Detail string
+			Errors       []struct{ Key, Pointer, Detail string }
+		}
 		_ = json.Unmarshal(data, &problem) // a proxy may answer with something else
+		for _, fault := range problem.Errors {
+			if !strings.Contains(problem.Detail, fault.Detail) {
+				problem.Detail += "; " +
+					strings.TrimPrefix(fault.Key+fault.Pointer+": "+fault.Detail, ": ")
+			}
+		}
 		return &ServerError{resp.StatusCode, problem.Code,
 			first(problem.Detail, http.StatusText(resp.StatusCode)), retryAfter(resp.Header)}
 	}
@@ -350,11 +454,25 @@ func (c *Client) failover(ctx context.Context, r request, limit time.Duration,
 		}
 		err = fmt.Errorf("%s: %w", c.endpoints[index].name, err)
 		c.avoid(index) // also if ctx has ended, or callers with short deadlines would never move on
-		if ctx.Err() != nil || (r.once && connected.Load()) {
+		if r.once && connected.Load() {
+			return nil, markUnknown(err)
+		}
+		if ctx.Err() != nil {
 			break
 		}
 	}
 	return nil, err
+}
+
+// markUnknown marks the error of a write that was sent, unless a member has refused the write. A
+// 503 without a code is from a proxy, and a member that stops may have proposed the write.
+func markUnknown(err error) error {
+	failure := serverError(err)
+	if failure.Status/100 == 4 ||
+		(failure.Status == 503 && failure.Code != "" && failure.Code != "stopped") {
+		return err
+	}
+	return marked{ErrOutcomeUnknown, err}
 }
 
 // call sends a request to any member, and retries for up to limit while the cluster is unavailable.
@@ -366,7 +484,8 @@ func (c *Client) call(ctx context.Context, limit time.Duration, r request, resul
 			err = decode(resp, result)
 		}
 		failure := serverError(err)
-		if err == nil || (failure.Status != 0 && failure.Status < 500 && failure.Status != 429) {
+		if err == nil || errors.Is(err, ErrOutcomeUnknown) ||
+			(failure.Status != 0 && failure.Status < 500 && failure.Status != 429) {
 			return err
 		}
 		wait := failure.RetryAfter + backoff(failures)

@@ -52,8 +52,21 @@ type Config[T any] struct {
 }
 
 // Get returns the current snapshot, which must not be modified. All of its values belong to one
-// revision. Get does not block or allocate.
+// revision. Get does not block or allocate. With Options.StrictReads, use Read instead.
 func (c *Config[T]) Get() *T { return c.snapshot.Load() }
+
+// Read is like Get. With Options.StrictReads, it fails with ErrUnavailable while the subscription
+// has been without a server for longer than Options.Timeout.
+func (c *Config[T]) Read() (*T, error) {
+	client, lostAt := c.stream.client, c.stream.lostAt.Load()
+	if client.options.StrictReads && lostAt != nil {
+		if lost := client.now().Sub(*lostAt); lost > client.options.Timeout {
+			return nil, fmt.Errorf("%w: %s has had no server for %v, and reads are strict",
+				ErrUnavailable, c.stream.subject, lost.Round(time.Millisecond))
+		}
+	}
+	return c.Get(), nil
+}
 
 // Close ends the subscription; Get keeps returning the last snapshot. Close waits for a running
 // callback, so do not call it from one.
@@ -79,9 +92,8 @@ func (c *Config[T]) load(ctx context.Context, client *Client, spec Spec[T]) erro
 	if spec.OnError == nil {
 		spec.OnError = client.report
 	}
-	o := &client.options
-	l := &loader[T]{Config: c, spec: spec, environment: o.Environment,
-		cache: cacheFile{first(spec.CacheFile, o.CacheFile), o.environmentLabel(), spec.Prefix}}
+	l := &loader[T]{Config: c, spec: spec, cache: cacheFile{
+		first(spec.CacheFile, client.options.CacheFile), client.environmentLabel(), spec.Prefix}}
 	c.stream = &stream{client: client, kind: "view", cacheFile: l.cache.path, query: l.query,
 		handle: l.onView, fallback: l.startFromCache, report: spec.OnError,
 		subject: fmt.Sprintf("prefix %q in environment %s", spec.Prefix, l.cache.environment)}
@@ -108,21 +120,17 @@ type loader[T any] struct {
 	server   map[string]item // the server's last state, which may have been refused
 	running  []item          // the source of the snapshot
 	revision int64           // of running
-
-	environment string // empty if the server chooses it
+	offered  []item          // server, sorted
+	ack      map[string]any  // the response to offered; nil if none is to be sent
 }
 
 func (l *loader[T]) query() url.Values {
-	query := url.Values{"prefix": {l.spec.Prefix}, "resolve": {"true"},
-		"runs": {strconv.FormatInt(l.revision, 10)}}
-	if l.environment != "" {
-		query.Set("environment", l.environment)
-	}
-	return query
+	return l.stream.client.inEnvironment(url.Values{"prefix": {l.spec.Prefix}, "resolve": {"true"},
+		"runs": {strconv.FormatInt(l.revision, 10)}})
 }
 
 func (l *loader[T]) onView(m *message) error {
-	if m.Warning != "" {
+	if m.Warning != "" && !l.stream.renewed {
 		l.spec.OnError(errors.New(m.Warning))
 	}
 	if m.Full || l.server == nil {
@@ -139,13 +147,19 @@ func (l *loader[T]) onView(m *message) error {
 	for _, key := range sortedKeys(l.server) {
 		items = append(items, l.server[key])
 	}
+	if l.stream.renewed && reflect.DeepEqual(items, l.offered) {
+		return l.repeatAck(m.Revision)
+	}
+	l.cache.environment = l.stream.client.environmentLabel() // a callback gives its key late
 	ack := map[string]any{"type": "ack", "revision": m.Revision}
+	l.offered, l.ack = items, ack
 	refusal := l.apply(items, m.Revision)
 	if errors.Is(refusal, ErrRestartNeeded) && l.Get() != nil {
 		refusal = fmt.Errorf("%w to apply %s", ErrRestartNeeded, changedKeys(l.running, items))
 		ack["restart"] = ackText(refusal)
 		// An older server gets no acknowledgement, so that its rollouts wait too.
 		if box := l.stream.mailbox.Load(); box != nil && !box.restart {
+			l.ack = nil
 			l.spec.OnError(refusal)
 			return nil
 		}
@@ -155,17 +169,32 @@ func (l *loader[T]) onView(m *message) error {
 	} else if err := l.cache.write(items, m.Revision); err != nil {
 		l.spec.OnError(err)
 	}
-	_, err := l.stream.post(l.stream.ctx, ack)
+	err := l.acknowledge()
 	if refusal != nil && l.stream.started() {
 		l.spec.OnError(refusal)
 	} else if refusal != nil {
 		l.stream.settle(l.startFromCache(refusal))
 	}
 	l.stream.settle(nil)
-	if err != nil {
-		return fmt.Errorf("cannot acknowledge revision %d: %v", m.Revision, err)
+	return err
+}
+
+func (l *loader[T]) acknowledge() error {
+	if _, err := l.stream.post(l.stream.ctx, l.ack); err != nil {
+		return fmt.Errorf("cannot acknowledge revision %d: %v", l.ack["revision"], err)
 	}
 	return nil
+}
+
+// repeatAck answers configs that the application has already accepted or refused.
+func (l *loader[T]) repeatAck(revision int64) error {
+	if l.ack == nil {
+		return nil
+	}
+	if l.ack["revision"] = revision; l.ack["error"] == nil && l.ack["restart"] == nil {
+		l.revision = revision
+	}
+	return l.acknowledge()
 }
 
 // changedKeys lists the configs that were added, changed or deleted.
@@ -227,22 +256,31 @@ func (l *loader[T]) apply(items []item, revision int64) error {
 }
 
 // protect calls an optional callback, and turns a panic into an error.
-func protect[T any](callback func(*T) error, snapshot *T) (err error) {
+func protect[T any](callback func(*T) error, snapshot *T) error {
+	if callback == nil {
+		return nil
+	}
+	return attempt(func() error { return callback(snapshot) })
+}
+
+// attempt calls the application's code, and turns a panic into an error.
+func attempt(call func() error) (err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic: %v", cause)
 		}
 	}()
-	if callback == nil {
-		return nil
-	}
-	return callback(snapshot)
+	return call()
 }
 
 func (l *loader[T]) startFromCache(cause error) error {
 	if l.cache.path == "" {
 		return cause
 	}
+	if l.stream.client.options.StrictReads {
+		return fmt.Errorf("%w; strict reads do not start from the cache file", cause)
+	}
+	l.cache.environment = l.stream.client.environmentLabel()
 	items, secrets, revision, err := l.cache.read()
 	note := ""
 	if len(secrets) > 0 {

@@ -1,8 +1,7 @@
 package confman
 
 import (
-	"crypto/tls"
-	"crypto/x509"
+	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -22,14 +21,21 @@ type Options struct {
 	// commas; 127.0.0.1:2379).
 	Endpoints []string
 
-	// The credential variables are read only if neither Token nor User is set. A token takes
-	// precedence over a user.
-	Token        string // CONFMAN_TOKEN
+	// The credential variables are read only if none of Token, TokenFile, TokenFunc and User is
+	// set. Token takes precedence over User, and any other two of them are refused.
+	Token string // CONFMAN_TOKEN
+
+	// TokenFile (CONFMAN_TOKEN_FILE) and TokenFunc give a token that is renewed. They are asked
+	// again when half of a JWT's life has passed, after a minute for any other token, and when a
+	// server refuses the token. Calls of TokenFunc never overlap.
+	TokenFile string
+	TokenFunc func(context.Context) (string, error)
+
 	User         string // CONFMAN_USER, as NAME or NAME:PASSWORD
 	Password     string
 	PasswordFile string // CONFMAN_PASSWORD_FILE; read again if the password is refused
 
-	// Each of these turns TLS on. The files are PEM.
+	// Each of these turns TLS on. The files are PEM, and are read again for each new connection.
 	CACert             string // CONFMAN_CACERT
 	Cert, Key          string // CONFMAN_CERT, CONFMAN_KEY
 	InsecureSkipVerify bool   // CONFMAN_INSECURE_SKIP_TLS_VERIFY
@@ -44,6 +50,10 @@ type Options struct {
 	Labels      map[string]string // select rollout waves; added to CONFMAN_LABELS
 	CacheFile   string            // CONFMAN_CACHE_FILE; the default of Spec.CacheFile
 	Namespace   string            // of services; "default", or that of a project's key
+
+	// StrictReads prefers an error to a stale config (CONFMAN_STRICT_READS). Client.Get is then
+	// linearizable, Load never starts from the cache file, and Config.Read fails without a server.
+	StrictReads bool
 
 	// OnError receives background errors, possibly from several goroutines. The default logs them.
 	OnError func(error)
@@ -78,9 +88,12 @@ func (o *Options) setDefaults() (err error) {
 	o.Instance = first(o.Instance, os.Getenv("CONFMAN_INSTANCE"),
 		fmt.Sprintf("%.64s/%d/%08x", hostname(), os.Getpid(), random(1<<32)))
 	o.CacheFile = first(o.CacheFile, os.Getenv("CONFMAN_CACHE_FILE"))
-	if text := os.Getenv("CONFMAN_INSECURE_SKIP_TLS_VERIFY"); text != "" && !o.InsecureSkipVerify {
-		if o.InsecureSkipVerify, err = strconv.ParseBool(text); err != nil {
-			return errors.New("CONFMAN_INSECURE_SKIP_TLS_VERIFY must be true or false")
+	for name, option := range map[string]*bool{"CONFMAN_STRICT_READS": &o.StrictReads,
+		"CONFMAN_INSECURE_SKIP_TLS_VERIFY": &o.InsecureSkipVerify} {
+		if text := os.Getenv(name); text != "" && !*option {
+			if *option, err = strconv.ParseBool(text); err != nil {
+				return errors.New(name + " must be true or false")
+			}
 		}
 	}
 	if o.Timeout == 0 {
@@ -94,8 +107,12 @@ func (o *Options) setDefaults() (err error) {
 
 // environmentLabel is the environment in messages and cache files. If the server chooses it, the
 // label names a project's key, so that no application starts with the file of another key.
-func (o *Options) environmentLabel() string {
-	parts := strings.Split(o.Token, "_")
+func (c *Client) environmentLabel() string {
+	o, token := &c.options, c.options.Token
+	if c.tokens != nil {
+		token = c.tokens.current()
+	}
+	parts := strings.Split(token, "_")
 	if o.Environment == "" && len(parts) > 2 && parts[0] == "cmk" && strings.Contains(parts[1], "--") {
 		return "key:" + parts[1]
 	}
@@ -112,12 +129,21 @@ func parseTimeout(text string) time.Duration {
 }
 
 func (o *Options) setCredentials() error {
-	if o.Token == "" && o.User == "" {
+	if o.Token == "" && o.User == "" && o.TokenFile == "" && o.TokenFunc == nil {
 		o.Token, o.User = os.Getenv("CONFMAN_TOKEN"), os.Getenv("CONFMAN_USER")
+		o.TokenFile = os.Getenv("CONFMAN_TOKEN_FILE")
 	}
-	if o.Token = strings.TrimSpace(o.Token); o.Token != "" {
+	o.Token = strings.TrimSpace(o.Token)
+	if o.TokenFunc != nil && o.Token+o.User+o.TokenFile != "" {
+		return errors.New("TokenFunc conflicts with Token, TokenFile and User; set only one")
+	}
+	if o.TokenFile != "" && o.Token+o.User != "" {
+		return errors.New("the token file (CONFMAN_TOKEN_FILE) conflicts with a token " +
+			"(CONFMAN_TOKEN) and a user (CONFMAN_USER); set only one")
+	}
+	if o.Token != "" {
 		o.User = ""
-		if strings.IndexFunc(o.Token, func(r rune) bool { return r < ' ' || r > '~' }) >= 0 {
+		if !isPrintable(o.Token) {
 			return errors.New("the token (CONFMAN_TOKEN) must be one line of ASCII text")
 		}
 	}
@@ -149,32 +175,6 @@ func (o *Options) authorization() (string, error) {
 		}
 	}
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(o.User+":"+password)), nil
-}
-
-// tlsConfig returns nil if no TLS option is set.
-func (o *Options) tlsConfig() (*tls.Config, error) {
-	if o.CACert == "" && o.Cert == "" && o.Key == "" && !o.InsecureSkipVerify {
-		return nil, nil
-	}
-	config := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: o.InsecureSkipVerify}
-	if o.CACert != "" {
-		pem, err := readText(o.CACert)
-		if err != nil {
-			return nil, fmt.Errorf("cannot read the CA certificates: %w", err)
-		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%s contains no PEM certificate", o.CACert)
-		}
-	}
-	if o.Cert != "" || o.Key != "" {
-		pair, err := tls.LoadX509KeyPair(o.Cert, o.Key)
-		if err != nil {
-			return nil, fmt.Errorf("cannot load certificate %q with key %q: %w", o.Cert, o.Key, err)
-		}
-		config.Certificates = []tls.Certificate{pair}
-	}
-	return config, nil
 }
 
 func hostname() string {

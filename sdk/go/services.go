@@ -26,6 +26,7 @@ type Instance struct {
 	Tags     []string
 	Metadata map[string]string
 	Health   string // "passing" or "warning"; set by the server
+	Weight   int    // for ServiceOptions.Weighted; in Register, 0 means 1
 }
 
 // Address returns HOST:PORT.
@@ -75,6 +76,9 @@ func (c *Client) register(service string, instance Instance, ttl time.Duration,
 		if reflect.ValueOf(value).Len() > 0 {
 			body[name] = value
 		}
+	}
+	if instance.Weight != 0 {
+		body["weights"] = map[string]int{"passing": instance.Weight}
 	}
 	r := &Registration{client: c, request: post("/v1/register", c.identity(1), body),
 		done: make(chan struct{})}
@@ -190,11 +194,22 @@ func (r *Registration) Close() error {
 // Service is a live list of the healthy instances of a service. While no server is available, it
 // keeps the last list.
 type Service struct {
+	*instanceList
+	options ServiceOptions
+	turn    atomic.Uint64
+	picking sync.Mutex
+	credits []credit
+}
+
+// instanceList is the subscription that all Services of one name share.
+type instanceList struct {
 	name      string
 	stream    *stream
+	services  map[ServiceOptions]*Service // guarded by Client.mu
 	known     map[string]Instance
 	instances atomic.Pointer[[]Instance]
-	turn      atomic.Uint64
+	avoided   atomic.Pointer[map[string]time.Time] // until when, by ID
+	avoiding  sync.Mutex
 
 	mu        sync.Mutex // held while listeners run
 	listeners []func([]Instance)
@@ -203,7 +218,13 @@ type Service struct {
 // Service returns the live list of a service. The first call for a name subscribes, and later
 // calls share that subscription until the Client is closed. ctx limits only this call.
 func (c *Client) Service(ctx context.Context, name string) (*Service, error) {
-	s, err := c.findService(name)
+	return c.ServiceWith(ctx, name, ServiceOptions{})
+}
+
+// ServiceWith is like Service, with options for Pick. Equal options give the same Service.
+func (c *Client) ServiceWith(ctx context.Context, name string, options ServiceOptions,
+) (*Service, error) {
+	s, err := c.findService(name, options)
 	if err == nil {
 		err = s.stream.wait(ctx)
 	}
@@ -213,17 +234,37 @@ func (c *Client) Service(ctx context.Context, name string) (*Service, error) {
 	return s, nil
 }
 
-func (c *Client) findService(name string) (*Service, error) {
+func (c *Client) findService(name string, options ServiceOptions) (*Service, error) {
 	if name == "" {
 		return nil, errors.New("the name is empty")
 	}
+	if options.AvoidFor < 0 {
+		return nil, errors.New("AvoidFor must not be negative")
+	} else if options.AvoidFor == 0 {
+		options.AvoidFor = 30 * time.Second
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if s := c.services[name]; s != nil && !s.stream.stopped.Load() {
+	list, err := c.findList(name)
+	if err != nil {
+		return nil, err
+	}
+	if list.services[options] == nil {
+		s := &Service{instanceList: list, options: options}
+		s.turn.Store(uint64(random(1 << 16)))
+		list.services[options] = s
+	}
+	return list.services[options], nil
+}
+
+// findList subscribes if necessary. The caller holds c.mu.
+func (c *Client) findList(name string) (*instanceList, error) {
+	if s := c.lists[name]; s != nil && !s.stream.stopped.Load() {
 		return s, nil
 	}
-	s := &Service{name: name, known: map[string]Instance{}}
-	s.turn.Store(uint64(random(1 << 16)))
+	s := &instanceList{name: name, known: map[string]Instance{},
+		services: map[ServiceOptions]*Service{}}
+	s.avoided.Store(&map[string]time.Time{})
 	query := url.Values{"topic": {"services"}, "service": {name}, "ns": {c.options.Namespace}}
 	s.stream = &stream{client: c, kind: "services", handle: s.onServices, report: c.report,
 		query: func() url.Values { return query }, fallback: func(err error) error { return err },
@@ -231,11 +272,11 @@ func (c *Client) findService(name string) (*Service, error) {
 	if err := s.stream.start(); err != nil {
 		return nil, err
 	}
-	c.services[name] = s
+	c.lists[name] = s
 	return s, nil
 }
 
-func (s *Service) onServices(m *message) error {
+func (s *instanceList) onServices(m *message) error {
 	if m.Full {
 		s.known = map[string]Instance{}
 	}
@@ -270,13 +311,4 @@ func (s *Service) OnChange(listener func([]Instance)) {
 	defer s.mu.Unlock()
 	s.listeners = append(s.listeners, listener)
 	listener(s.Instances())
-}
-
-// Pick returns the instances in turn.
-func (s *Service) Pick() (Instance, error) {
-	list := s.Instances()
-	if len(list) == 0 {
-		return Instance{}, fmt.Errorf("service %s has %w", s.name, ErrNoInstances)
-	}
-	return list[s.turn.Add(1)%uint64(len(list))], nil
 }

@@ -16,7 +16,10 @@ import (
 	"time"
 )
 
-var errTooOld = errors.New("the server is too old for resolved subscriptions; upgrade it")
+var (
+	errTooOld  = errors.New("the server is too old for resolved subscriptions; upgrade it")
+	errRenewed = errors.New("the token was renewed")
+)
 
 // message has the fields of all server messages that this package uses.
 type message struct {
@@ -30,6 +33,24 @@ type message struct {
 	Configs                    []item
 	Up, Changed                []Instance
 	Down                       []string
+	Environment                string
+	More                       bool
+	Shared                     map[string]any
+	Flags                      flagsField
+}
+
+// flagsField is a boolean in the message welcome, and a list in the message flags.
+type flagsField struct {
+	Supported bool
+	List      []flagSource
+}
+
+func (f *flagsField) UnmarshalJSON(data []byte) error {
+	if bytes.HasPrefix(data, []byte("[")) {
+		return json.Unmarshal(data, &f.List)
+	}
+	f.Supported = string(data) == "true"
+	return nil
 }
 
 // goodbye ends a connection to a member that shuts down. Its value is the delay to reconnect.
@@ -47,7 +68,7 @@ type mailbox struct {
 // stream keeps one subscription alive across members. One goroutine runs all of its callbacks.
 type stream struct {
 	client    *Client
-	kind      string // the type of the messages that go to handle: "view" or "services"
+	kind      string // the type of the messages that go to handle: "view", "services" or "flags"
 	subject   string // what is subscribed to, for error messages
 	cacheFile string
 	giveUp    time.Time // if set, the start ends by then even if endpoints are untried
@@ -55,12 +76,17 @@ type stream struct {
 	handle    func(*message) error    // must call settle; an error ends the connection
 	fallback  func(cause error) error // starts without a server, or returns why it cannot
 	report    func(error)
+	// ended is optional. It sees why a connection has ended, and returns true if it has dealt with it.
+	ended func(*endpoint, error) bool
 
-	slot     int // see Client.identity; 0 for services, which have no identity
+	slot     int // see Client.identity; 0 for services and flags, which have no identity
 	ctx      context.Context
 	cancel   context.CancelFunc
 	mailbox  atomic.Pointer[mailbox]
-	states   atomic.Pointer[[][]item] // the configs that the application may have seen last
+	states   atomic.Pointer[[][]item]  // the configs that the application may have seen last
+	lostAt   atomic.Pointer[time.Time] // nil while a server delivers
+	moving   chan struct{}             // a lock, held during the move to a renewed token, and by close
+	renewed  bool                      // the move has yet to deliver its first message
 	stopped  atomic.Bool
 	closing  sync.Once
 	ready    chan struct{} // closed by settle
@@ -91,6 +117,7 @@ func (s *stream) start() error {
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.ready, s.done, s.causes = make(chan struct{}), make(chan struct{}), map[string]string{}
+	s.moving = make(chan struct{}, 1)
 	s.client.streams[s] = true
 	go s.run()
 	return nil
@@ -129,6 +156,7 @@ func (s *stream) wait(ctx context.Context) error {
 
 func (s *stream) close() {
 	s.closing.Do(func() {
+		s.awaitMove()
 		s.stopped.Store(true)
 		s.leave()
 		s.cancel()
@@ -137,6 +165,44 @@ func (s *stream) close() {
 		defer s.client.mu.Unlock()
 		delete(s.client.streams, s)
 	})
+}
+
+// awaitMove lets a move to a renewed token finish, because leave needs a connection. It also
+// prevents further moves.
+func (s *stream) awaitMove() {
+	timer := time.NewTimer(s.client.options.Timeout)
+	defer timer.Stop()
+	select {
+	case s.moving <- struct{}{}:
+	case <-s.done:
+	case <-timer.C:
+	}
+}
+
+func (s *stream) endMove() {
+	if s.renewed {
+		s.renewed = false
+		<-s.moving
+	}
+}
+
+// followToken ends a connection when the token that opened it has been renewed. The server would
+// end it later, when that token expires. The result tells whether it did, once ctx has ended.
+func (s *stream) followToken(ctx context.Context, end func(), opening *http.Request) <-chan bool {
+	moved := make(chan bool, 1)
+	go func() {
+		defer close(moved)
+		used := strings.TrimPrefix(opening.Header.Get("Authorization"), "Bearer ")
+		if s.client.tokens.awaitChange(ctx, used) {
+			select {
+			case s.moving <- struct{}{}:
+				moved <- true
+				end()
+			case <-ctx.Done():
+			}
+		}
+	}()
+	return moved
 }
 
 // leave announces an orderly shutdown. The server answers 202 until rollouts have stored it.
@@ -175,30 +241,40 @@ func (s *stream) run() {
 		if s.untilGiveUp(time.Hour) > 0 {
 			err = s.connect(e)
 		}
+		now := c.now()
+		s.lostAt.CompareAndSwap(nil, &now)
+		s.endMove()
 		if s.stopped.Load() {
 			return
 		}
-		if serverError(err).Code != "no_leader" { // it may be the only member that answers
-			c.avoid(index % len(c.endpoints))
-		}
-		if !sleep(s.ctx, s.failed(e, err, deadline)) {
+		if s.renewed = err == errRenewed; s.renewed {
+			index--
+		} else if !sleep(s.ctx, s.failed(index%len(c.endpoints), err, deadline)) {
 			return
 		}
 	}
 }
 
 // failed handles the end of a connection, and returns the delay before the next one.
-func (s *stream) failed(e *endpoint, err error, deadline time.Time) time.Duration {
-	failure := serverError(err)
-	if failure.Code == "denied" && s.client.options.User != "" && !s.retried {
+func (s *stream) failed(index int, err error, deadline time.Time) time.Duration {
+	c, failure := s.client, serverError(err)
+	e := c.endpoints[index]
+	if failure.Code == "denied" && !s.retried &&
+		(c.options.User != "" || c.tokens != nil || s.kind == "flags") {
 		s.retried = true
-		return backoff(1) // the password may have changed, which send handles
+		return backoff(1) // the credentials may have changed or expired, which send finds out
 	}
 	s.failures++
 	s.causes[e.name] = err.Error()
 	wait := failure.RetryAfter + backoff(s.failures)
 	if delay, ok := err.(goodbye); ok {
 		wait = time.Duration(delay)
+	}
+	if s.ended != nil && s.ended(e, err) {
+		return wait
+	}
+	if failure.Code != "no_leader" { // it may be the only member that answers
+		c.avoid(index)
 	}
 	if errors.Is(err, ErrDenied) {
 		denial := fmt.Errorf("%s denied access to %s: %w", e.name, s.subject, err)
@@ -259,7 +335,7 @@ func (s *stream) outage() error {
 	for _, name := range sortedKeys(s.causes) {
 		causes = append(causes, name+": "+s.causes[name])
 	}
-	return errors.New("no server is available: " + strings.Join(causes, "; "))
+	return fmt.Errorf("%w: %s", ErrUnavailable, strings.Join(causes, "; "))
 }
 
 func (s *stream) reportOnce(topic string, err error) {
@@ -288,6 +364,7 @@ func (s *stream) connect(e *endpoint) (err error) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	dog := &watchdog{limit: s.connectLimit()}
 	dog.timer = time.AfterFunc(dog.limit, cancel)
+	var moved <-chan bool
 	defer func() {
 		if ctx.Err() != nil {
 			err = fmt.Errorf("no response for %v", dog.limit)
@@ -295,9 +372,11 @@ func (s *stream) connect(e *endpoint) (err error) {
 		s.mailbox.Store(nil)
 		dog.timer.Stop()
 		cancel()
+		if moved != nil && <-moved {
+			err = errRenewed
+		}
 	}()
-	r := request{method: http.MethodGet, path: "/v1/subscribe?" +
-		strings.ReplaceAll(s.query().Encode(), "+", "%20")}
+	r := request{method: http.MethodGet, path: withQuery("/v1/subscribe", s.query())}
 	if s.slot > 0 {
 		r.identity = s.client.identity(s.slot)
 	}
@@ -312,6 +391,9 @@ func (s *stream) connect(e *endpoint) (err error) {
 			return errTooOld
 		}
 		return err
+	}
+	if s.client.tokens != nil {
+		moved = s.followToken(ctx, cancel, resp.Request)
 	}
 	dog.body = resp.Body
 	return s.receive(e, dog)
@@ -329,7 +411,7 @@ func (s *stream) receive(e *endpoint, dog *watchdog) error {
 		}
 		switch m.Type {
 		case "welcome":
-			if s.kind == "view" && !m.Resolve {
+			if (s.kind == "view" && !m.Resolve) || (s.kind == "flags" && !m.Flags.Supported) {
 				return errTooOld
 			}
 			if m.PingMS > 0 {
@@ -349,9 +431,14 @@ func (s *stream) receive(e *endpoint, dog *watchdog) error {
 			if s.kind == "view" {
 				s.client.prefer(e) // so that flags also leave a member that is cut off
 			}
+			s.lostAt.Store(nil)
 			if err := s.handle(m); err != nil {
 				return err
 			}
+			if m.More {
+				continue
+			}
+			s.endMove()
 			dog.limit = silence
 			s.failures, s.causes, s.reported, s.retried = 0, map[string]string{}, "", false
 		}

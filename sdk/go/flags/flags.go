@@ -1,5 +1,5 @@
-// Package flags connects OpenFeature's OFREP provider to a confman cluster. It is a separate
-// module so that the confman package has no dependencies.
+// Package flags connects OpenFeature to a confman cluster. It is a separate module
+// so that the confman package has no dependencies.
 package flags
 
 import (
@@ -11,7 +11,7 @@ import (
 )
 
 // NewProvider returns an OFREP provider that uses the client's endpoints, TLS settings,
-// credentials and environment.
+// credentials and environment. Each of its evaluations is a request.
 func NewProvider(client *confman.Client) *ofrep.Provider {
 	// The transport replaces the scheme and host with those of an endpoint.
 	return ofrep.NewProvider("http://confman.invalid", ofrep.WithClient(&http.Client{
@@ -22,9 +22,10 @@ func NewProvider(client *confman.Client) *ofrep.Provider {
 	}))
 }
 
-// Setup makes NewProvider(client) OpenFeature's default provider, and returns a client for it.
+// Setup makes NewInProcessProvider(client) OpenFeature's default provider, and returns a client
+// for it. It waits for the flags as Client.Flags does.
 func Setup(client *confman.Client) (*openfeature.Client, error) {
-	if err := openfeature.SetProviderAndWait(NewProvider(client)); err != nil {
+	if err := openfeature.SetProviderAndWait(NewInProcessProvider(client)); err != nil {
 		return nil, err
 	}
 	return openfeature.NewDefaultClient(), nil

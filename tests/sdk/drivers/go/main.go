@@ -30,6 +30,10 @@ var (
 	output sync.Mutex
 	extras []*confman.Client
 	sink   int64 // keeps the compiler from removing the benchmark's reads
+
+	balanced = map[string]confman.ServiceOptions{}
+	features *confman.Flags
+	hooked   int
 )
 
 func emit(event string, values fields) {
@@ -125,11 +129,26 @@ func emitInstances(instances []confman.Instance) {
 	emit("instances", fields{"addresses": addresses})
 }
 
-func execute(client *confman.Client, config *confman.Config[settings], words []string) error {
+func execute(client *confman.Client, config *confman.Config[settings], line string) error {
+	words := strings.Fields(line)
 	number := func(i int) int { n, _ := strconv.Atoi(words[i]); return n }
 	switch words[0] {
 	case "get":
-		emitSettings("current", config.Get())
+		current, err := config.Read()
+		if err != nil {
+			return err
+		}
+		emitSettings("current", current)
+	case "evaluate":
+		return evaluate(client, rest(line, 1))
+	case "read":
+		return read(client, words[1])
+	case "put":
+		return written(client.Put(ctx, words[1], json.RawMessage(rest(line, 2))))
+	case "delete":
+		return written(client.Delete(ctx, words[1]))
+	case "transact":
+		return transact(client, rest(line, 1))
 	case "bench":
 		bench(config)
 	case "clients":
@@ -148,36 +167,156 @@ func execute(client *confman.Client, config *confman.Config[settings], words []s
 			return err
 		}
 		emit("registering", fields{})
-	case "watch", "pick":
-		service, err := client.Service(ctx, words[1])
-		if err != nil {
-			return err
-		}
-		if words[0] == "watch" {
-			service.OnChange(emitInstances)
-			return nil
-		}
-		instance, err := service.Pick()
-		if err != nil {
-			return err
-		}
-		emit("picked", fields{"address": instance.Address()})
+	case "watch", "balance", "pick", "picks", "failing":
+		return useService(client, words)
 	default:
 		return errors.New("unknown command " + words[0])
 	}
 	return nil
 }
 
+// rest returns a line without its first words.
+func rest(line string, words int) string { return strings.SplitN(line, " ", words+1)[words] }
+
+func useService(client *confman.Client, words []string) error {
+	if words[0] == "balance" {
+		balanced[words[1]] = confman.ServiceOptions{Weighted: true,
+			Zone: strings.TrimPrefix(words[2], "-")}
+	}
+	service, err := client.ServiceWith(ctx, words[1], balanced[words[1]])
+	if err != nil {
+		return err
+	}
+	switch words[0] {
+	case "pick":
+		instance, err := service.Pick()
+		if err != nil {
+			return err
+		}
+		emit("picked", fields{"address": instance.Address()})
+	case "picks":
+		counts := map[string]int{}
+		for n, _ := strconv.Atoi(words[2]); n > 0; n-- {
+			instance, err := service.Pick()
+			if err != nil {
+				return err
+			}
+			counts[instance.Address()]++
+		}
+		emit("picks", fields{"counts": counts})
+	case "failing":
+		for _, instance := range service.Instances() {
+			if instance.Address() == words[2] {
+				service.ReportFailure(instance)
+			}
+		}
+		emit("reported", fields{})
+	default:
+		service.OnChange(emitInstances)
+	}
+	return nil
+}
+
+func read(client *confman.Client, key string) error {
+	entry, err := client.Get(ctx, key)
+	if errors.Is(err, confman.ErrNotFound) {
+		emit("read", fields{"value": nil, "version": nil})
+		return nil
+	}
+	if err == nil {
+		emit("read", fields{"value": entry.Value, "version": entry.Version})
+	}
+	return err
+}
+
+func written(err error) error {
+	if err == nil {
+		emit("written", fields{})
+	}
+	return err
+}
+
+func transact(client *confman.Client, text string) error {
+	var list []struct {
+		Key       string
+		Value     json.RawMessage
+		Delete    bool
+		IfVersion *int64 `json:"if_version"`
+	}
+	if err := json.Unmarshal([]byte(text), &list); err != nil {
+		return err
+	}
+	var changes []confman.Change
+	for _, c := range list {
+		var condition []confman.Condition
+		if c.IfVersion != nil {
+			condition = append(condition, confman.IfVersion(*c.IfVersion))
+		}
+		if c.Delete {
+			changes = append(changes, confman.Delete(c.Key, condition...))
+		} else {
+			changes = append(changes, confman.Put(c.Key, c.Value, condition...))
+		}
+	}
+	err := client.Transact(ctx, "", changes...)
+	if errors.Is(err, confman.ErrConflict) {
+		emit("conflict", fields{})
+		return nil
+	}
+	return written(err)
+}
+
+func orNull(text string) any {
+	if text == "" {
+		return nil
+	}
+	return text
+}
+
+func evaluate(client *confman.Client, path string) error {
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if features == nil {
+		features = client.Flags(ctx)
+		features.OnEvaluation(func(confman.Evaluation, confman.FlagContext) { hooked++ })
+		features.OnChange(func([]string) { emit("flags_changed", fields{}) })
+	}
+	results := []fields{}
+	for decoder := json.NewDecoder(file); decoder.More(); {
+		var question struct {
+			Flag    string
+			Context confman.FlagContext
+		}
+		if err := decoder.Decode(&question); err != nil {
+			return err
+		}
+		r := features.Evaluate(ctx, question.Flag, question.Context)
+		results = append(results, fields{"value": r.Value, "variant": orNull(r.Variant),
+			"reason": orNull(r.Reason), "error": orNull(r.ErrorCode), "source": r.Source})
+	}
+	emit("evaluated", fields{"results": results, "hooked": hooked})
+	return nil
+}
+
 func main() {
-	client, config, err := open(confman.Options{OnError: emitError},
-		func(s *settings) { emitSettings("config", s) })
+	options := confman.Options{OnError: emitError}
+	if path := os.Getenv("DRIVER_TOKEN_CALLBACK"); path != "" {
+		options.TokenFunc = func(context.Context) (string, error) {
+			token, err := os.ReadFile(path)
+			return string(token), err
+		}
+	}
+	client, config, err := open(options, func(s *settings) { emitSettings("config", s) })
 	if err != nil {
 		emit("fatal", fields{"message": err.Error()})
 		os.Exit(1)
 	}
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
-		if words := strings.Fields(input.Text()); len(words) > 0 {
-			if err := execute(client, config, words); err != nil {
+		if line := strings.TrimSpace(input.Text()); line != "" {
+			if err := execute(client, config, line); err != nil {
 				emitError(err)
 			}
 		}

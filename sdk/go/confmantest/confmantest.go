@@ -1,0 +1,160 @@
+// Package confmantest gives an application's unit tests a real confman.Client whose server is in
+// memory. It opens no sockets or files, and ignores the CONFMAN_ variables.
+//
+// The server has one environment. It does not resolve references, and has no schemas or guards.
+package confmantest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"sync"
+	"testing"
+
+	"confman.invalid/confman"
+	"confman.invalid/confman/internal/double"
+)
+
+// Server is the state behind a Client. Its setters return after the application has bound and
+// validated the change, and its listeners have run, so do not call them from a listener.
+type Server struct {
+	t      testing.TB
+	client *confman.Client
+
+	mu            sync.Mutex
+	changed       *sync.Cond // signals any change of a subscription
+	revision      int64
+	configs       map[string]config
+	flags         map[string]json.RawMessage
+	instances     map[string][]confman.Instance // by service
+	registrations map[string]registration       // by ID
+	subscriptions map[*subscription]bool
+	refusal       error // from the acknowledgements of the current revision
+	errors        []error
+}
+
+// New returns a Client and its Server. The Client is closed when the test ends.
+func New(t testing.TB) (*confman.Client, *Server) {
+	s := &Server{t: t, revision: 1, configs: map[string]config{},
+		flags: map[string]json.RawMessage{}, instances: map[string][]confman.Instance{},
+		registrations: map[string]registration{}, subscriptions: map[*subscription]bool{}}
+	s.changed = sync.NewCond(&s.mu)
+	s.client = double.NewClient(transport{s}, func(err error) {
+		t.Log("confman:", err)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.errors = append(s.errors, err)
+	}).(*confman.Client)
+	t.Cleanup(func() {
+		if err := s.client.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return s.client, s
+}
+
+// SetConfig sets a config as confman.Put does. If the application refuses the change, the config
+// stays set, and the error is what a real server would be told.
+func (s *Server) SetConfig(key string, value any) error {
+	s.t.Helper()
+	return s.Change(confman.Put(key, value))
+}
+
+// DeleteConfig deletes a config, and returns an error as SetConfig does.
+func (s *Server) DeleteConfig(key string) error {
+	s.t.Helper()
+	return s.Change(confman.Delete(key))
+}
+
+// Change changes several configs together, and returns an error as SetConfig does. The test fails
+// if the changes are invalid.
+func (s *Server) Change(changes ...confman.Change) error {
+	s.t.Helper()
+	if err := s.client.Transact(context.Background(), "", changes...); err != nil {
+		s.t.Fatal(err)
+	}
+	s.Wait()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.refusal
+}
+
+// SetFlag gives a flag one value for all contexts. With nil, the flag is disabled.
+func (s *Server) SetFlag(name string, value any) {
+	s.t.Helper()
+	data, err := json.Marshal(value)
+	if err != nil {
+		s.t.Fatalf("the value of flag %s has no JSON form: %v", name, err)
+	}
+	s.update(func() { s.flags[name] = data })
+}
+
+// DeleteFlag deletes a flag.
+func (s *Server) DeleteFlag(name string) { s.update(func() { delete(s.flags, name) }) }
+
+// SetInstances replaces the instances of a service, except for those that the Client has
+// registered. The default ID is the address, and the default weight 1.
+func (s *Server) SetInstances(service string, instances ...confman.Instance) {
+	var list []confman.Instance
+	for _, instance := range instances {
+		list = append(list, withDefaults(instance))
+	}
+	s.update(func() { s.instances[service] = list })
+}
+
+// Registrations returns the instances of a service that the Client has registered and not closed.
+func (s *Server) Registrations(service string) []confman.Instance {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.registered(service)
+}
+
+// Errors returns what a real Client would have passed to Options.OnError.
+func (s *Server) Errors() []error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return append([]error(nil), s.errors...)
+}
+
+// Wait returns when the application has handled all changes. Call it after the Client's own writes
+// and registrations, which do not wait for listeners, as with a real server.
+func (s *Server) Wait() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.isBusy() {
+		s.changed.Wait()
+	}
+}
+
+func (s *Server) isBusy() bool {
+	for subscription := range s.subscriptions {
+		if !subscription.idle {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *Server) update(change func()) {
+	s.mu.Lock()
+	change()
+	s.publish()
+	s.mu.Unlock()
+	s.Wait()
+}
+
+// publish starts a revision, and queues a message for each subscription whose content has changed.
+func (s *Server) publish() {
+	s.revision++
+	s.refusal = nil
+	for subscription := range s.subscriptions {
+		subscription.refresh()
+	}
+	s.changed.Broadcast()
+}
+
+func (s *Server) acknowledge(revision int64, refusal string) {
+	if revision == s.revision && refusal != "" {
+		s.refusal = errors.New(refusal)
+	}
+}

@@ -1,0 +1,183 @@
+package confman
+
+// This file asks a server for the flags that cannot be evaluated in the process.
+
+import (
+	"container/list"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"sync"
+)
+
+func (f *Flags) evaluateRemotely(ctx context.Context, set *flagSet, name string, user FlagContext,
+) *Evaluation {
+	if user == nil {
+		user = FlagContext{}
+	}
+	body, err := json.Marshal(map[string]any{"context": user}) // it sorts the keys
+	if err != nil {
+		return failedEvaluation(name, "local", "INVALID_CONTEXT",
+			"the context has no JSON form: "+err.Error())
+	}
+	kept := keptResult{Flag: name, Digest: fmt.Sprintf("%x", sha256.Sum256(body))}
+	if kept.Result, err = f.ask(ctx, name, body); err != nil {
+		if result, found := f.kept.get(name, kept.Digest); found {
+			f.usage.add(name, 1)
+			return result.evaluation(name, "cache")
+		}
+		return failedEvaluation(name, "local", "GENERAL",
+			fmt.Sprintf("flag %s needs a server: %v", name, err))
+	}
+	changed := false
+	if kept.Result.ErrorCode == "FLAG_NOT_FOUND" {
+		kept.Result.ErrorDetails = f.warnOfMissing(set, name)
+		changed = f.kept.drop(func(other string) bool { return other == name })
+	} else if kept.Result.ErrorCode == "" {
+		changed = f.kept.put(kept, func() bool { return f.set.Load().flags[name] == set.flags[name] })
+	} else {
+		changed = f.kept.forget(name, kept.Digest)
+	}
+	if changed {
+		select {
+		case f.unsaved <- struct{}{}:
+		default:
+		}
+	}
+	return kept.Result.evaluation(name, "server")
+}
+
+// ask returns an error only if no server has decided about the request.
+func (f *Flags) ask(ctx context.Context, name string, body []byte) (result flagResult, err error) {
+	c := f.client
+	start := c.now()
+	if f.offline.Load() || start.Before(*f.askAt.Load()) {
+		return result, ErrUnavailable
+	}
+	limited, cancel := context.WithTimeout(ctx, c.options.Timeout)
+	defer cancel()
+	resp, err := c.failover(limited, request{method: http.MethodPost, identity: c.identity(1),
+		path: "/ofrep/v1/evaluate/flags/" + url.PathEscape(name), body: body}, c.options.Timeout)
+	if err != nil {
+		if ctx.Err() == nil {
+			// A server that hangs may hold up the application for at most half of the time.
+			now := c.now()
+			next := now.Add(now.Sub(start))
+			f.askAt.Store(&next)
+		}
+		return result, markOutage(ctx, err)
+	}
+	data, _ := io.ReadAll(resp.Body) // it is in memory
+	isValid := json.Unmarshal(data, &result) == nil && result.Reason+result.ErrorCode != ""
+	if err = decode(withBody(*resp, data), nil); resp.StatusCode == http.StatusTooManyRequests {
+		return result, err
+	}
+	switch {
+	case isValid:
+		return result, nil
+	case err == nil:
+		return result, fmt.Errorf("the response for flag %s is invalid", name)
+	}
+	return flagResult{ErrorCode: "GENERAL", ErrorDetails: err.Error()}, nil
+}
+
+const maxKeptResults = 10_000
+
+// keptResult is the server's last result for a flag and a context.
+type keptResult struct {
+	Flag   string     `json:"flag"`
+	Digest string     `json:"digest"` // of the context
+	Result flagResult `json:"result"`
+}
+
+// keptResults drops the least recently used result when it is full.
+type keptResults struct {
+	mu     sync.Mutex
+	order  list.List // of keptResult, the most recently used last
+	byFlag map[string]map[string]*list.Element
+}
+
+func (k *keptResults) get(name, digest string) (flagResult, bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	element := k.byFlag[name][digest]
+	if element == nil {
+		return flagResult{}, false
+	}
+	k.order.MoveToBack(element)
+	return element.Value.(keptResult).Result, true
+}
+
+// put returns true if the result is new. It calls isCurrent under the lock, so that a result for a
+// flag that has changed meanwhile cannot come after drop.
+func (k *keptResults) put(kept keptResult, isCurrent func() bool) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if !isCurrent() {
+		return false
+	}
+	if element := k.byFlag[kept.Flag][kept.Digest]; element != nil {
+		isNew := !sameJSON(element.Value, kept)
+		element.Value = kept
+		k.order.MoveToBack(element)
+		return isNew
+	}
+	if k.order.Len() >= maxKeptResults {
+		k.remove(k.order.Front())
+	}
+	if k.byFlag == nil {
+		k.byFlag = map[string]map[string]*list.Element{}
+	}
+	if k.byFlag[kept.Flag] == nil {
+		k.byFlag[kept.Flag] = map[string]*list.Element{}
+	}
+	k.byFlag[kept.Flag][kept.Digest] = k.order.PushBack(kept)
+	return true
+}
+
+func (k *keptResults) remove(element *list.Element) {
+	kept := k.order.Remove(element).(keptResult)
+	if delete(k.byFlag[kept.Flag], kept.Digest); len(k.byFlag[kept.Flag]) == 0 {
+		delete(k.byFlag, kept.Flag)
+	}
+}
+
+// forget removes one result, and returns false if there is none.
+func (k *keptResults) forget(name, digest string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	element := k.byFlag[name][digest]
+	if element != nil {
+		k.remove(element)
+	}
+	return element != nil
+}
+
+// drop removes the results of the outdated flags, and returns false if there are none.
+func (k *keptResults) drop(isOutdated func(name string) bool) (dropped bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for name, elements := range k.byFlag {
+		if isOutdated(name) {
+			for _, element := range elements {
+				k.remove(element)
+			}
+			dropped = true
+		}
+	}
+	return dropped
+}
+
+func (k *keptResults) all() []keptResult {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	results := make([]keptResult, 0, k.order.Len())
+	for element := k.order.Front(); element != nil; element = element.Next() {
+		results = append(results, element.Value.(keptResult))
+	}
+	return results
+}

@@ -1,0 +1,208 @@
+package confman
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// FlagContext has the attributes that a flag's rules test. "targetingKey" identifies the user.
+// Each value is evaluated as its JSON form would be.
+type FlagContext = map[string]any
+
+// Evaluation is the result of evaluating a flag. Its Value and Metadata must not be modified.
+type Evaluation struct {
+	Flag string
+	// Value is a bool, int64, float64, string, []any or map[string]any, or nil if the application's
+	// default applies.
+	Value    any
+	Variant  string
+	Reason   string // OpenFeature's, such as "TARGETING_MATCH", "DISABLED" or "ERROR"
+	Metadata map[string]any
+	// ErrorCode is OpenFeature's, such as "FLAG_NOT_FOUND", "TYPE_MISMATCH" or "PROVIDER_NOT_READY".
+	// It is empty if there is no error.
+	ErrorCode    string
+	ErrorMessage string
+	// Source is "local", "server", or "cache" for an earlier result of the server.
+	Source string
+}
+
+// Flags evaluates the flags of the Client's environment in the process, and follows their changes.
+// It asks a server only for what it cannot evaluate itself; the ctx of an evaluation limits that
+// request. It is safe for concurrent use.
+type Flags struct {
+	client  *Client
+	stream  *stream
+	set     atomic.Pointer[flagSet] // nil until a server or the cache file has given one
+	failure atomic.Pointer[string]  // why set is nil
+	hooks   atomic.Pointer[[]func(Evaluation, FlagContext)]
+	offline atomic.Bool               // the subscription has found no server
+	askAt   atomic.Pointer[time.Time] // no request is sent before this time
+	usage   flagUsage
+	kept    keptResults
+	unsaved chan struct{} // signals that kept has changed
+	saving  sync.Mutex
+	closing sync.Once
+	done    chan struct{} // closed when maintain has returned
+
+	mu        sync.Mutex
+	listeners []func(names []string)
+	warned    map[string]bool
+
+	// Only the stream's goroutine uses these.
+	unanswered int      // attempts in a row that have reached no member
+	pending    *message // the parts of a change that has more
+	stored     *flagSet // from the cache file, until it is replaced or used
+	unusable   error    // why the cache file cannot be used
+}
+
+const maxWarnings = 1000
+
+// Flags returns the Client's flags. The first call subscribes. It waits for the flags until
+// Options.Timeout or the deadline of ctx, and then uses the cache file. Without either, evaluations
+// give the default with the error PROVIDER_NOT_READY until a server answers.
+func (c *Client) Flags(ctx context.Context) *Flags {
+	c.mu.Lock()
+	f := c.flags
+	if f == nil {
+		f = startFlags(ctx, c)
+		c.flags = f
+	}
+	c.mu.Unlock()
+	if f.stream != nil {
+		_ = f.stream.wait(ctx) // evaluations tell why the flags are missing
+	}
+	return f
+}
+
+// Enabled returns the value of a boolean flag, or fallback.
+func (f *Flags) Enabled(ctx context.Context, name string, fallback bool, user FlagContext) bool {
+	result := f.resolve(ctx, name, user)
+	if on, isBool := result.Value.(bool); isBool {
+		fallback = on
+	} else if result.Value != nil {
+		result = mismatch(result, fallback)
+	}
+	f.callHooks(result, user)
+	return fallback
+}
+
+// FlagValue returns the value of a flag as a T, or fallback, and the details. T is any type that
+// encoding/json can decode the value into; otherwise the error is TYPE_MISMATCH.
+func FlagValue[T any](ctx context.Context, f *Flags, name string, fallback T, user FlagContext,
+) (T, Evaluation) {
+	result := f.resolve(ctx, name, user)
+	if result.Value != nil {
+		if value, ok := convert[T](result.Value); ok {
+			fallback = value
+		} else {
+			result = mismatch(result, fallback)
+		}
+	}
+	f.callHooks(result, user)
+	return fallback, *result
+}
+
+func convert[T any](value any) (converted T, ok bool) {
+	switch target := any(&converted).(type) {
+	case *bool, *string:
+		converted, ok = value.(T)
+	case *int64:
+		*target, ok = value.(int64)
+	case *float64:
+		*target, ok = value.(float64)
+	case *int:
+		n, isInteger := value.(int64)
+		*target, ok = int(n), isInteger && int64(int(n)) == n
+	}
+	if ok {
+		return converted, true
+	}
+	decoded := new(T)
+	data, _ := json.Marshal(value) // it was parsed from JSON
+	err := json.Unmarshal(data, decoded)
+	return *decoded, err == nil
+}
+
+// Evaluate returns the result of a flag, whatever its type.
+func (f *Flags) Evaluate(ctx context.Context, name string, user FlagContext) Evaluation {
+	result := f.resolve(ctx, name, user)
+	f.callHooks(result, user)
+	return *result
+}
+
+// OnEvaluation adds a hook for analytics. Each evaluation calls it before it returns. A panic goes
+// to Options.OnError, and does not change the result.
+func (f *Flags) OnEvaluation(hook func(Evaluation, FlagContext)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	hooks := []func(Evaluation, FlagContext){}
+	if earlier := f.hooks.Load(); earlier != nil {
+		hooks = append(hooks, *earlier...)
+	}
+	hooks = append(hooks, hook)
+	f.hooks.Store(&hooks)
+}
+
+// OnChange calls listener after each change, with the names of the flags that were added, changed
+// or deleted. Calls never overlap.
+func (f *Flags) OnChange(listener func(names []string)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.listeners = append(f.listeners, listener)
+}
+
+func (f *Flags) callHooks(result *Evaluation, user FlagContext) {
+	if hooks := f.hooks.Load(); hooks != nil {
+		for _, hook := range *hooks {
+			if err := attempt(func() error { hook(*result, user); return nil }); err != nil {
+				f.client.report(fmt.Errorf("the hook for flag %s failed: %w", result.Flag, err))
+			}
+		}
+	}
+}
+
+func (f *Flags) resolve(ctx context.Context, name string, user FlagContext) *Evaluation {
+	set := f.set.Load()
+	if set == nil {
+		return failedEvaluation(name, "local", "PROVIDER_NOT_READY",
+			"the flags are not loaded: "+*f.failure.Load())
+	}
+	if flag := set.flags[name]; flag != nil {
+		if result := flag.evaluate(set, user); result != nil {
+			return result
+		}
+	} else if !set.Remote {
+		return failedEvaluation(name, "local", "FLAG_NOT_FOUND", f.warnOfMissing(set, name))
+	}
+	return f.evaluateRemotely(ctx, set, name, user)
+}
+
+// warnOfMissing returns the warning, and reports it the first time.
+func (f *Flags) warnOfMissing(set *flagSet, name string) string {
+	warning := "flag " + name + " does not exist in " + set.Name + ", or may not be read"
+	f.mu.Lock()
+	isFirst := !f.warned[name] && len(f.warned) < maxWarnings
+	if isFirst {
+		f.warned[name] = true
+	}
+	f.mu.Unlock()
+	if isFirst {
+		f.client.report(errors.New(warning))
+	}
+	return warning
+}
+
+func failedEvaluation(name, source, code, message string) *Evaluation {
+	return &Evaluation{Flag: name, Reason: "ERROR", ErrorCode: code, ErrorMessage: message,
+		Source: source}
+}
+
+func mismatch[T any](result *Evaluation, fallback T) *Evaluation {
+	return failedEvaluation(result.Flag, result.Source, "TYPE_MISMATCH", fmt.Sprintf(
+		"the value of flag %s does not fit the type %T", result.Flag, fallback))
+}

@@ -1,0 +1,8 @@
+// Package double lets confmantest create a Client without adding to the API of package confman.
+package double
+
+import "net/http"
+
+// NewClient returns a *confman.Client that sends every request to server, and reads no environment
+// variables. Package confman sets it.
+var NewClient func(server http.RoundTripper, onError func(error)) any
