@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 )
 
-const maxNamesInReport = 1000
+const maxNamesInReport = 10_000
 
 // flagUsage counts the evaluations that no server has seen.
 type flagUsage struct {

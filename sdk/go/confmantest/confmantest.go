@@ -7,7 +7,6 @@ package confmantest
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"sync"
 	"testing"
 
@@ -29,7 +28,7 @@ type Server struct {
 	instances     map[string][]confman.Instance // by service
 	registrations map[string]registration       // by ID
 	subscriptions map[*subscription]bool
-	refusal       error // from the acknowledgements of the current revision
+	refusal       error // from the last acknowledgement that had one
 	errors        []error
 }
 
@@ -70,13 +69,20 @@ func (s *Server) DeleteConfig(key string) error {
 // if the changes are invalid.
 func (s *Server) Change(changes ...confman.Change) error {
 	s.t.Helper()
+	s.Wait()
+	s.takeRefusal() // of an earlier change
 	if err := s.client.Transact(context.Background(), "", changes...); err != nil {
 		s.t.Fatal(err)
 	}
 	s.Wait()
+	return s.takeRefusal()
+}
+
+func (s *Server) takeRefusal() (refusal error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.refusal
+	refusal, s.refusal = s.refusal, nil
+	return refusal
 }
 
 // SetFlag gives a flag one value for all contexts. With nil, the flag is disabled.
@@ -146,15 +152,8 @@ func (s *Server) update(change func()) {
 // publish starts a revision, and queues a message for each subscription whose content has changed.
 func (s *Server) publish() {
 	s.revision++
-	s.refusal = nil
 	for subscription := range s.subscriptions {
 		subscription.refresh()
 	}
 	s.changed.Broadcast()
-}
-
-func (s *Server) acknowledge(revision int64, refusal string) {
-	if revision == s.revision && refusal != "" {
-		s.refusal = errors.New(refusal)
-	}
 }

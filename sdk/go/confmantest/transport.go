@@ -5,6 +5,7 @@ package confmantest
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -40,7 +41,6 @@ type input struct {
 	registration
 	InstanceID     string `json:"instance_id"`
 	Changes        []change
-	Revision       int64
 	Error, Restart string
 }
 
@@ -82,7 +82,9 @@ func (s *Server) answer(method, path string, in input) (int, any) {
 	case path == "/v1/txn":
 		return s.transact(in.Changes)
 	case path == "/v1/subscribe/test":
-		s.acknowledge(in.Revision, in.Error+in.Restart)
+		if in.Error+in.Restart != "" {
+			s.refusal = errors.New(in.Error + in.Restart)
+		}
 	case path == "/v1/register":
 		in.Weight = in.Weights.Passing
 		in.Instance = withDefaults(in.Instance)

@@ -1,0 +1,187 @@
+package confman
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+// flagServer refuses subscriptions with a status, or else sends the messages of its channel.
+type flagServer struct {
+	client          *Client
+	refusal, status atomic.Int64 // of subscriptions, and of all other requests
+	messages, usage chan string
+	errors          chan error
+}
+
+func serveFlags(t *testing.T, cache string, refusal int64) *flagServer {
+	s := &flagServer{messages: make(chan string, 10), usage: make(chan string, 1000),
+		errors: make(chan error, 1000)}
+	s.refusal.Store(refusal)
+	s.status.Store(200)
+	options := Options{CacheFile: cache, OnError: func(err error) { s.errors <- err }}
+	s.client = serve(t, options, func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		if r.Method == http.MethodPost {
+			status := int(s.status.Load())
+			if r.URL.Path == "/v1/flag-usage" {
+				s.usage <- string(body)
+			}
+			if w.WriteHeader(status); status == 200 {
+				fmt.Fprint(w, `{"value":"remote","reason":"SPLIT"}`)
+			}
+			return
+		}
+		if status := s.refusal.Load(); status != 0 {
+			w.Header().Set("Retry-After", "3600") // ends the start at once
+			http.Error(w, `{"detail":"topic must be drafts"}`, int(status))
+			return
+		}
+		for next := `{"type":"welcome","flags":true}`; next != ""; {
+			fmt.Fprintf(w, "data: %s\n\n", next)
+			w.(http.Flusher).Flush()
+			select {
+			case next = <-s.messages:
+			case <-r.Context().Done():
+				next = ""
+			}
+		}
+	})
+	s.client.now = func() time.Time { return time.Unix(1, 0) }
+	return s
+}
+
+func (s *flagServer) send(fields string, flags ...string) {
+	s.messages <- fmt.Sprintf(`{"type":"flags","environment":"prod",%s,"flags":[%s]}`,
+		fields, strings.Join(flags, ","))
+}
+
+func flagWith(name, rule string) string {
+	return fmt.Sprintf(`{"name":%q,"rule":%s,"results":[{"value":false,"variant":"off"},`+
+		`{"value":true,"variant":"on"},{"value":2.0},{"reason":"DISABLED"}]}`, name, rule)
+}
+
+func outcome(f *Flags, name, user string) string {
+	r := f.Evaluate(background, name, FlagContext{"targetingKey": user, "plan": "hunter2"})
+	return strings.TrimSpace(fmt.Sprint(r.Value, " ", r.Source, " ", r.ErrorCode))
+}
+
+func changesOf(f *Flags) chan []string {
+	changes := make(chan []string, 10)
+	f.OnChange(func(names []string) { changes <- names })
+	return changes
+}
+
+func TestFlagsFollowChanges(t *testing.T) {
+	cache := filepath.Join(t.TempDir(), "cache")
+	s := serveFlags(t, cache, 0)
+	all := []string{flagWith("a", `["shared","s"]`), flagWith("b", `["if",["<",0,1],1,0]`)}
+	s.send(`"full":true,"more":true`, all[0])
+	s.send(`"shared":{"s":1}`, all[1])
+	f := s.client.Flags(background)
+	changes := changesOf(f)
+	equal(t, outcome(f, "a", "u"), "true local")
+	s.send(`"full":true,"shared":{"s":1}`, all...)
+	s.send(`"full":true,"shared":{"s":0}`, all...)
+	equal(t, []any{<-changes, outcome(f, "a", "u")}, []any{[]string{"a"}, "false local"})
+	s.send(`"full":false`, `{"name":"b","deleted":true}`)
+	equal(t, <-changes, []string{"b"})
+	for i := 0; i < 2; i++ {
+		equal(t, outcome(f, "b", "u"), "<nil> local FLAG_NOT_FOUND")
+	}
+	equal(t, len(s.errors), 1)
+	fails(t, <-s.errors, "flag b does not exist in prod")
+
+	equal(t, outcome(serveFlags(t, cache, 503).client.Flags(background), "a", "u"), "false local")
+	equal(t, outcome(serveFlags(t, cache, 401).client.Flags(background), "a", "u"),
+		"<nil> local PROVIDER_NOT_READY")
+	other := serveFlags(t, cache, 503)
+	other.client.options.Environment = "test"
+	equal(t, outcome(other.client.Flags(background), "a", "u"), "<nil> local PROVIDER_NOT_READY")
+	fails(t, <-other.errors, `it is for environment "default"`)
+}
+
+func TestTypedValuesAndHooks(t *testing.T) {
+	s := serveFlags(t, "", 0)
+	s.send(`"full":true`, flagWith("two", "2"), flagWith("off", "3"))
+	f := s.client.Flags(background)
+	var seen []string
+	f.OnEvaluation(func(Evaluation, FlagContext) { panic("broken") })
+	f.OnEvaluation(func(e Evaluation, _ FlagContext) { seen = append(seen, e.Reason+e.ErrorCode) })
+	number, _ := FlagValue(background, f, "two", uint8(1), nil)
+	text, _ := FlagValue(background, f, "two", "default", nil)
+	equal(t, []any{number, text, f.Enabled(background, "two", true, nil),
+		f.Enabled(background, "off", true, nil)}, []any{uint8(2), "default", true, true})
+	equal(t, seen, []string{"", "ERRORTYPE_MISMATCH", "ERRORTYPE_MISMATCH", "DISABLED"})
+	fails(t, <-s.errors, "the hook for flag two failed: panic: broken")
+}
+
+func TestResultsAreKeptUntilTheFlagChanges(t *testing.T) {
+	s := serveFlags(t, "", 0)
+	s.send(`"full":true`, flagWith("a", `["remote","1"]`), flagWith("b", `["later"]`))
+	f := s.client.Flags(background)
+	changes := changesOf(f)
+	equal(t, []string{outcome(f, "a", "u"), outcome(f, "b", "u")},
+		[]string{"remote server", "remote server"})
+	s.status.Store(503)
+	equal(t, []string{outcome(f, "a", "u"), outcome(f, "a", "v")},
+		[]string{"remote cache", "<nil> local GENERAL"})
+	s.send(`"full":false`, flagWith("a", `["remote","2"]`))
+	<-changes
+	equal(t, []string{outcome(f, "a", "u"), outcome(f, "b", "u")},
+		[]string{"<nil> local GENERAL", "remote cache"})
+	equal(t, f.Evaluate(background, "a", FlagContext{"f": t.Log}).ErrorCode, "INVALID_CONTEXT")
+}
+
+func TestResultsOfAnOldServerSurviveARestart(t *testing.T) {
+	cache := filepath.Join(t.TempDir(), "cache")
+	for _, user := range []string{"u", "v"} {
+		old := serveFlags(t, cache, 400)
+		equal(t, outcome(old.client.Flags(background), "a", user), "remote server")
+		equal(t, []any{old.client.Close(), len(old.errors)}, []any{nil, 0})
+	}
+	data, err := os.ReadFile(cache + ".flags")
+	equal(t, []any{err, strings.Contains(string(data), "hunter2")}, []any{nil, false})
+	// Only subscriptions fail here, so "cache" shows that no evaluation was sent.
+	f := serveFlags(t, cache, 503).client.Flags(background)
+	equal(t, []string{outcome(f, "a", "u"), outcome(f, "a", "v"), outcome(f, "a", "w")},
+		[]string{"remote cache", "remote cache", "<nil> local GENERAL"})
+}
+
+func TestDeniedSubscriptionAsksTheServer(t *testing.T) {
+	s := serveFlags(t, "", 403)
+	equal(t, outcome(s.client.Flags(background), "a", "u"), "remote server")
+	equal(t, errors.Is(<-s.errors, ErrDenied), true)
+}
+
+func TestLeastRecentlyUsedResultIsDropped(t *testing.T) {
+	var kept keptResults
+	for i := 0; i <= maxKeptResults; i++ {
+		kept.put(keptResult{Flag: "a", Digest: fmt.Sprint(i)}, func() bool { return true })
+		kept.get("a", "0")
+	}
+	_, hasFirst := kept.get("a", "0")
+	_, hasSecond := kept.get("a", "1")
+	equal(t, []any{hasFirst, hasSecond, len(kept.all())}, []any{true, false, maxKeptResults})
+}
+
+func TestCountsAreKeptUntilTheyArrive(t *testing.T) {
+	s := serveFlags(t, "", 0)
+	s.send(`"full":true`, flagWith("a", `["if",["variant","b"],1,0]`), flagWith("b", "1"))
+	f := s.client.Flags(background)
+	outcome(f, "a", "u")
+	s.status.Store(503)
+	f.sendUsage()
+	equal(t, <-s.usage, `{"counts":{"a":1,"b":1}}`)
+	outcome(f, "b", "u")
+	s.status.Store(200)
+	equal(t, s.client.Close(), nil)
+	equal(t, <-s.usage, `{"counts":{"a":1,"b":2}}`)
+}
