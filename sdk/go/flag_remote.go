@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -25,22 +26,24 @@ func (f *Flags) evaluateRemotely(ctx context.Context, set *flagSet, name string,
 			"the context has no JSON form: "+err.Error())
 	}
 	kept := keptResult{Flag: name, Digest: fmt.Sprintf("%x", sha256.Sum256(body))}
-	if kept.Result, err = f.ask(ctx, name, body); err != nil {
+	kept.Result, err = f.ask(ctx, name, body)
+	changed := false
+	switch {
+	case serverError(err).Status == http.StatusForbidden:
+		kept.Result = flagResult{ErrorCode: "GENERAL", ErrorDetails: err.Error()}
+		changed = f.kept.drop(func(other string) bool { return other == name })
+	case err != nil:
 		if result, found := f.kept.get(name, kept.Digest); found {
 			f.usage.add(name, 1)
 			return result.evaluation(name, "cache")
 		}
 		return failedEvaluation(name, "local", "GENERAL",
 			fmt.Sprintf("flag %s needs a server: %v", name, err))
-	}
-	changed := false
-	if kept.Result.ErrorCode == "FLAG_NOT_FOUND" {
+	case kept.Result.ErrorCode == "FLAG_NOT_FOUND":
 		kept.Result.ErrorDetails = f.warnOfMissing(set, name)
 		changed = f.kept.drop(func(other string) bool { return other == name })
-	} else if kept.Result.ErrorCode == "" {
+	default:
 		changed = f.kept.put(kept, func() bool { return f.set.Load().flags[name] == set.flags[name] })
-	} else {
-		changed = f.kept.forget(name, kept.Digest)
 	}
 	if changed {
 		select {
@@ -51,7 +54,7 @@ func (f *Flags) evaluateRemotely(ctx context.Context, set *flagSet, name string,
 	return kept.Result.evaluation(name, "server")
 }
 
-// ask returns an error only if no server has decided about the request.
+// ask returns an error if no server has evaluated the flag. A failed evaluation is a result.
 func (f *Flags) ask(ctx context.Context, name string, body []byte) (result flagResult, err error) {
 	c := f.client
 	start := c.now()
@@ -73,16 +76,15 @@ func (f *Flags) ask(ctx context.Context, name string, body []byte) (result flagR
 	}
 	data, _ := io.ReadAll(resp.Body) // it is in memory
 	isValid := json.Unmarshal(data, &result) == nil && result.Reason+result.ErrorCode != ""
-	if err = decode(withBody(*resp, data), nil); resp.StatusCode == http.StatusTooManyRequests {
-		return result, err
-	}
-	switch {
-	case isValid:
+	switch status := resp.StatusCode; {
+	case isValid && (status == 200 || status == 400 || status == 404):
 		return result, nil
-	case err == nil:
-		return result, fmt.Errorf("the response for flag %s is invalid", name)
+	case isValid:
+		return result, &ServerError{Status: status, Detail: result.ErrorDetails}
+	case status == 200:
+		return result, errors.New("the response is invalid")
 	}
-	return flagResult{ErrorCode: "GENERAL", ErrorDetails: err.Error()}, nil
+	return result, decode(withBody(*resp, data), nil)
 }
 
 const maxKeptResults = 10_000
@@ -144,17 +146,6 @@ func (k *keptResults) remove(element *list.Element) {
 	if delete(k.byFlag[kept.Flag], kept.Digest); len(k.byFlag[kept.Flag]) == 0 {
 		delete(k.byFlag, kept.Flag)
 	}
-}
-
-// forget removes one result, and returns false if there is none.
-func (k *keptResults) forget(name, digest string) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	element := k.byFlag[name][digest]
-	if element != nil {
-		k.remove(element)
-	}
-	return element != nil
 }
 
 // drop removes the results of the outdated flags, and returns false if there are none.

@@ -137,6 +137,10 @@ func TestResultsAreKeptUntilTheFlagChanges(t *testing.T) {
 	<-changes
 	equal(t, []string{outcome(f, "a", "u"), outcome(f, "b", "u")},
 		[]string{"<nil> local GENERAL", "remote cache"})
+	s.status.Store(403)
+	equal(t, outcome(f, "b", "u"), "<nil> server GENERAL")
+	s.status.Store(503)
+	equal(t, outcome(f, "b", "u"), "<nil> local GENERAL")
 	equal(t, f.Evaluate(background, "a", FlagContext{"f": t.Log}).ErrorCode, "INVALID_CONTEXT")
 }
 
