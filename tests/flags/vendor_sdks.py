@@ -75,7 +75,8 @@ def launchdarkly_segment(rng, key, others):
     return {"key": key, "version": 1, "salt": rng.choice(["", "s"]),
             "included": rng.sample(KEYS, 1), "excluded": rng.sample(KEYS, 2),
             "includedContexts": several(rng, listed, 1), "excludedContexts": [listed()],
-            "rules": [share, {"clauses": several(rng, lambda: launchdarkly_clause(rng, others), 2, 1)}]}
+            "rules": [share,
+                      {"clauses": several(rng, lambda: launchdarkly_clause(rng, others), 2, 1)}]}
 
 
 def launchdarkly_file(rng):

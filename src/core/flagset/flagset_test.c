@@ -236,6 +236,7 @@ TEST(flagset_document_says_what_flagd_can)
           "{\"state\":\"ENABLED\",\"variants\":{\"on\":true,\"off\":false},\"defaultVariant\":"
           "\"off\"}" },
         { "{\"variants\":{\"a\":1},\"targeting\":{\"if\":[{\"try\":[true]},\"a\"]}}", NULL },
+        { "{\"variants\":{\"a\":1},\"targeting\":{\"if\":[{\"random\":[]},\"a\"]}}", NULL },
         { "{\"variants\":{\"a\":1},\"targeting\":{\"if\":[{\"$ref\":\"ours\"},\"a\"]}}", NULL },
         { "{\"variants\":{\"a\":1},\"targeting\":{\"if\":[{\"$ref\":\"theirs\"},\"a\"]}}",
           "{\"state\":\"ENABLED\",\"variants\":{\"a\":1},\"targeting\":{\"if\":[{\"$ref\":"
@@ -274,6 +275,18 @@ TEST(flagset_document_says_what_flagd_can)
             t.hash = (enum flagset_hash)hash;
             EXPECT(document_has(&t, "f", NULL) == ((pinned == 2) != (hash == FLAGSET_FLAGD3)));
         }
+    EXPECT(close_all(&t));
+}
+
+TEST(flagset_document_omits_shared_rules_that_flagd_cannot_evaluate)
+{
+    struct bench t;
+    struct span text;
+    open_all(&t, 1 << 20);
+    put(&t, "confman/flagset/e",
+        "{\"$evaluators\":{\"a\":{\"lower\":1},\"b\":{\"$ref\":\"a\"},\"c\":true}}");
+    EXPECT(flagset_document(flagsets_get(t.f, t.kv, SPAN("e")), FLAGSET_FLAGD2, &text) == ERR_OK);
+    EXPECT(span_contains(text, SPAN("\"$evaluators\":{\"c\":true}")));
     EXPECT(close_all(&t));
 }
 
