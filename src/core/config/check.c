@@ -787,6 +787,7 @@ static bool check_prerequisites(struct validator *c, const struct kv_put *put)
 static void check_variants(struct validator *c, const struct kv_put *put)
 {
     struct config_error f;
+    config_validate_flag_operations(c, put);
     if (c->consent->batch_step || c->consent->accepted ||
         !(span_starts(put->key, keys_prefix(KEYS_FLAG)) ||
           span_starts(put->key, keys_prefix(KEYS_FLAGSET))))
@@ -796,15 +797,6 @@ static void check_variants(struct validator *c, const struct kv_put *put)
             feature_flag_variant_validator_open(c->callbacks, c->kv, c->resolving.txn, &c->kept);
     if (flag_put_has_unknown_variant(c->variants, put, c->scratch, c->arena, &f))
         add_error(c, ERR_FLAG_INVALID, &f);
-}
-
-/* Members of release 0.3 could not evaluate the operations that were added since. */
-static void check_operations(struct validator *c, const struct kv_put *put)
-{
-    const struct machine *m = c->callbacks->machine;
-    if (m && m->level < MACHINE_LEVEL_0_4 && flag_put_needs_release_0_4(put, c->scratch))
-        add_error(c, ERR_LEVEL,
-                  &(struct config_error){ .message = span_text(err_native_text(ERR_LEVEL)) });
 }
 
 /* A draft may propose a guarded schema, because its publisher is checked instead. */
@@ -831,8 +823,6 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
      * them. */
     if (!deletes && check_prerequisites(c, &op->put))
         check_variants(c, &op->put);
-    if (!deletes)
-        check_operations(c, &op->put);
     project_warn_of_nested_name(c->callbacks, c->kv, key, c->scratch);
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
         check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);

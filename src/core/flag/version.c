@@ -223,8 +223,8 @@ static struct span growthbook_pad(struct run *r, struct span s)
 }
 
 /* Compares two versions by the rules of another flag service. The arguments are "launchdarkly",
- * "growthbook" or "strict", a version, a comparison such as ">=", and a second version. Imported flags use this
- * extension, which other flagd evaluators do not support. */
+ * "growthbook" or "strict", a version, a comparison such as ">=", and a second version. Imported
+ * flags use this extension, which other flagd evaluators do not support. */
 EAGER(version)
 {
     struct version v, w;
