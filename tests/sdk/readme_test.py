@@ -103,17 +103,19 @@ def await_states(node, wanted):
 
 
 @pytest.mark.skipif("python" not in LANGUAGES, reason="Python is not selected")
-def test_gunicorn_master_does_not_acknowledge_for_its_workers(tmp_path):
+def test_gunicorn_workers_follow_changes_with_preload(tmp_path):
+    def await_workers(timeout):
+        values = {}
+        poll(lambda: values.update([ask()]), lambda _: list(values.values()) == [timeout] * 2,
+             "both workers have the timeout %d" % timeout)
+
     with Node() as node:
         write(node, 5)
-        with gunicorn(tmp_path, node.endpoint, str(SECONDS), "--preload") as (ask, master):
-            assert ask()[1] == 5
-            await_states(node, ["running"])
+        with gunicorn(tmp_path, node.endpoint, str(SECONDS), "--preload") as (ask, _):
+            await_workers(5)
             write(node, 6)
-            await_states(node, ["needs_restart"])
-            master.send_signal(signal.SIGHUP)   # replaces the workers
-            await_states(node, ["running"])
-            assert ask()[1] == 6
+            await_workers(6)
+            await_states(node, ["running"] * 3)
 
 
 @pytest.mark.skipif("python" not in LANGUAGES, reason="Python is not selected")

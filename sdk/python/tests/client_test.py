@@ -1,89 +1,21 @@
 """The client against a scripted server, for what the scenarios in tests/sdk cannot cause."""
 import asyncio
 import base64
-import http.server
 import json
-import multiprocessing
 import os
 import queue
 import socket
 import sys
 import tempfile
 import threading
-import unittest
 from unittest import mock
 
 import confman
-import confman.flags
 from confman.settings import ConfmanSource
 from pydantic import Field
 from pydantic_settings import BaseSettings
 
-SECONDS = 60    # only ends a test that would hang
-WELCOME = {"type": "welcome", "stream": "s", "ping_ms": SECONDS * 1000, "resolve": True}
-
-
-def view(revision, full=True, secret=(), **values):
-    return {"type": "view", "revision": revision, "full": full, "configs": [
-        {"key": "app/" + k, "value": v, "secret": k in secret} for k, v in values.items()]}
-
-
-class Handler(http.server.BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-    disable_nagle_algorithm = True
-
-    def do_GET(self):
-        self.server.requests.put((self.path, self.headers))
-        script = self.server.scripts.get(timeout=SECONDS)
-        self.send_response(script if isinstance(script, int) else 200)
-        self.send_header("Location", "/redirected")
-        self.send_header("Connection", "close")
-        self.end_headers()
-        if not isinstance(script, int):
-            for message in script:
-                self.wfile.write(b": ping\n\ndata: %s\n\n" % json.dumps(message).encode())
-            self.rfile.read()
-
-    def do_POST(self):
-        self.server.on_post(self)
-        self.server.posts.put(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
-        body = b'{"value": true, "variant": "%d", "reason": "STATIC", "instance_id": "i"}' % (
-            self.client_address[1])
-        body = self.server.post_body or body
-        self.send_response(self.server.post_status)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *unused):
-        pass
-
-
-class Case(unittest.TestCase):
-    def setUp(self):
-        self.server = self.enterContext(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler))
-        self.server.scripts, self.server.requests, self.server.posts = (
-            queue.Queue() for _ in range(3))
-        self.server.post_status, self.server.on_post = 200, lambda handler: None
-        self.server.post_body = None
-        threading.Thread(target=self.server.serve_forever, args=(0.01,), daemon=True).start()
-        self.addCleanup(self.server.shutdown)
-        self.endpoint = f"127.0.0.1:{self.server.server_port}"
-        self.enterContext(mock.patch.dict(os.environ, clear=True, CONFMAN_ENDPOINT=self.endpoint,
-                                          CONFMAN_TIMEOUT=str(SECONDS)))
-        self.client = self.enterContext(confman.Client())
-        self.errors = queue.Queue()
-
-    def serve(self, *scripts):
-        """For each connection, an HTTP status or the messages to send."""
-        for script in scripts:
-            self.server.scripts.put(script)
-
-    def posts(self, count):
-        return [self.server.posts.get(timeout=SECONDS) for _ in range(count)]
-
-    def requests(self, count):
-        return [self.server.requests.get(timeout=SECONDS) for _ in range(count)]
+from scripted import SECONDS, WELCOME, Case, view
 
 
 class ConfigTest(Case):
@@ -178,80 +110,6 @@ class ConfigTest(Case):
         config = self.client.config("app/", lambda d: d["n"], cache_file=path,
                                     on_error=self.errors.put)
         self.assertEqual((config.value, config.revision), (1, 0))
-
-    def test_child_of_a_fork_leaves_the_connections_to_its_parent(self):
-        def port():     # The server answers with the client's port as the variant.
-            return flags.get_boolean_details("new-checkout", False).variant
-
-        self.serve([WELCOME, view(1, n=1)], [WELCOME, view(2, n=2)])
-        config = self.client.config("app/", dict)
-        registration = self.client.register("web", "127.0.0.1", 80, ttl=3600)
-        flags = confman.flags.setup(self.client)
-        parents = port()
-        with self.assertLogs("confman") as logs:
-            confman._subscription.logger.warning("before the fork")
-            if not (child := os.fork()):
-                try:
-                    good = port() not in (parents, None) and "fork()" in logs.output[1]
-                    config.close()
-                    registration.close()
-                    good = good and self.client.config("app/", dict).value == {"n": 2}
-                    os._exit(0 if good else 1)
-                finally:
-                    os._exit(2)
-        self.assertEqual(os.waitpid(child, 0)[1], 0)
-        self.assertEqual(self.posts(5)[-1], {"type": "ack", "revision": 2})
-        self.assertTrue(self.server.posts.empty())
-        self.assertEqual(port(), parents)
-        self.assertEqual(len({headers["X-Confman-Client"] for _, headers in self.requests(2)}), 2)
-
-    def test_child_that_reuses_inherited_descriptors_keeps_its_files(self):
-        self.enterContext(mock.patch("confman._client.logger"))
-        self.serve([WELCOME, view(1, n=1)], [WELCOME, view(2, n=2)])
-        self.client.config("app/", dict)
-        if not (child := os.fork()):
-            try:
-                end = confman._forks._held_ends[-1][1]
-                os.dup2(os.open(os.devnull, os.O_WRONLY), end)
-                self.client.config("app/", dict)
-                os._exit(0 if os.path.samestat(os.fstat(end), os.stat(os.devnull)) else 1)
-            finally:
-                os._exit(2)
-        self.assertEqual(os.waitpid(child, 0)[1], 0)
-
-    def test_parent_needs_a_restart_while_a_child_has_old_values(self):
-        def work(let_go):
-            go.wait(SECONDS)
-            if let_go:
-                self.client.close()
-                end.wait(SECONDS)
-
-        def bind(value):
-            if value["n"] == 2:
-                forked.wait(SECONDS)
-            return value
-
-        context = multiprocessing.get_context("fork")
-        go, end, forked = context.Event(), context.Event(), threading.Event()
-        self.enterContext(mock.patch("confman._client.logger"))
-        self.serve([{**WELCOME, "restart": True}, view(1, n=1), view(2, n=2), view(3, n=1),
-                    view(4, n=4)])
-        with mock.patch("confman._client._start", lambda config: config):
-            config = self.client.config("app/", bind)
-        config._thread.start()
-        self.assertEqual(self.posts(1), [{"type": "ack", "revision": 1}])
-        children = [context.Process(target=work, args=(let_go,)) for let_go in (False, True)]
-        for child in children:
-            child.start()
-        forked.set()
-        self.assertEqual([(post["revision"], "restart" in post) for post in self.posts(3)],
-                         [(2, True), (3, False), (4, True)])
-        self.assertEqual(config.value, {"n": 4})
-        go.set()
-        self.assertEqual(self.posts(1), [{"type": "ack", "revision": 4}])
-        end.set()
-        for child in children:
-            child.join()
 
     def test_older_server_gets_no_acknowledgement_if_a_restart_is_needed(self):
         def on_change(value):
@@ -354,14 +212,6 @@ class ConfigTest(Case):
         with self.assertRaisesRegex(confman.AuthError, 'prefix "app/" in environment default: no'):
             self.client.config("app/", dict)
 
-    def test_denied_flag_is_logged_once_for_each_outage(self):
-        flags = confman.flags.setup(self.client)
-        with self.assertLogs("confman") as logs:
-            for self.server.post_status in 403, 403, 200, 401:
-                self.assertIs(flags.get_boolean_value("a", False), self.server.post_status == 200)
-        self.assertEqual(len(logs.output), 2)
-        self.assertRegex(logs.output[0], "flag a in environment default: .*403")
-
     def test_heartbeat_does_not_wait_for_the_timeout_of_a_silent_member(self):
         silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
         endpoints = [self.endpoint, f"127.0.0.1:{silent.getsockname()[1]}"]
@@ -405,12 +255,6 @@ class ConfigTest(Case):
         client.config("app/", dict, on_error=self.errors.put)
         self.assertEqual(client._transport.post("/ofrep", {}).endpoint.host, "localhost")
 
-    def test_flag_name_is_escaped(self):
-        paths = []
-        self.server.on_post = lambda handler: paths.append(handler.path)
-        self.assertTrue(confman.flags.setup(self.client).get_boolean_value("a%41?b#c", False))
-        self.assertEqual(paths, ["/ofrep/v1/evaluate/flags/a%2541%3Fb%23c"])
-
     def test_late_response_does_not_undo_a_move_to_another_member(self):
         endpoints = [self.endpoint, f"localhost:{self.server.server_port}"]
         transport = self.enterContext(confman.Client(endpoints))._transport
@@ -432,15 +276,6 @@ class ConfigTest(Case):
             self.client.register("web", "127.0.0.1", 80, ttl=3600).close()
             with self.assertRaises(confman.AuthError):
                 self.client.register("web", "127.0.0.1", 80)
-
-    def test_flags_skip_an_endpoint_that_is_down(self):
-        unused = self.enterContext(socket.socket())
-        unused.bind(("127.0.0.1", 0))
-        down = f"127.0.0.1:{unused.getsockname()[1]}"
-        for endpoints, wanted in (([down, self.endpoint], True), ([down], False)):
-            with mock.patch("random.sample", lambda given, count: given):
-                flags = confman.flags.setup(self.enterContext(confman.Client(endpoints)))
-            self.assertIs(flags.get_boolean_value("new-checkout", False), wanted)
 
 
 class Settings(BaseSettings):

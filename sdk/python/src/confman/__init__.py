@@ -1,13 +1,17 @@
-"""Typed, live configs and service discovery from confman.
+"""Typed, live configs, feature flags and service discovery from confman.
 
-`confman.settings` has the source for pydantic-settings, and `confman.flags` sets up OpenFeature.
+`confman.settings` has the source for pydantic-settings, `confman.flags` sets up OpenFeature, and
+`confman.testing` has a server in memory for unit tests.
 """
+from ._changes import Delete, Entry, Put
 from ._client import AsyncClient, Client
 from ._config import Config
-from ._errors import (AuthError, CacheError, ConfigError, ConfmanError, RestartNeeded,
-                      UnavailableError)
+from ._errors import (AuthError, CacheError, ConfigError, ConflictError, ConfmanError,
+                      RestartNeeded, UnavailableError)
+from ._evaluation import Evaluation
+from ._flags import AsyncFlags, Flags
 from ._services import Instance, Registration, Service
 
-__all__ = ["AsyncClient", "AuthError", "CacheError", "Client", "Config", "ConfigError",
-           "ConfmanError", "Instance", "Registration", "RestartNeeded", "Service",
-           "UnavailableError"]
+__all__ = ["AsyncClient", "AsyncFlags", "AuthError", "CacheError", "Client", "Config",
+           "ConfigError", "ConflictError", "ConfmanError", "Delete", "Entry", "Evaluation", "Flags",
+           "Instance", "Put", "Registration", "RestartNeeded", "Service", "UnavailableError"]

@@ -34,12 +34,18 @@ def normalize_prefix(prefix: str) -> str:
     return prefix if not prefix or prefix.endswith("/") else prefix + "/"
 
 
+def item_value(key: str, item: Item) -> Any:
+    if "unresolved" in item:
+        raise ConfigError(f"config {key} cannot be resolved: {item['unresolved']}")
+    is_bytes = item.get("type") == "bytes"
+    return base64.b64decode(item["value"]) if is_bytes else copy.deepcopy(item["value"])
+
+
 def nest(prefix: str, items: Mapping[str, Item]) -> Document:
     """Nests the keys at each slash. A longer key overrides a field of a JSON object."""
     document: Document = {}
     for key, item in sorted(items.items()):     # A key sorts before the keys below it.
-        if "unresolved" in item:
-            raise ConfigError(f"config {key} cannot be resolved: {item['unresolved']}")
+        value = item_value(key, item)
         *folders, name = key[len(prefix):].split("/")
         parent = document
         for depth, folder in enumerate(folders, 1):
@@ -50,8 +56,7 @@ def nest(prefix: str, items: Mapping[str, Item]) -> Document:
                                       "nested in it; delete or rename one of them")
                 parent[folder] = {}
             parent = parent[folder]
-        is_bytes = item.get("type") == "bytes"
-        parent[name] = base64.b64decode(item["value"]) if is_bytes else copy.deepcopy(item["value"])
+        parent[name] = value
     return document
 
 

@@ -1,16 +1,18 @@
-"""The file with the last known good configs. It lists secrets without their values."""
+"""The files with the last known good configs and flags."""
 import codecs
 import contextlib
 import hashlib
 import json
 import os
 import tempfile
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
 
 from ._binding import Item
 from ._errors import CacheError
 from ._options import Path
+
+T = TypeVar("T")
 
 _FORMAT = 1
 
@@ -30,16 +32,16 @@ def _parse(data: bytes) -> Any:
 
 
 class CacheFile:
-    def __init__(self, path: Path, environment: str, prefix: str) -> None:
+    def __init__(self, path: Path, environment: str, prefix: str | None = None) -> None:
+        """Without a prefix, it is the file of the flags."""
         self.path = os.path.abspath(path)
-        self._prefix = prefix
-        self._is_for_key = environment.startswith("key:")
+        self._subject = "flags" if prefix is None else "configs"
+        # Earlier releases wrote "default" for an account whose name looks like a project's key.
+        self._accepts_default = prefix is not None and environment.startswith("key:")
         self._head = {"format": _FORMAT, "environment": environment, "prefix": prefix}
 
-    def write(self, revision: int, items: Mapping[str, Item]) -> None:
-        configs = [{"key": key, "secret": True} if item.get("secret") else item
-                   for key, item in sorted(items.items())]
-        rest = json.dumps({**self._head, "revision": revision, "configs": configs}).encode()[1:]
+    def write(self, content: Mapping[str, Any]) -> None:
+        rest = json.dumps({**self._head, **content}).encode()[1:]
         folder, name = os.path.split(self.path)
         temporary = None
         try:
@@ -55,21 +57,17 @@ class CacheFile:
                     os.unlink(temporary)
             raise CacheError(f"cannot write the cache file {self.path}: {e.strerror}") from None
 
-    def read(self) -> tuple[int, dict[str, Item], list[str]] | None:
-        """The revision, the configs and the keys of the secrets; None if there is no file."""
+    def read(self, convert: Callable[[dict[str, Any]], T]) -> T | None:
+        """Returns None if there is no file. An exception in `convert` means that it is damaged."""
         try:
             with open(self.path, "rb") as file:
                 content = _parse(file.read())
-            # Earlier releases wrote "default" for an account whose name looks like a project's key.
-            if content["environment"] == "default" and self._is_for_key:
+            if content["environment"] == "default" and self._accepts_default:
                 content["environment"] = self._head["environment"]
             if any(content[name] != value for name, value in self._head.items()):
                 raise CacheError(f"the cache file {self.path} is of another environment, prefix or "
                                  "format; give each its own file")
-            items = {item["key"]: item for item in content["configs"] if not item.get("secret")}
-            secrets = [str(item["key"]) for item in content["configs"] if item.get("secret")]
-            if all(key.startswith(self._prefix) and "value" in item for key, item in items.items()):
-                return int(content["revision"]), items, secrets
+            return convert(content)
         except FileNotFoundError:
             return None
         except OSError as e:
@@ -77,4 +75,20 @@ class CacheFile:
         except (ValueError, LookupError, TypeError, AttributeError):
             pass
         raise CacheError(f"the cache file {self.path} is damaged; it is replaced when a server "
-                         "sends valid configs")
+                         f"sends valid {self._subject}")
+
+
+def dump_configs(revision: int, items: Mapping[str, Item]) -> dict[str, Any]:
+    """Lists secrets without their values."""
+    return {"revision": revision, "configs": [{"key": key, "secret": True} if item.get("secret")
+                                              else item for key, item in sorted(items.items())]}
+
+
+def load_configs(content: dict[str, Any]) -> tuple[int, dict[str, Item], list[str]]:
+    """The revision, the configs and the keys of the secrets."""
+    items = {item["key"]: item for item in content["configs"] if not item.get("secret")}
+    secrets = [str(item["key"]) for item in content["configs"] if item.get("secret")]
+    if not all(key.startswith(content["prefix"]) and "value" in item
+               for key, item in items.items()):
+        raise ValueError("a config is not valid")
+    return int(content["revision"]), items, secrets

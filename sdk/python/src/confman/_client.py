@@ -1,6 +1,5 @@
 """The clients for threads and for asyncio."""
 import asyncio
-import inspect
 import itertools
 import os
 import secrets
@@ -8,18 +7,23 @@ import socket
 import sys
 import threading
 import weakref
-from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TypeVar, cast
 
 from . import _options
 from ._binding import Schema, make_binder, normalize_prefix
 from ._cache import CacheFile
+from ._changes import Delete, Entry, Put, Store
 from ._config import Config
+from ._credentials import Certificates, Credentials
 from ._errors import ConfmanError
+from ._flag_subscription import FlagSubscription
+from ._flags import AsyncFlags, BaseFlags, Flags
+from ._listeners import ErrorListener, on_loop, refuse_coroutines
 from ._options import Path, variable
-from ._services import Instance, Registration, Service
-from ._subscription import ErrorListener, Subscription, logger
-from ._transport import Credentials, Transport
+from ._services import Balancer, Instance, Registration, Service
+from ._subscription import Session, Subscription
+from ._transport import Transport
 
 T = TypeVar("T")
 Part = TypeVar("Part", bound=Subscription | Registration)
@@ -38,6 +42,8 @@ if hasattr(os, "register_at_fork"):
 
 
 class BaseClient:
+    _flags_class: type[BaseFlags]
+
     def __init__(self, endpoints: str | Sequence[str] | None = None, *,
                  environment: str | None = None, token: str | Callable[[], str] | None = None,
                  user: str | None = None, password: str | None = None,
@@ -45,13 +51,15 @@ class BaseClient:
                  cert: Path | None = None, key: Path | None = None,
                  insecure_skip_tls_verify: bool | None = None, timeout: float | None = None,
                  name: str | None = None, instance: str | None = None,
-                 labels: Mapping[str, str] | None = None) -> None:
+                 labels: Mapping[str, str] | None = None, token_file: Path | None = None,
+                 strict_reads: bool | None = None) -> None:
         """Does not connect yet. Each option defaults to the CONFMAN_ variable of its name, but
         `endpoints` to CONFMAN_ENDPOINT and `name` to CONFMAN_CLIENT.
 
-        `token` can be a function that returns the current one. `timeout`, in seconds, limits the
-        first load and each request. `name`, `instance` and `labels` identify this client in
-        deliveries and rollouts.
+        `token` can be a function. That function or `token_file` is asked again before the token
+        expires. `timeout`, in seconds, limits the first load and each request. `name`, `instance`
+        and `labels` identify this client in deliveries and rollouts. With `strict_reads`, reading
+        a config fails where it would otherwise give a value that may be outdated.
         """
         cacert, cert, key = (cacert or variable("CACERT"), cert or variable("CERT"),
                              key or variable("KEY"))
@@ -64,58 +72,69 @@ class BaseClient:
         parsed = _options.parse_endpoints(endpoints or variable("ENDPOINT") or "127.0.0.1:2379",
                                           bool(cacert or cert or key or insecure))
         tls = any(endpoint.tls for endpoint in parsed)
-        token = token or (None if user else variable("TOKEN"))
-        credentials = Credentials(token, user or variable("USER"), password,
-                                  password_file or variable("PASSWORD_FILE"))
-        self._transport = Transport(
-            parsed, _options.tls_context(cacert, cert, key, insecure) if tls else None,
-            credentials, timeout)
+        if strict_reads is None:
+            strict_reads = _options.boolean_variable("STRICT_READS")
+        credentials = Credentials.from_options(token, token_file, user, password, password_file)
+        transport = Transport(parsed, Certificates(cacert, cert, key, insecure) if tls else None,
+                              credentials, timeout)
         named = environment or variable("ENVIRONMENT")
-        self.environment = named or _options.unnamed_environment(token)
-        self._unnamed = None if named else self.environment
-        self._name = name or variable("CLIENT") or os.path.basename(sys.argv[0]) or "python"
-        self._given_instance = instance or variable("INSTANCE")
-        self._given_labels = {**_options.parse_labels(variable("LABELS") or ""), **(labels or {})}
-        self._closed = False
-        self._saw_secret = threading.Event()
-        self._inherited: list[Subscription] = []
-        self._begin_process(self._given_instance)
+        # Without a name, the server chooses: the environment of a project's key, or else default.
+        session = Session(transport, named or credentials.unnamed_environment(),
+                          {"environment": named} if named else {}, strict_reads)
+        self._open(session, name or variable("CLIENT") or os.path.basename(sys.argv[0]) or "python",
+                   instance or variable("INSTANCE"),
+                   {**_options.parse_labels(variable("LABELS") or ""), **(labels or {})})
+
+    def _open(self, session: Session, name: str, instance: str | None, labels: dict[str, str],
+              reads_variables: bool = True) -> None:
+        self._session, self._transport, self._store = session, session.transport, Store(session)
+        self._name, self._given_instance, self._given_labels = name, instance, labels
+        self._reads_variables, self._closed = reads_variables, False
+        self._parts: list[Subscription | Registration] = []
+        self._shared_flags: BaseFlags | None = None
+        self._begin_process(instance)
         _clients.add(self)
 
-    def _names_environment(self) -> bool:
-        """If false, the server chooses: the environment of a project's key, or else default."""
-        return self.environment != self._unnamed
+    @property
+    def environment(self) -> str:
+        return self._session.environment
 
     def _begin_process(self, instance: str | None) -> None:
         self._instance = instance or f"{socket.gethostname()}-{os.getpid()}-{next(_client_numbers)}"
         self._labels = {"boot_id": secrets.token_hex(4), **self._given_labels}
         self._identity = _options.client_header(self._name, self._instance, self._labels)
         self._lock = threading.Lock()
-        self._parts: list[Subscription | Registration] = []
 
     def _after_fork(self) -> None:
-        """Runs in the child. The connections, subscriptions and registrations are the parent's:
-        the child must not read its responses, announce its shutdown or deregister it."""
+        """Runs in the child. The connections and registrations are the parent's: the child must not
+        read its responses, announce its shutdown or deregister it."""
         self._transport.after_fork()
-        parts = self._parts
-        if any(isinstance(p, Subscription) and not p._closed.is_set() for p in parts):
-            logger.warning("configs and services that were loaded before fork() do not change in "
-                           "process %d; load them again there to follow changes", os.getpid())
-        for part in parts:
-            part._after_fork()
         self._begin_process(self._given_instance and f"{self._given_instance}-{os.getpid()}")
-        # They are closed, but the parent waits for them until the child closes them too.
-        self._inherited += [part for part in parts if isinstance(part, Config)]
+        # The parent validates the same configs, and answers for them in rollouts. A child may end
+        # at any time and without notice, which must not count as a crash.
+        for number, config in enumerate(self._configs(), 1):
+            config._headers = {"X-Confman-Client": _options.client_header(
+                self._name, f"{self._instance}.fork{number}", {**self._labels, "passive": "true"})}
+        for part in self._parts:
+            part._after_fork()
+
+    def _configs(self) -> list[Config[object]]:
+        return [part for part in self._parts if isinstance(part, Config) and not part._closed]
+
+    def _cache_path(self, given: Path | None, suffix: str = "") -> Path | None:
+        if given is not None or not self._reads_variables:
+            return given
+        return (path := variable("CACHE_FILE")) and path + suffix
 
     def _config(self, prefix: str, schema: Schema[T], cache_file: Path | None,
                 on_change: Callable[[T], object] | None,
                 on_error: ErrorListener | None) -> Config[T]:
         prefix = normalize_prefix(prefix)
         bind = make_binder(prefix, schema)
-        path = variable("CACHE_FILE") if cache_file is None else cache_file
+        path = self._cache_path(cache_file)
         cache = CacheFile(path, self.environment, prefix) if path else None
         with self._lock:
-            others = [p for p in self._parts if isinstance(p, Config) and not p._closed.is_set()]
+            others = self._configs()
             if cache and any(o._cache and o._cache.path == cache.path for o in others):
                 raise ValueError(f"another config uses the cache file {cache.path}; "
                                  'pass another cache_file, or "" for none')
@@ -124,18 +143,43 @@ class BaseClient:
             numbered = (_options.client_header(self._name, f"{self._instance}.{n}", self._labels)
                         for n in itertools.count(2))
             identity = next(i for i in itertools.chain([self._identity], numbered) if i not in used)
-            return self._add(Config(self._transport, identity, self.environment,
-                                    self._names_environment(), prefix, bind, cache, on_change,
-                                    on_error, self._saw_secret))
+            return self._add(Config(self._session, identity, prefix, bind, cache, on_change,
+                                    on_error))
 
-    def _service(self, name: str, namespace: str,
+    def _flags(self, on_error: ErrorListener | None, cache_file: Path | None) -> BaseFlags:
+        path = self._cache_path(cache_file, ".flags")
+        cache = CacheFile(path, self.environment) if path else None
+        with self._lock:
+            # The flags are closed in a child that was forked while they were being loaded.
+            if not self._shared_flags or (self._shared_flags._subscription._closed
+                                          and not self._closed):
+                self._shared_flags = self._flags_class(
+                    self._add(FlagSubscription(self._session, cache, on_error)))
+            subscription = self._shared_flags._subscription
+            in_use = subscription.cache and subscription.cache.path
+            if cache_file is not None and in_use != (cache and cache.path):
+                raise ValueError("the flags are already loaded with another cache file; "
+                                 "pass cache_file to the first call")
+            subscription._on_error = on_error or subscription._on_error
+            return self._shared_flags
+
+    def _get(self, key: str) -> Entry | None:
+        # During a rollout, the value must be the one that this client's snapshot has.
+        headers = next((c._headers for c in self._configs() if key.startswith(c._prefix)), {})
+        return self._open_store().get(key, headers)
+
+    def _open_store(self) -> Store:
+        if self._closed:
+            raise ConfmanError("the client is closed")
+        return self._store
+
+    def _service(self, name: str, namespace: str, balancer: Balancer,
                  on_change: Callable[[tuple[Instance, ...]], object] | None,
                  on_error: ErrorListener | None) -> Service:
         if not name:
             raise ValueError("the name of the service is empty")
         with self._lock:
-            return self._add(Service(self._transport, name, namespace, on_change, on_error,
-                                     self._saw_secret))
+            return self._add(Service(self._session, name, namespace, balancer, on_change, on_error))
 
     def _register(self, service: str, host: str, port: int, ttl: int, namespace: str,
                   zone: str | None, tags: Sequence[str], metadata: Mapping[str, str] | None,
@@ -154,7 +198,7 @@ class BaseClient:
     def _add(self, part: Part) -> Part:
         if self._closed:
             raise ConfmanError("the client is closed")
-        self._parts = [p for p in self._parts if not p._closed.is_set()] + [part]
+        self._parts = [p for p in self._parts if not p._closed] + [part]
         return part
 
     def _close(self, exception: BaseException | None) -> None:
@@ -162,7 +206,7 @@ class BaseClient:
         failed = exception.code if isinstance(exception, SystemExit) else (
             isinstance(exception, Exception))
         with self._lock:
-            parts, self._parts, self._closed = [*self._parts, *self._inherited], [], True
+            parts, self._parts, self._closed = self._parts, [], True
         # A rollout must learn of the shutdown before it sees the registration disappear.
         for subscription in (p for p in parts if isinstance(p, Subscription)):
             subscription._close(orderly=not failed)
@@ -185,17 +229,15 @@ async def _start_async(part: Part) -> Part:
         raise
 
 
-def _refuse_coroutines(*listeners: object) -> None:
-    if any(inspect.iscoroutinefunction(listener) for listener in listeners):
-        raise TypeError("a Client cannot await a listener; use AsyncClient, or a plain function")
-
-
 class Client(BaseClient):
     """A client that any thread may use. Listeners run on its threads, one call at a time for each
     config or service. Without `on_error`, errors go to the logger "confman".
 
-    After fork(), the child can use the client, but has to load its configs and services again.
+    After fork(), the child can use the client, and its configs, flags and services follow changes
+    there too. Registrations stay with the parent.
     """
+
+    _flags_class = Flags
 
     def config(self, prefix: str, schema: Schema[T], *,
                on_change: Callable[[T], object] | None = None,
@@ -211,15 +253,54 @@ class Client(BaseClient):
 
         Raises ConfigError, AuthError, UnavailableError or CacheError if there is no first value.
         """
-        _refuse_coroutines(on_change, on_error)
+        refuse_coroutines(on_change, on_error)
         return _start(self._config(prefix, schema, cache_file, on_change, on_error))
 
-    def service(self, name: str, *, namespace: str = "",
+    def get(self, key: str) -> Entry | None:
+        """Asks a server for one resolved config. It sees this client's earlier writes."""
+        return self._get(key)
+
+    def put(self, key: str, value: object, *, if_version: int | None = None) -> int:
+        """Sets a config to a JSON value or bytes, and returns its version.
+
+        Raises ConflictError unless it has `if_version`, where 0 means that it does not exist.
+        A write is never repeated; an UnavailableError says if it may have been applied.
+        """
+        return self._open_store().put(key, value, if_version)
+
+    def delete(self, key: str, *, if_version: int | None = None) -> bool:
+        """Returns False if the environment has no value of its own for the key."""
+        return self._open_store().delete(key, if_version)
+
+    def transact(self, changes: Iterable[Put | Delete], *, change_log: str | None = None) -> None:
+        """Makes all changes or none. Raises ConflictError if a condition does not hold."""
+        self._open_store().transact(changes, change_log)
+
+    def flags(self, *, on_error: ErrorListener | None = None,
+              cache_file: Path | None = None) -> Flags:
+        """The client's flags. The first call waits for them until the timeout, and then uses the
+        cache file. Without either, evaluations give their defaults until a server answers.
+
+        `cache_file` defaults to CONFMAN_CACHE_FILE with ".flags" appended; "" turns it off.
+        `on_error` replaces the listener of an earlier call.
+        """
+        refuse_coroutines(on_error)
+        flags = self._flags(on_error, cache_file)
+        flags._subscription._start()
+        return cast(Flags, flags)
+
+    def service(self, name: str, *, namespace: str = "", weighted: bool = False,
+                zone: str | None = None, avoid_for: float = 30,
                 on_change: Callable[[tuple[Instance, ...]], object] | None = None,
                 on_error: ErrorListener | None = None) -> Service:
-        """Loads the healthy instances of a service, and follows their changes."""
-        _refuse_coroutines(on_change, on_error)
-        return _start(self._service(name, namespace, on_change, on_error))
+        """Loads the healthy instances of a service, and follows their changes.
+
+        `pick` takes them in turn, and with `weighted` in proportion to their weights. It stays in
+        `zone` while that has a usable instance. `report_failure` lasts for `avoid_for` seconds.
+        """
+        refuse_coroutines(on_change, on_error)
+        return _start(self._service(name, namespace, Balancer(weighted, zone, avoid_for),
+                                    on_change, on_error))
 
     def register(self, service: str, host: str, port: int, *, ttl: int = 30,
                  namespace: str = "", zone: str | None = None, tags: Sequence[str] = (),
@@ -228,7 +309,7 @@ class Client(BaseClient):
         """Registers an instance until it or the client is closed. `ttl` is in seconds, and `zone`
         defaults to the label of that name. With `background`, it returns at once, keeps trying
         until a server accepts the instance, and passes errors to `on_error`."""
-        _refuse_coroutines(on_error)
+        refuse_coroutines(on_error)
         return _start(self._register(service, host, port, ttl, namespace, zone, tags, metadata,
                                      background, on_error))
 
@@ -244,34 +325,46 @@ class Client(BaseClient):
         self._close(exception)
 
 
-def _on_loop(listener: Callable[[T], object] | None) -> Callable[[T], object] | None:
-    """Makes a client's thread run the listener on the current event loop, and wait for it."""
-    if listener is None:
-        return None
-    loop, function = asyncio.get_running_loop(), listener
-
-    async def call(value: T) -> None:
-        if inspect.isawaitable(result := function(value)):
-            await result
-    return lambda value: asyncio.run_coroutine_threadsafe(call(value), loop).result()
-
-
 class AsyncClient(BaseClient):
     """Like `Client`, for asyncio. Listeners run on the event loop, and may be coroutine functions:
     a change is acknowledged when its listener has finished."""
+
+    _flags_class = AsyncFlags
 
     async def config(self, prefix: str, schema: Schema[T], *,
                      on_change: Callable[[T], object] | None = None,
                      on_error: ErrorListener | None = None,
                      cache_file: Path | None = None) -> Config[T]:
-        listeners = _on_loop(on_change), _on_loop(on_error)
+        listeners = on_loop(on_change), on_loop(on_error)
         return await _start_async(self._config(prefix, schema, cache_file, *listeners))
 
-    async def service(self, name: str, *, namespace: str = "",
+    async def get(self, key: str) -> Entry | None:
+        return await asyncio.to_thread(self._get, key)
+
+    async def put(self, key: str, value: object, *, if_version: int | None = None) -> int:
+        return await asyncio.to_thread(self._open_store().put, key, value, if_version)
+
+    async def delete(self, key: str, *, if_version: int | None = None) -> bool:
+        return await asyncio.to_thread(self._open_store().delete, key, if_version)
+
+    async def transact(self, changes: Iterable[Put | Delete], *,
+                       change_log: str | None = None) -> None:
+        await asyncio.to_thread(self._open_store().transact, list(changes), change_log)
+
+    async def flags(self, *, on_error: ErrorListener | None = None,
+                    cache_file: Path | None = None) -> AsyncFlags:
+        flags = self._flags(on_loop(on_error), cache_file)
+        if not flags._subscription._loaded:
+            await asyncio.to_thread(flags._subscription._start)
+        return cast(AsyncFlags, flags)
+
+    async def service(self, name: str, *, namespace: str = "", weighted: bool = False,
+                      zone: str | None = None, avoid_for: float = 30,
                       on_change: Callable[[tuple[Instance, ...]], object] | None = None,
                       on_error: ErrorListener | None = None) -> Service:
-        return await _start_async(self._service(name, namespace, _on_loop(on_change),
-                                                _on_loop(on_error)))
+        balancer = Balancer(weighted, zone, avoid_for)
+        return await _start_async(self._service(name, namespace, balancer, on_loop(on_change),
+                                                on_loop(on_error)))
 
     async def register(self, service: str, host: str, port: int, *, ttl: int = 30,
                        namespace: str = "", zone: str | None = None,
@@ -279,7 +372,7 @@ class AsyncClient(BaseClient):
                        background: bool = False,
                        on_error: ErrorListener | None = None) -> Registration:
         return await _start_async(self._register(service, host, port, ttl, namespace, zone, tags,
-                                                 metadata, background, _on_loop(on_error)))
+                                                 metadata, background, on_loop(on_error)))
 
     async def close(self) -> None:
         await asyncio.to_thread(self._close, None)

@@ -1,57 +1,68 @@
 """The configs below a prefix, as a typed value that follows their changes."""
-import contextlib
 import json
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Generic, TypeVar
 
-from . import _forks
 from ._binding import Document, Item, describe, nest
-from ._cache import CacheFile
-from ._errors import CacheError, ConfigError, ConfmanError, RestartNeeded
-from ._subscription import ErrorListener, Message, Subscription, report
-from ._transport import Response, Transport
+from ._cache import CacheFile, dump_configs, load_configs
+from ._errors import CacheError, ConfigError, ConfmanError, RestartNeeded, UnavailableError
+from ._listeners import ErrorListener, report
+from ._stream import Message
+from ._subscription import Session, Subscription
+from ._transport import Response
 
 T = TypeVar("T")
 
 _ACK_ERROR_CHARS_MAX = 300  # A message has at most 4,096 bytes, and JSON escapes take up to 12.
-_FORKS_POLL_S = 0.2
-_FORKS_OUTDATED = "processes that were forked after the configs were loaded still have old values"
 _TOO_OLD = "the server is too old for this library: it cannot resolve a subscription; upgrade it"
 
 
 class Config(Subscription, Generic[T]):
     """Made by `Client.config`."""
 
-    value: T
-    """The current snapshot. A change replaces it, so read it once to use several fields."""
+    _value: T
     revision: int
     """The revision of `value`; 0 if it is from a cache file and lacks secrets."""
 
-    def __init__(self, transport: Transport, identity: str, environment: str,
-                 names_environment: bool, prefix: str, bind: Callable[[Document], T],
-                 cache: CacheFile | None, on_change: Callable[[T], object] | None,
-                 on_error: ErrorListener | None, saw_secret: threading.Event) -> None:
-        super().__init__(transport, f'prefix "{prefix}" in environment {environment}',
+    def __init__(self, session: Session, identity: str, prefix: str,
+                 bind: Callable[[Document], T], cache: CacheFile | None,
+                 on_change: Callable[[T], object] | None, on_error: ErrorListener | None) -> None:
+        super().__init__(session, f'prefix "{prefix}" in environment {session.environment}',
                          {"X-Confman-Client": identity}, on_error)
         self.revision = 0
-        self._environment, self._prefix, self._bind, self._cache = environment, prefix, bind, cache
-        self._selection = {"environment": environment} if names_environment else {}
-        self._on_change = on_change
-        self._saw_secret = saw_secret   # shared by all configs of a client
+        self._prefix, self._bind, self._cache, self._on_change = prefix, bind, cache, on_change
         # Differences are relative to the server's state, even if the application has refused it.
         self._served: dict[str, Item] = {}
         self._running: dict[str, str] = {}  # the values behind `value`, for comparison
         self._refusal: ConfmanError | None = None
         self._server_knows_restart = False
-        self._forks = _forks.Forks(self._subject)
-        self._ack_lock = threading.Lock()   # keeps acknowledgements in order
-        self._acks = 0                      # how many views have been answered
+
+    @property
+    def value(self) -> T:
+        """The current snapshot. A change replaces it, so read it once to use several fields.
+
+        With strict reads, it raises UnavailableError after the timeout has passed without a server.
+        """
+        if self._dormant:
+            self._resume()
+        if (lost_at := self._lost_at) is not None and self._session.strict_reads:
+            if (seconds := time.monotonic() - lost_at) > self._transport.timeout:
+                raise UnavailableError(f"no server has sent the {self._subject} for "
+                                       f"{seconds:.0f} s, and strict reads refuse old values")
+        return self._value
+
+    @value.setter
+    def value(self, value: T) -> None:
+        self._value = value
+
+    def _change_listeners(self) -> Sequence[object]:
+        return [self._on_change] if self._on_change else []
 
     def _query(self) -> dict[str, str]:
-        return {"prefix": self._prefix, **self._selection, "resolve": "true",
-                "runs": "0" if self._forks.any_outdated() else str(self.revision)}
+        return {"prefix": self._prefix, **self._session.selection, "resolve": "true",
+                "runs": str(self.revision)}
 
     def _rejection(self, response: Response) -> ConfmanError:
         if response.status == 400 and b"unknown query parameter" in response.body:
@@ -74,30 +85,14 @@ class Config(Subscription, Generic[T]):
                 self._served.pop(item["key"], None)
             else:
                 self._served[item["key"]] = item
+        self._lost_at = None
         try:
-            with self._ack_lock:
-                self._acks += 1
-                self._acknowledge(message["revision"], self._accept(message["revision"]))
+            fields = self._accept(message["revision"])
+            # An older server gets no acknowledgement, so that its rollouts wait too.
+            if self._server_knows_restart or "restart" not in fields:
+                self._stream.send({"type": "ack", "revision": message["revision"], **fields})
         finally:
             self._answered.set()
-
-    def _acknowledge(self, revision: int, fields: Message) -> None:
-        if not fields and self._forks.any_outdated():
-            fields = {"restart": _FORKS_OUTDATED}
-            threading.Thread(target=self._acknowledge_after_forks, args=(revision, self._acks),
-                             name="confman-forks", daemon=True).start()
-        # An older server gets no acknowledgement, so that its rollouts wait too.
-        if self._server_knows_restart or "restart" not in fields:
-            self._send({"type": "ack", "revision": revision, **fields})
-
-    def _acknowledge_after_forks(self, revision: int, acks: int) -> None:
-        while not self._closed.wait(_FORKS_POLL_S):
-            with self._ack_lock, contextlib.suppress(ConfmanError):
-                if acks != self._acks:
-                    return
-                if not self._forks.any_outdated():
-                    self._send({"type": "ack", "revision": revision})
-                    return
 
     def _accept(self, revision: int) -> Message:
         """Returns the further fields of the acknowledgement."""
@@ -112,7 +107,7 @@ class Config(Subscription, Generic[T]):
                 return {field: "".join(c if c.isprintable() else " " for c in text)}
             try:
                 if self._cache:
-                    self._cache.write(revision, self._served)
+                    self._cache.write(dump_configs(revision, self._served))
             except CacheError as e:
                 report(self._on_error, e)
             return {}
@@ -123,37 +118,40 @@ class Config(Subscription, Generic[T]):
         values = {key: json.dumps([item.get("type"), item.get("value"), item.get("unresolved")])
                   for key, item in items.items()}
         if any(item.get("secret") for item in items.values()):
-            self._saw_secret.set()
+            self._session.saw_secret = True
         if not self._loaded or values != self._running:
             try:
                 self._swap(self._bind(nest(self._prefix, items)), values)
             except BaseException as e:
-                if isinstance(e, KeyboardInterrupt) and threading.current_thread() != self._thread:
+                if isinstance(e, KeyboardInterrupt) and (
+                        threading.current_thread() is not self._stream.thread):
                     raise
                 if isinstance(e, RestartNeeded) and self._loaded:
                     keys = {key for key, _ in values.items() ^ self._running.items()}
                     return RestartNeeded("a restart is needed to apply " + ", ".join(sorted(keys)))
                 # Even SystemExit would end only this thread, and silently.
-                return ConfigError(describe(e, self._prefix, items, self._saw_secret.is_set())
-                                   + f" (environment {self._environment}, revision {revision})")
-        self._running, self.revision, self._loaded = values, revision, True
-        _forks.release(self._subject)
+                return ConfigError(
+                    describe(e, self._prefix, items, self._session.saw_secret)
+                    + f" (environment {self._session.environment}, revision {revision})")
+        self.revision, self._loaded = revision, True
         return None
 
     def _swap(self, new: T, values: dict[str, str]) -> None:
-        old = self.value if self._loaded else new, self._forks.values
-        self.value, self._forks.values = new, values    # A listener may fork new workers.
+        old = self._value if self._loaded else new, self._running
+        self._value, self._running = new, values    # A listener may fork new workers.
         try:
             if self._on_change:
                 self._on_change(new)
         except BaseException:
-            self.value, self._forks.values = old
+            self._value, self._running = old
             raise
 
     def _start_without_server(self, cause: ConfmanError) -> None:
         cause = self._refusal or cause
+        if self._session.strict_reads:
+            raise cause
         try:
-            cached = self._cache.read() if self._cache else None
+            cached = self._cache.read(load_configs) if self._cache else None
         except CacheError as e:
             raise (ConfigError if self._refusal else CacheError)(f"{cause}; {e}") from None
         if not self._cache or not cached:
@@ -167,14 +165,9 @@ class Config(Subscription, Generic[T]):
             self.revision = 0   # Without its secrets, the application does not run that revision.
         report(self._on_error, type(cause)(f"started from {self._cache.path}: {cause}{note}"))
 
-    def _close(self, orderly: bool) -> None:
-        super()._close(orderly)
-        self._forks.close()
-        if self._loaded:
-            _forks.release(self._subject)
-
-    def _announce_shutdown(self) -> None:
-        """Keeps a rollout from counting this process as lost."""
+    def _finish(self, orderly: bool) -> None:
+        """Announces the shutdown, which keeps a rollout from counting this process as lost."""
         deadline = time.monotonic() + self._transport.timeout
-        while self._send({"type": "leave"}).status == 202 and time.monotonic() < deadline:
+        while (orderly and self._stream.send({"type": "leave"}).status == 202
+               and time.monotonic() < deadline):
             time.sleep(0.1)

@@ -17,6 +17,10 @@ class ConfigError(ConfmanError):
     """The configs are missing, invalid or unresolved, or a listener refused them."""
 
 
+class ConflictError(ConfmanError):
+    """A write has changed nothing, because a config does not have the expected version."""
+
+
 class RestartNeeded(ConfmanError):
     """Raise it in `on_change` if only a restart can apply the new value. The old value stays, and
     a rollout waits instead of rolling back. `on_error` gets one that names the changed configs."""

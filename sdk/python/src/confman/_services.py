@@ -4,11 +4,14 @@ import itertools
 import json
 import random
 import threading
-from collections.abc import Callable, Mapping
+import time
+from collections.abc import Callable, Mapping, Sequence
 
 from ._binding import describe
 from ._errors import ConfmanError, UnavailableError
-from ._subscription import ErrorListener, Message, Subscription, report
+from ._listeners import ErrorListener, report
+from ._stream import Message
+from ._subscription import Session, Subscription
 from ._transport import BACKOFF_MAX_S, BACKOFF_MIN_S, Response, Transport
 
 
@@ -17,9 +20,16 @@ class Instance:
     id: str
     host: str
     port: int
-    zone: str
-    tags: tuple[str, ...]
-    metadata: Mapping[str, str] = dataclasses.field(hash=False)
+    zone: str = ""
+    tags: tuple[str, ...] = ()
+    metadata: Mapping[str, str] = dataclasses.field(hash=False, default_factory=dict)
+    weight: int = 1
+
+    @classmethod
+    def _parse(cls, fields: Message) -> "Instance":
+        return cls(fields["id"], fields["host"], fields["port"], fields.get("zone", ""),
+                   tuple(fields.get("tags", ())), fields.get("metadata", {}),
+                   fields.get("weight", 1))
 
     @property
     def address(self) -> str:
@@ -27,28 +37,98 @@ class Instance:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
+class Balancer:
+    """Chooses among instances. Safe for use by several threads."""
+
+    def __init__(self, weighted: bool, zone: str | None, avoid_for: float) -> None:
+        if not avoid_for >= 0:
+            raise ValueError("avoid_for must be 0 or more seconds")
+        self._weighted, self._zone, self._avoid_for = weighted, zone, avoid_for
+        self._avoided: dict[str, float] = {}    # until when, by ID
+        self._credits: dict[str, int] = {}      # by ID
+        # A random start keeps new processes from all calling the same instance first.
+        self._picks = itertools.count(random.getrandbits(30))
+        self._lock = threading.Lock()
+
+    def after_fork(self) -> None:
+        self._lock, self._picks = threading.Lock(), itertools.count(random.getrandbits(30))
+        self._credits = {}
+
+    def avoid(self, instance: Instance) -> None:
+        with self._lock:
+            self._forget_expired()
+            self._avoided[instance.id] = time.monotonic() + self._avoid_for
+
+    def _forget_expired(self) -> None:
+        now = time.monotonic()
+        self._avoided = {key: until for key, until in self._avoided.items() if until > now}
+
+    def pick(self, pool: Sequence[Instance]) -> Instance:
+        """Each preference applies only if it leaves an instance."""
+        with self._lock:
+            if self._weighted:
+                pool = [i for i in pool if i.weight > 0] or pool
+            if self._avoided:
+                self._forget_expired()
+                pool = [i for i in pool if i.id not in self._avoided] or pool
+            if self._zone:
+                pool = [i for i in pool if i.zone == self._zone] or pool
+            if self._weighted and pool[0].weight > 0:
+                return self._pick_by_weight(pool)
+            return pool[next(self._picks) % len(pool)]
+
+    def _pick_by_weight(self, pool: Sequence[Instance]) -> Instance:
+        """Smooth weighted round robin: the turns of a heavy instance are spread out."""
+        if self._credits.keys() != {i.id for i in pool}:
+            start = next(self._picks) % len(pool)       # The order breaks ties.
+            self._credits = {i.id: self._credits.get(i.id, 0)
+                             for i in (*pool[start:], *pool[:start])}
+        for instance in pool:
+            self._credits[instance.id] += instance.weight
+        chosen = max(self._credits, key=self._credits.__getitem__)
+        self._credits[chosen] -= sum(i.weight for i in pool)
+        return next(i for i in pool if i.id == chosen)
+
+
 class Service(Subscription):
     """Made by `Client.service`. It keeps the last known instances while no server answers."""
 
-    instances: tuple[Instance, ...]
-    """The instances that can be called, in the order of their IDs."""
-
-    def __init__(self, transport: Transport, name: str, namespace: str,
+    def __init__(self, session: Session, name: str, namespace: str, balancer: Balancer,
                  on_change: Callable[[tuple[Instance, ...]], object] | None,
-                 on_error: ErrorListener | None, saw_secret: threading.Event) -> None:
+                 on_error: ErrorListener | None) -> None:
         where = f" in namespace {namespace}" if namespace else ""
-        super().__init__(transport, f"service {name}{where}", {}, on_error)
-        self._saw_secret = saw_secret
-        self.instances = ()
+        super().__init__(session, f"service {name}{where}", {}, on_error)
+        self._instances: tuple[Instance, ...] = ()
         self._name, self._namespace, self._on_change = name, namespace, on_change
-        # A random start keeps new processes from all calling the same instance first.
-        self._picks = itertools.count(random.getrandbits(30))
+        self._balancer = balancer
+
+    @property
+    def instances(self) -> tuple[Instance, ...]:
+        """The instances that can be called, in the order of their IDs."""
+        if self._dormant:
+            self._resume()
+        return self._instances
+
+    @instances.setter
+    def instances(self, instances: tuple[Instance, ...]) -> None:
+        self._instances = instances
 
     def pick(self) -> Instance:
-        """The next instance, round robin. Raises UnavailableError if there is none."""
+        """The next instance to call. Raises UnavailableError if there is none."""
         if not (instances := self.instances):
             raise UnavailableError(f"service {self._name} has no healthy instance")
-        return instances[next(self._picks) % len(instances)]
+        return self._balancer.pick(instances)
+
+    def report_failure(self, instance: Instance) -> None:
+        """Makes `pick` avoid the instance for a while, unless all others are avoided too."""
+        self._balancer.avoid(instance)
+
+    def _change_listeners(self) -> Sequence[object]:
+        return [self._on_change] if self._on_change else []
+
+    def _after_fork(self) -> None:
+        self._balancer.after_fork()
+        super()._after_fork()
 
     def _query(self) -> dict[str, str]:
         return {"topic": "services", "service": self._name, "ns": self._namespace}
@@ -56,22 +136,21 @@ class Service(Subscription):
     def _handle(self, message: Message) -> None:
         if message.get("type") != "services":
             return
-        by_id = {} if message["full"] else {i.id: i for i in self.instances}
+        by_id = {} if message["full"] else {i.id: i for i in self._instances}
         for gone in message["down"]:
             by_id.pop(gone, None)
         for i in message["up"] + message["changed"]:
-            by_id[i["id"]] = Instance(i["id"], i["host"], i["port"], i.get("zone", ""),
-                                      tuple(i.get("tags", ())), i.get("metadata", {}))
+            by_id[i["id"]] = Instance._parse(i)
         instances = tuple(by_id[key] for key in sorted(by_id))
         with self._lock:
-            changed = not self._loaded or instances != self.instances
-            self.instances, self._loaded = instances, True
+            changed = not self._loaded or instances != self._instances
+            self._instances, self._loaded = instances, True
             self._errors.clear()
             try:
                 if changed and self._on_change:
                     self._on_change(instances)
             except BaseException as e:
-                cause = describe(e, "", {}, True) if self._saw_secret.is_set() else repr(e)
+                cause = describe(e, "", {}, True) if self._session.saw_secret else repr(e)
                 report(self._on_error, ConfmanError(
                     f"the listener of service {self._name} failed: {cause}"))
         self._answered.set()
@@ -87,9 +166,13 @@ class Registration:
                  on_error: ErrorListener | None) -> None:
         self._transport, self._instance, self._on_error = transport, instance, on_error
         self._headers = {"X-Confman-Client": identity}
-        self._closed = threading.Event()
+        self._ended = threading.Event()
         self._lock = threading.Lock()   # keeps a heartbeat from registering again after close()
         self.id, self._registered, self._background = "", False, background
+
+    @property
+    def _closed(self) -> bool:
+        return self._ended.is_set()
 
     def _start(self) -> None:
         if not self._background:
@@ -98,7 +181,7 @@ class Registration:
         threading.Thread(target=self._run, name="confman-heartbeat", daemon=True).start()
 
     def _register(self) -> None:
-        if not self._closed.is_set():
+        if not self._ended.is_set():
             self._record(self._transport.post_with_retries("/v1/register", self._instance,
                                                            self._headers))
 
@@ -111,7 +194,7 @@ class Registration:
         while True:
             try:
                 with self._lock:
-                    if not self._registered and not self._closed.is_set():
+                    if not self._registered and not self._ended.is_set():
                         self._record(self._transport.post("/v1/register", self._instance,
                                                           self._headers))
                 return
@@ -119,13 +202,13 @@ class Registration:
                 if type(e) is not reported:
                     self._report("register an instance of", e)
                 reported = type(e)
-            self._closed.wait(random.uniform(0, backoff))
+            self._ended.wait(random.uniform(0, backoff))
             backoff = min(2 * backoff, BACKOFF_MAX_S)
 
     def _run(self) -> None:
         self._keep_trying()
         interval = self._instance["ttl_s"] / 3
-        while not self._closed.wait(interval):
+        while not self._ended.wait(interval):
             try:
                 with self._lock:
                     # A member that hangs must not use up the TTL.
@@ -145,12 +228,12 @@ class Registration:
 
     def _after_fork(self) -> None:
         """The instance is the parent's, so closing it in the child does nothing."""
-        self._lock, self._closed, self._registered = threading.Lock(), threading.Event(), False
-        self._closed.set()
+        self._lock, self._ended, self._registered = threading.Lock(), threading.Event(), False
+        self._ended.set()
 
     def close(self) -> None:
         """Deregisters the instance. If no server answers, it drops out when its TTL ends."""
-        self._closed.set()
+        self._ended.set()
         with self._lock:
             registered, self._registered = self._registered, False
         try:

@@ -1,71 +1,51 @@
-"""A subscription over server-sent events, which a thread of its own keeps connected."""
+"""What configs, services and flags have in common: a start, outages, forks and an end."""
 import contextlib
-import itertools
-import json
-import logging
-import os
-import random
-import socket
+import dataclasses
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping
-from http.client import HTTPResponse
-from typing import Any
-from urllib.parse import quote, urlencode
+from collections.abc import Callable, Sequence
 
 from ._errors import AuthError, ConfmanError, UnavailableError
-from ._options import Endpoint
-from ._transport import BACKOFF_MAX_S, BACKOFF_MIN_S, NETWORK_ERRORS, Response, Transport
+from ._listeners import ErrorListener, LoopListener, report, running_loop
+from ._stream import Message, Stream, Subscriber, Unsupported
+from ._transport import Response, Transport
 
-Message = dict[str, Any]
-ErrorListener = Callable[[ConfmanError], object]
-
-logger = logging.getLogger("confman")
-
-_SERVER_DELAY_MAX_S = 300
-_LINE_BYTES_MAX = 128 << 20
 _ERRORS_MAX = 32
+_CHILD_LISTENS_AFTER_S = 1.0
 
 
-def report(listener: ErrorListener | None, error: ConfmanError) -> None:
-    if not listener:
-        logger.warning("%s", error)
-        return
-    try:
-        listener(error)
-    except BaseException:   # Even SystemExit would end only this thread, and silently.
-        logger.exception("the error listener failed on: %s", error)
-
-
-def read_messages(response: HTTPResponse) -> Iterator[Message]:
-    """Leaves out an event that the end of the stream has cut short."""
-    data: list[bytes] = []
-    while (line := response.readline(_LINE_BYTES_MAX)).endswith(b"\n"):
-        if line.startswith(b"data:"):
-            data.append(line[5:])
-        elif data and not line.strip():
-            yield json.loads(b"".join(data))
-            data = []
+@dataclasses.dataclass
+class Session:
+    """What the parts of one client share."""
+    transport: Transport
+    environment: str                # for messages and cache files
+    selection: dict[str, str]       # the query that names it; empty if the server chooses
+    strict_reads: bool = False
+    new_stream: Callable[[Transport, Subscriber], Stream] = Stream
+    saw_secret: bool = False
 
 
 class Subscription(ABC):
-    def __init__(self, transport: Transport, subject: str, headers: Mapping[str, str],
+    def __init__(self, session: Session, subject: str, headers: dict[str, str],
                  on_error: ErrorListener | None) -> None:
-        self._transport, self._headers, self._on_error = transport, headers, on_error
-        self._subject = subject                 # what is subscribed to, for messages
+        self._session, self._transport = session, session.transport
+        self._headers, self._on_error = headers, on_error
+        self._subject = subject         # what is subscribed to, for messages
+        self._loaded = self._closed = False
+        self._dormant = False           # inherited through fork(), and not used since
+        self._failures = 0              # connections in a row that no server has answered
+        self._lost_at: float | None = None      # when the data stopped being current
+        self._invalid: ConfmanError | None = None       # the server's answer to a bad request
+        self._begin_process()
+
+    def _begin_process(self) -> None:
         self._lock = threading.RLock()          # held while the state changes and listeners run
-        self._loaded = False
+        self._state_lock = threading.Lock()     # for starting and closing; never held for long
         self._answered = threading.Event()      # the start has no more reason to wait
         self._errors: dict[str, ConfmanError] = {}      # since the last message with data
-        self._closed = threading.Event()
-        self._socket_lock = threading.Lock()
-        self._socket: socket.socket | None = None       # a duplicate of the next one
-        self._stream_socket: socket.socket | None = None
-        self._invalid: ConfmanError | None = None       # the server's answer to a bad request
-        self._reply_to: tuple[Endpoint, str] | None = None
-        self._server_delay = 0.0
-        self._thread = threading.Thread(target=self._run, name="confman", daemon=True)
+        self._stream = self._session.new_stream(self._transport, self)
+        self._started = False
 
     @abstractmethod
     def _query(self) -> dict[str, str]:
@@ -75,6 +55,10 @@ class Subscription(ABC):
     def _handle(self, message: Message) -> None:
         """Raises a ConfmanError to move to the next endpoint."""
 
+    @abstractmethod
+    def _change_listeners(self) -> Sequence[object]:
+        """The application's listeners for changes."""
+
     def _start_without_server(self, cause: ConfmanError) -> None:
         raise cause
 
@@ -83,16 +67,24 @@ class Subscription(ABC):
             self._invalid = response.error()
         return response.error()
 
-    def _announce_shutdown(self) -> None:
-        """Runs on an orderly close, while the stream is still open."""
+    def _finish(self, orderly: bool) -> None:
+        """Runs on close, while the stream is still open."""
+
+    def _connect(self) -> bool:
+        """Returns false if this process has connected before."""
+        with self._state_lock:
+            must_start, self._started = not (self._started or self._closed), True
+        if must_start:
+            self._stream.start()
+        return must_start
 
     def _start(self) -> None:
-        self._thread.start()
         try:
+            self._connect()
             self._answered.wait(self._transport.timeout)
             with self._lock:
                 if not self._loaded:
-                    if self._closed.is_set():
+                    if self._closed:
                         raise ConfmanError("the client is closed")
                     self._start_without_server(self._start_error())
         except BaseException:
@@ -109,123 +101,81 @@ class Subscription(ABC):
         return UnavailableError(f"no server sent data within {self._transport.timeout:g} s: "
                                 + causes)
 
-    def _run(self) -> None:
-        backoff = BACKOFF_MIN_S
-        for endpoint in itertools.cycle(self._transport.endpoints):
-            began, self._server_delay = time.monotonic(), 0.0
-            try:
-                self._follow(endpoint)
-            except ConfmanError as e:
-                self._on_failure(e)
-            except NETWORK_ERRORS as e:
-                self._on_failure(UnavailableError(f"the connection to {endpoint} failed: {e}"))
-            except Exception as e:
-                # Only the type is reported, because the text may quote a value.
-                self._on_failure(ConfmanError(
-                    f"the subscription at {endpoint} failed with {type(e).__name__}"))
-            if self._reply_to and time.monotonic() - began > BACKOFF_MAX_S:
-                backoff = BACKOFF_MIN_S
-            self._reply_to = None
-            delay = min(self._server_delay, _SERVER_DELAY_MAX_S) + random.uniform(0, backoff)
-            if self._closed.wait(delay):
-                return
-            backoff = min(2 * backoff, BACKOFF_MAX_S)
+    @property
+    def _offline(self) -> bool:
+        return self._failures >= len(self._transport.endpoints)
 
-    def _on_failure(self, error: ConfmanError) -> None:
+    def _receive(self, message: Message) -> None:
+        self._failures = 0
+        if not self._closed:
+            self._handle(message)
+
+    def _on_disconnect(self, error: ConfmanError | None) -> None:
         """Reports each cause once for an outage. The start reports those from before it."""
+        if self._closed:
+            return
+        self._failures = 0 if isinstance(error, Unsupported | AuthError) else self._failures + 1
+        if self._lost_at is None:
+            self._lost_at = time.monotonic()
+        if error and not isinstance(error, Unsupported):
+            self._note_error(error)
+        if isinstance(error, AuthError) or self._invalid or (self._loaded and self._offline):
+            self._answered.set()
+
+    def _note_error(self, error: ConfmanError) -> None:
         with self._lock:
             is_new = str(error) not in self._errors
             self._errors[str(error)] = error
             if len(self._errors) > _ERRORS_MAX:
                 del self._errors[next(iter(self._errors))]
-            if is_new and self._loaded and not self._closed.is_set():
+            if is_new and self._loaded:
                 report(self._on_error, error)
-        if isinstance(error, AuthError) or self._invalid:
-            self._answered.set()
-
-    def _follow(self, endpoint: Endpoint) -> None:
-        with contextlib.closing(self._transport.new_connection(endpoint)) as connection:
-            connection.connect()
-            sock = connection.sock
-            path = "/v1/subscribe?" + urlencode(self._query(), quote_via=quote)
-            with self._interruptible(sock):
-                response = self._transport.send(endpoint, connection, "GET", path, None,
-                                                self._transport.headers(self._headers))
-                if isinstance(response, Response):
-                    if response.retry_after.isdecimal():
-                        self._server_delay = int(response.retry_after)
-                    raise self._rejection(response)
-                with response:
-                    self._dispatch(endpoint, sock, read_messages(response))
-
-    @contextlib.contextmanager
-    def _interruptible(self, sock: socket.socket) -> Iterator[None]:
-        """Lets close() end a read. It gets a duplicate, which http.client cannot close."""
-        with socket.fromfd(sock.fileno(), sock.family, sock.type) as duplicate:
-            # The two share their blocking mode, so the duplicate needs the same timeout.
-            duplicate.settimeout(sock.gettimeout())
-            with self._socket_lock:
-                if self._closed.is_set():
-                    raise ConfmanError("the subscription is closed")
-                self._socket, self._stream_socket = duplicate, sock
-            try:
-                yield
-            finally:
-                with self._socket_lock:
-                    self._socket = self._stream_socket = None
-
-    def _dispatch(self, endpoint: Endpoint, sock: socket.socket,
-                  messages: Iterator[Message]) -> None:
-        for message in messages:
-            kind = message.get("type")
-            if kind == "welcome":
-                sock.settimeout(2 * message["ping_ms"] / 1000)
-                self._reply_to = endpoint, "/v1/subscribe/" + quote(message["stream"], safe="")
-                self._server_delay = message.get("reconnect_ms", 0) / 1000
-            elif kind == "goodbye":
-                self._server_delay = message.get("reconnect_ms", 0) / 1000
-                return
-            elif kind == "denied":
-                raise AuthError(f"{endpoint} denied these credentials access to {self._subject}: "
-                                + message["detail"])
-            elif kind == "error":
-                raise UnavailableError(f"{endpoint} ended the subscription: {message['detail']}")
-            elif kind == "view":    # Flags follow, so that they too leave a member that is cut off.
-                self._transport.prefer(endpoint)
-            if not self._closed.is_set():
-                self._handle(message)
-        raise UnavailableError(f"{endpoint} closed the subscription")
-
-    def _send(self, message: Message) -> Response:
-        if not (reply_to := self._reply_to):
-            raise UnavailableError("the subscription is not connected")
-        return self._transport.post_to(*reply_to, message).check()
 
     def _after_fork(self) -> None:
-        """Closes the child's copy silently. Its descriptors would hide the parent's end from the
-        server."""
-        self._socket_lock, self._closed = threading.Lock(), threading.Event()
-        self._closed.set()
-        for sock in self._socket, self._stream_socket:
-            with contextlib.suppress(OSError):
-                if sock:
-                    os.close(sock.detach())
+        """Runs in the child, which subscribes at its first use: many children never need to."""
+        self._stream.abandon()
+        self._begin_process()
+        self._closed = self._closed or not self._loaded
+        self._dormant = not self._closed
+        if self._dormant and self._lost_at is None:
+            self._lost_at = time.monotonic()
+        if self._offline:
+            self._answered.set()
+        # An application that relies on its listener may never read the data.
+        if self._dormant and any(not isinstance(listener, LoopListener)
+                                 for listener in self._change_listeners()):
+            timer = threading.Timer(_CHILD_LISTENS_AFTER_S, self._resume)
+            timer.daemon = True
+            timer.start()
+
+    def _resume(self) -> None:
+        """Subscribes in the child of a fork, and waits for what has changed since the fork."""
+        if threading.current_thread() is self._stream.thread:
+            return
+        blocks_listeners = self._adopt_loop()
+        self._connect()
+        if not blocks_listeners:
+            self._answered.wait(self._transport.timeout)
+        self._dormant = False
+
+    def _adopt_loop(self) -> bool:
+        """Moves an AsyncClient's listeners to this thread's loop. Returns whether it has any."""
+        listeners = [listener for listener in (*self._change_listeners(), self._on_error)
+                     if isinstance(listener, LoopListener) and running_loop()]
+        for listener in listeners:
+            listener.adopt_loop()
+        return bool(listeners)
 
     def close(self) -> None:
         """Stops following changes. The last values stay readable."""
         self._close(orderly=True)
 
     def _close(self, orderly: bool) -> None:
-        with self._socket_lock:
-            if self._closed.is_set():
+        with self._state_lock:
+            if self._closed:
                 return
-            self._closed.set()
+            self._closed, self._dormant = True, False
         self._answered.set()
-        if orderly:
-            with contextlib.suppress(Exception):
-                self._announce_shutdown()
-        with self._socket_lock, contextlib.suppress(OSError):
-            if self._socket:
-                self._socket.shutdown(socket.SHUT_RDWR)
-        if self._thread.is_alive() and threading.current_thread() is not self._thread:
-            self._thread.join(self._transport.timeout)
+        with contextlib.suppress(Exception):
+            self._finish(orderly)
+        self._stream.stop()

@@ -1,5 +1,4 @@
 """HTTP requests to the configured endpoints. Redirects and proxies are never used."""
-import base64
 # Otherwise a thread imports it to connect, and a fork() at that time inherits the import's lock.
 import encodings.idna  # noqa: F401
 import http.client
@@ -7,14 +6,14 @@ import json
 import math
 import random
 import re
-import ssl
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from ._errors import AuthError, ConfmanError, UnavailableError
-from ._options import Endpoint, Path
+from ._credentials import Certificates, Credentials
+from ._errors import AuthError, ConflictError, ConfmanError, UnavailableError
+from ._options import Endpoint
 
 NETWORK_ERRORS = (OSError, http.client.HTTPException)
 BACKOFF_MIN_S, BACKOFF_MAX_S = 0.1, 5.0
@@ -36,15 +35,21 @@ class Response(NamedTuple):
             raise http.client.IncompleteRead(body, response.length)
         return cls(endpoint, response.status, response.getheader("Retry-After", ""), body)
 
-    def error(self) -> ConfmanError:
+    def field(self, name: str) -> Any:
+        """A field of the body, or None."""
         try:
-            detail = str(json.loads(self.body)["detail"])
+            return json.loads(self.body)[name]
         except (ValueError, LookupError, TypeError):
-            detail = "the response is not one of confman"
+            return None
+
+    def error(self) -> ConfmanError:
+        detail = self.field("detail") or "the response is not one of confman"
         if self.status == 401:
             return AuthError(f"{self.endpoint} refused the token or password (401): {detail}")
         if self.status == 403:
             return AuthError(f"{self.endpoint} denied these credentials access (403): {detail}")
+        if self.status == 412:
+            return ConflictError(f"{self.endpoint} answered 412: {detail}")
         kind = UnavailableError if self.status >= 500 or self.status == 429 else ConfmanError
         return kind(f"{self.endpoint} answered {self.status}: {detail}")
 
@@ -54,41 +59,11 @@ class Response(NamedTuple):
         return self
 
 
-class Credentials:
-    """Reads the token or password for each request, so that either can be rotated."""
+class OutcomeUnknown(UnavailableError):
+    """A write may have reached a server, so it must not be sent again."""
 
-    def __init__(self, token: str | Callable[[], str] | None, user: str | None,
-                 password: str | None, password_file: Path | None) -> None:
-        if user and ":" in user and password is None:   # NAME:PASSWORD, as on the command line
-            user, password = user.split(":", 1)
-        if user and not token and password is None and not password_file:
-            raise ValueError("a user needs password, password_file or CONFMAN_PASSWORD_FILE")
-        self._token, self._user = token, user
-        self._password, self._password_file = password, password_file
-
-    def headers(self) -> dict[str, str]:
-        if self._token:
-            token = (self._token() if callable(self._token) else self._token).strip()
-            # http.client would quote a malformed header in its exception.
-            if not re.fullmatch(r"[!-~]+", token):
-                raise AuthError("the token is empty, or has characters other than printable ASCII")
-            return {"Authorization": "Bearer " + token}
-        if self._user:
-            pair = self._user.encode() + b":" + self._read_password()
-            return {"Authorization": "Basic " + base64.b64encode(pair).decode()}
-        return {}
-
-    def _read_password(self) -> bytes:
-        if self._password is not None or not self._password_file:
-            return (self._password or "").encode()
-        try:
-            with open(self._password_file, "rb") as file:
-                password = file.readline().removesuffix(b"\n").removesuffix(b"\r")
-        except OSError as e:
-            raise AuthError(f"cannot read the password file: {e}") from None
-        if not password:
-            raise AuthError(f"the first line of the password file {self._password_file} is empty")
-        return password
+    def __str__(self) -> str:
+        return f"{self.args[0]}; the write may have been applied, so read before you repeat it"
 
 
 class PasswordThrottle:
@@ -123,33 +98,40 @@ class PasswordThrottle:
 class Transport:
     """Safe for use by several threads."""
 
-    def __init__(self, endpoints: Sequence[Endpoint], context: ssl.SSLContext | None,
+    def __init__(self, endpoints: Sequence[Endpoint], certificates: Certificates | None,
                  credentials: Credentials, timeout: float) -> None:
         self.endpoints = random.sample(endpoints, len(endpoints))
         self.timeout = timeout
         # One silent endpoint must not use up the time that is needed to try the others.
         self._attempt_timeout = max(timeout / len(endpoints), min(timeout, 1))
-        self._context, self._credentials = context, credentials
+        self._certificates, self.credentials = certificates, credentials
         self._lock = threading.Lock()
         self._idle: dict[Endpoint, list[http.client.HTTPConnection]] = {e: [] for e in endpoints}
         self._preferred = 0
         self._throttle = PasswordThrottle()
 
     def new_connection(self, endpoint: Endpoint) -> http.client.HTTPConnection:
-        if endpoint.tls:
-            return http.client.HTTPSConnection(endpoint.host, endpoint.port, context=self._context,
+        if endpoint.tls and self._certificates:
+            return http.client.HTTPSConnection(endpoint.host, endpoint.port,
+                                               context=self._certificates.context(),
                                                timeout=self._attempt_timeout)
         return http.client.HTTPConnection(endpoint.host, endpoint.port, self._attempt_timeout)
 
-    def headers(self, more: Mapping[str, str] | None) -> dict[str, str]:
-        return {**(more or {}), **self._credentials.headers()}
+    def renew(self, authorization: str, response: Response) -> str | None:
+        """Returns another authorization with which to repeat a request, if it got a 401."""
+        if response.status != 401 or not self.credentials.tokens:
+            return None
+        renewed = self.credentials.authorization(refused=authorization)
+        return renewed if renewed != authorization else None
 
     def send(self, endpoint: Endpoint, connection: http.client.HTTPConnection, method: str,
-             path: str, data: bytes | None,
-             headers: Mapping[str, str]) -> Response | http.client.HTTPResponse:
+             path: str, data: bytes | None, headers: Mapping[str, str],
+             authorization: str) -> Response | http.client.HTTPResponse:
         """Reads the response, unless its status is 200. During a pause, it repeats the server's
         last refusal instead of sending the request."""
-        authorization, status, body = headers.get("Authorization", ""), 0, b""
+        status, body = 0, b""
+        if authorization:
+            headers = {**headers, "Authorization": authorization}
         with self._lock:
             if refusal := self._throttle.check(authorization):
                 return Response(endpoint, 401, "", refusal)
@@ -166,48 +148,80 @@ class Transport:
             with self._lock:
                 self._throttle.record(authorization, status, body)
 
-    def post_to(self, endpoint: Endpoint, path: str, body: Any,
-                headers: Mapping[str, str] | None = None, limit: float = math.inf) -> Response:
-        """Only for requests that are safe to repeat. `body` is bytes, or is encoded as JSON.
-        `limit` can shorten the time, in seconds, for which the endpoint may be silent."""
-        data = body if isinstance(body, bytes) else json.dumps(body).encode()
-        headers = {"Content-Type": "application/json", **self.headers(headers)}
+    def _exchange(self, endpoint: Endpoint, method: str, path: str, data: bytes | None,
+                  headers: Mapping[str, str], authorization: str, limit: float,
+                  repeatable: bool) -> Response:
         while True:
             with self._lock:
-                reused = self._idle[endpoint].pop() if self._idle.get(endpoint) else None
-            connection = reused or self.new_connection(endpoint)
+                # The server may be closing an idle connection, which would leave a write in doubt.
+                idle = self._idle.get(endpoint) if repeatable else None
+                reused = idle.pop() if idle else None
+            connection, sent = reused or self.new_connection(endpoint), False
             connection.timeout = min(self._attempt_timeout, limit)
             try:
-                if connection.sock:
-                    connection.sock.settimeout(connection.timeout)
-                response = self.send(endpoint, connection, "POST", path, data, headers)
+                if not connection.sock:
+                    connection.connect()
+                # No other endpoint gets a write that was sent, so this one has all the time.
+                connection.sock.settimeout(connection.timeout if repeatable else self.timeout)
+                sent = True
+                response = self.send(endpoint, connection, method, path, data, headers,
+                                     authorization)
                 if not isinstance(response, Response):
                     response = Response.read(endpoint, response)
             except NETWORK_ERRORS as e:
                 connection.close()
                 if reused and not isinstance(e, TimeoutError):
                     continue    # The server has closed the idle connection.
-                raise UnavailableError(f"no answer from {endpoint}: {e}") from None
+                kind = OutcomeUnknown if sent and not repeatable else UnavailableError
+                raise kind(f"no answer from {endpoint}: {e}") from None
             self._release(endpoint, connection)
             return response
 
-    def post(self, path: str, body: Any, headers: Mapping[str, str] | None = None,
-             limit: float = math.inf) -> Response:
-        """Tries each endpoint once, beginning with the one that answered last."""
+    def _request_at(self, endpoint: Endpoint, method: str, path: str, body: Any,
+                    headers: Mapping[str, str] | None, limit: float, repeatable: bool) -> Response:
+        data = body
+        if body is not None:
+            if not isinstance(body, bytes):
+                data = json.dumps(body, allow_nan=False).encode()
+            headers = {"Content-Type": "application/json", **(headers or {})}
+
+        def exchange(authorization: str) -> Response:
+            return self._exchange(endpoint, method, path, data, headers or {}, authorization, limit,
+                                  repeatable)
+        response = exchange(authorization := self.credentials.authorization())
+        return exchange(renewed) if (renewed := self.renew(authorization, response)) else response
+
+    def request(self, method: str, path: str, body: Any, headers: Mapping[str, str] | None = None,
+                limit: float = math.inf, repeatable: bool = True) -> Response:
+        """Tries each endpoint once, beginning with the one that answered last. A request that is
+        not repeatable is sent at most once. `body` is None or bytes, or is encoded as JSON.
+        `limit` can shorten the time, in seconds, for which an endpoint may be silent."""
         errors = []
         first, count = self._preferred, len(self.endpoints)
         for index in ((first + i) % count for i in range(count)):
             try:
-                response = self.post_to(self.endpoints[index], path, body, headers, limit)
+                response = self._request_at(self.endpoints[index], method, path, body, headers,
+                                            limit, repeatable)
+                if response.status >= 500:
+                    raise response.error() if repeatable else OutcomeUnknown(response.error())
+            except OutcomeUnknown:
+                self._preferred = (index + 1) % count
+                raise
             except UnavailableError as e:
                 errors.append(str(e))
                 continue
-            if response.status < 500:
-                if self._preferred == first:    # A subscription may have moved meanwhile.
-                    self._preferred = index
-                return response
-            errors.append(str(response.error()))
-        raise UnavailableError("; ".join(errors))
+            if self._preferred == first:    # A subscription may have moved meanwhile.
+                self._preferred = index
+            return response
+        raise UnavailableError("; ".join(dict.fromkeys(errors)))
+
+    def post(self, path: str, body: Any, headers: Mapping[str, str] | None = None,
+             limit: float = math.inf) -> Response:
+        """Only for requests that are safe to repeat, like the other methods that post."""
+        return self.request("POST", path, body, headers, limit)
+
+    def post_to(self, endpoint: Endpoint, path: str, body: Any) -> Response:
+        return self._request_at(endpoint, "POST", path, body, None, math.inf, True)
 
     def post_with_retries(self, path: str, body: Any,
                           headers: Mapping[str, str] | None = None) -> Response:
@@ -232,14 +246,17 @@ class Transport:
 
     def _release(self, endpoint: Endpoint, connection: http.client.HTTPConnection) -> None:
         with self._lock:
-            if endpoint in self._idle and len(self._idle[endpoint]) < _IDLE_CONNECTIONS_MAX:
-                self._idle[endpoint].append(connection)
+            idle = self._idle.get(endpoint)
+            # A closed connection would open itself again, with the certificates of its time.
+            if connection.sock and idle is not None and len(idle) < _IDLE_CONNECTIONS_MAX:
+                idle.append(connection)
                 return
         connection.close()
 
     def after_fork(self) -> None:
         """Drops the child's copies of the connections, which leaves them open for the parent."""
         self._lock = threading.Lock()   # Another thread may have held it.
+        self.credentials.after_fork()
         for connections in self._idle.values():
             while connections:
                 connections.pop().close()

@@ -1,75 +1,79 @@
-"""Sets up OpenFeature's OFREP provider. Needs the extra `flags`."""
-import io
+"""Makes a client's flags an OpenFeature provider. Needs the extra `flags`."""
 from typing import Any
-from urllib.parse import quote
 
-import requests
 from openfeature import api
 from openfeature.client import OpenFeatureClient
-from openfeature.contrib.provider.ofrep import OFREPProvider
-from requests.adapters import BaseAdapter
+from openfeature.evaluation_context import EvaluationContext
+from openfeature.event import ProviderEventDetails
+from openfeature.exception import ErrorCode
+from openfeature.flag_evaluation import FlagResolutionDetails, Reason
+from openfeature.provider import AbstractProvider, Metadata
 
-from ._client import AsyncClient, BaseClient, Client
-from ._errors import AuthError, ConfmanError
-from ._subscription import report
-from ._transport import Response
+from ._client import AsyncClient, Client
+from ._evaluation import Context, Evaluation
+from ._flags import BaseFlags
 
 __all__ = ["setup"]
 
 
 def setup(client: Client | AsyncClient, domain: str | None = None) -> OpenFeatureClient:
-    """Makes the client's cluster the OpenFeature provider, of one domain or the default one.
-
-    Each evaluation is a blocking request. If no server answers, it returns the caller's default.
-    So it does if access is denied, which goes to the logger "confman".
-    """
-    provider = _Provider(str(client._transport.endpoints[0]))
-    provider.session.trust_env = False
-    provider.session.adapters.clear()
-    provider.session.mount("http", _Adapter(client))
-    api.set_provider_and_wait(provider, domain)
+    """Makes `client.flags()` the OpenFeature provider, of one domain or the default one. Like that
+    method, it waits for the flags until the timeout, and does not fail."""
+    flags = client._flags(None, None)
+    flags._subscription._start()
+    api.set_provider_and_wait(_Provider(flags), domain)
     return api.get_client(domain)
 
 
-class _Provider(OFREPProvider):
-    """Escapes the flag's name, which OFREPProvider puts into the URL unchanged."""
+def _plain(context: EvaluationContext | None) -> Context:
+    if not context:
+        return {}
+    return {**({"targetingKey": context.targeting_key} if context.targeting_key else {}),
+            **context.attributes}
 
-    def _resolve(self, flag_type: Any, flag_key: str, *args: Any, **options: Any) -> Any:
-        return super()._resolve(flag_type, quote(flag_key, safe=""), *args, **options)
+
+def _details(result: Evaluation, default: Any) -> FlagResolutionDetails[Any]:
+    code = result.error_code
+    return FlagResolutionDetails(
+        default if result.value is None else result.value,
+        ErrorCode.__members__.get(code, ErrorCode.GENERAL) if code else None, result.error_message,
+        Reason.__members__.get(result.reason, result.reason), result.variant, dict(result.metadata))
 
 
-class _Adapter(BaseAdapter):
-    """Sends the provider's requests with the client's endpoints, TLS options and credentials."""
+def _resolvers(*kinds: type) -> tuple[Any, Any]:
+    """The provider's two methods for one type of value."""
+    def resolve(self: "_Provider", flag_key: str, default_value: Any,
+                evaluation_context: EvaluationContext | None = None) -> FlagResolutionDetails[Any]:
+        result = self._flags._evaluate(flag_key, _plain(evaluation_context), kinds)
+        return _details(result, default_value)
 
-    def __init__(self, client: BaseClient) -> None:
+    async def resolve_async(
+            self: "_Provider", flag_key: str, default_value: Any,
+            evaluation_context: EvaluationContext | None = None) -> FlagResolutionDetails[Any]:
+        result = await self._flags._evaluate_async(flag_key, _plain(evaluation_context), kinds)
+        return _details(result, default_value)
+    return resolve, resolve_async
+
+
+class _Provider(AbstractProvider):
+    resolve_boolean_details, resolve_boolean_details_async = _resolvers(bool)
+    resolve_string_details, resolve_string_details_async = _resolvers(str)
+    resolve_integer_details, resolve_integer_details_async = _resolvers(int)
+    resolve_float_details, resolve_float_details_async = _resolvers(float)
+    resolve_object_details, resolve_object_details_async = _resolvers(dict, list)
+
+    def __init__(self, flags: BaseFlags) -> None:
         super().__init__()
-        self._client = client
-        self._denied: set[str] = set()      # the paths that were denied at their last request
+        self._flags = flags
+        flags._subscription.providers.append(self._on_change)
 
-    def send(self, request: requests.PreparedRequest, *args: Any,
-             **options: Any) -> requests.Response:
-        client = self._client
-        named = {"X-Confman-Environment": client.environment} if client._names_environment() else {}
-        try:
-            answer = client._transport.post(request.path_url, request.body or {}, named)
-        except ConfmanError as e:
-            raise requests.ConnectionError(str(e)) from None
-        self._report_denial(request.path_url, answer)
-        response = requests.Response()
-        response.status_code, response.raw = answer.status, io.BytesIO(answer.body)
-        response.request, response.url = request, str(answer.endpoint) + request.path_url
-        if answer.retry_after:
-            response.headers["Retry-After"] = answer.retry_after
-        return response
+    def get_metadata(self) -> Metadata:
+        return Metadata(name="confman")
 
-    def _report_denial(self, path: str, answer: Response) -> None:
-        """OpenFeature returns the default silently, so a missing permission would go unnoticed."""
-        if answer.status not in (401, 403):
-            self._denied.discard(path)
-        elif path not in self._denied:
-            self._denied.add(path)
-            report(None, AuthError(f"cannot evaluate flag {path.partition('/flags/')[2]} in "
-                                   f"environment {self._client.environment}: {answer.error()}"))
+    def shutdown(self) -> None:
+        """The flags belong to the client, and stay open."""
+        if self._on_change in self._flags._subscription.providers:
+            self._flags._subscription.providers.remove(self._on_change)
 
-    def close(self) -> None:
-        """The connections belong to the client."""
+    def _on_change(self, names: tuple[str, ...]) -> None:
+        self.emit_provider_configuration_changed(ProviderEventDetails(flags_changed=list(names)))

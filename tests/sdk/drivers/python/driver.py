@@ -3,6 +3,7 @@ import collections
 import contextlib
 import json
 import os
+import pathlib
 import sys
 import threading
 import time
@@ -62,9 +63,42 @@ def open_clients(stack: contextlib.ExitStack, count: int) -> None:
     emit("opened")
 
 
+class Evaluator:
+    def __init__(self, client: confman.Client) -> None:
+        self.flags, self.hooked = client.flags(on_error=emit_error), 0
+        self.flags.on_evaluation(self.count)
+        self.flags.on_change(lambda names: emit("flags_changed"))
+
+    def count(self, result: confman.Evaluation, context: object) -> None:
+        self.hooked += 1
+
+    def evaluate(self, path: str) -> None:
+        with open(path, encoding="utf-8") as file:
+            results = [self.flags.evaluate(case["flag"], case["context"])
+                       for case in map(json.loads, file)]
+        emit("evaluated", hooked=self.hooked, results=[
+            dict(value=r.value, variant=r.variant, reason=r.reason, error=r.error_code,
+                 source=r.source) for r in results])
+
+
+def transact(client: confman.Client, text: str) -> None:
+    try:
+        client.transact(confman.Delete(c["key"], c.get("if_version")) if c.get("delete")
+                        else confman.Put(c["key"], c["value"], c.get("if_version"))
+                        for c in json.loads(text))
+        emit("written")
+    except confman.ConflictError:
+        emit("conflict")
+
+
+def emit_instances(instances: tuple[confman.Instance, ...]) -> None:
+    emit("instances", addresses=sorted(i.address for i in instances))
+
+
 def serve(stack: contextlib.ExitStack, client: confman.Client,
           config: confman.Config[Settings]) -> None:
     services: dict[str, confman.Service] = {}
+    evaluator = None
     for line in sys.stdin:
         try:
             match line.split():
@@ -78,9 +112,33 @@ def serve(stack: contextlib.ExitStack, client: confman.Client,
                                     on_error=emit_error)
                     emit("registering")
                 case ["watch", name]:
+                    services[name] = client.service(name, on_error=emit_error,
+                                                    on_change=emit_instances)
+                case ["balance", name, zone]:
                     services[name] = client.service(
-                        name, on_error=emit_error, on_change=lambda instances: emit(
-                            "instances", addresses=sorted(i.address for i in instances)))
+                        name, weighted=True, zone=None if zone == "-" else zone,
+                        on_error=emit_error, on_change=emit_instances)
+                case ["picks", name, count]:
+                    emit("picks", counts=collections.Counter(
+                        services[name].pick().address for _ in range(int(count))))
+                case ["failing", name, address]:
+                    instance, = (i for i in services[name].instances if i.address == address)
+                    services[name].report_failure(instance)
+                    emit("reported")
+                case ["evaluate", path]:
+                    evaluator = evaluator or Evaluator(client)
+                    evaluator.evaluate(path)
+                case ["read", key]:
+                    entry = client.get(key)
+                    emit("read", value=entry and entry.value, version=entry and entry.version)
+                case ["put", key, *_]:
+                    client.put(key, json.loads(line.split(maxsplit=2)[2]))
+                    emit("written")
+                case ["delete", key]:
+                    client.delete(key)
+                    emit("written")
+                case ["transact", *_]:
+                    transact(client, line.split(maxsplit=1)[1])
                 case ["pick", name]:
                     emit("picked", address=services[name].pick().address)
                 case ["bench"]:
@@ -98,7 +156,9 @@ def serve(stack: contextlib.ExitStack, client: confman.Client,
 def main() -> None:
     with contextlib.ExitStack() as stack:
         try:
-            client = stack.enter_context(confman.Client())
+            path = os.environ.get("DRIVER_TOKEN_CALLBACK")
+            client = stack.enter_context(
+                confman.Client(token=pathlib.Path(path).read_text if path else None))
             config = client.config(PREFIX, Settings, on_error=emit_error, on_change=apply)
         except confman.ConfmanError as e:
             emit("fatal", message=str(e))

@@ -1,0 +1,216 @@
+"""Keeps a client's compiled flags current, in memory and in the cache file."""
+import json
+import sys
+import threading
+import time
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from ._cache import CacheFile
+from ._errors import CacheError, ConfmanError
+from ._evaluation import Evaluation, from_result
+from ._listeners import ErrorListener, report
+from ._remote import Remote
+from ._rules import FlagSet
+from ._stream import Denied, Message, Unsupported
+from ._subscription import Session, Subscription
+from ._transport import Response
+from ._usage import Usage
+
+ChangeListener = Callable[[tuple[str, ...]], object]
+
+_SAVE_INTERVAL_S, _REPORT_INTERVAL_S = 2.0, 60.0
+
+
+class Local(NamedTuple):
+    """Flags with the result objects that their evaluations share."""
+    rules: FlagSet
+    results: dict[str, list[Evaluation]]
+
+
+def _compile(flags: Sequence[Message], shared: Message, old: Local | None) -> Local:
+    rules = FlagSet(flags, shared, old.rules if old else None)
+    return Local(rules, {
+        name: old.results[name] if old and old.rules.flags.get(name) is flag
+        else [from_result(name, result, "local") for result in flag["results"]]
+        for name, flag in rules.flags.items()})
+
+
+def _is_same(a: object, b: object) -> bool:
+    return json.dumps(a, sort_keys=True) == json.dumps(b, sort_keys=True)   # For ==, True is 1.
+
+
+class FlagSubscription(Subscription):
+    def __init__(self, session: Session, cache: CacheFile | None,
+                 on_error: ErrorListener | None) -> None:
+        self.remote = Remote(session, self.report)
+        super().__init__(session, f"the flags of environment {session.environment}", {}, on_error)
+        self.cache = cache
+        self.local: Local | None = None     # None if a server has to evaluate all flags
+        self.ready = False                  # a server or the cache file has said which of the two
+        self.listeners: tuple[ChangeListener, ...] = ()
+        # Unlike listeners, OpenFeature's providers do not make a forked child subscribe.
+        self.providers: list[ChangeListener] = []
+        self._stored: Local | None = None   # the cache file's flags, until the start has ended
+        self._has_file = False
+
+    def _begin_process(self) -> None:
+        super()._begin_process()
+        self.usage = Usage(self._session)   # The parent of a fork reports its own counts.
+        self.remote.lock, self.remote.unsaved = threading.Lock(), False
+        self._start_lock, self._save_lock = threading.Lock(), threading.Lock()
+        self._ended = threading.Event()
+        self._parts: list[Message] = []     # the messages with `more`
+
+    def report(self, error: ConfmanError) -> None:
+        report(self._on_error, error)
+
+    def _change_listeners(self) -> Sequence[object]:
+        return self.listeners
+
+    def _query(self) -> dict[str, str]:
+        return {"topic": "flags", **self._session.selection}
+
+    def _connect(self) -> bool:
+        if not super()._connect():
+            return False
+        threading.Thread(target=self._maintain, name="confman-flags", daemon=True).start()
+        # A worker of multiprocessing ends with os._exit(), and has no place to close the client.
+        if (util := sys.modules.get("multiprocessing.util")) and util.process.parent_process():
+            util.Finalize(None, self.close, exitpriority=0)
+        return True
+
+    def _start(self) -> None:
+        """Never fails. Each caller returns when the start of the first one has ended."""
+        with self._start_lock:
+            if self._loaded:
+                return
+            damage = self._read_cache()
+            self._connect()
+            self._answered.wait(self._transport.timeout)
+            with self._lock:
+                error = None if self.ready else self._start_offline(damage)
+                self._loaded, self._stored = True, None
+        if error:
+            self.report(error)
+
+    def _start_offline(self, damage: CacheError | None) -> ConfmanError:
+        try:
+            cause = self._start_error()
+        except ConfmanError as e:   # With refused credentials, the cache file must not be used.
+            self.remote.drop(None)
+            return type(e)(f"cannot load {self._subject}: {e}")
+        if not self.cache or not self._has_file:
+            return type(cause)(f"cannot load {self._subject}, so their defaults apply: {cause}"
+                               + (f"; {damage}" if damage else ""))
+        self.local, self.ready = self._stored, True
+        return type(cause)(f"started from {self.cache.path}: {cause}")
+
+    def _read_cache(self) -> CacheError | None:
+        def parse(content: Message) -> bool:
+            if content["flags"] is not None:
+                self._stored = _compile(content["flags"], content["shared"], None)
+            self.remote.load(content["kept"])
+            return True
+        try:
+            self._has_file = bool(self.cache and self.cache.read(parse))
+        except CacheError as e:
+            self._stored = None
+            return e
+        return None
+
+    def _rejection(self, response: Response) -> ConfmanError:
+        if response.status == 400 and b"topic" in response.body:
+            return Unsupported()
+        return Denied(response.error()) if response.status == 403 else super()._rejection(response)
+
+    def _on_disconnect(self, error: ConfmanError | None) -> None:
+        self._parts = []
+        if isinstance(error, Unsupported | Denied):
+            with self._lock:
+                if self.local or self._stored:      # No server would keep them current.
+                    self.remote.unsaved = True
+                self.local, self.ready = None, True
+            self._answered.set()
+            error = Unsupported()   # Each evaluation reports a denial that concerns it.
+        super()._on_disconnect(error)
+
+    def _handle(self, message: Message) -> None:
+        if message.get("type") == "welcome":
+            self._parts = []
+            if not message.get("flags"):
+                raise Unsupported
+        if message.get("type") != "flags":
+            return
+        self._parts.append(message)
+        if message.get("more"):
+            return
+        parts, self._parts = self._parts, []
+        with self._lock:
+            self._errors.clear()
+            changed = self._apply(parts)
+            for listener in (*self.listeners, *self.providers) if changed else ():
+                try:
+                    listener(changed)
+                except BaseException as e:  # Even SystemExit would end only this thread.
+                    self.report(ConfmanError(f"a listener of flags failed: {self.describe(e)}"))
+        self._answered.set()
+
+    def describe(self, error: BaseException) -> str:
+        """The text of the application's exception may quote a secret."""
+        return type(error).__name__ if self._session.saw_secret else repr(error)
+
+    def _apply(self, parts: list[Message]) -> tuple[str, ...]:
+        """Returns the names of the flags that may give other results than before."""
+        old = self.local or self._stored
+        known, shared = (old.rules.flags, old.rules.shared) if old else ({}, {})
+        flags = dict(known)
+        arrived = [flag for part in parts for flag in part["flags"]]
+        if parts[0].get("full"):
+            flags = {}
+            new_shared = {k: v for part in parts for k, v in (part.get("shared") or {}).items()}
+            if _is_same(new_shared, shared):
+                arrived = [known[flag["name"]] if _is_same(flag, known.get(flag["name"])) else flag
+                           for flag in arrived]
+            else:
+                shared = new_shared
+        for flag in arrived:
+            if flag.get("deleted"):
+                flags.pop(flag["name"], None)
+            else:
+                flags[flag["name"]] = flag
+        changed = {name for name in flags.keys() | known if flags.get(name) is not known.get(name)}
+        is_first = self.local is None
+        self.local, self.ready = _compile(list(flags.values()), shared, old), True
+        if changed or not old:
+            self.remote.drop(changed if old else None)
+            self._save()
+        return tuple(sorted(changed.union(flags) if is_first else changed))
+
+    def _save(self) -> None:
+        try:
+            with self._save_lock:
+                if self.cache and self.ready:
+                    rules = self.local.rules if self.local else None
+                    self.cache.write({"flags": list(rules.flags.values()) if rules else None,
+                                      "shared": rules.shared if rules else {},
+                                      "kept": self.remote.dump()})
+        except CacheError as e:
+            self.report(e)
+
+    def _maintain(self) -> None:
+        report_at = time.monotonic() + _REPORT_INTERVAL_S
+        while not self._ended.wait(_SAVE_INTERVAL_S):
+            if self.remote.unsaved:
+                self._save()
+            if time.monotonic() >= report_at:
+                self.usage.report()
+                report_at = time.monotonic() + _REPORT_INTERVAL_S
+
+    def _finish(self, orderly: bool) -> None:
+        self._ended.set()
+        with self._save_lock:       # The thread may be in the middle of a write.
+            unsaved = self.remote.unsaved
+        if unsaved:
+            self._save()
+        self.usage.report()

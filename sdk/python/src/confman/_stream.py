@@ -1,0 +1,217 @@
+"""The connection of a subscription: server-sent events, which a thread of its own reads."""
+import contextlib
+import itertools
+import json
+import os
+import random
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from http.client import HTTPResponse
+from typing import Any, Protocol
+from urllib.parse import quote, urlencode
+
+from ._errors import AuthError, ConfmanError, UnavailableError
+from ._options import Endpoint
+from ._transport import BACKOFF_MAX_S, BACKOFF_MIN_S, NETWORK_ERRORS, Response, Transport
+
+Message = dict[str, Any]
+
+_SERVER_DELAY_MAX_S = 300
+_REFUSED_DELAY_S = 10.0
+_TOKEN_CHECK_MIN_S, _TOKEN_CHECK_MAX_S = 0.1, 60.0
+_LINE_BYTES_MAX = 128 << 20
+
+
+class Denied(AuthError):
+    """The credentials are valid, but may not subscribe."""
+
+
+class Unsupported(ConfmanError):
+    """The server does not offer the subscription, and the subscriber can do without it."""
+
+
+class Subscriber(Protocol):
+    _subject: str
+    _headers: dict[str, str]
+
+    def _query(self) -> dict[str, str]: ...
+    def _rejection(self, response: Response) -> ConfmanError: ...
+    def _receive(self, message: Message) -> None: ...
+    def _on_disconnect(self, error: ConfmanError | None) -> None: ...
+
+
+def read_messages(response: HTTPResponse) -> Iterator[Message]:
+    """Leaves out an event that the end of the stream has cut short."""
+    data: list[bytes] = []
+    while (line := response.readline(_LINE_BYTES_MAX)).endswith(b"\n"):
+        if line.startswith(b"data:"):
+            data.append(line[5:])
+        elif data and not line.strip():
+            yield json.loads(b"".join(data))
+            data = []
+
+
+class Stream:
+    """Reconnects until it is stopped. It belongs to one process."""
+
+    def __init__(self, transport: Transport, subscriber: Subscriber) -> None:
+        self._transport, self._subscriber = transport, subscriber
+        self._stopped = threading.Event()
+        self._lock = threading.Lock()
+        # The connection's socket, after a duplicate that http.client cannot close.
+        self._sockets: list[socket.socket] = []
+        self._retired: list[socket.socket] = []     # the duplicates that still use an old token
+        self._moving = False                        # the connection is ending for a new token
+        self._reply_to: tuple[Endpoint, str] | None = None
+        self._server_delay = 0.0
+        self.thread = threading.Thread(target=self._run, name="confman", daemon=True)
+
+    def start(self) -> None:
+        self.thread.start()
+
+    def send(self, message: Message) -> Response:
+        if not (reply_to := self._reply_to):
+            raise UnavailableError("the subscription is not connected")
+        return self._transport.post_to(*reply_to, message).check()
+
+    def stop(self) -> None:
+        with self._lock, contextlib.suppress(OSError):
+            self._stopped.set()
+            if self._sockets:
+                self._sockets[0].shutdown(socket.SHUT_RDWR)
+        if self.thread.is_alive() and threading.current_thread() is not self.thread:
+            self.thread.join(self._transport.timeout)
+
+    def abandon(self) -> None:
+        """Runs in the child of a fork, whose descriptors would hide the parent's end from the
+        server."""
+        self._lock, self._stopped, self._reply_to = threading.Lock(), threading.Event(), None
+        self._stopped.set()
+        for sock in self._sockets + self._retired:
+            with contextlib.suppress(OSError):
+                os.close(sock.detach())
+
+    def _run(self) -> None:
+        backoff = BACKOFF_MIN_S
+        for endpoint in itertools.cycle(self._transport.endpoints):
+            began, self._server_delay = time.monotonic(), 0.0
+            error = self._attempt(endpoint)
+            while self._moving and not self._stopped.is_set():
+                error = self._attempt(endpoint)
+            if self._reply_to and time.monotonic() - began > BACKOFF_MAX_S:
+                backoff = BACKOFF_MIN_S
+            self._reply_to = None
+            self._close_retired()
+            if self._stopped.is_set():
+                return
+            self._subscriber._on_disconnect(error)
+            if isinstance(error, Unsupported):
+                self._server_delay = _REFUSED_DELAY_S
+            delay = min(self._server_delay, _SERVER_DELAY_MAX_S) + random.uniform(0, backoff)
+            if self._stopped.wait(delay):
+                return
+            backoff = min(2 * backoff, BACKOFF_MAX_S)
+
+    def _attempt(self, endpoint: Endpoint) -> ConfmanError | None:
+        """Follows one connection. Returns why it has ended, or None if the server said goodbye."""
+        self._moving = False
+        try:
+            authorization = self._transport.credentials.authorization()
+            refusal = self._follow(endpoint, authorization)
+            if refusal and (renewed := self._transport.renew(authorization, refusal)):
+                refusal = self._follow(endpoint, renewed)
+            if refusal and refusal.retry_after.isdecimal():
+                self._server_delay = int(refusal.retry_after)
+            return self._subscriber._rejection(refusal) if refusal else None
+        except ConfmanError as e:
+            return e
+        except NETWORK_ERRORS as e:
+            return UnavailableError(f"the connection to {endpoint} failed: {e}")
+        except Exception as e:
+            # Only the type is reported, because the text may quote a value.
+            return ConfmanError(f"the subscription at {endpoint} failed with {type(e).__name__}")
+
+    def _follow(self, endpoint: Endpoint, authorization: str) -> Response | None:
+        """Returns the response if the server refuses the request."""
+        with contextlib.closing(self._transport.new_connection(endpoint)) as connection:
+            connection.connect()
+            sock = connection.sock
+            path = "/v1/subscribe?" + urlencode(self._subscriber._query(), quote_via=quote)
+            with self._interruptible(sock) as ended:
+                response = self._transport.send(endpoint, connection, "GET", path, None,
+                                                self._subscriber._headers, authorization)
+                if isinstance(response, Response):
+                    return response
+                with response:
+                    if self._transport.credentials.tokens:
+                        threading.Thread(target=self._watch_token, args=(authorization, ended),
+                                         name="confman-token", daemon=True).start()
+                    self._dispatch(endpoint, sock, read_messages(response))
+                return None
+
+    @contextlib.contextmanager
+    def _interruptible(self, sock: socket.socket) -> Iterator[threading.Event]:
+        """Lets other threads end a read. The event is set when the connection has ended."""
+        ended = threading.Event()
+        with self._lock:
+            if self._stopped.is_set():
+                raise ConfmanError("the subscription is closed")
+            duplicate = socket.fromfd(sock.fileno(), sock.family, sock.type)
+            # The two share their blocking mode, so the duplicate needs the same timeout.
+            duplicate.settimeout(sock.gettimeout())
+            self._sockets = [duplicate, sock]
+        try:
+            yield ended
+        finally:
+            with self._lock:
+                ended.set()
+                if self._moving:
+                    self._retired.append(duplicate)
+                else:
+                    duplicate.close()
+                self._sockets = []
+
+    def _watch_token(self, authorization: str, ended: threading.Event) -> None:
+        """Moves to a new token, because the server ends the stream when the old one expires."""
+        credentials = self._transport.credentials
+        while credentials.tokens:
+            with contextlib.suppress(ConfmanError):     # The next connection reports it.
+                if credentials.authorization() != authorization:
+                    break
+            delay = credentials.tokens.due_at - time.time()
+            if ended.wait(min(max(delay, _TOKEN_CHECK_MIN_S), _TOKEN_CHECK_MAX_S)):
+                return
+        with self._lock, contextlib.suppress(OSError):
+            if not ended.is_set():
+                self._moving = True
+                # The server does not notice this. For it, the old stream stays open until the new
+                # one has replaced it, so a rollout sees no disconnection.
+                self._sockets[0].shutdown(socket.SHUT_RD)
+
+    def _close_retired(self) -> None:
+        while self._retired:
+            self._retired.pop().close()
+
+    def _dispatch(self, endpoint: Endpoint, sock: socket.socket,
+                  messages: Iterator[Message]) -> None:
+        for message in messages:
+            kind = message.get("type")
+            if kind == "welcome":
+                sock.settimeout(2 * message["ping_ms"] / 1000)
+                self._reply_to = endpoint, "/v1/subscribe/" + quote(message["stream"], safe="")
+                self._server_delay = message.get("reconnect_ms", 0) / 1000
+                self._close_retired()
+            elif kind == "goodbye":
+                self._server_delay = message.get("reconnect_ms", 0) / 1000
+                return
+            elif kind == "denied":
+                raise Denied(f"{endpoint} denied these credentials access to "
+                             f"{self._subscriber._subject}: {message['detail']}")
+            elif kind == "error":
+                raise UnavailableError(f"{endpoint} ended the subscription: {message['detail']}")
+            elif kind == "view":    # Requests follow, so that they too leave a cut-off member.
+                self._transport.prefer(endpoint)
+            self._subscriber._receive(message)
+        raise UnavailableError(f"{endpoint} closed the subscription")

@@ -1,0 +1,58 @@
+"""Single reads and writes, when a server fails."""
+import socket
+from unittest import mock
+
+import confman
+
+from scripted import SECONDS, WELCOME, Case, view
+
+
+class ChangesTest(Case):
+    def client_of(self, *endpoints):
+        with mock.patch("random.sample", lambda given, count: given):
+            return self.enterContext(confman.Client(endpoints))
+
+    def test_write_fails_over_if_nothing_was_sent(self):
+        self.assertTrue(self.client_of(self.unreachable(), self.endpoint).delete("a"))
+
+    def test_write_with_an_unknown_outcome_is_not_repeated(self):
+        def hang_up(handler):
+            calls.append(handler.path)
+            handler.connection.shutdown(socket.SHUT_WR)
+        self.server.handle_error = lambda *unused: None
+        client = self.client_of(self.endpoint, f"localhost:{self.server.server_port}")
+        for self.server.post_status, self.server.on_post in (
+                (504, lambda handler: calls.append(handler.path)), (200, hang_up)):
+            calls = []
+            with self.assertRaisesRegex(confman.UnavailableError, "may have been applied"):
+                client.transact([confman.Put("a", 1)])
+            self.assertEqual(calls, ["/v1/txn"])
+
+    def test_read_after_a_write_is_linearizable(self):
+        paths = []
+        self.server.on_post = lambda handler: paths.append(handler.path)
+        self.server.post_body = b'{"value": 1, "version": 2, "environment": "default"}'
+        self.assertEqual(self.client.get("a"), confman.Entry(1, 2))
+        self.client.put("a", 1)
+        self.client.get("a")
+        self.assertEqual(["linearizable" in path for path in paths], [False, False, True])
+
+    def test_only_a_missing_config_is_none(self):
+        self.server.post_status, self.server.post_body = 404, b"<html>"
+        with self.assertRaisesRegex(confman.ConfmanError, "not one of confman"):
+            self.client.get("a")
+
+    def test_strict_snapshot_outlasts_a_short_outage_only(self):
+        client = self.enterContext(confman.Client(strict_reads=True))
+        self.serve([WELCOME, view(1, n=1), {"type": "error", "detail": "no leader"}])
+        config = client.config("app/", dict, on_error=self.errors.put)
+        self.errors.get(timeout=SECONDS)
+        with mock.patch("confman._config.time") as clock:
+            clock.monotonic.return_value = config._lost_at + SECONDS - 1
+            self.assertEqual(config.value, {"n": 1})
+            clock.monotonic.return_value += 2
+            with self.assertRaisesRegex(confman.UnavailableError, "strict reads"):
+                config.value
+            self.serve([WELCOME, view(2, n=2)])
+            self.posts(2)
+            self.assertEqual(config.value, {"n": 2})
