@@ -9,7 +9,7 @@ from unittest import mock
 import confman
 from confman import _options
 from confman._binding import describe, make_binder, nest
-from confman._cache import CacheFile
+from confman._cache import CacheFile, dump_configs, load_configs
 from pydantic import BaseModel, field_validator
 
 
@@ -76,21 +76,21 @@ class CacheTest(unittest.TestCase):
         self.cache = CacheFile(self.path, "prod", "app/")
 
     def test_round_trip_without_secrets(self):
-        self.assertIsNone(self.cache.read())
-        self.cache.write(7, items({"app/a": 1, "app/b": "hunter2"}, ["app/b"]))
-        self.assertEqual(self.cache.read(), (7, items({"app/a": 1}), ["app/b"]))
+        self.assertIsNone(self.cache.read(load_configs))
+        self.cache.write(dump_configs(7, items({"app/a": 1, "app/b": "hunter2"}, ["app/b"])))
+        self.assertEqual(self.cache.read(load_configs), (7, items({"app/a": 1}), ["app/b"]))
         self.assertEqual(os.listdir(self.path.parent), ["cache"])
         with self.assertRaisesRegex(confman.CacheError, "another environment"):
-            CacheFile(self.path, "test", "app/").read()
+            CacheFile(self.path, "test", "app/").read(load_configs)
 
     def test_checksum(self):
-        self.cache.write(7, items({"app/a": "right"}))
+        self.cache.write(dump_configs(7, items({"app/a": "right"})))
         good = self.path.read_text()
         self.path.write_text(good.replace("right", "wrong"))
         with self.assertRaisesRegex(confman.CacheError, "is damaged"):
-            self.cache.read()
+            self.cache.read(load_configs)
         self.path.write_text("{" + good.partition(",")[2])     # the form of earlier releases
-        self.assertEqual(self.cache.read(), (7, items({"app/a": "right"}), []))
+        self.assertEqual(self.cache.read(load_configs), (7, items({"app/a": "right"}), []))
 
     def test_damaged(self):
         head = '{"format": 1, "environment": "prod", "prefix": "app/", "revision": 1, "configs": '
@@ -98,7 +98,7 @@ class CacheTest(unittest.TestCase):
                      head + '[{"key": "other", "value": 1}]}'):
             self.path.write_text(text)
             with self.assertRaisesRegex(confman.CacheError, f"{self.path} is damaged"):
-                self.cache.read()
+                self.cache.read(load_configs)
 
 
 class OptionsTest(unittest.TestCase):

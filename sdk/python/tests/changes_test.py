@@ -19,7 +19,6 @@ class ChangesTest(Case):
         def hang_up(handler):
             calls.append(handler.path)
             handler.connection.shutdown(socket.SHUT_WR)
-        self.server.handle_error = lambda *unused: None
         client = self.client_of(self.endpoint, f"localhost:{self.server.server_port}")
         for self.server.post_status, self.server.on_post in (
                 (504, lambda handler: calls.append(handler.path)), (200, hang_up)):

@@ -37,6 +37,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
 
+    def handle(self):
+        with contextlib.suppress(ConnectionError):
+            super().handle()
+
     def do_GET(self):
         if not self.path.startswith("/v1/subscribe?"):
             return self.do_POST()

@@ -44,8 +44,10 @@ class Remote:
             return self._recall(key) or failure(
                 name, "GENERAL", f"only a server can evaluate flag {name} for this context: {e}")
         self._denied.discard(name)
-        if response.field("errorCode") is not None:
-            self._keep(key, None, generation)
+        if (code := response.field("errorCode")) is not None:
+            # The server's message may quote the context, which must not reach the cache file.
+            kept = {"errorCode": code, "errorDetails": "the last evaluation by a server failed"}
+            self._keep(key, kept if response.status == 400 else None, generation)
         elif response.status == 200 and response.field("reason") is not None:
             self._keep(key, json.loads(response.body), generation)
         else:

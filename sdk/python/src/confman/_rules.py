@@ -231,7 +231,7 @@ class _Compiler:
             return result.get("variant")
         return variant
 
-    def op_remote(self) -> Rule:
+    def op_remote(self, digest: str = "") -> Rule:
         return _give_up
 
     def op_if(self, *arguments: Any) -> Rule:
