@@ -26,7 +26,8 @@ class FlagsTest(Case):
 
     def offline(self, **options):
         client = self.enterContext(confman.Client(self.unreachable(), timeout=0.01, **options))
-        return client.flags(on_error=self.errors.put)
+        self.reports = []   # The failure of a connection may come before or after the start's.
+        return client.flags(on_error=self.reports.append)
 
     def cache(self):
         path = self.folder() / "cache"
@@ -120,7 +121,7 @@ class FlagsTest(Case):
         self.cache()
         self.load(flag("a", True))
         self.assertTrue(self.offline().enabled("a"))
-        self.assertRegex(str(self.errors.get_nowait()), "^started from")
+        self.assertIn("started from", str(self.reports))
         self.serve(401)
         refused = self.enterContext(confman.Client()).flags(on_error=self.errors.put)
         self.assertEqual(refused.evaluate("a").error_code, "PROVIDER_NOT_READY")
@@ -133,7 +134,7 @@ class FlagsTest(Case):
     def test_damaged_cache_file_is_named(self):
         self.cache().write_text('{"format": 1, "environment": "default", "prefix": null}')
         self.assertEqual(self.offline().evaluate("a").error_code, "PROVIDER_NOT_READY")
-        self.assertRegex(str(self.errors.get_nowait()), "cache.flags is damaged")
+        self.assertIn("cache.flags is damaged", str(self.reports))
 
     def test_denied_flag_is_logged_once_for_each_outage(self):
         self.serve([WELCOME, {"type": "denied", "detail": "no"}])

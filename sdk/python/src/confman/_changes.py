@@ -70,21 +70,27 @@ class Store:
         return Entry(item_value(key, item), 0 if is_inherited else item["version"])
 
     def put(self, key: str, value: object, if_version: int | None) -> int:
-        response = self._write("PUT", self._path(key, version=if_version), value_fields(value))
+        response = self._write_one("PUT", key, value_fields(value), if_version)
         return int(json.loads(response.check().body)["version"])
 
     def delete(self, key: str, if_version: int | None) -> bool:
-        response = self._write("DELETE", self._path(key, version=if_version), None)
-        if not _is_missing(response):
-            response.check()
-        elif if_version:
-            raise ConflictError(f"config {key} does not exist, so it lacks version {if_version}")
-        return not _is_missing(response)
+        response = self._write_one("DELETE", key, None, if_version)
+        if _is_missing(response):
+            return False
+        response.check()
+        return True
 
     def transact(self, changes: Iterable[Put | Delete], change_log: str | None) -> None:
         body = {"changes": [_change_fields(change) for change in changes],
                 **({"change_log": change_log} if change_log else {})}
         self._write("POST", self._with_query("/v1/txn"), body).check()
+
+    def _write_one(self, method: str, key: str, body: object, if_version: int | None) -> Response:
+        response = self._write(method, self._path(key, version=if_version), body)
+        if response.status == 412 and (version := response.field("version")) is not None:
+            raise ConflictError(f"config {key} has version {version}, but if_version is "
+                                f"{if_version}; read the config again")
+        return response
 
     def _write(self, method: str, path: str, body: object) -> Response:
         self._has_written = True

@@ -111,7 +111,7 @@ class _State:
         return 200, {}
 
     def _config(self, method: str, key: str, body: Any, condition: Message) -> tuple[int, Message]:
-        if method != "PUT" and key not in self.configs:
+        if method != "PUT" and key not in self.configs and not condition.get("if_version"):
             return _MISSING
         if method != "GET":
             answer = self.transact([{"key": key, **condition, **(body or {"op": "delete"})}])
