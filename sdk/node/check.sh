@@ -12,4 +12,4 @@ cd source
 NODE_PATH=/usr/share/nodejs eslint -f unix --no-eslintrc -c test/eslint.json --ext .js,.mjs .
 tsc --noEmit --allowJs --checkJs --strict --skipLibCheck --target es2022 --module node16 \
     --types node lib/*.js examples/*.mjs test/types.mts
-node --no-warnings --test test/sdk.test.js
+node --no-warnings --test test/*.test.js

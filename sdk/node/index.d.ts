@@ -5,14 +5,20 @@ import { EventEmitter } from "node:events";
 export interface Options {
   /** HOST:PORT, http or https URLs, or unix:PATH. CONFMAN_ENDPOINT; 127.0.0.1:2379. */
   endpoints?: readonly string[];
-  /** CONFMAN_TOKEN, unless `user` is given. A token takes precedence over a user. */
-  token?: string;
+  /**
+   * CONFMAN_TOKEN, unless `user` or `tokenFile` is given. A string takes precedence over a user.
+   * A function is called again before a JWT expires, each minute for other tokens, and after a 401.
+   */
+  token?: string | (() => string | Promise<string>);
+  /** CONFMAN_TOKEN_FILE. It is read again whenever a function would be called. */
+  tokenFile?: string;
   /** CONFMAN_USER, as NAME or NAME:PASSWORD. */
   user?: string;
   password?: string;
   /** CONFMAN_PASSWORD_FILE. It is read again if the password is refused. */
   passwordFile?: string;
-  /** CONFMAN_CACERT, a PEM file. Like the next three options, it turns TLS on. */
+  /** CONFMAN_CACERT, a PEM file. Like the next three options, it turns TLS on.
+   * A new connection uses the files as they are then, unless they are incomplete. */
   cacert?: string;
   /** CONFMAN_CERT, a PEM file. */
   cert?: string;
@@ -33,10 +39,15 @@ export interface Options {
   instance?: string;
   /** Labels that select rollout waves. They are added to CONFMAN_LABELS. */
   labels?: Readonly<Record<string, string>>;
-  /** CONFMAN_CACHE_FILE: the default of `LoadOptions.cacheFile`. */
+  /** CONFMAN_CACHE_FILE: the default of `LoadOptions.cacheFile`. Flags add ".flags" to it. */
   cacheFile?: string;
   /** The namespace of services; "default", or that of a project's key. */
   namespace?: string;
+  /**
+   * CONFMAN_STRICT_READS. Configs fail rather than be stale: `get` is linearizable, `load` never
+   * starts from the cache file, and `current` throws after `timeoutMs` without a server.
+   */
+  strictReads?: boolean;
 }
 
 /** Integers beyond 2^53 are bigints, and configs of the type bytes are Buffers. */
@@ -72,10 +83,74 @@ export interface Emitter<Change extends unknown[]> extends EventEmitter {
  * are called with that snapshot again, and the change is refused. See also RestartNeeded.
  */
 export interface Config<T> extends Emitter<[current: Readonly<T>, previous: Readonly<T>]> {
-  /** The current snapshot. All of its values belong to one revision. */
+  /** The current snapshot. All of its values belong to one revision. See `strictReads`. */
   readonly current: Readonly<T>;
   /** Ends the subscription. `current` keeps the last snapshot. */
   close(): Promise<void>;
+}
+
+export interface Entry {
+  /** With inheritance, references and secrets resolved. */
+  readonly value: Value;
+  /** For `ifVersion`. It is 0 if the value is only inherited. */
+  readonly version: number;
+}
+
+export interface WriteOptions {
+  /** The version that the config must have, or 0 if it must not exist. */
+  ifVersion?: number;
+  /** The reason for the change, for the history. */
+  changeLog?: string;
+}
+
+export type Change =
+  | { key: string; value: Value; delete?: false; ifVersion?: number }
+  | { key: string; delete: true; value?: undefined; ifVersion?: number };
+
+/** What the rules of a flag see. `targetingKey` identifies the user. A Date counts as its JSON. */
+export type Context = object;
+
+/** An array has the type "object". */
+export type FlagType = "boolean" | "string" | "number" | "object";
+
+export type FlagValue = boolean | string | number | object;
+
+/** It is frozen, and so is its value. */
+export interface Evaluation {
+  readonly flag: string;
+  /** Undefined if the application's default applies. */
+  readonly value: FlagValue | undefined;
+  readonly variant: string | undefined;
+  /** OpenFeature's reason, such as STATIC, TARGETING_MATCH, SPLIT, DEFAULT, DISABLED or ERROR. */
+  readonly reason: string;
+  readonly metadata: Readonly<Record<string, string | number | boolean>>;
+  /** OpenFeature's code, such as FLAG_NOT_FOUND, TYPE_MISMATCH or PROVIDER_NOT_READY. */
+  readonly errorCode: string | undefined;
+  readonly errorMessage: string | undefined;
+  /** "cache" is a result that the server gave earlier for the same context. */
+  readonly source: "local" | "server" | "cache";
+}
+
+/**
+ * Evaluates flags in the process, and never throws. A few rules need the server, and so do all
+ * flags of a server of release 0.3 or older. `evaluate` then waits for the server. `enabled` and
+ * `value` cannot wait: they return its last result for this context, or else the default, and ask
+ * in the background.
+ */
+export interface Flags extends EventEmitter {
+  enabled(name: string, context?: Context, defaultValue?: boolean): boolean;
+  /** Also returns the default if the flag has another type. */
+  value(name: string, defaultValue: boolean, context?: Context): boolean;
+  value(name: string, defaultValue: string, context?: Context): string;
+  value(name: string, defaultValue: number, context?: Context): number;
+  value<T extends object>(name: string, defaultValue: T, context?: Context): Readonly<T>;
+  /** With `type`, a value of another type is a TYPE_MISMATCH. */
+  evaluate(name: string, context?: Context, type?: FlagType): Promise<Evaluation>;
+  /** Runs within each evaluation. A listener's first failure is reported; the result stays. */
+  on(event: "evaluation", listener: (result: Evaluation, context: Context) => unknown): this;
+  /** Runs after flags have changed, and the cache file has been written. */
+  on(event: "change", listener: (names: readonly string[]) => unknown): this;
+  on(event: "error", listener: (error: ConfmanError) => unknown): this;
 }
 
 export interface Instance {
@@ -85,9 +160,19 @@ export interface Instance {
   /** HOST:PORT, with brackets around an IPv6 address. */
   readonly address: string;
   readonly health: "passing" | "warning";
+  readonly weight: number;
   readonly zone: string;
   readonly tags: readonly string[];
   readonly metadata: Readonly<Record<string, string>>;
+}
+
+export interface ServiceOptions {
+  /** Picks in proportion to the weights. An instance of weight 0 is picked only if all have 0. */
+  weighted?: boolean;
+  /** Picks only in this zone, while it has a usable instance. */
+  zone?: string;
+  /** How long `reportFailure` avoids an instance; 30 seconds. */
+  avoidMs?: number;
 }
 
 /** The healthy instances of a service. While no server is available, it keeps the last list. */
@@ -95,6 +180,8 @@ export interface Service extends Emitter<[instances: readonly Instance[]]> {
   readonly instances: readonly Instance[];
   /** Returns the instances in turn. Throws a ConfmanError `no_instances` if there are none. */
   pick(): Instance;
+  /** Makes `pick` avoid the instance for a while. If all are avoided, all are used. */
+  reportFailure(instance: Instance): void;
 }
 
 export interface RegisterOptions {
@@ -116,7 +203,7 @@ export interface Registration {
   close(): Promise<void>;
 }
 
-/** Its subscriptions and registrations keep the process alive until they are closed. */
+/** Its configs, services and registrations keep the process alive until closed. Flags do not. */
 export interface Client extends EventEmitter {
   on(event: "error", listener: (error: ConfmanError) => unknown): this;
   once(event: "error", listener: (error: ConfmanError) => unknown): this;
@@ -131,6 +218,22 @@ export interface Client extends EventEmitter {
     validate: (configs: Tree) => T | Promise<T>,
     options?: LoadOptions,
   ): Promise<Config<T>>;
+  /** Reads one config from a server. It sees this client's earlier writes. */
+  get(key: string): Promise<Entry | undefined>;
+  /** See `transact` for the errors. */
+  put(key: string, value: Value, options?: WriteOptions): Promise<void>;
+  /** Resolves with false if the environment has no such config, unless `ifVersion` is given. */
+  delete(key: string, options?: WriteOptions): Promise<boolean>;
+  /**
+   * Applies all changes or none. Rejects with a ConflictError if a version differs, or a config to
+   * delete does not exist. After the code `outcome_unknown`, the changes may have been applied.
+   */
+  transact(changes: readonly Change[], options?: { changeLog?: string }): Promise<void>;
+  /**
+   * The first call subscribes, and waits for the flags until the timeout. It then uses the cache
+   * file, or else evaluations give PROVIDER_NOT_READY until a server answers.
+   */
+  flags(): Promise<Flags>;
   /** Registers an instance, and sends heartbeats until it or the client is closed. */
   register(
     service: string,
@@ -138,8 +241,8 @@ export interface Client extends EventEmitter {
     port: number,
     options?: RegisterOptions,
   ): Promise<Registration>;
-  /** The first call for a name subscribes; later calls return the same Service. */
-  service(name: string): Promise<Service>;
+  /** The first call subscribes; later calls with the same options return the same Service. */
+  service(name: string, options?: ServiceOptions): Promise<Service>;
   /**
    * Sends one request to the cluster, with the client's credentials and failover. The body is
    * JSON text. Rejects if no member can answer. A write is sent to the next member only if no
@@ -161,9 +264,15 @@ export class ConfmanError extends Error {
   constructor(code: string, message: string, options?: { cause?: unknown });
   /**
    * `options`, `denied`, `unavailable`, `refused`, `cache`, `listener`, `no_instances`, `closed`,
-   * `warning`, `restart_needed`, or a code of the server, listed in docs/reference/errors.md.
+   * `warning`, `restart_needed`, `conflict`, `outcome_unknown`, or a code of the server, listed in
+   * docs/reference/errors.md.
    */
   readonly code: string;
+}
+
+/** A config does not have the version that a write requires. Read it again, and retry. */
+export class ConflictError extends ConfmanError {
+  constructor(message?: string);
 }
 
 /**

@@ -2,8 +2,8 @@ import type { Client as FlagClient, Provider } from "@openfeature/server-sdk";
 import type { Client } from "./index";
 
 /**
- * Returns OpenFeature's OFREP provider, with the client's endpoints, TLS settings, credentials and
- * environment. Needs @openfeature/server-sdk and @openfeature/ofrep-provider.
+ * Returns a provider over `client.flags()`, which emits `ConfigurationChanged`. Its results are
+ * those of `Flags.evaluate`. Needs @openfeature/server-sdk.
  */
 export function createProvider(client: Client): Provider;
 

@@ -4,19 +4,24 @@ const http = require("node:http");
 const https = require("node:https");
 const { Readable } = require("node:stream");
 const { text } = require("node:stream/consumers");
-const { ServerError, retryAfterOf, statusOf } = require("./errors");
+const { ServerError, codeOf, retryAfterOf, statusOf } = require("./errors");
+const { Tokens } = require("./tokens");
 
 /**
  * @typedef {ReturnType<typeof import("./options").resolveOptions>} Settings
  * @typedef {Settings["endpoints"][0] & {agent: http.Agent}} Endpoint
  * @typedef {{method: string, path: string, identity?: string, body?: string, once?: boolean,
- *   connected?: boolean}} Request With `once`, it is not repeated after it has had a connection.
+ *   background?: boolean, connected?: boolean, authorization?: string}} Request
+ *   With `once`, it is not repeated after it has had a connection. With `background`, its socket
+ *   does not keep the process alive. Sending it sets `connected` and `authorization`.
  * @typedef {import("../index").Reply} Reply
  * @typedef {Readable & {statusCode?: number, headers: Reply["headers"]}} Incoming
  */
 
 const REFUSALS_BEFORE_PAUSE = 3;
 const PASSWORD_PAUSE_MS = 10000;
+/** After these errors of the server, a write has certainly not been applied. */
+const NOT_APPLIED = ["no_leader", "leader_changed"];
 
 /** Returns a random delay below a limit that doubles from 100 ms to 5 s.
  * @param {number} failures */
@@ -24,9 +29,10 @@ const backoff = (failures) => Math.random() * Math.min(5000, 50 * 2 ** failures)
 
 /** Resolves early if the signal aborts.
  * @param {number} ms @param {AbortSignal} [signal] @returns {Promise<void>} */
-function sleep(ms, signal) {
+function sleep(ms, signal, holdsProcess = true) {
   return new Promise((resolve) => {
     const timer = setTimeout(wake, signal?.aborted ? 0 : Math.min(Math.max(ms, 0), 2 ** 31 - 1));
+    if (!holdsProcess) timer.unref();
     function wake() {
       clearTimeout(timer);
       signal?.removeEventListener("abort", wake);
@@ -35,6 +41,9 @@ function sleep(ms, signal) {
     signal?.addEventListener("abort", wake);
   });
 }
+
+/** @param {Record<string, string>} query */
+const encodeQuery = (query) => new URLSearchParams(query).toString().replace(/\+/g, "%20");
 
 /** @param {Incoming} response @returns {Promise<Reply>} */
 async function readReply(response) {
@@ -58,8 +67,25 @@ function decode({ status, headers, body }) {
   if (status >= 200 && status < 300) return result ?? {};
   const after = String(headers["retry-after"]);
   const retryAfterMs = /^\d+$/.test(after) ? Number(after) * 1000 : Date.parse(after) - Date.now();
-  throw new ServerError(status, result?.code ?? "unavailable",
-    result?.detail ?? http.STATUS_CODES[status], retryAfterMs > 0 ? retryAfterMs : 0);
+  let detail = result?.detail ?? http.STATUS_CODES[status];
+  // A refused write lists its reasons, such as the rules of a schema.
+  for (const { key, pointer, detail: reason } of [result?.errors ?? []].flat().slice(0, 5)) {
+    if (!reason || detail.includes(reason)) continue;
+    detail += `; ${[key, pointer, reason].filter(Boolean).join(": ")}`;
+  }
+  throw new ServerError(status, result?.code ?? "unavailable", detail,
+    retryAfterMs > 0 ? retryAfterMs : 0);
+}
+
+/** @param {boolean} secure @param {Settings["tls"]} tls */
+function createAgent(secure, tls) {
+  if (!tls) return new (secure ? https : http).Agent({ keepAlive: true });
+  // A resumed session would keep the certificates with which it began.
+  const agent = new https.Agent({ keepAlive: true, maxCachedSessions: 0 });
+  const connect = Object(agent).createConnection.bind(agent);
+  return Object.assign(agent, {
+    createConnection: (/** @type {object} */ options) => connect({ ...options, ...tls() }),
+  });
 }
 
 class Cluster {
@@ -67,15 +93,39 @@ class Cluster {
   constructor(settings) {
     this.settings = settings;
     this.authorization = settings.authorization();
+    const { tokenSource, token, timeoutMs } = settings;
+    this.tokens = tokenSource && new Tokens(tokenSource, token, timeoutMs);
+    this.tokens?.on("change", () => (this.authorization = `Bearer ${this.tokens?.token}`));
+    /** Whether subscriptions and registrations keep the process alive. */
+    this.holdsProcess = true;
     /** @type {{authorization: string, refusals: number, notBefore: number, refusal?: Reply}} */
     this.throttle = { authorization: "", refusals: 0, notBefore: 0 };
     /** @type {Endpoint[]} */
     this.endpoints = settings.endpoints.map((endpoint) => ({
       ...endpoint,
-      agent: new (endpoint.secure ? https : http).Agent({ keepAlive: true, ...settings.tls }),
+      agent: createAgent(endpoint.secure, settings.tls),
     }));
     /** The index of the endpoint to try first. */
     this.preferred = Math.floor(Math.random() * this.endpoints.length);
+  }
+
+  /** It names a project's key, so that no application starts with the cache file of another. */
+  environmentLabel() {
+    const key = /^Bearer cmk_([^_]+--[^_]+)_/.exec(this.authorization);
+    return this.settings.environment || (key ? `key:${key[1]}` : "default");
+  }
+
+  /** @returns {Record<string, string>} */
+  environmentQuery() {
+    const { environment } = this.settings;
+    return environment ? { environment } : {};
+  }
+
+  /** Adds parameters and the environment to a path.
+   * @param {string} path @param {Record<string, string>} [query] */
+  pathOf(path, query) {
+    const text = encodeQuery({ ...query, ...this.environmentQuery() });
+    return text ? `${path}?${text}` : path;
   }
 
   /**
@@ -90,7 +140,7 @@ class Cluster {
 
   /**
    * @param {Endpoint} endpoint @param {Request} request
-   * @param {AbortSignal} signal @returns {Promise<http.IncomingMessage>}
+   * @param {AbortSignal} signal @returns {Promise<Incoming>}
    */
   sendOnce(endpoint, request, signal) {
     const { method, path, identity, body } = request;
@@ -98,6 +148,7 @@ class Cluster {
     const headers = {};
     if (body) headers["content-type"] = "application/json";
     if (identity) headers["x-confman-client"] = identity;
+    request.authorization = this.authorization;
     if (this.authorization) headers.authorization = this.authorization;
     const { environment } = this.settings;
     if (environment && path.startsWith("/ofrep/")) headers["x-confman-environment"] = environment;
@@ -111,6 +162,7 @@ class Cluster {
       signal.addEventListener("abort", abort);
       outgoing.on("close", () => signal.removeEventListener("abort", abort));
       outgoing.on("socket", (socket) => {
+        if (request.background) socket.unref();
         const connected = () => (request.connected = true);
         if (outgoing.reusedSocket) connected();
         else socket.once(endpoint.secure ? "secureConnect" : "connect", connected);
@@ -161,12 +213,27 @@ class Cluster {
     }
   }
 
+  /** If the token is refused, it asks the source, and tries once more if that has another token.
+   * @param {Tokens} tokens @param {Endpoint} endpoint @param {Request} request
+   * @param {AbortSignal} signal @returns {Promise<Incoming>} */
+  async sendWithToken(tokens, endpoint, request, signal) {
+    await tokens.current();
+    const response = await this.sendOnce(endpoint, request, signal);
+    if (response.statusCode !== 401) return response;
+    const refusal = await readReply(response);
+    if (request.authorization === this.authorization) await tokens.renew().catch(() => {});
+    if (request.authorization === this.authorization) return replay(refusal);
+    request.connected = false;
+    return this.sendOnce(endpoint, request, signal);
+  }
+
   /**
    * Makes an authenticated request to one member. If a password is refused, it tries once more,
    * because the password file or the server's users may just have changed.
    * @param {Endpoint} endpoint @param {Request} request @param {AbortSignal} signal
    */
   async send(endpoint, request, signal) {
+    if (this.tokens) return this.sendWithToken(this.tokens, endpoint, request, signal);
     if (!this.settings.user) return this.sendOnce(endpoint, request, signal);
     const response = await this.sendThrottled(endpoint, request, signal);
     if (response.statusCode !== 401) return response;
@@ -206,23 +273,34 @@ class Cluster {
         return reply;
       } catch (error) {
         this.avoid(endpoints[index]);
+        if (NOT_APPLIED.includes(codeOf(error))) request.connected = false;
         if (tried === endpoints.length || (request.once && request.connected)) throw error;
       }
     }
   }
 
-  /** Posts to any member, and retries for up to `limitMs` while the cluster is unavailable.
-   * @param {string} path @param {string} body */
-  async call(path, body, limitMs = this.settings.timeoutMs) {
+  /** Posts a request that may be repeated, and returns the JSON of the reply.
+   * @param {string} path @param {string} body @param {number} [limitMs] */
+  async call(path, body, limitMs) {
+    return decode(await this.retry({ method: "POST", path, body }, limitMs));
+  }
+
+  /** Returns a successful reply. It retries for up to `limitMs` while the cluster is unavailable.
+   * @param {Request} request */
+  async retry(request, limitMs = this.settings.timeoutMs) {
     const deadline = performance.now() + limitMs;
-    const request = { method: "POST", path, identity: this.identity(), body };
+    request.identity = this.identity();
     for (let failures = 1; ; failures++) {
       try {
-        return decode(await this.failover(request, limitMs));
+        const reply = await this.failover(request, limitMs);
+        decode(reply);
+        return reply;
       } catch (error) {
         const status = statusOf(error);
         const wait = retryAfterOf(error) + backoff(failures);
-        const permanent = status > 0 && status < 500 && status !== 429;
+        if (status === 429) request.connected = false;
+        const permanent = (status > 0 && status < 500 && status !== 429) ||
+          (request.once && request.connected);
         if (permanent || performance.now() + wait > deadline) throw error;
         await sleep(wait);
       }
@@ -230,8 +308,9 @@ class Cluster {
   }
 
   close() {
+    this.tokens?.close();
     for (const { agent } of this.endpoints) agent.destroy();
   }
 }
 
-module.exports = { Cluster, backoff, sleep, decode, readReply };
+module.exports = { Cluster, backoff, sleep, decode, encodeQuery, readReply, replay };

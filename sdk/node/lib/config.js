@@ -38,6 +38,9 @@ class Config extends EventEmitter {
   /** @type {Item[]} The configs that the application may have seen last. */
   #seen = [];
   #revision = 0;
+  /** @type {{error?: string, restart?: string} | undefined} Why the last view was refused. */
+  #verdict;
+  #strictReads;
   #cache;
   #validate;
   #client;
@@ -52,14 +55,14 @@ class Config extends EventEmitter {
    */
   constructor(client, cache, validate, subscribe, allItems) {
     super();
-    const { prefix, environment } = cache;
+    const { prefix } = cache;
     this.#client = client;
     this.#cache = cache;
     this.#validate = validate;
     this.#allItems = allItems;
     this.#stream = subscribe({
       kind: "view",
-      subject: `prefix "${prefix}" in environment ${environment}`,
+      subject: () => `prefix "${prefix}" in environment ${cache.environment}`,
       cacheFile: cache.path,
       items: () => this.#seen,
       query: () => ({ prefix, resolve: "true", runs: String(this.#revision) }),
@@ -67,6 +70,7 @@ class Config extends EventEmitter {
       fallback: (cause) => this.#startFromCache(cause),
       report: (error) => this.#report(error),
     });
+    this.#strictReads = this.#stream.cluster.settings.strictReads;
   }
 
   /** @template T @param {Config<T>} config */
@@ -76,7 +80,15 @@ class Config extends EventEmitter {
   }
 
   get current() {
+    if (this.#strictReads) this.#checkFresh();
     return this.#current;
+  }
+
+  #checkFresh() {
+    const { lostAt, cluster: { settings: { timeoutMs } } } = this.#stream;
+    if (lostAt === Infinity || performance.now() - lostAt <= timeoutMs) return;
+    throw new ConfmanError("unavailable", `the configs of prefix "${this.#cache.prefix}" may be ` +
+      `stale: no server has been available for more than ${timeoutMs} ms`);
   }
 
   close() {
@@ -92,11 +104,17 @@ class Config extends EventEmitter {
 
   /** @param {{revision: number, full: boolean, configs: Item[], warning?: string}} view */
   async #onView({ revision, full, configs, warning }) {
-    if (warning) this.#report(new ConfmanError("warning", warning));
+    const { isMoving, isFirstMessage } = this.#stream;
+    // After a renewed token, the server repeats what the application has already been told.
+    const before = isMoving && isFirstMessage ? new Map(this.#server) : undefined;
+    if (warning && !before) this.#report(new ConfmanError("warning", warning));
     if (full) this.#server.clear();
     for (const item of configs) {
       if (item.deleted) this.#server.delete(item.key);
       else this.#server.set(item.key, item);
+    }
+    if (this.#verdict && isDeepStrictEqual(before, this.#server)) {
+      return this.#acknowledge(revision, this.#verdict);
     }
     const items = [...this.#server.values()];
     let error, restart, refusal;
@@ -115,18 +133,23 @@ class Config extends EventEmitter {
     if (!refusal && this.#cache.path) {
       await writeCache(this.#cache, items, revision).catch((failure) => this.#report(failure));
     }
+    this.#verdict = refusal && { error, restart };
     try {
-      // An older server gets no acknowledgement, so that its rollouts wait too.
-      if (!restart || this.#stream.knowsRestart) {
-        await this.#stream.post({ type: "ack", revision, error, restart });
-      }
-    } catch (failure) {
-      throw new Error(`cannot acknowledge revision ${revision}: ${messageOf(failure)}`);
+      await this.#acknowledge(revision, { error, restart });
     } finally {
       if (!refusal) this.#stream.settle();
       else if (this.#stream.started) this.#report(refusal);
       else this.#stream.settle(await this.#startFromCache(refusal).catch((failure) => failure));
     }
+  }
+
+  /** @param {number} revision @param {{error?: string, restart?: string}} verdict */
+  async #acknowledge(revision, verdict) {
+    // An older server gets no acknowledgement, so that its rollouts wait too.
+    if (verdict.restart && !this.#stream.knowsRestart) return;
+    await this.#stream.post({ type: "ack", revision, ...verdict }).catch((failure) => {
+      throw new Error(`cannot acknowledge revision ${revision}: ${messageOf(failure)}`);
+    });
   }
 
   /** Makes items the running state, or changes nothing and throws the reason.
@@ -184,7 +207,7 @@ class Config extends EventEmitter {
 
   /** @param {ConfmanError} cause */
   async #startFromCache(cause) {
-    if (!this.#cache.path) throw cause;
+    if (!this.#cache.path || this.#strictReads) throw cause;
     let file = `cache file ${this.#cache.path}`;
     try {
       const { items, secrets, revision } = await readCache(this.#cache);

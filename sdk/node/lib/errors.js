@@ -17,6 +17,13 @@ class RestartNeeded extends ConfmanError {
   }
 }
 
+/** A config does not have the version that a write requires. */
+class ConflictError extends ConfmanError {
+  constructor(message = "a config has another version") {
+    super("conflict", message);
+  }
+}
+
 /** An error response of a member. `status` is 0 for an error within a subscription. */
 class ServerError extends ConfmanError {
   /** @param {number} status @param {string} code @param {string} detail */
@@ -65,5 +72,6 @@ function report(error, ...emitters) {
 }
 
 module.exports = {
-  ConfmanError, RestartNeeded, ServerError, statusOf, retryAfterOf, codeOf, messageOf, wrap, report,
+  ConfmanError, ConflictError, RestartNeeded, ServerError, statusOf, retryAfterOf, codeOf,
+  messageOf, wrap, report,
 };

@@ -1,17 +1,18 @@
 // Combines the options with the CONFMAN_ variables, and validates them.
 "use strict";
-const { X509Certificate, randomBytes } = require("node:crypto");
+const { X509Certificate, createPrivateKey, randomBytes } = require("node:crypto");
 const { readFileSync } = require("node:fs");
 const { hostname } = require("node:os");
 const { parse } = require("node:path");
 const { createSecureContext } = require("node:tls");
 const { ConfmanError, messageOf } = require("./errors");
+const { checkToken } = require("./tokens");
 
 /** @typedef {import("../index").Options} Options */
 
 const KNOWN = ["endpoints", "token", "user", "password", "passwordFile", "cacert", "cert", "key",
   "insecureSkipTlsVerify", "timeoutMs", "environment", "name", "instance", "labels", "cacheFile",
-  "namespace"];
+  "namespace", "tokenFile", "strictReads"];
 
 /** @param {string} message */
 const invalid = (message) => new ConfmanError("options", message);
@@ -38,12 +39,45 @@ function parseTimeout(text) {
   return Number(number) * Number({ ms: 1, s: 1e3, m: 6e4, h: 36e5 }[unit]);
 }
 
+/** @param {string} name @param {NodeJS.ProcessEnv} env */
+function parseBoolean(name, env) {
+  const text = env[name] || "false";
+  if (!/^(true|false|1|0)$/i.test(text)) throw invalid(`${name} must be true or false`);
+  return /^(true|1)$/i.test(text);
+}
+
+/** @param {string} path */
+function readToken(path) {
+  const bytes = Buffer.from(readText(path, "token file", "latin1"), "latin1");
+  // Windows PowerShell writes UTF-16.
+  if (bytes[0] === 0xfe && bytes[1] === 0xff && bytes.length % 2 === 0) bytes.swap16();
+  const encoding = bytes[0] === 0xff && bytes[1] === 0xfe ? "utf16le" : "utf8";
+  return checkToken(bytes.toString(encoding), `the token file ${path}`);
+}
+
+/** Returns the first token, and the function that renews it if there is one.
+ * @param {Options} options @param {NodeJS.ProcessEnv} env */
+function tokenOf(options, env) {
+  const given = options.token || options.tokenFile || options.user;
+  const { token, tokenFile, user } = given ? options : {
+    token: env.CONFMAN_TOKEN?.trim(), tokenFile: env.CONFMAN_TOKEN_FILE, user: env.CONFMAN_USER,
+  };
+  if (tokenFile ? token || user : typeof token === "function" && user) {
+    throw invalid(given ? "the credentials conflict; pass only one of token, tokenFile and user"
+      : "the credentials conflict; set only one of CONFMAN_TOKEN, CONFMAN_TOKEN_FILE and " +
+        "CONFMAN_USER");
+  }
+  if (tokenFile) return { token: readToken(tokenFile), tokenSource: () => readToken(tokenFile) };
+  if (typeof token === "function") return { token: "", tokenSource: token };
+  return { token: (token ?? "").trim(), tokenSource: undefined };
+}
+
 /** @param {Options} options @param {NodeJS.ProcessEnv} env */
 function credentials(options, env) {
   const given = options.token || options.user;
-  const token = tokenOf(options, env);
+  const { token, tokenSource } = tokenOf(options, env);
   if (/[^ -~]/.test(token)) throw invalid("the token (CONFMAN_TOKEN) must be one line of ASCII");
-  const login = token ? "" : (given ? options.user : env.CONFMAN_USER) ?? "";
+  const login = token || tokenSource ? "" : (given ? options.user : env.CONFMAN_USER) ?? "";
   const [user, ...rest] = options.password ? [login] : login.split(":");
   const fixed = options.password || rest.join(":");
   const file = options.passwordFile || env.CONFMAN_PASSWORD_FILE;
@@ -60,28 +94,52 @@ function credentials(options, env) {
     if (!user) return token && `Bearer ${token}`;
     return `Basic ${Buffer.concat([Buffer.from(`${user}:`), password()]).toString("base64")}`;
   };
-  return { user, authorization };
+  return { user, token, tokenSource, authorization };
+}
+
+/** Whether TLS files are whole, and the key belongs to the certificate. It may also throw.
+ * @param {(string | undefined)[]} texts */
+function areComplete(texts) {
+  const [, cert, key] = texts;
+  const isWhole = (/** @type {string} */ text) =>
+    /-----END [^-]+-----/.test(text) && !/^-/m.test(text.replace(/^[^]*-----END [^-]+-----/, ""));
+  return texts.every((text) => text === undefined || isWhole(text)) &&
+    (!cert || !key || new X509Certificate(cert).checkPrivateKey(createPrivateKey(key)));
 }
 
 /** Returns undefined if no TLS option is set.
  * @param {Options} options @param {NodeJS.ProcessEnv} env */
 function tlsOptions(options, env) {
-  const skipText = env.CONFMAN_INSECURE_SKIP_TLS_VERIFY || "false";
-  if (!/^(true|false|1|0)$/i.test(skipText)) {
-    throw invalid("CONFMAN_INSECURE_SKIP_TLS_VERIFY must be true or false");
-  }
-  const skip = (options.insecureSkipTlsVerify ?? /^(true|1)$/i.test(skipText)) === true;
+  const skipByDefault = parseBoolean("CONFMAN_INSECURE_SKIP_TLS_VERIFY", env);
+  const skip = (options.insecureSkipTlsVerify ?? skipByDefault) === true;
   const paths = [options.cacert || env.CONFMAN_CACERT, options.cert || env.CONFMAN_CERT,
     options.key || env.CONFMAN_KEY];
-  const [ca, cert, key] = paths.map((path) => (path ? readText(path, "TLS file") : undefined));
   if (!skip && !paths.some(Boolean)) return undefined;
-  if (!cert !== !key) throw invalid("CONFMAN_CERT and CONFMAN_KEY must be set together");
-  try {
-    if (ca !== undefined) new X509Certificate(ca); // createSecureContext ignores invalid text
-    return { secureContext: createSecureContext({ ca, cert, key }), rejectUnauthorized: !skip };
-  } catch (error) {
-    throw invalid(`cannot use ${paths.filter(Boolean).join(", ")} for TLS: ${messageOf(error)}`);
-  }
+  const read = () => paths.map((path) => (path ? readText(path, "TLS file") : undefined));
+  /** @param {(string | undefined)[]} texts */
+  const contextOf = ([ca, cert, key]) => {
+    if (!cert !== !key) throw invalid("CONFMAN_CERT and CONFMAN_KEY must be set together");
+    try {
+      if (ca !== undefined) new X509Certificate(ca); // createSecureContext ignores invalid text
+      return createSecureContext({ ca, cert, key });
+    } catch (error) {
+      throw invalid(`cannot use ${paths.filter(Boolean).join(", ")} for TLS: ${messageOf(error)}`);
+    }
+  };
+  let texts = read();
+  let secureContext = contextOf(texts);
+  /** Returns the options for a new connection, from the files as they are now. */
+  return () => {
+    try {
+      const now = read();
+      if (now.some((text, i) => text !== texts[i]) && areComplete(now)) {
+        [secureContext, texts] = [contextOf(now), now];
+      }
+    } catch {
+      // The files are being replaced, so the previous ones stay in use.
+    }
+    return { secureContext, rejectUnauthorized: !skip };
+  };
 }
 
 /** @param {string} name @param {boolean} tls */
@@ -122,11 +180,6 @@ function labels(options, env) {
 }
 
 /** @param {Options} options @param {NodeJS.ProcessEnv} env */
-function tokenOf(options, env) {
-  return ((options.token || options.user ? options.token : env.CONFMAN_TOKEN) ?? "").trim();
-}
-
-/** @param {Options} options @param {NodeJS.ProcessEnv} env */
 function resolveOptions(options, env) {
   refuseUnknown(options, KNOWN);
   const tls = tlsOptions(options, env);
@@ -137,17 +190,17 @@ function resolveOptions(options, env) {
   if (typeof timeoutMs !== "number" || !(timeoutMs > 0 && timeoutMs < 2 ** 31)) {
     throw invalid("the timeout (CONFMAN_TIMEOUT) must be a positive duration, such as 5s");
   }
-  const environment = options.environment || env.CONFMAN_ENVIRONMENT || "";
-  const key = /^cmk_([^_]+--[^_]+)_/.exec(tokenOf(options, env));
+  const strictReads = options.strictReads ?? parseBoolean("CONFMAN_STRICT_READS", env);
+  if (typeof strictReads !== "boolean") throw invalid("strictReads must be true or false");
   return {
     ...credentials(options, env),
     tls,
     timeoutMs,
     endpoints: names.map((name) => parseEndpoint(name.trim(), Boolean(tls))),
     labels: labels(options, env),
-    environment, // empty if the server chooses it
-    // This names a project's key, so that no application starts with the cache file of another.
-    environmentLabel: environment || (key ? `key:${key[1]}` : "default"),
+    strictReads,
+    // It is empty if the server chooses it.
+    environment: options.environment || env.CONFMAN_ENVIRONMENT || "",
     name: options.name || env.CONFMAN_CLIENT || parse(process.argv[1] || "node").name,
     instance: options.instance || env.CONFMAN_INSTANCE ||
       `${hostname().slice(0, 64)}/${process.pid}/${randomBytes(4).toString("hex")}`,

@@ -2,9 +2,10 @@
 "use strict";
 const { EventEmitter } = require("node:events");
 const { isDeepStrictEqual } = require("node:util");
+const { Balancer } = require("./balancer");
 const { backoff, decode, sleep } = require("./cluster");
-const { ConfmanError, messageOf, report, retryAfterOf, statusOf, wrap } = require("./errors");
-const { redact } = require("./values");
+const { ConfmanError, report, retryAfterOf, statusOf, wrap } = require("./errors");
+const { notify } = require("./values");
 
 /** @typedef {import("../index").Instance} Instance */
 
@@ -85,7 +86,7 @@ class Registration {
     const limitMs = Math.min(intervalMs, this.#cluster.settings.timeoutMs);
     let [next, failing] = [performance.now() + intervalMs, false];
     for (;;) {
-      await sleep(next - performance.now(), this.#stop.signal);
+      await sleep(next - performance.now(), this.#stop.signal, this.#cluster.holdsProcess);
       if (this.#stop.signal.aborted) return;
       next = performance.now() + intervalMs;
       try {
@@ -117,9 +118,7 @@ class Registration {
 class Service extends EventEmitter {
   /** @type {Map<string, Instance>} */
   #known = new Map();
-  /** @type {readonly Instance[]} */
-  #instances = Object.freeze([]);
-  #turn = Math.floor(Math.random() * 2 ** 16);
+  #balancer;
   #name;
   #client;
   #allItems;
@@ -127,17 +126,19 @@ class Service extends EventEmitter {
 
   /**
    * @param {EventEmitter} client @param {string} name @param {string} ns
+   * @param {Balancer["choice"]} choice
    * @param {(subscriber: import("./stream").Subscriber) => import("./stream").Stream} subscribe
    * @param {() => import("./values").Item[]} allItems returns the configs of the client
    */
-  constructor(client, name, ns, subscribe, allItems) {
+  constructor(client, name, ns, choice, subscribe, allItems) {
     super();
+    this.#balancer = new Balancer(choice);
     this.#allItems = allItems;
     this.#name = name;
     this.#client = client;
     this.#stream = subscribe({
       kind: "services",
-      subject: ns ? `service ${name} in namespace ${ns}` : `service ${name}`,
+      subject: () => (ns ? `service ${name} in namespace ${ns}` : `service ${name}`),
       query: () => ({ topic: "services", service: name, ns }),
       handle: (message) => this.#onServices(message),
       fallback: (cause) => Promise.reject(cause),
@@ -152,14 +153,22 @@ class Service extends EventEmitter {
   }
 
   get instances() {
-    return this.#instances;
+    return this.#balancer.instances;
   }
 
   pick() {
-    if (!this.#instances.length) {
+    if (!this.instances.length) {
       throw new ConfmanError("no_instances", `service ${this.#name} has no healthy instances`);
     }
-    return this.#instances[this.#turn++ % this.#instances.length];
+    return this.#balancer.pick();
+  }
+
+  /** @param {Instance} instance */
+  reportFailure(instance) {
+    if (typeof instance?.id !== "string") {
+      throw new ConfmanError("options", "reportFailure takes an instance that pick has returned");
+    }
+    this.#balancer.avoid(instance.id);
   }
 
   /** @param {{full: boolean, up: Instance[], changed: Instance[], down: string[]}} message */
@@ -172,17 +181,10 @@ class Service extends EventEmitter {
       this.#known.set(id, { ...instance, address });
     }
     const list = [...this.#known.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
-    if (!isDeepStrictEqual(list, this.#instances)) {
-      this.#instances = Object.freeze(list);
-      for (const listener of this.rawListeners("change")) {
-        new Promise((resolve) => resolve(listener.call(this, list))).catch((error) => {
-          const items = this.#allItems();
-          const cause = items.some((item) => item.secret) ? undefined : error;
-          const message =
-            `a listener of service ${this.#name} failed: ${redact(messageOf(error), items)}`;
-          report(new ConfmanError("listener", message, { cause }), this, this.#client);
-        });
-      }
+    if (!isDeepStrictEqual(list, this.instances)) {
+      this.#balancer.update(Object.freeze(list));
+      notify(this, "change", [list], `service ${this.#name}`, this.#allItems,
+        (error) => report(error, this, this.#client));
     }
     this.#stream.settle();
   }

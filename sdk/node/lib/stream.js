@@ -1,6 +1,6 @@
 // Keeps one subscription alive across members, over server-sent events.
 "use strict";
-const { backoff, decode, readReply, sleep } = require("./cluster");
+const { backoff, decode, encodeQuery, readReply, sleep } = require("./cluster");
 const {
   ConfmanError, ServerError, codeOf, messageOf, retryAfterOf, statusOf, wrap,
 } = require("./errors");
@@ -9,17 +9,21 @@ const { parseJson } = require("./values");
 /**
  * @typedef {import("./cluster").Endpoint} Endpoint
  * @typedef {object} Subscriber
- * @property {"view" | "services"} kind the type of the messages that go to `handle`
- * @property {string} subject what is subscribed to, for messages
+ * @property {"view" | "services" | "flags"} kind the type of the messages that go to `handle`
+ * @property {() => string} subject what is subscribed to, for messages
  * @property {() => Record<string, string>} query
  * @property {(message: any) => Promise<void>} handle calls `settle`; an error ends the connection
  * @property {(cause: ConfmanError) => Promise<void>} fallback starts without a server, or throws
  * @property {(error: ConfmanError) => void} report
+ * @property {(error: unknown, isLasting: boolean) => Promise<void>} [refused] is told of a member
+ *   that answers but does not deliver. With it, the start never fails.
  * @property {string} [cacheFile]
  * @property {() => import("./values").Item[]} [items] the configs that an error may quote
  */
 
 const TOO_OLD = "the server is too old for resolved subscriptions; upgrade it";
+const RENEWED = new Error("the token was renewed");
+const REFUSED_RETRY_MS = 5000;
 
 /** Splits text into the data of server-sent events, however it is cut into chunks. */
 class EventParser {
@@ -57,7 +61,7 @@ class Stream {
     this.streams = streams;
     this.subscriber = subscriber;
     const slots = new Set([...streams].map((other) => other.slot));
-    /** @type {number} See Cluster.identity. It is 0 for services, which have no identity. */
+    /** @type {number} See Cluster.identity. Only a subscription to configs has one. */
     this.slot = subscriber.kind === "view" ? 1 : 0;
     while (this.slot && slots.has(this.slot)) this.slot++;
     this.identity = this.slot ? cluster.identity(this.slot) : undefined;
@@ -71,6 +75,21 @@ class Stream {
     /** @type {Promise<void> | undefined} */
     this.closing = undefined;
     this.outage = newOutage();
+    // Programs that use only flags have never had to close their client.
+    this.holdsProcess = cluster.holdsProcess && subscriber.kind !== "flags";
+    /** When the subscription lost its server, or Infinity while it has one. */
+    this.lostAt = Infinity;
+    /** Whether `handle` has had no message of this connection yet. */
+    this.isFirstMessage = true;
+    /** @type {string | undefined} What the open connection was authorized with. */
+    this.authorization = undefined;
+    /** Whether the connection is being replaced for a renewed token, until its first message. */
+    this.isMoving = false;
+    this.move = () => {
+      if (!this.mailbox || this.closing || this.authorization === cluster.authorization) return;
+      this.isMoving = true;
+      this.connection.abort(RENEWED);
+    };
     /** @type {(outcome?: Promise<void>) => void} */
     this.resolve = () => {};
     /** @type {Promise<void>} Settles when the start has succeeded or failed. */
@@ -79,8 +98,14 @@ class Stream {
 
   start() {
     this.streams.add(this);
+    this.cluster.tokens?.on("change", this.move);
     void this.run();
     return this.ready;
+  }
+
+  /** Whether every endpoint has failed since a member last answered. */
+  get isUnavailable() {
+    return this.outage.reported === "unavailable";
   }
 
   /** Records the outcome of the start. Later calls do nothing.
@@ -96,6 +121,8 @@ class Stream {
     if (!this.closing) {
       this.stop.abort();
       this.closing = this.leave().finally(() => {
+        this.isMoving = false;
+        this.cluster.tokens?.off("change", this.move);
         this.connection.abort();
         this.streams.delete(this);
       });
@@ -108,6 +135,7 @@ class Stream {
   async leave() {
     const deadline = performance.now() + this.cluster.settings.timeoutMs;
     for (let left; this.slot && (left = deadline - performance.now()) > 0; await sleep(50)) {
+      if (this.isMoving && (!this.mailbox || this.connection.signal.aborted)) continue;
       if ((await this.post({ type: "leave" }, left).catch(() => 0)) !== 202) return;
     }
   }
@@ -126,10 +154,12 @@ class Stream {
   async run() {
     const { endpoints, preferred, settings } = this.cluster;
     const deadline = performance.now() + settings.timeoutMs;
-    for (let index = preferred; !this.closing; index++) {
+    for (let index = preferred; !this.closing || this.isMoving;) {
       const endpoint = endpoints[index % endpoints.length];
       const wait = await this.connect(endpoint).catch((e) => this.failed(endpoint, e, deadline));
-      await sleep(wait, this.stop.signal);
+      if (this.isMoving) continue;
+      index++;
+      await sleep(wait, this.stop.signal, this.holdsProcess);
     }
   }
 
@@ -137,21 +167,35 @@ class Stream {
    * @param {Endpoint} endpoint @param {unknown} error @param {number} deadline */
   async failed(endpoint, error, deadline) {
     const { outage, cluster } = this;
-    if (this.closing) return 0;
-    // A member without a leader may be the only one that answers.
-    if (codeOf(error) !== "no_leader") cluster.avoid(endpoint);
+    this.isMoving &&= error === RENEWED;
+    if (this.closing || this.isMoving) return 0;
+    const { refused } = this.subscriber;
     const inStream = error instanceof ServerError && !error.status;
     const denied = codeOf(error) === "denied";
-    if (denied && inStream && cluster.settings.user && !outage.retried) {
+    const tooOld = messageOf(error) === TOO_OLD;
+    // A member without a leader may be the only one that answers.
+    if (codeOf(error) !== "no_leader" && !(refused && (tooOld || denied))) cluster.avoid(endpoint);
+    if (denied && inStream && (cluster.settings.user || cluster.tokens || refused) &&
+      !outage.retried) {
       outage.retried = true;
-      return backoff(1); // the password may have changed, which Cluster.send handles
+      return backoff(1); // the credentials may have changed, which Cluster.send handles
     }
+    if (refused && (denied || tooOld || statusOf(error) === 400)) {
+      await refused(error, true);
+      this.settle();
+      Object.assign(outage, { failures: 0, causes: new Map() });
+      const context = `${endpoint.name} denied access to ${this.subscriber.subject()}`;
+      if (tooOld) outage.reported = "";
+      else this.reportOnce(messageOf(error), wrap(context, error));
+      return REFUSED_RETRY_MS;
+    }
+    if (inStream) await refused?.(error, false);
     outage.causes.set(endpoint.name, `${endpoint.name}: ${messageOf(error)}`);
     const wait = retryAfterOf(error) + backoff(++outage.failures);
     const causes = [...outage.causes.values()].join("; ");
     const unavailable = new ConfmanError("unavailable", `no server is available: ${causes}`);
     if (denied) {
-      const failure = wrap(`${endpoint.name} denied access to ${this.subscriber.subject}`, error);
+      const failure = wrap(`${endpoint.name} denied access to ${this.subscriber.subject()}`, error);
       this.settle(failure);
       this.reportOnce(messageOf(error), failure);
     } else if (!this.started && statusOf(error) === 400) {
@@ -183,25 +227,36 @@ class Stream {
   async connect(endpoint) {
     const connection = (this.connection = new AbortController());
     const limits = { now: this.cluster.settings.timeoutMs, subscribed: 60000 };
-    const expire = () => connection.abort(new Error(`no response for ${limits.now} ms`));
-    let watchdog = setTimeout(expire, limits.now);
+    const expire = () => {
+      this.lostAt = Math.min(this.lostAt, performance.now() - limits.now);
+      connection.abort(new Error(`no response for ${limits.now} ms`));
+    };
+    const watch = () => {
+      const timer = setTimeout(expire, limits.now);
+      return this.holdsProcess ? timer : timer.unref();
+    };
+    let watchdog = watch();
+    // The numbers of flags are floating-point values, however large they are.
+    const parse = this.subscriber.kind === "flags" ? JSON.parse : parseJson;
+    this.isFirstMessage = true;
     try {
       const parser = new EventParser();
       for await (const chunk of await this.subscribe(endpoint, connection.signal)) {
         clearTimeout(watchdog); // a slow listener is not silence
         for (const data of parser.push(chunk)) {
-          if (this.closing) break; // leave needs the open connection
-          const message = parseJson(data);
+          const message = parse(data);
+          if (this.closing && message.type !== "welcome") break; // leave needs the open connection
           if (message.type === "goodbye" && this.started) return Number(message.reconnect_ms) || 0;
           await this.receive(endpoint, message, limits);
         }
-        watchdog = setTimeout(expire, limits.now);
+        watchdog = watch();
       }
       throw new Error("the connection was closed");
     } catch (error) {
       throw connection.signal.reason ?? error;
     } finally {
       this.mailbox = undefined;
+      this.lostAt = Math.min(this.lostAt, performance.now());
       clearTimeout(watchdog);
       connection.abort();
     }
@@ -209,12 +264,15 @@ class Stream {
 
   /** @param {Endpoint} endpoint @param {AbortSignal} signal */
   async subscribe(endpoint, signal) {
-    const query = new URLSearchParams(this.subscriber.query()).toString().replace(/\+/g, "%20");
-    const request = { method: "GET", path: `/v1/subscribe?${query}`, identity: this.identity };
+    const path = `/v1/subscribe?${encodeQuery(this.subscriber.query())}`;
+    /** @type {import("./cluster").Request} */
+    const request =
+      { method: "GET", path, identity: this.identity, background: !this.holdsProcess };
     const response = await this.cluster.send(endpoint, request, signal);
+    this.authorization = request.authorization;
     if (response.statusCode === 200) return response.setEncoding("utf8");
     const reply = await readReply(response);
-    if (reply.body.includes("unknown query parameter")) throw new Error(TOO_OLD);
+    if (/unknown query parameter|topic must be/.test(reply.body)) throw new Error(TOO_OLD);
     decode(reply);
     throw new Error(`unexpected status ${reply.status}`);
   }
@@ -225,9 +283,11 @@ class Stream {
     const { subscriber } = this;
     if (message.type === "welcome") {
       if (subscriber.kind === "view" && !message.resolve) throw new Error(TOO_OLD);
+      if (subscriber.kind === "flags" && !message.flags) throw new Error(TOO_OLD);
       this.knowsRestart = Boolean(message.restart);
       if (message.ping_ms > 0) limits.subscribed = Math.min(2 * message.ping_ms, 2 ** 31 - 1);
       this.mailbox = { endpoint, path: `/v1/subscribe/${encodeURIComponent(message.stream)}` };
+      this.move(); // the token may have changed since the request was sent
     } else if (message.type === "denied") {
       throw new ServerError(0, "denied", message.detail);
     } else if (message.type === "error") {
@@ -235,13 +295,16 @@ class Stream {
       if ("id" in message) throw error;
       subscriber.report(error); // the subscription continues
     } else if (message.type === subscriber.kind) {
-      if (subscriber.kind === "view") { // so that flags also leave a member that is cut off
+      if (subscriber.kind === "view") { // so that requests also leave a member that is cut off
         this.cluster.preferred = this.cluster.endpoints.indexOf(endpoint);
       }
       const isFirst = !this.started;
+      this.lostAt = Infinity;
       await subscriber.handle(message);
+      this.isFirstMessage = false;
+      this.isMoving &&= this.connection.signal.aborted;
       // Lets the application add its listeners before the next message is handled.
-      if (isFirst) await new Promise(setImmediate);
+      if (isFirst && this.started) await new Promise(setImmediate);
       limits.now = limits.subscribed;
       this.outage = newOutage();
     }

@@ -1,6 +1,7 @@
 // Parses and nests config values, and removes secret values from error messages.
 "use strict";
 const { randomUUID } = require("node:crypto");
+const { ConfmanError, messageOf } = require("./errors");
 
 /**
  * @typedef {import("../index").Tree} Tree
@@ -101,4 +102,28 @@ function redact(message, items) {
     .replace(/[\p{L}\p{N}]{4,}/gu, mask).replaceAll("\0", "[secret]");
 }
 
-module.exports = { parseJson, stringifyJson, nest, redact };
+/**
+ * Calls the listeners of an event. If one throws or rejects, the others still run, and `onError`
+ * gets an error without secrets.
+ * @param {import("node:events").EventEmitter} emitter @param {string} event @param {unknown[]} args
+ * @param {string} subject @param {() => Item[]} allItems
+ * @param {(error: ConfmanError, listener: Function) => void} onError
+ */
+function notify(emitter, event, args, subject, allItems, onError) {
+  for (const listener of emitter.rawListeners(event)) {
+    const fail = (/** @type {unknown} */ error) => {
+      const items = allItems();
+      const cause = items.some((item) => item.secret) ? undefined : error;
+      const message = `a listener of ${subject} failed: ${redact(messageOf(error), items)}`;
+      onError(new ConfmanError("listener", message, { cause }), listener);
+    };
+    try {
+      const result = listener.apply(emitter, args);
+      if (typeof result?.then === "function") result.then(undefined, fail);
+    } catch (error) {
+      fail(error);
+    }
+  }
+}
+
+module.exports = { parseJson, stringifyJson, nest, notify, redact, valueOf };

@@ -1,6 +1,7 @@
 // The Node driver of the SDK scenario suite: it reads commands from stdin and prints JSON events.
+import { readFile } from "node:fs/promises";
 import { createInterface } from "node:readline";
-import { RestartNeeded, createClient } from "confman-sdk";
+import { ConflictError, RestartNeeded, createClient } from "confman-sdk";
 
 const prefix = process.env.DRIVER_PREFIX ?? "app/";
 const clients = [];
@@ -20,7 +21,9 @@ function validate({ timeout, name = "", db: { url = "", password = "" } = {} }) 
 }
 
 function open(options) {
-  const client = createClient(options).on("error", emitError);
+  const path = process.env.DRIVER_TOKEN_CALLBACK;
+  const token = path && (() => readFile(path, "utf8"));
+  const client = createClient({ token, ...options }).on("error", emitError);
   clients.push(client);
   return client.load(prefix, validate);
 }
@@ -50,18 +53,72 @@ function bench(config) {
   emit("bench", { ns });
 }
 
-async function watch(client, name) {
+function serviceCommands(client) {
+  const choices = new Map();
+  const find = (name) => client.service(name, choices.get(name));
   const show = (list) => emit("instances", { addresses: list.map((i) => i.address).sort() });
-  show((await client.service(name)).on("change", show).instances);
+  const watch = async (name) => show((await find(name)).on("change", show).instances);
+  return {
+    watch,
+    pick: async (name) => emit("picked", { address: (await find(name)).pick().address }),
+    balance(name, zone) {
+      choices.set(name, { weighted: true, zone: zone === "-" ? undefined : zone });
+      return watch(name);
+    },
+    async picks(name, count) {
+      const [service, counts] = [await find(name), {}];
+      for (let i = 0; i < Number(count); i++) {
+        const { address } = service.pick();
+        counts[address] = (counts[address] ?? 0) + 1;
+      }
+      emit("picks", { counts });
+    },
+    async failing(name, address) {
+      const service = await find(name);
+      service.reportFailure(service.instances.find((instance) => instance.address === address));
+      emit("reported");
+    },
+  };
+}
+
+function storeCommands(client) {
+  const write = (done) => done.then(() => emit("written"),
+    (error) => (error instanceof ConflictError ? emit("conflict") : emitError(error)));
+  return {
+    read: async (key) => emit("read", (await client.get(key)) ?? { value: null, version: null }),
+    put: (key, ...json) => write(client.put(key, JSON.parse(json.join(" ")))),
+    delete: (key) => write(client.delete(key)),
+    transact: (...json) => write(client.transact(JSON.parse(json.join(" "))
+      .map(({ if_version: ifVersion, ...change }) => ({ ...change, ifVersion })))),
+  };
+}
+
+function flagCommands(client) {
+  let [flags, hooked] = [undefined, 0];
+  return {
+    async evaluate(path) {
+      flags ??= (await client.flags())
+        .on("evaluation", () => hooked++).on("change", () => emit("flags_changed"));
+      const results = [];
+      for (const line of (await readFile(path, "utf8")).split("\n").filter(Boolean)) {
+        const { flag, context } = JSON.parse(line);
+        const { value = null, variant = null, reason, errorCode: error = null, source } =
+          await flags.evaluate(flag, context);
+        results.push({ value, variant, reason, error, source });
+      }
+      emit("evaluated", { results, hooked });
+    },
+  };
 }
 
 async function serve(client, config) {
   const commands = {
+    ...serviceCommands(client),
+    ...storeCommands(client),
+    ...flagCommands(client),
     get: () => emit("current", config.current),
     bench: () => bench(config),
     clients: (count) => openClients(Number(count)),
-    watch: (name) => watch(client, name),
-    pick: async (name) => emit("picked", { address: (await client.service(name)).pick().address }),
     async register(service, host, port, ttl) {
       await client.register(service, host, Number(port), { ttlSeconds: Number(ttl) });
       emit("registered");
@@ -78,7 +135,7 @@ async function serve(client, config) {
     if (JSON.stringify(current) !== JSON.stringify(previous)) emit("config", current);
   });
   for await (const line of createInterface({ input: process.stdin })) {
-    const [command, ...words] = line.trim().split(/\s+/);
+    const [command, ...words] = line.trim().split(" ");
     try {
       await commands[command](...words);
     } catch (error) {

@@ -1,0 +1,379 @@
+// The flags of a client: their subscription, cache file and counts, and the choice between the
+// evaluator in the process, the server and a kept result.
+"use strict";
+const { EventEmitter } = require("node:events");
+const { isDeepStrictEqual } = require("node:util");
+const { readFlagsCache, writeFlagsCache } = require("./cache");
+const { decode } = require("./cluster");
+const { ConfmanError, messageOf, report, statusOf } = require("./errors");
+const { isPlain } = require("./operands");
+const { Remote, failure, questionOf } = require("./remote");
+const { FlagSet } = require("./rules");
+const { notify } = require("./values");
+
+/**
+ * @typedef {import("../index").Evaluation} Evaluation
+ * @typedef {import("./remote").Question} Question
+ * @typedef {{environment: string, full?: boolean, more?: boolean, warning?: string,
+ *   shared?: Record<string, unknown>, flags: import("./rules").CompiledFlag[]}} Update
+ */
+
+const COUNTS_INTERVAL_MS = 60000;
+const NAMES_PER_REPORT_MAX = 5000;
+const SAVE_DELAY_MS = 2000;
+const WARNINGS_MAX = 1000;
+const NO_CONTEXT = Object.freeze({});
+
+/** @type {Set<() => void>} What open clients have left to do when the process runs out of work. */
+const atExit = new Set();
+const runAtExit = () => atExit.forEach((flush) => flush());
+
+class Flags extends EventEmitter {
+  /** @type {FlagSet | undefined} */
+  #set;
+  /** Whether the server evaluates all flags, because it sends no set. */
+  #remoteOnly = false;
+  /** Why there is no set yet. */
+  #cause = "no server has answered";
+  #environment = "";
+  /** @type {Update[]} The messages of an update that is not complete. */
+  #parts = [];
+  /** @type {Map<string, number>} The counts that are not in the set. */
+  #counts = new Map();
+  /** @type {Map<string, Evaluation>} The results for the names that have had a warning. */
+  #missing = new Map();
+  /** @type {WeakSet<Function>} */
+  #failedHooks = new WeakSet();
+  #restored = false;
+  #saving = Promise.resolve();
+  #saveFailed = false;
+  #sending = Promise.resolve();
+  /** Whether something was evaluated since the process last ran out of work. */
+  #used = false;
+  /** @type {NodeJS.Timeout | undefined} */
+  #saveTimer;
+  /** @type {NodeJS.Timeout | undefined} */
+  #countsTimer;
+  #client;
+  #cluster;
+  #allItems;
+  #remote;
+  #stream;
+
+  /**
+   * @param {EventEmitter} client @param {import("./cluster").Cluster} cluster
+   * @param {(subscriber: import("./stream").Subscriber) => import("./stream").Stream} subscribe
+   * @param {() => import("./values").Item[]} allItems returns the configs of the client
+   */
+  constructor(client, cluster, subscribe, allItems) {
+    super();
+    this.#client = client;
+    this.#cluster = cluster;
+    this.#allItems = allItems;
+    this.#remote = new Remote(cluster, (error) => this.#report(error), () => {
+      this.#saveTimer ??= setTimeout(() => this.#save(), SAVE_DELAY_MS).unref();
+    });
+    this.#stream = subscribe({
+      kind: "flags",
+      subject: () => `the flags of environment ${cluster.environmentLabel()}`,
+      cacheFile: this.#cache.path,
+      query: () => ({ topic: "flags", ...cluster.environmentQuery() }),
+      handle: (update) => this.#onUpdate(update),
+      fallback: (cause) => this.#startFromCache(cause),
+      refused: (error, isLasting) => this.#onRefusal(error, isLasting),
+      report: (error) => this.#report(error),
+    });
+  }
+
+  /** @param {Flags} flags */
+  static async start(flags) {
+    // The subscription never keeps the process alive, but the wait for its start must.
+    const hold = setInterval(() => {}, COUNTS_INTERVAL_MS);
+    flags.#countsTimer = setInterval(() => flags.#sendCounts(), COUNTS_INTERVAL_MS).unref();
+    if (!atExit.size) process.on("beforeExit", runAtExit);
+    atExit.add(flags.#beforeExit);
+    await flags.#stream.start().finally(() => clearInterval(hold));
+    return flags;
+  }
+
+  /** @param {Flags} flags */
+  static async close(flags) {
+    clearInterval(flags.#countsTimer);
+    atExit.delete(flags.#beforeExit);
+    if (!atExit.size) process.off("beforeExit", runAtExit);
+    const saved = flags.#saveTimer ? flags.#save() : flags.#saving;
+    await Promise.all([flags.#stream.close(), saved, flags.#sendCounts()]);
+  }
+
+  /** @param {string} name @param {object} [context] */
+  enabled(name, context, defaultValue = false) {
+    return /** @type {boolean} */ (this.#valueNow(name, context, "boolean") ?? defaultValue);
+  }
+
+  /** @param {string} name @param {any} defaultValue @param {object} [context] @returns {any} */
+  value(name, defaultValue, context) {
+    const type = (defaultValue ?? null) === null ? undefined : typeof defaultValue;
+    return this.#valueNow(name, context, type) ?? defaultValue;
+  }
+
+  /** @param {string} name @param {object} [context] @param {string} [type] */
+  async evaluate(name, context, type) {
+    context ??= NO_CONTEXT;
+    let result = this.#evaluateLocally(name, context);
+    if ("body" in result) {
+      const question = result;
+      result = this.#canAsk
+        ? await this.#remote.ask(question).catch((e) => this.#recall(question, messageOf(e)))
+        : this.#recall(question);
+    }
+    return this.#finish(result, context, type);
+  }
+
+  /** @param {string} name @param {object | undefined} context @param {string | undefined} type */
+  #valueNow(name, context, type) {
+    context ??= NO_CONTEXT;
+    let result = this.#evaluateLocally(name, context);
+    if ("body" in result) result = this.#recallAndRefresh(result);
+    return this.#finish(result, context, type).value;
+  }
+
+  /** Returns the result, or else the question for the server.
+   * @param {string} name @param {object} context @returns {Evaluation | Question} */
+  #evaluateLocally(name, context) {
+    this.#used = true;
+    if (typeof context !== "object" || !isPlain(context)) {
+      return failure(name, "INVALID_CONTEXT", "the context must be a plain object");
+    }
+    const set = this.#set;
+    if (set) {
+      const flag = set.flags.get(name);
+      const result = flag ? set.evaluate(flag, context) : this.#notFound(name);
+      if (result) return result;
+    } else if (!this.#remoteOnly) {
+      return failure(name, "PROVIDER_NOT_READY", `the flags are not loaded: ${this.#cause}`);
+    }
+    try {
+      return questionOf(name, context);
+    } catch (error) {
+      return failure(name, "INVALID_CONTEXT", `the context is not JSON: ${messageOf(error)}`);
+    }
+  }
+
+  /** @param {string} name */
+  #notFound(name) {
+    let result = this.#missing.get(name);
+    if (result) return result;
+    const message = `flag ${name} does not exist in ${this.#environment}, or may not be read`;
+    result = failure(name, "FLAG_NOT_FOUND", message);
+    if (this.#missing.size < WARNINGS_MAX) {
+      this.#missing.set(name, result);
+      this.#report(new ConfmanError("warning", message));
+    }
+    return result;
+  }
+
+  get #canAsk() {
+    const stream = this.#stream;
+    return !stream.closing && !stream.isUnavailable && performance.now() >= this.#remote.notBefore;
+  }
+
+  /** @param {Question} question */
+  #recall(question, cause = "none is available") {
+    const { flag } = question;
+    const result = this.#remote.recall(question);
+    if (result) this.#count(flag, 1);
+    return result ?? failure(flag, "GENERAL", `flag ${flag} needs a server: ${cause}`);
+  }
+
+  /** @param {Question} question */
+  #recallAndRefresh(question) {
+    if (!this.#canAsk) return this.#recall(question);
+    const { flag } = question;
+    const result = this.#remote.recall(question);
+    // The server counts the evaluations that it is asked for.
+    if (!this.#remote.refresh(question) && result) this.#count(flag, 1);
+    return result ?? failure(flag, "PROVIDER_NOT_READY",
+      `flag ${flag} needs the server, which has not answered yet; call evaluate to wait for it`);
+  }
+
+  /** Checks the type, and calls the hooks.
+   * @param {Evaluation} result @param {object} context @param {string | undefined} type */
+  #finish(result, context, type) {
+    const { flag, value } = result;
+    if (type && value !== undefined && typeof value !== type) {
+      const message = `flag ${flag} has the type ${typeof value}, not ${type}`;
+      result = failure(flag, "TYPE_MISMATCH", message, result.source);
+    }
+    if (this.listenerCount("evaluation")) this.#callHooks(result, context);
+    return result;
+  }
+
+  /** @param {Evaluation} result @param {object} context */
+  #callHooks(result, context) {
+    notify(this, "evaluation", [result, context], "flags", this.#allItems, (error, hook) => {
+      // A hook may fail a million times a second.
+      if (!this.#failedHooks.has(hook)) this.#report(error);
+      this.#failedHooks.add(hook);
+    });
+  }
+
+  /** @param {ConfmanError} error */
+  #report(error) {
+    // Before the start has ended, the application has had no chance to add a listener.
+    const deliver = () => report(error, this, this.#client);
+    this.#stream.ready.then(deliver, deliver);
+  }
+
+  /** @param {Update} part */
+  async #onUpdate(part) {
+    if (this.#stream.isFirstMessage) this.#parts = [];
+    this.#parts.push(part);
+    if (part.more) return;
+    const parts = this.#parts.splice(0);
+    const wasUsable = this.#set !== undefined;
+    await this.#restore().catch(() => {});
+    const changed = this.#apply({
+      ...parts[0],
+      shared: Object.fromEntries(parts.flatMap(({ shared = {} }) => Object.entries(shared))),
+      flags: parts.flatMap(({ flags }) => flags),
+    });
+    if (changed.length || !wasUsable) await this.#save();
+    this.#stream.settle();
+    const names = wasUsable ? changed : [...this.#set?.flags.keys() ?? []];
+    if (!names.length) return;
+    notify(this, "change", [Object.freeze(names)], "flags", this.#allItems, (e) => this.#report(e));
+  }
+
+  /** Returns the names of the flags that have changed.
+   * @param {Update} update */
+  #apply({ environment, full, shared = {}, flags }) {
+    const set = (this.#set ??= new FlagSet());
+    const changed = new Set();
+    if (full && !isDeepStrictEqual(shared, set.sharedForms)) {
+      set.setShared(shared);
+      for (const name of set.flags.keys()) changed.add(name);
+    }
+    const gone = new Set(full ? set.flags.keys() : []);
+    for (const form of flags) {
+      const before = set.flags.get(form.name);
+      if (form.deleted) {
+        if (before) gone.add(form.name);
+        continue;
+      }
+      gone.delete(form.name);
+      if (isDeepStrictEqual(before?.form, form)) continue;
+      this.#count(form.name, before?.count);
+      set.setFlag(form);
+      changed.add(form.name);
+    }
+    for (const name of gone) {
+      this.#count(name, set.flags.get(name)?.count);
+      set.flags.delete(name);
+      changed.add(name);
+    }
+    this.#environment = environment ?? this.#environment;
+    this.#remote.forget(changed);
+    return [...changed];
+  }
+
+  /**
+   * Handles a member that answers, but sends no flags.
+   * @param {unknown} error @param {boolean} isLasting whether it is too old, or denies access
+   */
+  async #onRefusal(error, isLasting) {
+    this.#cause = messageOf(error);
+    if (statusOf(error) === 401) return;
+    this.#remoteOnly = true;
+    if (!isLasting) return;
+    await this.#restore().catch(() => {});
+    if (!this.#set) return;
+    this.#collectCounts();
+    this.#set = undefined; // it would no longer follow changes
+    await this.#save();
+  }
+
+  get #cache() {
+    const { cacheFile } = this.#cluster.settings;
+    const path = cacheFile && `${cacheFile}.flags`;
+    return { path, environment: this.#cluster.environmentLabel() };
+  }
+
+  /** Loads the cache file, once. Its kept results are of use even if a server answers. */
+  async #restore() {
+    if (this.#restored || !this.#cache.path) return;
+    this.#restored = true;
+    const { set, kept } = await readFlagsCache(this.#cache);
+    if (set) this.#apply({ ...set, full: true });
+    else this.#remoteOnly = true;
+    this.#remote.restore(kept);
+  }
+
+  /** @param {ConfmanError} cause */
+  async #startFromCache(cause) {
+    const { path } = this.#cache;
+    this.#cause = cause.message;
+    let outcome = path ? `flags started from cache file ${path}` : "flags are not loaded";
+    await this.#restore().catch((error) => {
+      outcome = `cannot start from cache file ${path}: ${messageOf(error)}`;
+    });
+    this.#report(new ConfmanError(cause.code, `${cause.message}; ${outcome}`));
+  }
+
+  /** Writes the cache file, after any write that is under way. */
+  #save() {
+    clearTimeout(this.#saveTimer);
+    this.#saveTimer = undefined;
+    if (!this.#cache.path) return this.#saving;
+    return (this.#saving = this.#saving.then(async () => {
+      const set = this.#set && {
+        environment: this.#environment,
+        shared: this.#set.sharedForms,
+        flags: [...this.#set.flags.values()].map(({ form }) => form),
+      };
+      await writeFlagsCache(this.#cache, set, this.#remote.save());
+      this.#saveFailed = false;
+    }).catch((error) => {
+      if (!this.#saveFailed) this.#report(error);
+      this.#saveFailed = true;
+    }));
+  }
+
+  /** @param {string} name */
+  #count(name, count = 0) {
+    if (count) this.#counts.set(name, (this.#counts.get(name) ?? 0) + count);
+  }
+
+  #collectCounts() {
+    for (const [name, flag] of this.#set?.flags ?? []) {
+      this.#count(name, flag.count);
+      flag.count = 0;
+    }
+  }
+
+  #sendCounts() {
+    return (this.#sending = this.#sending.then(async () => {
+      this.#collectCounts();
+      const [cluster, all] = [this.#cluster, [...this.#counts]];
+      this.#counts.clear();
+      const path = cluster.pathOf("/v1/flag-usage");
+      while (all.length) {
+        const counts = all.splice(0, NAMES_PER_REPORT_MAX);
+        const body = JSON.stringify({ counts: Object.fromEntries(counts) });
+        const request = { method: "POST", path, body, once: true, identity: cluster.identity() };
+        await cluster.failover(request, cluster.settings.timeoutMs).then(decode).catch((error) => {
+          // An older server has no such route.
+          if (statusOf(error) !== 404) for (const [name, count] of counts) this.#count(name, count);
+        });
+      }
+    }));
+  }
+
+  /** Without this, the flags of a script that never closes its client would look unused. */
+  #beforeExit = () => {
+    if (this.#used && !this.#stream.isUnavailable) void this.#sendCounts();
+    if (this.#saveTimer) void this.#save();
+    this.#used = false;
+  };
+}
+
+module.exports = { Flags };
