@@ -86,7 +86,8 @@ class Stream {
     /** Whether the connection is being replaced for a renewed token, until its first message. */
     this.isMoving = false;
     this.move = () => {
-      if (!this.mailbox || this.closing || this.authorization === cluster.authorization) return;
+      const isOutdated = cluster.tokens && this.authorization !== cluster.authorization;
+      if (!isOutdated || !this.mailbox || this.closing) return;
       this.isMoving = true;
       this.connection.abort(RENEWED);
     };
@@ -105,7 +106,7 @@ class Stream {
 
   /** Whether every endpoint has failed since a member last answered. */
   get isUnavailable() {
-    return this.outage.reported === "unavailable";
+    return this.outage.reported === "unavailable" && this.lostAt !== Infinity;
   }
 
   /** Records the outcome of the start. Later calls do nothing.

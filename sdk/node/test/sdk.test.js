@@ -2,64 +2,21 @@
 // against a real cluster.
 "use strict";
 const assert = require("node:assert/strict");
-const { EventEmitter, on, once } = require("node:events");
+const { once } = require("node:events");
 const fs = require("node:fs");
 const http = require("node:http");
-const { tmpdir } = require("node:os");
-const { text } = require("node:stream/consumers");
 const { test } = require("node:test");
 const { inspect } = require("node:util");
 const { z } = require("zod");
 const { RestartNeeded, createClient } = require("..");
 const { readCache, writeCache } = require("../lib/cache");
 const { Cluster, backoff } = require("../lib/cluster");
-const { setupFlags } = require("../lib/openfeature");
 const { resolveOptions } = require("../lib/options");
 const { EventParser, Stream } = require("../lib/stream");
 const { nest, parseJson, redact, stringifyJson } = require("../lib/values");
-
-for (const name of Object.keys(process.env)) if (/^CONFMAN_/.test(name)) delete process.env[name];
+const { folder, items, scripted, view } = require("./scripted");
 
 const basic = (login) => `Basic ${Buffer.from(login).toString("base64")}`;
-const items = (values) => Object.entries(values).map(([key, value]) => ({ key, value }));
-const view = (revision, values) =>
-  ({ type: "view", id: 0, revision, full: revision === 1, configs: items(values) });
-
-function folder(t) {
-  const path = fs.mkdtempSync(`${tmpdir()}/confman-`);
-  t.after(() => fs.rmSync(path, { recursive: true }));
-  return path;
-}
-
-/** Starts a server that sends each subscriber `first`, and returns it with a client for it. */
-async function scripted(t, first, changes = {}) {
-  const { welcome = {}, options = {}, intercept = () => false, before = [] } = changes;
-  const posts = new EventEmitter();
-  const received = on(posts, "post");
-  const script = { subscriptions: [], nextPost: async () => (await received.next()).value[0] };
-  const server = http.createServer(async (request, response) => {
-    if (intercept(request, response)) return;
-    if (request.method === "POST") {
-      posts.emit("post", JSON.parse(await text(request)));
-      response.writeHead(204).end();
-      return;
-    }
-    script.send = (message) => response.write(`data: ${JSON.stringify(message)}\n\n`);
-    script.subscriptions.push(request);
-    script.send({ type: "welcome", stream: "s", resolve: true, ping_ms: 30000, ...welcome });
-    script.send({ type: "of a later release" });
-    script.send(first);
-  });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  script.endpoint = `127.0.0.1:${server.address().port}`;
-  const endpoints = [...before, script.endpoint];
-  script.client = createClient({ endpoints, timeoutMs: 60000, ...options });
-  t.after(async () => {
-    await script.client.close();
-    server.close();
-  });
-  return script;
-}
 
 test("keys are nested, and a longer key wins", () => {
   const values = { "app/db/host": "b", "app/db": { host: "a", port: 1 }, "app/x/y": null };
@@ -269,20 +226,6 @@ test("a denial names what was denied", async (t) => {
   await assert.rejects(client.load("app/"), /prefix "app\/" in environment default: no/);
 });
 
-test("a denied flag is reported once for each outage", async (t) => {
-  const statuses = [403, 403, 200, 401];
-  const intercept = (_, response) => response.writeHead(statuses.shift(),
-    { "content-type": "application/json" }).end('{"key":"a","value":true,"detail":"no"}');
-  const { client } = await scripted(t, {}, { intercept });
-  const errors = on(client, "error");
-  const flags = await setupFlags(client);
-  for (const value of [false, false, true, false]) {
-    assert.equal(await flags.getBooleanValue("a", false), value);
-  }
-  assert.match((await errors.next()).value[0].message, /flag a: no \(403/);
-  assert.match((await errors.next()).value[0].message, /flag a: no \(401/);
-});
-
 test("a later load begins at the member that answered", async (t) => {
   let attempts = 0;
   const broken = http.createServer((_, response) => response.writeHead(503).end(`${attempts++}`));
@@ -301,14 +244,6 @@ test("a later load begins at the member that answered", async (t) => {
 test("closing ends a start that is still waiting", async (t) => {
   const { client } = await scripted(t, {}, { intercept: () => true });
   await Promise.all([assert.rejects(client.load("app/"), { code: "closed" }), client.close()]);
-});
-
-test("a flag's name is escaped", async (t) => {
-  const intercept = ({ url }, response) => response.writeHead(200,
-    { "content-type": "application/json" }).end(JSON.stringify({ key: "a", value: url }));
-  const flags = await setupFlags((await scripted(t, {}, { intercept })).client);
-  assert.equal(await flags.getStringValue("a%41?b#c", ""),
-    "/ofrep/v1/evaluate/flags/a%2541%3Fb%23c");
 });
 
 /** Returns a Cluster of scripted servers that begins at the first one. */

@@ -1,5 +1,6 @@
 // Checks the declarations as an application sees them. This file is compiled, not run.
 import { ConfmanError, createClient } from "confman-sdk";
+import { createTestDouble } from "confman-sdk/testing";
 import { z } from "zod";
 
 const client = createClient({ endpoints: ["127.0.0.1:2379"] });
@@ -17,3 +18,12 @@ export const raw: number = (await client.load("app/")).current.timeout;
 export const address: string = (await client.service("web")).pick().address;
 export const implemented: typeof import("../index.js") = await import("../lib/index.js");
 export const error: Error = new ConfmanError("closed", "");
+
+const flags = await createTestDouble().client.flags();
+export const size: number = flags.value("size", 10, { targetingKey: "ann" });
+// @ts-expect-error: the value has the type of the default
+export const color: number = flags.value("color", "red");
+flags.on("evaluation", (result): string => result.reason);
+await client.transact([{ key: "a", value: 1, ifVersion: 0 }, { key: "b", delete: true }]);
+// @ts-expect-error: a change either sets or deletes
+await client.transact([{ key: "a", value: 1, delete: true }]);
