@@ -332,11 +332,11 @@ func TestSilentConnectionIsNotUsedAgain(t *testing.T) {
 	ctx, giveUp := context.WithCancel(background)
 	defer giveUp()
 	var silent atomic.Value
+	finished := make(chan struct{})
 	handler := func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body) // only then does the server notice a disconnect
 		if silent.CompareAndSwap(nil, r.RemoteAddr) {
 			giveUp()
-			<-r.Context().Done()
+			<-finished // an earlier response could overtake the closing of the connection
 		} else if silent.Load() == r.RemoteAddr {
 			t.Error("the silent connection was used again")
 		}
@@ -346,6 +346,7 @@ func TestSilentConnectionIsNotUsedAgain(t *testing.T) {
 	server.TLS = &tls.Config{NextProtos: []string{"h2", "http/1.1"}}
 	server.StartTLS()
 	defer server.Close()
+	defer close(finished)
 	client, err := New(Options{Endpoints: []string{server.URL}})
 	equal(t, err, nil)
 	defer client.Close()
