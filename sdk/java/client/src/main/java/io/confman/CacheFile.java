@@ -11,11 +11,9 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
-import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
-import java.util.HexFormat;
+import java.util.Objects;
 
-/** The last known good configs of one prefix, without their secrets. */
+/** The last good configs of one prefix without their secrets or, without a prefix, the flags. */
 record CacheFile(Path path, String environment, String prefix) {
     private static final int FORMAT = 1;
 
@@ -42,26 +40,10 @@ record CacheFile(Path path, String environment, String prefix) {
     }
 
     View read() {
-        byte[] bytes;
-        try {
-            bytes = Files.readAllBytes(path);
-        } catch (IOException e) {
-            throw error("cannot be read: " + e.getClass().getSimpleName());
-        }
-        JsonNode file = Json.parse(bytes);
-        if (file.has("sha256") && !checksumMatches(bytes)) { // earlier releases wrote none
+        JsonNode file = readChecked();
+        if (!file.path("revision").isIntegralNumber() || file.path("revision").asLong() < 0
+                || !file.path("configs").isArray()) {
             throw error("is damaged");
-        }
-        if (file.path("format").asInt() != FORMAT || !file.path("revision").isIntegralNumber()
-                || file.path("revision").asLong() < 0 || !file.path("configs").isArray()) {
-            throw error("is damaged");
-        }
-        String written = file.path("environment").textValue();
-        // Earlier releases wrote "default" for an account whose name looks like a project's key.
-        boolean older = "default".equals(written) && environment.startsWith("key:");
-        if (!(environment.equals(written) || older)
-                || !prefix.equals(file.path("prefix").textValue())) {
-            throw error("is for another environment or prefix than " + environment + ", " + prefix);
         }
         for (JsonNode item : file.get("configs")) {
             if (!item.path("key").isTextual() || !item.get("key").asText().startsWith(prefix)
@@ -72,14 +54,45 @@ record CacheFile(Path path, String environment, String prefix) {
         return View.empty(prefix).apply(file);
     }
 
+    /** Returns the content if the file is whole and was written for this environment and prefix. */
+    JsonNode readChecked() {
+        byte[] bytes;
+        try {
+            bytes = Files.readAllBytes(path);
+        } catch (IOException e) {
+            throw error("cannot be read: " + e.getClass().getSimpleName());
+        }
+        JsonNode file = Json.parse(bytes);
+        if (file.has("sha256") && !checksumMatches(bytes) // earlier releases wrote none
+                || file.path("format").asInt() != FORMAT) {
+            throw error("is damaged");
+        }
+        String written = file.path("environment").textValue();
+        // Earlier releases wrote "default" for an account whose name looks like a project's key.
+        boolean older =
+                prefix != null && "default".equals(written) && environment.startsWith("key:");
+        if (!(environment.equals(written) || older)
+                || !Objects.equals(prefix, file.path("prefix").textValue())) {
+            throw error(prefix == null ? "is for another environment or key than " + environment
+                    : "is for another environment or prefix than " + environment + ", " + prefix);
+        }
+        return file;
+    }
+
     void write(View view) {
-        ObjectNode file = Json.object().put("format", FORMAT).put("environment", environment)
-                .put("prefix", prefix).put("revision", view.revision());
+        ObjectNode file = Json.object().put("prefix", prefix).put("revision", view.revision());
         ArrayNode configs = file.putArray("configs");
         for (JsonNode item : view.items()) {
             configs.add(!item.path("secret").asBoolean() ? item
                     : Json.object().put("key", item.path("key").asText()).put("secret", true));
         }
+        replace(file);
+    }
+
+    /** Replaces the file atomically. */
+    void replace(ObjectNode content) {
+        ObjectNode file = Json.object().put("format", FORMAT).put("environment", environment);
+        file.setAll(content);
         try {
             Path folder = path.toAbsolutePath().getParent();
             Path temporary = Files.createTempFile(folder, ".confman", ".tmp"); // has mode 0600
@@ -101,12 +114,7 @@ record CacheFile(Path path, String environment, String prefix) {
 
     /** Returns the beginning of a file: a first member that has the checksum of the rest. */
     private static String checksumHead(String rest) {
-        try {
-            byte[] sum = MessageDigest.getInstance("SHA-256").digest(rest.getBytes(UTF_8));
-            return "{\"sha256\":\"" + HexFormat.of().formatHex(sum) + "\",";
-        } catch (NoSuchAlgorithmException e) {
-            throw new IllegalStateException("every Java platform has SHA-256", e);
-        }
+        return "{\"sha256\":\"" + Hashes.sha256(rest) + "\",";
     }
 
     private static boolean checksumMatches(byte[] bytes) {

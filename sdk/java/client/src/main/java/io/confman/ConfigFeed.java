@@ -22,6 +22,8 @@ public final class ConfigFeed implements AutoCloseable {
     private static final int CAUSES_MAX = 32; // causes may form a cycle
 
     private final Options options;
+    private final String environment;
+    private final boolean strict;
     private final CacheFile cache;
     private final Subscription subscription;
     /** The open feeds of the client. An error of one may quote a secret of another. */
@@ -34,10 +36,30 @@ public final class ConfigFeed implements AutoCloseable {
     private volatile View complete;
     /** Why the start does not use the server's view; null if it does. */
     private ConfmanException startError;
+    private volatile boolean fromCache;
+    /** What the server was told about {@code received}; null before the first view. */
+    private volatile Verdict verdict;
+
+    /** The field of an acknowledgement and its text. Both are null for an accepted view. */
+    private record Verdict(String field, String text) { }
+
+    /**
+     * The state of a feed, for a health check.
+     *
+     * @param endpoint the member that sends the changes, or null while there is none
+     * @param revision the revision that the application runs
+     * @param rejected why the newest change was refused, or null
+     * @param needsRestart what only a restart can apply, or null
+     * @param readable false while strict reads fail
+     */
+    public record Status(String endpoint, long revision, boolean fromCache, String rejected,
+            String needsRestart, boolean readable) { }
 
     ConfigFeed(Transport transport, Options options, Identity identity, View empty,
             CacheFile cache, Set<ConfigFeed> feeds) {
         this.options = options;
+        environment = transport.environmentName();
+        strict = options.isTrue("strict-reads");
         this.cache = cache;
         this.feeds = feeds;
         received = empty;
@@ -53,8 +75,23 @@ public final class ConfigFeed implements AutoCloseable {
     }
 
     private String subject() {
-        return "the prefix \"" + running.prefix() + "\" in the environment "
-                + options.environmentName();
+        return "the prefix \"" + running.prefix() + "\" in the environment " + environment;
+    }
+
+    public Status status() {
+        Verdict last = verdict != null ? verdict : new Verdict(null, null);
+        return new Status(subscription.liveEndpoint(), running.revision(), fromCache,
+                "error".equals(last.field()) ? last.text() : null,
+                "restart".equals(last.field()) ? last.text() : null,
+                !strict || !subscription.isLost());
+    }
+
+    /** With strict reads, throws if no server has answered for longer than the timeout. */
+    public void checkReadable() {
+        if (strict && subscription.isLost()) {
+            throw new ConfmanException(Kind.UNAVAILABLE, "no server answers, so " + subject()
+                    + " may be stale, and strict reads are on");
+        }
     }
 
     /**
@@ -97,11 +134,12 @@ public final class ConfigFeed implements AutoCloseable {
 
     private View fallBack(ConfmanException error) {
         startError = error;
-        if (cache == null || !Files.exists(cache.path())) {
+        if (strict || cache == null || !Files.exists(cache.path())) {
             throw error;
         }
         try {
             running = cache.read();
+            fromCache = true;
             return running;
         } catch (ConfmanException e) {
             throw new ConfmanException(Kind.CACHE, error.getMessage() + "; " + e.getMessage());
@@ -142,6 +180,15 @@ public final class ConfigFeed implements AutoCloseable {
     }
 
     private void handle(JsonNode message, Consumer<View> apply, Supplier<Set<String>> stale) {
+        if (subscription.isResumed() && verdict != null
+                && received.hasSameItems(received.apply(message))) {
+            // Only the token has changed, so the application is not asked again.
+            boolean runsIt = running == received;
+            received = received.apply(message);
+            running = runsIt ? received : running;
+            send(verdict);
+            return;
+        }
         receive(message);
         List<View> before = views(); // another feed may replace a secret while apply runs
         try {
@@ -160,6 +207,7 @@ public final class ConfigFeed implements AutoCloseable {
         }
         complete = complete != null ? complete : running;
         running = received;
+        fromCache = false;
         writeCache();
         Set<String> names = stale.get();
         if (names.isEmpty()) {
@@ -225,11 +273,17 @@ public final class ConfigFeed implements AutoCloseable {
 
     /** The text of an error goes into the given field. */
     private void acknowledge(String field, ConfmanException error) {
+        verdict = new Verdict(field, error == null ? null : error.getMessage());
+        send(verdict);
+    }
+
+    private void send(Verdict last) {
         ObjectNode ack = Json.object().put("type", "ack").put("revision", received.revision());
-        if (error != null) {
-            int[] text = error.getMessage().codePoints().limit(ACK_ERROR_MAX)
+        if (last.field() != null) {
+            int[] text = last.text().codePoints().limit(ACK_ERROR_MAX)
                     .map(c -> Character.isISOControl(c) ? ' ' : c).toArray();
-            ack.put(field, text.length == 0 ? "refused" : new String(text, 0, text.length));
+            ack.put(last.field(), text.length == 0 ? "refused"
+                    : new String(text, 0, text.length));
         }
         subscription.send(ack);
     }

@@ -8,6 +8,7 @@ import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
@@ -19,12 +20,17 @@ public final class Confman implements AutoCloseable {
     private final Options options;
     private final Transport transport;
     private final Identity identity;
-    private final Map<String, CompletableFuture<Service>> services = new ConcurrentHashMap<>();
+    private final Configs configs;
+    private final Map<Lookup, CompletableFuture<Service>> services = new ConcurrentHashMap<>();
     private final Deque<Runnable> closers = new ArrayDeque<>();
     private final Set<ConfigFeed> feeds = ConcurrentHashMap.newKeySet();
     private final Set<String> deniedFlags = ConcurrentHashMap.newKeySet();
+    private final Object flagsLock = new Object();
+    private volatile Flags flags;
     private String firstPrefix;
     private volatile boolean closed;
+
+    private record Lookup(String service, Balancing balancing) { }
 
     /** Takes all options from the environment. */
     public Confman() {
@@ -36,6 +42,7 @@ public final class Confman implements AutoCloseable {
         this.options = options;
         identity = new Identity(options);
         transport = new Transport(options);
+        configs = new Configs(transport, options, identity);
     }
 
     /**
@@ -76,8 +83,77 @@ public final class Confman implements AutoCloseable {
     private CacheFile cacheFile(String prefix) {
         firstPrefix = firstPrefix == null ? prefix : firstPrefix;
         String file = options.get("cache-file", null);
-        return file == null ? null : CacheFile.choose(Path.of(file), options.environmentName(),
+        return file == null ? null : CacheFile.choose(Path.of(file), transport.environmentName(),
                 prefix, prefix.equals(firstPrefix));
+    }
+
+    /** Reads one config from the server. It sees all earlier writes of this client. */
+    public Optional<Config> get(String key) {
+        checkOpen();
+        return configs.get(key);
+    }
+
+    /** Creates or changes a config. */
+    public void put(String key, Object value) {
+        transact(List.of(Change.put(key, value)));
+    }
+
+    /**
+     * Writes a config if it has this version. With the version 0, it must not exist.
+     *
+     * @throws ConflictException if it has another version
+     */
+    public void put(String key, Object value, long ifVersion) {
+        transact(List.of(Change.put(key, value).ifVersion(ifVersion)));
+    }
+
+    /** Deletes a config. Returns false if the environment has no config of its own at this key. */
+    public boolean delete(String key) {
+        checkOpen();
+        return configs.delete(key);
+    }
+
+    /**
+     * Deletes a config if it has this version.
+     *
+     * @throws ConflictException if it has another version
+     */
+    public void delete(String key, long ifVersion) {
+        transact(List.of(Change.delete(key).ifVersion(ifVersion)));
+    }
+
+    /**
+     * Applies all changes or none. A write that may have been applied is never repeated.
+     *
+     * @throws ConflictException if a config has another version, or one to delete does not exist
+     */
+    public void transact(List<Change> changes) {
+        transact(changes, null);
+    }
+
+    /** Also records the reason for the changes. */
+    public void transact(List<Change> changes, String changeLog) {
+        checkOpen();
+        configs.transact(changes, changeLog);
+    }
+
+    /**
+     * Returns the flags, which are evaluated in this process. The first call waits for a server
+     * until the timeout, and then uses the cache file. It does not fail for lack of either.
+     */
+    public Flags flags() {
+        if (flags == null) {
+            synchronized (flagsLock) {
+                if (flags == null) {
+                    FlagFeed feed = new FlagFeed(transport, options, this::postOfrep);
+                    Flags created = new Flags(feed, options, feeds);
+                    closeLater(feed::close);
+                    feed.start(created::changed);
+                    flags = created;
+                }
+            }
+        }
+        return flags;
     }
 
     /** Registers an instance with a TTL of 30 seconds. */
@@ -87,7 +163,12 @@ public final class Confman implements AutoCloseable {
 
     /** Registers an instance, and sends three heartbeats in each TTL. */
     public Registration register(String service, Instance instance, Duration ttl) {
-        return register(service, instance, ttl, false);
+        return register(service, instance, ttl, 1, false);
+    }
+
+    /** Also gives the instance a weight for {@link Balancing#weighted}. The default is 1. */
+    public Registration register(String service, Instance instance, Duration ttl, int weight) {
+        return register(service, instance, ttl, weight, false);
     }
 
     /**
@@ -95,7 +176,7 @@ public final class Confman implements AutoCloseable {
      * instance. The errors of these attempts go to the error listener.
      */
     public Registration registerInBackground(String service, Instance instance, Duration ttl) {
-        return register(service, instance, ttl, true);
+        return register(service, instance, ttl, 1, true);
     }
 
     /** Registers an instance in the background, with a TTL of 30 seconds. */
@@ -103,10 +184,10 @@ public final class Confman implements AutoCloseable {
         return registerInBackground(service, new Instance(host, port), Duration.ofSeconds(30));
     }
 
-    private Registration register(String service, Instance instance, Duration ttl,
+    private Registration register(String service, Instance instance, Duration ttl, int weight,
             boolean background) {
         Registration registration =
-                new Registration(transport, options, identity, service, instance, ttl);
+                new Registration(transport, options, identity, service, instance, ttl, weight);
         synchronized (registration) { // a concurrent close waits, and then deregisters
             closeLater(registration::close);
             registration.start(background);
@@ -116,14 +197,20 @@ public final class Confman implements AutoCloseable {
 
     /** Returns the live list of a service. The first call for a name waits for the server. */
     public Service service(String name) {
+        return service(name, Balancing.roundRobin());
+    }
+
+    /** Also sets how instances are chosen. Equal arguments return the same object. */
+    public Service service(String name, Balancing balancing) {
+        Lookup key = new Lookup(name, balancing);
         // No lock is held during a lookup, so that it does not delay the calls for other names.
         CompletableFuture<Service> own = new CompletableFuture<>();
-        CompletableFuture<Service> lookup = services.computeIfAbsent(name, key -> own);
+        CompletableFuture<Service> lookup = services.computeIfAbsent(key, absent -> own);
         if (lookup == own) {
             try {
-                own.complete(watch(name));
+                own.complete(watch(name, balancing));
             } catch (RuntimeException | Error e) {
-                services.remove(name);
+                services.remove(key);
                 own.completeExceptionally(e);
             }
         }
@@ -134,11 +221,12 @@ public final class Confman implements AutoCloseable {
         }
     }
 
-    private Service watch(String name) {
+    private Service watch(String name, Balancing balancing) {
         if (name.isEmpty()) {
             throw new ConfmanException(Kind.INVALID, "the name of the service is empty");
         }
-        Service service = new Service(name, options, feeds);
+        Service service =
+                new Service(name, options, feeds, new Balancer(balancing, System::nanoTime));
         Subscription subscription = new Subscription(transport, options, null, "services",
                 "the service " + name, () -> "topic=services&service=" + Identity.encode(name));
         Runnable closer = subscription::close;
@@ -156,7 +244,7 @@ public final class Confman implements AutoCloseable {
     /** An answer of OpenFeature's remote evaluation protocol, OFREP. */
     public record OfrepAnswer(int status, JsonNode body) { }
 
-    /** Posts an OFREP request. Applications use the provider of confman-openfeature instead. */
+    /** Posts an OFREP request. Applications use {@link #flags} instead. */
     public OfrepAnswer postOfrep(String flag, JsonNode request) {
         checkOpen();
         Transport.Reply reply = transport.postToAny("/ofrep/v1/evaluate/flags/"

@@ -1,7 +1,7 @@
 package io.confman;
 
 /** An error of the client. Its message never contains a secret or a credential. */
-public final class ConfmanException extends RuntimeException {
+public sealed class ConfmanException extends RuntimeException permits ConflictException {
     private static final long serialVersionUID = 1;
 
     /** What went wrong. */
@@ -18,11 +18,25 @@ public final class ConfmanException extends RuntimeException {
         CACHE
     }
 
+    /** The status of a request that has reached no server. */
+    static final int NOT_SENT = -1;
+
     private final Kind kind;
+    private final int status;
 
     public ConfmanException(Kind kind, String message) {
+        this(kind, message, 0);
+    }
+
+    ConfmanException(Kind kind, String message, int status) {
         super(message);
         this.kind = kind;
+        this.status = status;
+    }
+
+    /** Returns the HTTP status of the server's refusal, {@link #NOT_SENT}, or 0. */
+    int status() {
+        return status;
     }
 
     public Kind kind() {

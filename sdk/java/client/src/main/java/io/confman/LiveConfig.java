@@ -34,9 +34,14 @@ public final class LiveConfig<T> implements Supplier<T>, AutoCloseable {
         return config;
     }
 
-    /** Returns the current snapshot, without a lock or a request. */
+    /**
+     * Returns the current snapshot, without a lock or a request.
+     *
+     * @throws ConfmanException only with strict reads, if no server has answered for the timeout
+     */
     @Override
     public T get() {
+        feed.checkReadable();
         return current;
     }
 

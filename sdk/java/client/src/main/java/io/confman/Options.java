@@ -16,6 +16,7 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.Callable;
 import java.util.function.Consumer;
 import java.util.function.UnaryOperator;
 import java.util.regex.Matcher;
@@ -25,7 +26,7 @@ import java.util.regex.Pattern;
 public final class Options {
     private static final List<String> NAMES = List.of("endpoint", "token", "user", "password-file",
             "cacert", "cert", "key", "insecure-skip-tls-verify", "timeout", "labels",
-            "environment", "client", "instance", "cache-file");
+            "environment", "client", "instance", "cache-file", "token-file", "strict-reads");
     private static final Pattern DURATION_PART =
             Pattern.compile("\\G(\\d{1,9}(?:\\.\\d+)?)(ns|us|\u00b5s|ms|s|m|h|d)");
     private static final Map<String, ChronoUnit> UNITS = Map.of("ns", ChronoUnit.NANOS,
@@ -35,8 +36,13 @@ public final class Options {
 
     private final Map<String, String> values;
     private final Consumer<ConfmanException> errorListener;
+    private final Callable<String> tokenCallback;
+    private final Backend backend;
 
-    private Options(Map<String, String> values, Consumer<ConfmanException> errorListener) {
+    private Options(Map<String, String> values, Consumer<ConfmanException> errorListener,
+            Callable<String> tokenCallback, Backend backend) {
+        this.tokenCallback = tokenCallback;
+        this.backend = backend;
         this.values = values;
         this.errorListener = errorListener;
     }
@@ -51,7 +57,8 @@ public final class Options {
         Map<String, String> values = new HashMap<>();
         NAMES.forEach(name -> values.put(name, lookup.apply(name)));
         return new Options(values,
-                error -> System.getLogger("io.confman").log(Level.WARNING, error.getMessage()));
+                error -> System.getLogger("io.confman").log(Level.WARNING, error.getMessage()),
+                null, null);
     }
 
     /** Sets the members, each as {@code HOST:PORT} or as an {@code http} or {@code https} URL. */
@@ -60,11 +67,32 @@ public final class Options {
     }
 
     public Options token(String token) {
-        return with("token", token);
+        return (token == null ? this : withoutTokens(null)).with("token", token);
+    }
+
+    /** Reads the token from a file, and again before the token expires. */
+    public Options tokenFile(Path file) {
+        return withoutTokens(null).with("user", null).with("token-file", file.toString());
+    }
+
+    /** Asks a callback for the token, and again before the token expires. */
+    public Options tokenCallback(Callable<String> callback) {
+        return withoutTokens(callback).with("user", null);
+    }
+
+    Callable<String> tokenCallback() {
+        return tokenCallback;
+    }
+
+    /** A credential that is set in code replaces those of the environment. */
+    private Options withoutTokens(Callable<String> callback) {
+        return new Options(values, errorListener, callback, backend).with("token", null)
+                .with("token-file", null);
     }
 
     public Options login(String user, Path passwordFile) {
-        return token(null).with("user", user).with("password-file", passwordFile.toString());
+        return withoutTokens(null).with("user", user)
+                .with("password-file", passwordFile.toString());
     }
 
     /** Trusts only the certificate authorities in this PEM file. */
@@ -105,20 +133,34 @@ public final class Options {
         return with("instance", instance);
     }
 
-    /** Keeps the last accepted configs in this file, for a start without a server. */
+    /** Keeps the last accepted configs and flags on disk, for a start without a server. */
     public Options cacheFile(Path file) {
         return with("cache-file", file.toString());
     }
 
+    /** Makes reading a config fail if the value could be stale. */
+    public Options strictReads(boolean strict) {
+        return with("strict-reads", Boolean.toString(strict));
+    }
+
+    /** Replaces the network. Tests use {@link io.confman.testing.FakeConfman}, which calls this. */
+    public Options backend(Backend replacement) {
+        return new Options(values, errorListener, tokenCallback, replacement);
+    }
+
+    Backend backend() {
+        return backend;
+    }
+
     /** Sets the listener for errors that no call can throw. By default they are logged. */
     public Options onError(Consumer<ConfmanException> listener) {
-        return new Options(values, listener);
+        return new Options(values, listener, tokenCallback, backend);
     }
 
     private Options with(String name, String value) {
         Map<String, String> changed = new HashMap<>(values);
         changed.put(name, value);
-        return new Options(changed, errorListener);
+        return new Options(changed, errorListener, tokenCallback, backend);
     }
 
     String get(String name, String fallback) {
@@ -134,8 +176,8 @@ public final class Options {
      * Returns the environment for messages and cache files. If the server chooses it, this names a
      * project's key, so that no application starts with the file of another key.
      */
-    String environmentName() {
-        String[] token = get("token", "").strip().split("_");
+    String environmentName(String currentToken) {
+        String[] token = currentToken.split("_");
         boolean isKey = token.length > 2 && "cmk".equals(token[0]) && token[1].contains("--");
         return get("environment", isKey ? "key:" + token[1] : "default");
     }
@@ -143,7 +185,7 @@ public final class Options {
     /** Returns the separator and the query parameter, or "" if the server chooses. */
     String environmentQuery(String separator) {
         return has("environment")
-                ? separator + "environment=" + Identity.encode(environmentName()) : "";
+                ? separator + "environment=" + Identity.encode(get("environment", "")) : "";
     }
 
     void report(ConfmanException error) {
@@ -155,10 +197,14 @@ public final class Options {
     }
 
     boolean skipsVerification() {
-        return switch (get("insecure-skip-tls-verify", "false")) {
+        return isTrue("insecure-skip-tls-verify");
+    }
+
+    boolean isTrue(String name) {
+        return switch (get(name, "false").strip().toLowerCase(Locale.ROOT)) {
             case "true", "1" -> true;
             case "false", "0" -> false;
-            default -> throw invalid("insecure-skip-tls-verify", "must be true or false");
+            default -> throw invalid(name, "must be true or false");
         };
     }
 

@@ -21,7 +21,7 @@ public final class Registration implements AutoCloseable {
     private Kind reported;
 
     Registration(Transport transport, Options options, Identity identity, String service,
-            Instance instance, Duration ttl) {
+            Instance instance, Duration ttl, int weight) {
         if (ttl.toSeconds() < 1 || ttl.getNano() != 0) {
             throw new ConfmanException(Kind.INVALID, "the TTL must be 1 or more whole seconds");
         }
@@ -31,6 +31,9 @@ public final class Registration implements AutoCloseable {
         interval = ttl.dividedBy(3);
         request = Json.MAPPER.valueToTree(instance);
         request.put("service", service).put("ttl_s", ttl.toSeconds());
+        if (weight != 1) {
+            request.putObject("weights").put("passing", weight);
+        }
         if (instance.zone().isEmpty()) {
             request.remove("zone");
         }

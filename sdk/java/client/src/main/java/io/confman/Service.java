@@ -2,13 +2,12 @@ package io.confman;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import io.confman.ConfmanException.Kind;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
 
 /** The live list of a service's callable instances. It stays as it is while no server answers. */
@@ -18,10 +17,12 @@ public final class Service {
     private final Set<ConfigFeed> feeds;
     private final Map<String, Instance> byId = new TreeMap<>();
     private final List<Consumer<List<Instance>>> listeners = new CopyOnWriteArrayList<>();
-    private final AtomicLong turn = new AtomicLong(ThreadLocalRandom.current().nextInt());
+    private final Map<String, Integer> weights = new HashMap<>();
+    private final Balancer balancer;
     private volatile List<Instance> instances = List.of();
 
-    Service(String name, Options options, Set<ConfigFeed> feeds) {
+    Service(String name, Options options, Set<ConfigFeed> feeds, Balancer balancer) {
+        this.balancer = balancer;
         this.name = name;
         this.options = options;
         this.feeds = feeds;
@@ -31,14 +32,19 @@ public final class Service {
         return instances;
     }
 
-    /** Returns the instances in turn. Throws if there is none. */
+    /** Returns the next instance, by the service's {@link Balancing}. Throws if there is none. */
     public Instance pick() {
-        List<Instance> all = instances;
-        if (all.isEmpty()) {
+        Instance next = balancer.pick();
+        if (next == null) {
             throw new ConfmanException(Kind.UNAVAILABLE,
                     "the service " + name + " has no instance that can be called");
         }
-        return all.get(Math.floorMod(turn.getAndIncrement(), all.size()));
+        return next;
+    }
+
+    /** Makes {@link #pick} avoid an instance for a while, unless all instances are avoided. */
+    public void reportFailure(Instance instance) {
+        balancer.avoid(instance);
     }
 
     /** Calls the listener with the current list, and then at each change. */
@@ -54,9 +60,13 @@ public final class Service {
         }
         message.path("down").forEach(id -> byId.remove(id.asText()));
         for (String list : List.of("up", "changed")) {
-            message.path(list).forEach(item -> byId.put(item.path("id").asText(),
-                    Json.MAPPER.convertValue(item, Instance.class)));
+            message.path(list).forEach(item -> {
+                byId.put(item.path("id").asText(), Json.MAPPER.convertValue(item, Instance.class));
+                weights.put(item.path("id").asText(), item.path("weight").asInt(1));
+            });
         }
+        weights.keySet().retainAll(byId.keySet());
+        balancer.update(byId, weights);
         List<Instance> next = List.copyOf(byId.values());
         if (next.equals(instances)) {
             return;

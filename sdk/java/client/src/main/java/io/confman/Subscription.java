@@ -1,6 +1,7 @@
 package io.confman;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import io.confman.ConfmanException.Kind;
 import java.util.HashSet;
 import java.util.List;
@@ -8,14 +9,17 @@ import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
+import java.util.function.Predicate;
 import java.util.function.Supplier;
 
 /**
  * A subscription that moves from member to member. One thread at a time reads it: the caller of
- * {@link #first}, then its own. Any thread may close it.
+ * {@link #first}, then its own. Any thread may close it. If the token is renewed, another thread
+ * replaces the connection.
  */
 final class Subscription {
     private static final long LEAVE_POLL_MS = 50;
+    private static final long TOKEN_POLL_MS = 250;
 
     private final Transport transport;
     private final Options options;
@@ -28,7 +32,13 @@ final class Subscription {
     private volatile Connection connection;
     private String endpoint;
     private long delayMs;
+    private long retryAfterMs;
     private int failures;
+    /** The attempts to connect in a row that no server has answered. */
+    private volatile int unanswered;
+    private volatile boolean live;
+    private volatile long lostNanos = System.nanoTime();
+    private boolean resumed;
 
     private static final class Connection {
         private String endpoint;
@@ -40,6 +50,11 @@ final class Subscription {
         private boolean delivered;
         private boolean leaderless;
         private boolean knowsRestart;
+        private String token;
+        /** Whether it has replaced a working connection, to use another token. */
+        private boolean resumes;
+        /** The parts so far of a message that has {@code more}. */
+        private ObjectNode parts;
     }
 
     /** Delivers the messages of type {@code wanted}. Without an identity it is not a client. */
@@ -72,13 +87,23 @@ final class Subscription {
 
     /** Passes all further messages to the handler, on a new thread. */
     void follow(Consumer<JsonNode> handler) {
+        follow(handler, error -> false);
+    }
+
+    /** Reports only the failures for which {@code handles} returns false. */
+    void follow(Consumer<JsonNode> handler, Predicate<ConfmanException> handles) {
+        if (transport.tokens() != null) {
+            Transport.daemon("confman-token", this::followToken).start();
+        }
         Transport.daemon("confman-" + wanted, () -> {
             while (!isClosed()) {
                 Thread.interrupted(); // only close ends this thread; a listener may set the flag
                 try {
                     handler.accept(next());
                 } catch (ConfmanException e) {
-                    reportOnce(e);
+                    if (isClosed() || !handles.test(e)) {
+                        reportOnce(e);
+                    }
                 } catch (RuntimeException | Error e) {
                     drop(0);
                     reportOnce(new ConfmanException(Kind.UNAVAILABLE,
@@ -88,15 +113,78 @@ final class Subscription {
         }).start();
     }
 
+    /** The server ends a stream when its token expires, so the stream must move before that. */
+    private void followToken() {
+        int failed = 0;
+        while (!isClosed()) {
+            try {
+                pause(TOKEN_POLL_MS + (failed == 0 ? 0 : Transport.backoffMs(failed)));
+                Connection current = connection;
+                if (current != null && !transport.tokens().current().equals(current.token)) {
+                    replace(current);
+                }
+                failed = 0;
+            } catch (ConfmanException e) {
+                Thread.interrupted();
+                failed++; // If the old connection ends first, its reader reports the cause.
+            }
+        }
+    }
+
+    /** The old connection stays open until the new one works, so the client is never gone. */
+    private synchronized void replace(Connection old) {
+        if (connection != old || isClosed() || !live) {
+            return;
+        }
+        Connection next = open(old.endpoint);
+        try {
+            while (next.postPath == null) {
+                read(next);
+            }
+        } catch (ConfmanException e) {
+            next.events.close();
+            throw e;
+        }
+        next.resumes = true;
+        connection = next;
+        old.events.close();
+    }
+
+    /** Returns whether the last message was the first after a change of the token. */
+    boolean isResumed() {
+        return resumed;
+    }
+
+    /** Returns the member that sends the messages, or null while there is none. */
+    String liveEndpoint() {
+        Connection current = connection;
+        return live && current != null ? current.endpoint : null;
+    }
+
+    /** Returns whether it has been without a server for longer than the timeout. */
+    boolean isLost() {
+        return !live && System.nanoTime() - lostNanos > transport.timeout().toNanos();
+    }
+
+    /** Returns false if the last attempt at each member got no answer. */
+    boolean mayReachServer() {
+        return unanswered < transport.endpoints().size();
+    }
+
     /** The loss of one member is routine, and a lasting failure is not repeated. */
     private void reportOnce(ConfmanException error) {
         boolean outage = error.kind() == Kind.UNAVAILABLE;
-        String what = outage ? "outage" : error.getMessage().replaceAll("https?://\\S+", "");
         boolean routine = outage && failures <= transport.endpoints().size();
-        if (!isClosed() && !routine && reported.add(what)) {
+        if (!isClosed() && !routine && markReported(error)) {
             options.report(new ConfmanException(error.kind(),
                     "cannot follow " + subject + ": " + error.getMessage()));
         }
+    }
+
+    /** Returns false if this failure has already been reported. */
+    boolean markReported(ConfmanException error) {
+        return reported.add(error.kind() == Kind.UNAVAILABLE ? "outage"
+                : error.getMessage().replaceAll("https?://\\S+", ""));
     }
 
     /** A client has recovered only when its acknowledgement arrives too. */
@@ -105,60 +193,88 @@ final class Subscription {
         reported.clear();
     }
 
-    private boolean triedAll() {
+    boolean triedAll() {
         return failures >= transport.endpoints().size();
     }
 
     /** Connects if necessary. After an exception, the next call waits and tries the next member. */
     private JsonNode next() {
-        Connection current = connection != null ? connection : connect();
-        try {
-            while (true) {
-                long ageMs = (System.nanoTime() - current.openedNanos) / 1_000_000;
-                JsonNode message = current.events.next(current.delivered ? current.silenceMs
-                        : transport.timeout().toMillis() - ageMs);
-                if (message != null && isWanted(current, message) && !isClosed()) {
+        while (true) {
+            Connection current = connection != null ? connection : connect();
+            try {
+                JsonNode message = read(current);
+                if (message != null && !isClosed()) {
+                    resumed = current.resumes && !current.delivered;
                     current.delivered = true;
+                    live = true;
                     if (identity == null) {
                         recovered();
-                    } else { // so that flags also leave a member that is cut off
+                    } else { // so that requests also leave a member that is cut off
                         transport.prefer(current.endpoint);
                     }
                     return message;
                 }
+            } catch (ConfmanException e) {
+                if (dropIfCurrent(current, current.delivered ? current.reconnectMs : 0)) {
+                    throw e;
+                }
             }
-        } catch (ConfmanException e) {
-            drop(current.delivered ? current.reconnectMs : 0);
-            throw e;
         }
     }
 
+    /** Reads one event. Returns null unless it completes a wanted message. */
+    private JsonNode read(Connection current) {
+        long ageMs = (System.nanoTime() - current.openedNanos) / 1_000_000;
+        JsonNode message = current.events.next(current.delivered || current.resumes
+                || current.parts != null ? current.silenceMs
+                        : transport.timeout().toMillis() - ageMs);
+        if (message == null || !isWanted(current, message)) {
+            return null;
+        }
+        ObjectNode whole = current.parts != null ? current.parts : (ObjectNode) message;
+        if (whole != message) {
+            message.path("flags").forEach(whole.withArrayProperty("flags")::add);
+            message.path("shared").properties().forEach(rule ->
+                    whole.withObjectProperty("shared").set(rule.getKey(), rule.getValue()));
+        }
+        current.parts = message.path("more").asBoolean() ? whole : null;
+        return current.parts == null ? whole : null;
+    }
+
     private Connection connect() {
-        long retryAfterMs = 0;
         try {
             pause(delayMs);
-            Transport.Response response =
-                    transport.get(endpoint, "/v1/subscribe?" + query.get(), identity);
-            if (response.status() != 200) {
-                Transport.Reply reply = transport.read(endpoint, response);
-                retryAfterMs = reply.retryAfterMs();
-                boolean old = reply.status() == 400
-                        && reply.body().path("detail").asText().startsWith("unknown query");
-                throw old ? tooOld() : reply.error();
-            }
-            Connection opened = new Connection();
-            opened.endpoint = endpoint;
-            opened.events = new EventStream(endpoint, response.body());
-            opened.openedNanos = System.nanoTime();
+            Connection opened = open(endpoint);
+            unanswered = 0;
             connection = opened;
             if (isClosed()) {
                 opened.events.close();
             }
             return opened;
         } catch (ConfmanException e) {
+            unanswered = e.kind() == Kind.UNAVAILABLE && e.status() != 429 ? unanswered + 1 : 0;
             drop(retryAfterMs);
             throw e;
         }
+    }
+
+    private Connection open(String member) {
+        retryAfterMs = 0;
+        Transport.Response response =
+                transport.get(member, "/v1/subscribe?" + query.get(), identity);
+        if (response.status() != 200) {
+            Transport.Reply reply = transport.read(member, response);
+            retryAfterMs = reply.retryAfterMs();
+            boolean old = reply.status() == 400
+                    && reply.body().path("detail").asText().startsWith("unknown query");
+            throw old ? tooOld() : reply.error();
+        }
+        Connection opened = new Connection();
+        opened.endpoint = member;
+        opened.token = response.token();
+        opened.events = new EventStream(member, response.body());
+        opened.openedNanos = System.nanoTime();
+        return opened;
     }
 
     private boolean isWanted(Connection current, JsonNode message) {
@@ -166,7 +282,8 @@ final class Subscription {
         String detail = message.path("detail").asText();
         switch (type) {
             case "welcome" -> {
-                if (identity != null && !message.path("resolve").asBoolean()) {
+                if (identity != null && !message.path("resolve").asBoolean()
+                        || isFlags() && !message.path("flags").asBoolean()) {
                     throw tooOld();
                 }
                 current.postPath =
@@ -179,10 +296,7 @@ final class Subscription {
                 current.reconnectMs = message.path("reconnect_ms").asLong();
                 throw new ConfmanException(Kind.UNAVAILABLE, endpoint + " is shutting down");
             }
-            // A password that has changed is read again at the next connection.
-            case "denied" -> throw new ConfmanException(
-                    current.delivered && transport.hasUser() ? Kind.UNAVAILABLE : Kind.DENIED,
-                    endpoint + " denied the subscription to this token or login: " + detail);
+            case "denied" -> throw denial(current, detail);
             case "error" -> {
                 ConfmanException error =
                         new ConfmanException(Kind.UNAVAILABLE, endpoint + " reports: " + detail);
@@ -199,16 +313,38 @@ final class Subscription {
         return type.equals(wanted);
     }
 
+    /**
+     * The next connection reads a changed password or token. For flags, it also tells an expired
+     * token from a missing permission.
+     */
+    private ConfmanException denial(Connection current, String detail) {
+        String text = endpoint + " denied the subscription to this token or login: " + detail;
+        return current.delivered && (transport.hasUser() || transport.tokens() != null || isFlags())
+                ? new ConfmanException(Kind.UNAVAILABLE, text)
+                : new ConfmanException(Kind.DENIED, text, 403);
+    }
+
+    private boolean isFlags() {
+        return wanted.equals("flags");
+    }
+
     /** Another member may be newer, as during a rolling upgrade. */
     private ConfmanException tooOld() {
+        if (isFlags()) {
+            return new ConfmanException(Kind.INVALID, endpoint + " sends no compiled flags", 400);
+        }
         return new ConfmanException(Kind.UNAVAILABLE, "the server is too old: " + endpoint
                 + " has no resolved subscriptions; upgrade it");
     }
 
     /** Closes the connection, and chooses the next member and a backoff with full jitter. */
-    private void drop(long atLeastMs) {
+    private synchronized void drop(long atLeastMs) {
         Connection lost = connection;
         connection = null;
+        if (live) {
+            lostNanos = System.nanoTime();
+            live = false;
+        }
         if (lost != null) {
             lost.events.close();
         }
@@ -218,6 +354,15 @@ final class Subscription {
         List<String> all = transport.endpoints();
         endpoint = all.get((all.indexOf(endpoint) + 1) % all.size());
         delayMs = Math.max(atLeastMs, Transport.backoffMs(failures++));
+    }
+
+    /** Returns false if the connection has ended only because it was replaced. */
+    private synchronized boolean dropIfCurrent(Connection failed, long atLeastMs) {
+        if (connection != failed) {
+            return false;
+        }
+        drop(atLeastMs);
+        return true;
     }
 
     /** Posts to the current stream. If that fails, the next connection repeats the state. */
@@ -232,8 +377,9 @@ final class Subscription {
                 recovered();
             }
         } catch (ConfmanException e) {
-            drop(Transport.BACKOFF_MIN_MS);
-            reportOnce(e);
+            if (dropIfCurrent(current, Transport.BACKOFF_MIN_MS)) {
+                reportOnce(e);
+            }
         }
     }
 

@@ -12,9 +12,11 @@ import java.security.KeyFactory;
 import java.security.KeyStore;
 import java.security.PrivateKey;
 import java.security.PublicKey;
+import java.security.Signature;
 import java.security.cert.Certificate;
 import java.security.cert.CertificateFactory;
 import java.security.cert.X509Certificate;
+import java.security.interfaces.RSAKey;
 import java.security.spec.PKCS8EncodedKeySpec;
 import java.util.Base64;
 import java.util.List;
@@ -35,14 +37,16 @@ final class Tls {
 
     private Tls() { }
 
-    static SSLContext context(Options options) {
+    /** A renewal must also be complete, since it replaces files that work. */
+    static SSLContext context(Options options, boolean isRenewal) {
         if (options.has("cert") != options.has("key")) {
             throw Options.invalid(options.has("cert") ? "key" : "cert",
                     "is missing: a client certificate needs both cert and key");
         }
         try {
             SSLContext context = SSLContext.getInstance("TLS");
-            context.init(options.has("cert") ? identity(options) : null, trust(options), null);
+            context.init(options.has("cert") ? identity(options, isRenewal) : null,
+                    trust(options, isRenewal), null);
             return context;
         } catch (GeneralSecurityException | IOException | IllegalArgumentException e) {
             throw new ConfmanException(ConfmanException.Kind.INVALID,
@@ -50,7 +54,7 @@ final class Tls {
         }
     }
 
-    private static TrustManager[] trust(Options options)
+    private static TrustManager[] trust(Options options, boolean isRenewal)
             throws GeneralSecurityException, IOException {
         if (options.skipsVerification()) {
             return new TrustManager[] {new TrustEverybody()};
@@ -59,7 +63,7 @@ final class Tls {
             return null;
         }
         KeyStore store = emptyStore();
-        for (Certificate authority : certificates(options, "cacert")) {
+        for (Certificate authority : certificates(options, "cacert", isRenewal)) {
             store.setCertificateEntry("ca" + store.size(), authority);
         }
         TrustManagerFactory factory = TrustManagerFactory.getInstance("PKIX");
@@ -67,15 +71,32 @@ final class Tls {
         return factory.getTrustManagers();
     }
 
-    private static KeyManager[] identity(Options options)
+    private static KeyManager[] identity(Options options, boolean isRenewal)
             throws GeneralSecurityException, IOException {
-        Certificate[] chain = certificates(options, "cert");
+        Certificate[] chain = certificates(options, "cert", isRenewal);
+        PrivateKey key = privateKey(options, chain[0].getPublicKey());
+        if (isRenewal && !isPair(key, chain[0].getPublicKey())) {
+            throw Options.invalid("key", "names the key of another certificate");
+        }
         KeyStore store = emptyStore();
-        store.setKeyEntry("key", privateKey(options, chain[0].getPublicKey()), new char[0], chain);
+        store.setKeyEntry("key", key, new char[0], chain);
         KeyManagerFactory factory =
                 KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
         factory.init(store, new char[0]);
         return factory.getKeyManagers();
+    }
+
+    private static boolean isPair(PrivateKey key, PublicKey publicKey)
+            throws GeneralSecurityException {
+        if (key instanceof RSAKey own && publicKey instanceof RSAKey other) {
+            return own.getModulus().equals(other.getModulus());
+        }
+        Signature signature = Signature.getInstance(
+                key.getAlgorithm().equals("EC") ? "SHA256withECDSA" : key.getAlgorithm());
+        signature.initSign(key);
+        byte[] signed = signature.sign();
+        signature.initVerify(publicKey);
+        return signature.verify(signed);
     }
 
     private static KeyStore emptyStore() throws GeneralSecurityException, IOException {
@@ -84,9 +105,13 @@ final class Tls {
         return store;
     }
 
-    private static Certificate[] certificates(Options options, String name)
+    private static Certificate[] certificates(Options options, String name, boolean isRenewal)
             throws GeneralSecurityException {
-        List<byte[]> blocks = blocks(options, name, "CERTIFICATE");
+        String pem = read(options, name);
+        if (isRenewal && pem.lastIndexOf("-----BEGIN") > pem.lastIndexOf("-----END")) {
+            throw Options.invalid(name, "names a file that ends within a certificate");
+        }
+        List<byte[]> blocks = blocks(pem, "CERTIFICATE");
         if (blocks.isEmpty()) {
             throw Options.invalid(name, "names a file without a PEM certificate");
         }
@@ -100,8 +125,9 @@ final class Tls {
 
     private static PrivateKey privateKey(Options options, PublicKey publicKey)
             throws GeneralSecurityException {
-        List<byte[]> pkcs8 = blocks(options, "key", "PRIVATE KEY");
-        List<byte[]> bare = blocks(options, "key", "(?:RSA|EC) PRIVATE KEY");
+        String pem = read(options, "key");
+        List<byte[]> pkcs8 = blocks(pem, "PRIVATE KEY");
+        List<byte[]> bare = blocks(pem, "(?:RSA|EC) PRIVATE KEY");
         if (pkcs8.isEmpty() && bare.isEmpty()) {
             throw Options.invalid("key", "names a file without an unencrypted PEM private key");
         }
@@ -136,13 +162,15 @@ final class Tls {
         return out.toByteArray();
     }
 
-    private static List<byte[]> blocks(Options options, String name, String label) {
+    private static List<byte[]> blocks(String pem, String label) {
+        return Pattern.compile("-----BEGIN " + label + "-----([\\w+/=\\s]+)-----END")
+                .matcher(pem).results()
+                .map(block -> Base64.getMimeDecoder().decode(block.group(1))).toList();
+    }
+
+    private static String read(Options options, String name) {
         try {
-            String pem = Files.readString(Path.of(options.get(name, null)),
-                    StandardCharsets.ISO_8859_1);
-            return Pattern.compile("-----BEGIN " + label + "-----([\\w+/=\\s]+)-----END")
-                    .matcher(pem).results()
-                    .map(block -> Base64.getMimeDecoder().decode(block.group(1))).toList();
+            return Files.readString(Path.of(options.get(name, null)), StandardCharsets.ISO_8859_1);
         } catch (IOException e) {
             throw Options.invalid(name, "names a file that cannot be read: " + e);
         }

@@ -8,6 +8,7 @@ import java.io.InputStream;
 import java.net.ConnectException;
 import java.net.URI;
 import java.net.http.HttpClient;
+import java.net.http.HttpConnectTimeoutException;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.net.http.HttpTimeoutException;
@@ -26,6 +27,9 @@ import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.function.Function;
+import java.util.function.Supplier;
+import javax.net.ssl.SSLHandshakeException;
 
 /** HTTP requests to the members, with credentials and failover. */
 final class Transport {
@@ -42,14 +46,20 @@ final class Transport {
     private final Options options;
     private final Duration timeout;
     private final List<String> endpoints;
-    private final HttpClient http;
+    private final Supplier<HttpClient> http;
+    /** Null unless the token comes from a file or a callback. */
+    private final TokenSource tokens;
     private final PasswordThrottle throttle;
-    /** The Authorization header; null without credentials, or until the password is read. */
+    /** The Authorization header; null without a fixed token, until a password is read. */
     private volatile String authorization;
     private volatile String preferred;
 
-    /** An answer whose body is still to be read. */
-    record Response(int status, InputStream body, long retryAfterMs) { }
+    /** An answer whose body is still to be read, and the token of {@link #tokens} that got it. */
+    record Response(int status, InputStream body, long retryAfterMs, String token) { }
+
+    /** A request without a body is a GET. One without a time limit opens a stream. */
+    private record Request(String endpoint, String path, JsonNode body, Identity identity,
+            Duration limit) { }
 
     /** A complete answer. The body is a missing node if it is not JSON. */
     record Reply(String endpoint, int status, JsonNode body, long retryAfterMs) {
@@ -64,10 +74,17 @@ final class Transport {
             Kind kind = status / 100 == 4 && status != 408 && status != 429 ? Kind.INVALID
                     : Kind.UNAVAILABLE;
             String detail = body.path("detail").asText(body.path("title").asText("no detail"));
+            for (JsonNode cause : body.path("errors")) {
+                String text = cause.path("detail").asText();
+                String where = cause.path("key").asText() + cause.path("pointer").asText();
+                detail += detail.contains(text) ? ""
+                        : "; " + (where.isEmpty() ? "" : where + ": ") + text;
+            }
             return isDenial(status)
                     ? new ConfmanException(Kind.DENIED, endpoint + " refused the token, login or "
-                            + "permission with status " + status + ": " + detail)
-                    : new ConfmanException(kind, endpoint + " answered " + status + ": " + detail);
+                            + "permission with status " + status + ": " + detail, status)
+                    : new ConfmanException(kind, endpoint + " answered " + status + ": " + detail,
+                            status);
         }
     }
 
@@ -82,6 +99,7 @@ final class Transport {
         endpoints = options.parsedEndpoints();
         Collections.shuffle(endpoints);
         preferred = endpoints.get(0);
+        tokens = TokenSource.of(options);
         authorization = options.has("token") ? "Bearer " + options.get("token", "").strip() : null;
         if (authorization != null && !authorization.matches("Bearer [!-~]+")) {
             throw Options.invalid("token", "has characters that no token has");
@@ -89,8 +107,7 @@ final class Transport {
         if (hasUser() && !options.get("user", "").contains(":") && !options.has("password-file")) {
             throw Options.invalid("password-file", "is missing, but a user is set");
         }
-        http = options.hasTlsSettings() ? httpBuilder().sslContext(Tls.context(options)).build()
-                : sharedHttp();
+        http = options.hasTlsSettings() ? new TlsClient(options) : Transport::sharedHttp;
     }
 
     static HttpClient.Builder httpBuilder() {
@@ -108,6 +125,16 @@ final class Transport {
 
     Duration timeout() {
         return timeout;
+    }
+
+    TokenSource tokens() {
+        return tokens;
+    }
+
+    /** Returns the environment for messages and cache files. */
+    String environmentName() {
+        return options.environmentName(
+                tokens == null ? options.get("token", "").strip() : tokens.lastOrEmpty());
     }
 
     /** Returns the URLs of all members, starting with the one to try first. */
@@ -156,6 +183,48 @@ final class Transport {
 
     /** Posts to one member after the other until one answers without a fault of its own. */
     Reply postToAny(String path, JsonNode body, Identity identity, Duration limit) {
+        return askAny(endpoint -> post(endpoint, path, body, identity, limit));
+    }
+
+    Reply getFromAny(String path, Identity identity) {
+        return askAny(endpoint ->
+                read(endpoint, sendAs(new Request(endpoint, path, null, identity, timeout))));
+    }
+
+    /**
+     * Posts a write that must not be applied twice. The server keeps no idempotency keys for most
+     * configs, so the write goes to another member only if it has certainly had no effect.
+     */
+    Reply postOnce(String path, JsonNode body, Identity identity) {
+        ConfmanException last = null;
+        for (String endpoint : endpoints()) {
+            boolean refused;
+            try {
+                Reply reply = post(endpoint, path, body, identity, timeout);
+                if (reply.status() / 100 == 2 || reply.error().kind() != Kind.UNAVAILABLE) {
+                    return reply;
+                }
+                last = reply.error();
+                // A proxy may answer 503 after it has passed the request on, but it sends no code.
+                refused = reply.status() == 429
+                        || reply.status() == 503 && reply.body().has("code");
+            } catch (ConfmanException e) {
+                if (e.kind() != Kind.UNAVAILABLE) {
+                    throw e;
+                }
+                last = e;
+                refused = e.status() == ConfmanException.NOT_SENT;
+            }
+            avoid(endpoint);
+            if (!refused) {
+                throw new ConfmanException(Kind.UNAVAILABLE, last.getMessage()
+                        + "; the write may have been applied, so read before you repeat it");
+            }
+        }
+        throw last;
+    }
+
+    private Reply askAny(Function<String, Reply> request) {
         ConfmanException last = null;
         for (String endpoint : endpoints()) {
             // All further attempts would fail too, and make a member that hangs the first again.
@@ -163,7 +232,7 @@ final class Transport {
                 break;
             }
             try {
-                Reply reply = post(endpoint, path, body, identity, limit);
+                Reply reply = request.apply(endpoint);
                 if (reply.status() / 100 == 2 || reply.error().kind() != Kind.UNAVAILABLE) {
                     return reply;
                 }
@@ -207,36 +276,26 @@ final class Transport {
     }
 
     Reply post(String endpoint, String path, JsonNode body, Identity identity, Duration limit) {
-        return read(endpoint,
-                sendAs(identity, endpoint, postRequest(endpoint, path, body).timeout(limit)));
+        return read(endpoint, sendAs(new Request(endpoint, path, body, identity, limit)));
     }
 
     /** Opens a stream. It has no request timeout, which from JDK 26 on would cover the body. */
     Response get(String endpoint, String path, Identity identity) {
-        return sendAs(identity, endpoint, HttpRequest.newBuilder(URI.create(endpoint + path)));
+        return sendAs(new Request(endpoint, path, null, identity, null));
     }
 
-    private HttpRequest.Builder postRequest(String endpoint, String path, JsonNode body) {
-        return HttpRequest.newBuilder(URI.create(endpoint + path)).timeout(timeout)
-                .header("Content-Type", "application/json")
-                .POST(HttpRequest.BodyPublishers.ofString(body.toString()));
-    }
-
-    /** Sends with credentials. If a password is refused, retries once if its file has changed. */
-    private Response sendAs(Identity identity, String endpoint, HttpRequest.Builder request) {
-        if (identity != null) {
-            request.header(Identity.HEADER, identity.header());
+    /** Sends with credentials. If they are refused, retries once if their source has others. */
+    private Response sendAs(Request request) {
+        if (tokens != null) {
+            return sendWithToken(request);
         }
         for (boolean again = false;; again = true) {
             if (hasUser() && (again || authorization == null)) {
                 authorization = basicAuthorization();
             }
             String sent = authorization;
-            if (sent != null) {
-                request.setHeader("Authorization", sent);
-            }
-            Response response = hasUser() ? sendThrottled(endpoint, request, sent)
-                    : send(endpoint, request);
+            Response response =
+                    hasUser() ? sendThrottled(request, sent) : send(request, sent, null);
             if (response.status() != 401 || again || !hasUser()
                     || basicAuthorization().equals(sent)) {
                 return response;
@@ -245,49 +304,77 @@ final class Transport {
         }
     }
 
+    private Response sendWithToken(Request request) {
+        String token = tokens.current();
+        Response response = send(request, "Bearer " + token, token);
+        String other = response.status() == 401 ? tokens.afterRefusal(token) : token;
+        if (other.equals(token)) {
+            return response;
+        }
+        close(response.body());
+        return send(request, "Bearer " + other, other);
+    }
+
     /** During a pause, repeats the server's last refusal instead of sending the request. */
-    private Response sendThrottled(String endpoint, HttpRequest.Builder request, String header) {
+    private Response sendThrottled(Request request, String header) {
         byte[] refusal = throttle.check(header);
         if (refusal == null) {
             int status = 0;
             try {
-                Response response = send(endpoint, request);
+                Response response = send(request, header, null);
                 status = response.status();
                 if (status != 401) {
                     return response;
                 }
-                refusal = readBody(endpoint, response);
+                refusal = readBody(request.endpoint(), response);
             } finally {
                 throttle.record(header, status, refusal);
             }
         }
-        return new Response(401, new ByteArrayInputStream(refusal), 0);
+        return new Response(401, new ByteArrayInputStream(refusal), 0, null);
     }
 
-    private Response send(String endpoint, HttpRequest.Builder builder) {
-        HttpRequest request = builder.build();
+    private Response send(Request request, String header, String token) {
+        URI uri = URI.create(request.endpoint() + request.path());
+        if (options.backend() != null) {
+            Backend.Answer answer = options.backend().send(uri, request.body());
+            return new Response(answer.status(), answer.body(), 0, token);
+        }
+        HttpRequest.Builder builder = HttpRequest.newBuilder(uri);
+        if (request.body() != null) {
+            builder.header("Content-Type", "application/json")
+                    .POST(HttpRequest.BodyPublishers.ofString(request.body().toString()));
+        }
+        if (request.identity() != null) {
+            builder.header(Identity.HEADER, request.identity().header());
+        }
+        if (header != null) {
+            builder.header("Authorization", header);
+        }
         try {
-            HttpResponse<InputStream> response = request.timeout().isEmpty() ? awaitHeaders(request)
-                    : http.send(request, HttpResponse.BodyHandlers.ofInputStream());
+            HttpResponse<InputStream> response = request.limit() == null
+                    ? awaitHeaders(http.get(), builder.build())
+                    : http.get().send(builder.timeout(request.limit()).build(),
+                            HttpResponse.BodyHandlers.ofInputStream());
             long retryAfterMs = response.headers().firstValue("Retry-After")
                     .filter(seconds -> seconds.matches("\\d{1,5}")).map(Long::parseLong).orElse(0L)
                     * 1000;
-            return new Response(response.statusCode(), response.body(), retryAfterMs);
+            return new Response(response.statusCode(), response.body(), retryAfterMs, token);
         } catch (IOException e) {
-            throw unreachable(endpoint, e);
+            throw unreachable(request.endpoint(), e);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
-            throw unreachable(endpoint, e);
+            throw unreachable(request.endpoint(), e);
         }
     }
 
     /** Uses a thread, since sendAsync needs the common pool, which the application may fill. */
-    private HttpResponse<InputStream> awaitHeaders(HttpRequest request)
+    private HttpResponse<InputStream> awaitHeaders(HttpClient client, HttpRequest request)
             throws IOException, InterruptedException {
         CompletableFuture<HttpResponse<InputStream>> pending = new CompletableFuture<>();
         Thread sender = daemon("confman-connect", () -> {
             try {
-                pending.complete(http.send(request, HttpResponse.BodyHandlers.ofInputStream()));
+                pending.complete(client.send(request, HttpResponse.BodyHandlers.ofInputStream()));
             } catch (IOException | InterruptedException | RuntimeException e) {
                 pending.completeExceptionally(e);
             }
@@ -346,9 +433,13 @@ final class Transport {
     }
 
     static ConfmanException unreachable(String endpoint, Exception cause) {
+        boolean notSent = cause instanceof ConnectException
+                || cause instanceof HttpConnectTimeoutException
+                || cause instanceof SSLHandshakeException;
         return new ConfmanException(Kind.UNAVAILABLE, "no server answers at " + endpoint + ": "
                 + (cause instanceof ConnectException ? "cannot connect"
-                        : ConfmanException.describe(cause)));
+                        : ConfmanException.describe(cause)),
+                notSent ? ConfmanException.NOT_SENT : 0);
     }
 
     static Thread daemon(String name, Runnable task) {

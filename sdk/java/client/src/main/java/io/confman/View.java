@@ -63,6 +63,10 @@ public final class View {
         return items.values();
     }
 
+    boolean hasSameItems(View other) {
+        return items.equals(other.items);
+    }
+
     /** Returns the keys of the configs that only one view has, or whose values differ. */
     Set<String> changedKeys(View other) {
         Set<String> keys = new TreeSet<>(items.keySet());
@@ -87,11 +91,7 @@ public final class View {
         ObjectNode root = Json.object();
         // A key sorts before the longer keys below it, so these win.
         items.forEach((key, item) -> {
-            if (item.has("unresolved")) {
-                throw new ConfmanException(Kind.REFUSED,
-                        key + " cannot be resolved: " + item.get("unresolved").asText());
-            }
-            if (item.has("value")) {
+            if (item.has("value") || item.has("unresolved")) {
                 insert(root, key, valueOf(item));
             }
         });
@@ -116,7 +116,11 @@ public final class View {
         folder.set(key.substring(start), value);
     }
 
-    private static JsonNode valueOf(JsonNode item) {
+    static JsonNode valueOf(JsonNode item) {
+        if (item.has("unresolved")) {
+            throw new ConfmanException(Kind.REFUSED, item.path("key").asText()
+                    + " cannot be resolved: " + item.get("unresolved").asText());
+        }
         if (!item.path("type").asText().equals("bytes")) {
             return item.path("value").deepCopy();
         }

@@ -1,0 +1,238 @@
+package io.confman;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import io.confman.ConfmanException.Kind;
+import io.confman.Evaluation.Source;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.function.BiFunction;
+import java.util.function.Consumer;
+
+/** Finds the results of flags: in the compiled set, at the server, or among the kept results. */
+final class FlagFeed {
+    private static final long SAVE_SECONDS = 2;
+    private static final long COUNT_SECONDS = 60;
+
+    private final Transport transport;
+    private final Options options;
+    private final BiFunction<String, JsonNode, Confman.OfrepAnswer> ofrep;
+    private final Subscription subscription;
+    private final FlagCounts counts;
+    private final KeptResults kept = new KeptResults();
+    private final CountDownLatch closed = new CountDownLatch(1);
+    private volatile State state = new State(null, false);
+    /** The state to which the kept results belong. It is the cache file's until one is used. */
+    private State known = state;
+    private volatile boolean unsaved;
+    private boolean saveFailed;
+
+    /** Without a set, the server evaluates all flags if it is {@code remote}, and else nobody. */
+    private record State(FlagSet set, boolean remote) { }
+
+    FlagFeed(Transport transport, Options options,
+            BiFunction<String, JsonNode, Confman.OfrepAnswer> ofrep) {
+        this.transport = transport;
+        this.options = options;
+        this.ofrep = ofrep;
+        counts = new FlagCounts(transport, options);
+        subscription = new Subscription(transport, options, null, "flags", "the flags",
+                () -> "topic=flags" + options.environmentQuery("&"));
+    }
+
+    /** Waits for the first set. Later, {@code listener} gets the names of the changed flags. */
+    void start(Consumer<Set<String>> listener) {
+        String fallback = load();
+        try {
+            receive(subscription.first(), listener);
+        } catch (ConfmanException e) {
+            if (!fallsBackToServer(e)) {
+                boolean outage = e.kind() == Kind.UNAVAILABLE;
+                state = outage ? known : state;
+                subscription.markReported(e);
+                options.report(new ConfmanException(e.kind(), "cannot load the flags: "
+                        + e.getMessage() + "; " + (outage ? fallback : "using their defaults")));
+            }
+        }
+        subscription.follow(message -> receive(message, listener), this::fallsBackToServer);
+        Transport.daemon("confman-flag-upkeep", this::keepUp).start();
+    }
+
+    /** Reads the cache file, and says what a start without a server would use. */
+    private String load() {
+        CacheFile cache = cache();
+        if (cache == null || !Files.exists(cache.path())) {
+            return "using their defaults";
+        }
+        try {
+            JsonNode file = cache.readChecked();
+            if (!file.path("kept").isArray()) {
+                throw cache.error("is damaged");
+            }
+            kept.addAll(file.get("kept"));
+            known = file.has("flags") ? new State(FlagSet.EMPTY.apply(file, counts::of), false)
+                    : new State(null, true);
+            return "starting from the cache file " + cache.path();
+        } catch (ConfmanException e) {
+            return "using their defaults, because " + e.getMessage();
+        }
+    }
+
+    private CacheFile cache() {
+        return !options.has("cache-file") ? null : new CacheFile(
+                Path.of(options.get("cache-file", null) + ".flags"), environment(), null);
+    }
+
+    String environment() {
+        return transport.environmentName();
+    }
+
+    private void receive(JsonNode message, Consumer<Set<String>> listener) {
+        FlagSet before = known.set() != null ? known.set() : FlagSet.EMPTY;
+        FlagSet next = before.apply(message, counts::of);
+        Set<String> changed = next.differences(before);
+        Set<String> news = state.set() != null ? changed : next.differences(FlagSet.EMPTY);
+        synchronized (kept) {
+            if (known.set() == null) {
+                kept.clear();
+            }
+            kept.drop(changed);
+            boolean differs = known.set() == null || !changed.isEmpty();
+            known = new State(next, false);
+            state = known;
+            unsaved = unsaved || differs;
+        }
+        save();
+        if (!news.isEmpty()) {
+            listener.accept(news);
+        }
+    }
+
+    /** Returns true if a server answers, but is too old or not allowed to send compiled flags. */
+    private boolean fallsBackToServer(ConfmanException error) {
+        if (error.status() != 400 && error.status() != 403 && error.status() != 404) {
+            return false;
+        }
+        // During a rolling upgrade, the next member may send them.
+        if (!state.remote() && (state.set() == null || subscription.triedAll())) {
+            synchronized (kept) {
+                known = new State(null, true);
+                state = known;
+                unsaved = true;
+            }
+        }
+        return true;
+    }
+
+    Evaluation evaluate(String flag, Map<String, ?> context) {
+        State current = state;
+        if (current.set() == null) {
+            return current.remote() ? ask(flag, context, current)
+                    : Evaluation.error(flag, "PROVIDER_NOT_READY",
+                            "no server has sent the flags yet", Source.LOCAL);
+        }
+        try {
+            Evaluation result = current.set().evaluate(flag, context);
+            return result != null ? result : Evaluation.error(flag, "FLAG_NOT_FOUND", "the flag "
+                    + flag + " does not exist in " + environment() + ", or may not be read",
+                    Source.LOCAL);
+        } catch (GiveUp | ClassCastException e) { // A sorted map may have keys of another type.
+            return ask(flag, context, current);
+        }
+    }
+
+    private Evaluation ask(String flag, Map<String, ?> context, State current) {
+        ObjectNode request = Json.object();
+        try {
+            request.set("context", Json.MAPPER.valueToTree(Values.sorted(context, 0)));
+        } catch (GiveUp | IllegalArgumentException e) {
+            return Evaluation.error(flag, "INVALID_CONTEXT", "the context has a value without a "
+                    + "JSON form; use strings, numbers, booleans, lists and maps", Source.LOCAL);
+        }
+        KeptResults.Key key =
+                new KeptResults.Key(flag, Hashes.sha256(request.get("context").toString()));
+        String problem = "no server answers";
+        try {
+            if (subscription.mayReachServer()) {
+                return keep(key, ofrep.apply(flag, request), current);
+            }
+        } catch (ConfmanException e) {
+            problem = e.getMessage();
+        }
+        JsonNode last = kept.get(key);
+        if (last == null) {
+            return Evaluation.error(flag, "GENERAL",
+                    "the flag " + flag + " needs the server: " + problem, Source.LOCAL);
+        }
+        counts.of(flag).increment();
+        return Evaluation.of(flag, last, Source.CACHE);
+    }
+
+    private Evaluation keep(KeptResults.Key key, Confman.OfrepAnswer answer, State asked) {
+        if (!(answer.body() instanceof ObjectNode body) || Transport.isDenial(answer.status())
+                || answer.status() != 200 && !body.has("errorCode")) {
+            return Evaluation.error(key.flag(), "GENERAL", "the server answered " + answer.status()
+                    + ": " + answer.body().path("detail")
+                            .asText(answer.body().path("errorDetails").asText()), Source.SERVER);
+        }
+        Evaluation result = Evaluation.of(key.flag(), body, Source.SERVER);
+        // The details of an error are not kept, because they may quote the context.
+        body.retain("value", "variant", "reason", "metadata", "errorCode");
+        synchronized (kept) {
+            // A change that arrived during the request may have outdated the result.
+            if (state == asked && kept.put(key, body)) {
+                unsaved = true;
+            }
+        }
+        return result;
+    }
+
+    private void keepUp() {
+        try {
+            for (long seconds = SAVE_SECONDS; !closed.await(SAVE_SECONDS, TimeUnit.SECONDS);
+                    seconds += SAVE_SECONDS) {
+                save();
+                if (seconds % COUNT_SECONDS == 0) {
+                    counts.send();
+                }
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    private synchronized void save() {
+        CacheFile cache = unsaved ? cache() : null;
+        if (cache == null) {
+            return;
+        }
+        ObjectNode content;
+        synchronized (kept) {
+            unsaved = false;
+            content = known.set() != null ? known.set().toJson() : Json.object();
+            content.set("kept", kept.toJson());
+        }
+        try {
+            cache.replace(content);
+            saveFailed = false;
+        } catch (ConfmanException e) {
+            unsaved = true;
+            if (!saveFailed) {
+                saveFailed = true;
+                options.report(e);
+            }
+        }
+    }
+
+    /** Ends the updates. The last set can still be evaluated. */
+    void close() {
+        closed.countDown();
+        subscription.close();
+        save();
+        counts.send();
+    }
+}

@@ -1,0 +1,153 @@
+package io.confman;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.Deque;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.atomic.LongAdder;
+import java.util.function.Function;
+
+/** The compiled flags of an environment at one revision. Immutable. */
+final class FlagSet {
+    static final FlagSet EMPTY = new FlagSet(Json.object(), Map.of());
+    private static final int DEPTH_MAX = 8;
+
+    private final JsonNode shared;
+    private final Map<String, Flag> flags;
+
+    private record Flag(JsonNode source, Rules.Rule rule, Evaluation[] results, LongAdder count) { }
+
+    /** A flag ("variant") or a shared rule ("shared"), as a rule refers to it. */
+    private record Reference(String operation, String name) { }
+
+    private FlagSet(JsonNode shared, Map<String, Flag> flags) {
+        this.shared = shared;
+        this.flags = flags;
+    }
+
+    /** Returns the set after a message of type flags. Unchanged flags are not compiled again. */
+    FlagSet apply(JsonNode message, Function<String, LongAdder> counters) {
+        boolean full = message.path("full").asBoolean();
+        JsonNode nextShared = !full ? shared
+                : message.path("shared").isObject() ? message.get("shared") : Json.object();
+        boolean sameShared = nextShared.equals(shared);
+        Rules rules = new Rules(nextShared);
+        Map<String, Flag> next = full ? new HashMap<>() : new HashMap<>(flags);
+        for (JsonNode source : message.path("flags")) {
+            String name = source.path("name").asText();
+            Flag old = flags.get(name);
+            if (source.path("deleted").asBoolean()) {
+                next.remove(name);
+            } else if (sameShared && old != null && old.source().equals(source)) {
+                next.put(name, old);
+            } else {
+                List<Evaluation> results = new ArrayList<>();
+                source.path("results").forEach(result ->
+                        results.add(Evaluation.of(name, result, Evaluation.Source.LOCAL)));
+                next.put(name, new Flag(source, rules.compile(source.path("rule")),
+                        results.toArray(Evaluation[]::new), counters.apply(name)));
+            }
+        }
+        return new FlagSet(nextShared, next);
+    }
+
+    /** Returns a message from which {@link #apply} makes this set again. */
+    ObjectNode toJson() {
+        ObjectNode message = Json.object().put("full", true).set("shared", shared);
+        ArrayNode sources = message.putArray("flags");
+        flags.values().forEach(flag -> sources.add(flag.source()));
+        return message;
+    }
+
+    /** Returns the flags that differ in the other set, or depend on something that does. */
+    Set<String> differences(FlagSet other) {
+        Map<Reference, JsonNode> own = sources();
+        Map<Reference, JsonNode> theirs = other.sources();
+        Set<Reference> changed = new HashSet<>(own.keySet());
+        changed.addAll(theirs.keySet());
+        changed.removeIf(each -> own.containsKey(each) && own.get(each).equals(theirs.get(each)));
+        Map<Reference, List<Reference>> users = new HashMap<>();
+        own.forEach((user, source) -> findUses(user, source, users));
+        Set<String> names = new TreeSet<>();
+        for (Deque<Reference> open = new ArrayDeque<>(changed); !open.isEmpty();) {
+            Reference each = open.pop();
+            users.getOrDefault(each, List.of()).stream().filter(changed::add).forEach(open::push);
+            if (each.operation().equals("variant")) {
+                names.add(each.name());
+            }
+        }
+        return names;
+    }
+
+    private Map<Reference, JsonNode> sources() {
+        Map<Reference, JsonNode> all = new HashMap<>();
+        flags.forEach((name, flag) -> all.put(new Reference("variant", name), flag.source()));
+        shared.properties()
+                .forEach(rule -> all.put(new Reference("shared", rule.getKey()), rule.getValue()));
+        return all;
+    }
+
+    private static void findUses(Reference user, JsonNode json,
+            Map<Reference, List<Reference>> users) {
+        String operation = json.path(0).textValue();
+        if ("variant".equals(operation) || "shared".equals(operation)) {
+            users.computeIfAbsent(new Reference(operation, json.path(1).asText()),
+                    used -> new ArrayList<>()).add(user);
+        }
+        json.forEach(child -> findUses(user, child, users));
+    }
+
+    /** Evaluates and counts a flag. Returns null if there is none, or throws {@link GiveUp}. */
+    Evaluation evaluate(String name, Map<String, ?> context) {
+        Flag flag = flags.get(name);
+        if (flag == null) {
+            return null;
+        }
+        Run run = new Run(context);
+        Evaluation result = run.choose(flag);
+        flag.count().increment();
+        if (run.prerequisites != null) {
+            run.prerequisites.forEach(each -> each.count().increment());
+        }
+        return result;
+    }
+
+    /** One evaluation. If it gives up, the server counts the prerequisites, so they wait here. */
+    private final class Run implements Rules.Scope {
+        private final Map<String, ?> context;
+        private List<Flag> prerequisites;
+        private int depth;
+
+        Run(Map<String, ?> context) {
+            this.context = context;
+        }
+
+        Evaluation choose(Flag flag) {
+            if (flag.rule().apply(context, this) instanceof Double index && index >= 0
+                    && index < flag.results().length) {
+                return flag.results()[index.intValue()];
+            }
+            throw GiveUp.INSTANCE;
+        }
+
+        @Override
+        public String variantOf(String name) {
+            Flag flag = flags.get(name);
+            GiveUp.unless(flag != null && ++depth < DEPTH_MAX);
+            Evaluation result = choose(flag);
+            depth--;
+            GiveUp.unless(result.errorCode() == null);
+            prerequisites = prerequisites != null ? prerequisites : new ArrayList<>();
+            prerequisites.add(flag);
+            return result.variant();
+        }
+    }
+}

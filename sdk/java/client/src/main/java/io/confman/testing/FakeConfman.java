@@ -1,0 +1,73 @@
+package io.confman.testing;
+
+import io.confman.Confman;
+import io.confman.ConfmanException;
+import io.confman.Instance;
+import io.confman.Options;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.stream.Collectors;
+
+/**
+ * A real client over state in memory, without sockets or environment variables. A setter or write
+ * returns after the client has bound and validated the change, and called its listeners.
+ * References, schemas, guards and permissions need a server, and are not imitated.
+ */
+public final class FakeConfman implements AutoCloseable {
+    private final FakeServer server = new FakeServer();
+    private final List<ConfmanException> errors = new CopyOnWriteArrayList<>();
+    private final Options options = Options.from(name -> null).backend(server).onError(errors::add);
+    private final Confman client = new Confman(options);
+    /** The setters have their own client, so they also work after the application's is closed. */
+    private final Confman writer = new Confman(options);
+
+    /** Returns the client to give to the code under test. */
+    public Confman client() {
+        return client;
+    }
+
+    public FakeConfman setConfig(String key, Object value) {
+        writer.put(key, value);
+        return this;
+    }
+
+    public FakeConfman deleteConfig(String key) {
+        writer.delete(key);
+        return this;
+    }
+
+    /** Gives a flag one value for all contexts. Null deletes the flag. */
+    public FakeConfman setFlag(String name, Object value) {
+        server.setFlag(name, value);
+        return this;
+    }
+
+    /** Replaces the instances of a service, apart from those that the client has registered. */
+    public FakeConfman setInstances(String service, Instance... instances) {
+        return setInstances(service,
+                Arrays.stream(instances).collect(Collectors.toMap(each -> each, each -> 1)));
+    }
+
+    /** Also gives each instance a weight. */
+    public FakeConfman setInstances(String service, Map<Instance, Integer> weights) {
+        server.setInstances(service, weights);
+        return this;
+    }
+
+    /** Returns the instances of a service that the client has registered and not closed. */
+    public List<Instance> registered(String service) {
+        return server.registered(service);
+    }
+
+    /** Returns what the client has reported to its error listener, such as refused changes. */
+    public List<ConfmanException> errors() {
+        return List.copyOf(errors);
+    }
+
+    @Override
+    public void close() {
+        client.close();
+    }
+}
