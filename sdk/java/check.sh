@@ -5,4 +5,4 @@ cd "$(dirname "$0")"
 ./build.sh
 exec java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC \
     -jar "${SDK_BUILD:-../../build/sdk}"/java/confman-lint/*.jar \
-    -c lint/checkstyle.xml . ../../tests/sdk/drivers/java
+    -c lint/checkstyle.xml . ../../tests/sdk/drivers/java ../../tests/sdk/bench/java

@@ -18,12 +18,16 @@ TEXT = "${user.home} \\${a${b}} ${"
 
 
 class Application(Driver):
-    def __init__(self, folder, endpoint):
+    def __init__(self, folder, endpoint, **variables):
         Program.__init__(self, "java", "spring_driver", folder, {
             "SPRING_CONFIG_IMPORT": "confman:app/", "SPRING_APPLICATION_NAME": "shop",
             "SPRING_MAIN_BANNERMODE": "off", "LOGGING_LEVEL_ROOT": "off",
             "CONFMAN_ENDPOINT": endpoint, "CONFMAN_CACHE_FILE": str(folder / "cache"),
-            "CONFMAN_TIMEOUT": str(SECONDS // 2)})
+            "CONFMAN_TIMEOUT": str(SECONDS // 2), **variables})
+
+    def await_health(self, **wanted):
+        return poll(lambda: self.ask("health", "health"),
+                    lambda health: wanted.items() <= health.items(), f"the health has {wanted}")
 
     close = Program.kill
 
@@ -74,6 +78,7 @@ def test_refresh_refusal_and_cache_file(node, tmp_path):
             write(node, timeout=timeout, name=name, db__url="refused")
             await_delivery(node, "failed", error)
             assert good.items() <= app.current().items()
+            assert error in app.await_health(status="UP")["rejected"]
         assert app.finish() == 0, app.output()
 
     # The server's configs are invalid at the start, so the cache file is used until they are fixed.
@@ -87,6 +92,29 @@ def test_refresh_refusal_and_cache_file(node, tmp_path):
 
     with contextlib.closing(Application(tmp_path, "127.0.0.1:%d" % free_port())) as app:
         app.expect("config", timeout=8, first_name="fixed")
+        app.await_health(status="UP", connected=False, fromCache=True)
+
+
+def test_flags_token_file_and_strict_reads(node, tmp_path):
+    (tmp_path / "token").write_text("unchecked\n")
+    with Node() as own:
+        write(own, timeout=5, region="eu")
+        assert curl(own.url + "/v1/flags/new-checkout", "-X", "PUT", "-H",
+                    "Content-Type: application/json", "-d", '{"enabled": true}').status == 201
+        with contextlib.closing(Application(
+                tmp_path, own.endpoint, CONFMAN_STRICT_READS="true", CONFMAN_TIMEOUT="10",
+                CONFMAN_TOKEN_FILE=str(tmp_path / "token"))) as app:
+            app.expect("config", timeout=5)
+            health = app.await_health(status="UP", connected=True, fromCache=False)
+            assert (health["endpoint"], health["revision"] > 0) == (own.url, True)
+            poll(lambda: app.ask("flag", "flag")["on"], bool, "the flag is on")
+            own.stop()
+            app.await_health(status="DOWN", connected=False)
+            assert "strict reads" in app.ask("error", "get")["message"]
+            assert app.ask("flag", "flag")["on"]
+            own.start()
+            app.await_health(status="UP", connected=True)
+            assert app.current()["timeout"] == 5
 
 
 def test_what_running_beans_do_not_get(node, tmp_path):
@@ -128,6 +156,7 @@ def test_what_running_beans_do_not_get(node, tmp_path):
         # Other properties are still refreshed while a restart is needed.
         rotate("hunter3")
         await_delivery(node, "needs_restart", "apply login.password")
+        app.await_health(status="UP", needsRestart="a restart is needed to apply login.password")
         write(node, timeout=6, db__url="b", unused=1, login__unused=1)
         app.expect("config", timeout=6, url="b")
         await_delivery(node, "needs_restart", "apply login.password")

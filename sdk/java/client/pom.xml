@@ -7,7 +7,7 @@
     <version>0.4.0</version>
   </parent>
   <artifactId>confman-client</artifactId>
-  <description>Typed configs with live reload, and services</description>
+  <description>Typed configs with live reload, flags and services</description>
   <dependencies>
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>

@@ -1,36 +1,55 @@
+import com.fasterxml.jackson.core.type.TypeReference;
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.JsonNodeFactory;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import io.confman.Balancing;
+import io.confman.Change;
+import io.confman.Config;
+import io.confman.ConflictException;
 import io.confman.Confman;
 import io.confman.ConfmanException;
 import io.confman.Default;
+import io.confman.Evaluation;
+import io.confman.Flags;
 import io.confman.Instance;
 import io.confman.LiveConfig;
 import io.confman.Options;
 import io.confman.RestartNeeded;
+import io.confman.Service;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
+import java.util.Optional;
 
 /** The driver of the scenario suite; tests/lib/sdk.py describes its commands and events. */
 public final class Driver {
     private static final PrintStream OUT =
             new PrintStream(System.out, true, StandardCharsets.UTF_8);
     private static final String PREFIX = System.getenv().getOrDefault("DRIVER_PREFIX", "app/");
-    private static final Options OPTIONS = Options.fromEnvironment().onError(Driver::printError);
+    private static final ObjectMapper JSON = new ObjectMapper();
+    private static final Options OPTIONS = options();
 
     private final List<Confman> clients = new ArrayList<>(List.of(new Confman(OPTIONS)));
     private final Confman confman = clients.get(0);
     private final LiveConfig<Settings> config = confman.load(PREFIX, Settings.class)
             .subscribe(Driver::apply);
+    private final Map<String, Service> balanced = new HashMap<>();
+    private Flags flags;
+    private int hooked;
 
     record Db(@Default("") String url, @Default("") String password) { }
 
@@ -40,6 +59,13 @@ public final class Driver {
                 throw new IllegalArgumentException("timeout must be above 0");
             }
         }
+    }
+
+    private static Options options() {
+        Options options = Options.fromEnvironment().onError(Driver::printError);
+        String file = System.getenv("DRIVER_TOKEN_CALLBACK");
+        return file == null ? options
+                : options.tokenCallback(() -> Files.readString(Path.of(file)));
     }
 
     public static void main(String[] args) throws IOException {
@@ -55,7 +81,9 @@ public final class Driver {
                 new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             try {
-                driver.run(line.split(" "));
+                driver.run(line);
+            } catch (ConflictException e) {
+                OUT.println(event("conflict"));
             } catch (ConfmanException e) {
                 printError(e);
             }
@@ -64,7 +92,8 @@ public final class Driver {
         System.exit(0);
     }
 
-    private void run(String[] words) {
+    private void run(String line) throws IOException {
+        String[] words = line.split(" ");
         switch (words[0]) {
             case "get" -> print("current", config.get());
             case "register" -> {
@@ -78,18 +107,87 @@ public final class Driver {
                         Duration.ofSeconds(Long.parseLong(words[4])));
                 OUT.println(event("registering"));
             }
-            case "watch" -> confman.service(words[1]).subscribe(instances -> {
-                ObjectNode event = event("instances");
-                instances.stream().map(Instance::address).sorted()
-                        .forEach(event.putArray("addresses")::add);
-                OUT.println(event);
-            });
+            case "watch" -> service(words[1]).subscribe(Driver::printInstances);
+            case "balance" -> balanced.put(words[1], confman.service(words[1],
+                    Balancing.weighted().zone(words[2].equals("-") ? "" : words[2]))
+                    .subscribe(Driver::printInstances));
             case "pick" -> OUT.println(
-                    event("picked").put("address", confman.service(words[1]).pick().address()));
+                    event("picked").put("address", service(words[1]).pick().address()));
+            case "picks" -> printPicks(service(words[1]), Integer.parseInt(words[2]));
+            case "failing" -> {
+                service(words[1]).instances().stream().filter(i -> i.address().equals(words[2]))
+                        .forEach(service(words[1])::reportFailure);
+                OUT.println(event("reported"));
+            }
+            case "evaluate" -> evaluate(Path.of(line.split(" ", 2)[1]));
+            case "read" -> {
+                Optional<Config> found = confman.get(words[1]);
+                OUT.println(event("read").put("version", found.map(Config::version).orElse(null))
+                        .<JsonNode>set("value", found.map(Config::value).orElse(null)));
+            }
+            case "put", "delete", "transact" -> write(words[0], line.split(" ", 2)[1]);
             case "bench" -> bench();
             case "clients" -> openClients(Integer.parseInt(words[1]));
             default -> OUT.println(event("error").put("message", "unknown command " + words[0]));
         }
+    }
+
+    private Service service(String name) {
+        return balanced.containsKey(name) ? balanced.get(name) : confman.service(name);
+    }
+
+    private static void printInstances(List<Instance> instances) {
+        ObjectNode event = event("instances");
+        instances.stream().map(Instance::address).sorted()
+                .forEach(event.putArray("addresses")::add);
+        OUT.println(event);
+    }
+
+    private static void printPicks(Service service, int count) {
+        ObjectNode event = event("picks");
+        ObjectNode counts = event.putObject("counts");
+        for (int i = 0; i < count; i++) {
+            String address = service.pick().address();
+            counts.put(address, counts.path(address).asInt() + 1);
+        }
+        OUT.println(event);
+    }
+
+    private void write(String command, String rest) throws IOException {
+        switch (command) {
+            case "put" -> confman.put(rest.split(" ")[0], JSON.readTree(rest.split(" ", 2)[1]));
+            case "delete" -> confman.delete(rest);
+            default -> {
+                List<Change> changes = new ArrayList<>();
+                for (JsonNode item : JSON.readTree(rest)) {
+                    String key = item.get("key").asText();
+                    Change change = item.has("delete") ? Change.delete(key)
+                            : Change.put(key, item.get("value"));
+                    changes.add(!item.has("if_version") ? change
+                            : change.ifVersion(item.get("if_version").asLong()));
+                }
+                confman.transact(changes);
+            }
+        }
+        OUT.println(event("written"));
+    }
+
+    private void evaluate(Path file) throws IOException {
+        if (flags == null) {
+            flags = confman.flags().onEvaluation((result, context) -> hooked++)
+                    .onChange(names -> OUT.println(event("flags_changed")));
+        }
+        ObjectNode event = event("evaluated");
+        ArrayNode results = event.putArray("results");
+        for (String line : Files.readAllLines(file)) {
+            JsonNode request = JSON.readTree(line);
+            Evaluation result = flags.evaluate(request.get("flag").asText(), JSON.convertValue(
+                    request.get("context"), new TypeReference<Map<String, Object>>() { }));
+            results.addObject().putPOJO("value", result.value()).put("variant", result.variant())
+                    .put("reason", result.reason()).put("error", result.errorCode())
+                    .put("source", result.source().name().toLowerCase(Locale.ROOT));
+        }
+        OUT.println(event.put("hooked", hooked));
     }
 
     private void bench() {

@@ -1,6 +1,8 @@
 import com.fasterxml.jackson.databind.node.JsonNodeFactory;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.zaxxer.hikari.HikariDataSource;
+import io.confman.ConfmanException;
+import io.confman.Flags;
 import io.confman.spring.ConfigChangedEvent;
 import io.confman.spring.LiveProperties;
 import jakarta.validation.constraints.NotNull;
@@ -20,6 +22,9 @@ import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.ConfigurationPropertiesBinding;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.boot.context.properties.bind.DefaultValue;
+import org.springframework.boot.health.contributor.Health;
+import org.springframework.boot.health.contributor.HealthIndicator;
+import org.springframework.boot.health.registry.HealthContributorRegistry;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.event.EventListener;
@@ -29,7 +34,7 @@ import org.springframework.validation.annotation.Validated;
 
 /**
  * The Spring Boot application of spring_starter.py. It prints its properties after the start, at
- * each change, and for each line of input.
+ * each change, and for each line of input other than "health" and "flag".
  */
 @EnableAutoConfiguration
 @EnableConfigurationProperties({SpringDriver.Settings.class, SpringDriver.Db.class,
@@ -138,10 +143,31 @@ public final class SpringDriver {
             driver.print("config");
             BufferedReader input =
                     new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
-            while (input.readLine() != null) {
-                driver.print("current");
+            for (String line = input.readLine(); line != null; line = input.readLine()) {
+                try {
+                    switch (line) {
+                        case "health" -> printHealth(context);
+                        case "flag" -> System.out.println(event("flag").put("on",
+                                context.getBean(Flags.class).enabled("new-checkout", Map.of())));
+                        default -> driver.print("current");
+                    }
+                } catch (ConfmanException e) {
+                    System.out.println(event("error").put("message", e.getMessage()));
+                }
             }
         }
+    }
+
+    private static void printHealth(ConfigurableApplicationContext context) {
+        Health health = ((HealthIndicator) context.getBean(HealthContributorRegistry.class)
+                .getContributor("confman")).health();
+        ObjectNode event = event("health").put("status", health.getStatus().getCode());
+        health.getDetails().forEach(event::putPOJO);
+        System.out.println(event);
+    }
+
+    private static ObjectNode event(String name) {
+        return JsonNodeFactory.instance.objectNode().put("event", name);
     }
 
     @EventListener
@@ -154,7 +180,7 @@ public final class SpringDriver {
 
     private void print(String name) {
         Settings settings = live.get(Settings.class);
-        ObjectNode event = JsonNodeFactory.instance.objectNode().put("event", name)
+        ObjectNode event = event(name)
                 .put("timeout", settings.timeout()).put("name", settings.name())
                 .put("zone", String.valueOf(settings.zone().letter()))
                 .put("first_name", firstName).put("url", db.getUrl())

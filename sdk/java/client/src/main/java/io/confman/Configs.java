@@ -9,6 +9,8 @@ import java.util.Optional;
 
 /** Reads and writes single configs. */
 final class Configs {
+    /** Regions cannot promise a staleness of less than a few seconds. */
+    private static final long STALENESS_MIN_MS = 10_000;
     private static final long STALENESS_MAX_MS = 86_400_000;
 
     private final Transport transport;
@@ -47,7 +49,7 @@ final class Configs {
             return "";
         }
         long ageMs = strict ? 0 : (System.nanoTime() - written) / 1_000_000;
-        return ageMs == 0 ? "&consistency=linearizable"
+        return ageMs < STALENESS_MIN_MS ? "&consistency=linearizable"
                 : "&max_staleness_ms=" + Math.min(ageMs, STALENESS_MAX_MS);
     }
 

@@ -26,7 +26,8 @@ public final class Confman implements AutoCloseable {
     private final Set<ConfigFeed> feeds = ConcurrentHashMap.newKeySet();
     private final Set<String> deniedFlags = ConcurrentHashMap.newKeySet();
     private final Object flagsLock = new Object();
-    private volatile Flags flags;
+    private Flags flags;
+    private volatile boolean flagsStarted;
     private String firstPrefix;
     private volatile boolean closed;
 
@@ -142,18 +143,19 @@ public final class Confman implements AutoCloseable {
      * until the timeout, and then uses the cache file. It does not fail for lack of either.
      */
     public Flags flags() {
-        if (flags == null) {
-            synchronized (flagsLock) {
-                if (flags == null) {
-                    FlagFeed feed = new FlagFeed(transport, options, this::postOfrep);
-                    Flags created = new Flags(feed, options, feeds);
-                    closeLater(feed::close);
-                    feed.start(created::changed);
-                    flags = created;
-                }
-            }
+        if (flagsStarted) {
+            return flags;
         }
-        return flags;
+        synchronized (flagsLock) {
+            if (flags == null) {
+                FlagFeed feed = new FlagFeed(transport, options, this::postOfrep);
+                closeLater(feed::close);
+                flags = new Flags(feed, options, feeds); // The error listener may ask for them.
+                feed.start(flags::changed);
+                flagsStarted = true;
+            }
+            return flags;
+        }
     }
 
     /** Registers an instance with a TTL of 30 seconds. */

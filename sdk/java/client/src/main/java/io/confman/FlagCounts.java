@@ -40,7 +40,8 @@ final class FlagCounts {
     }
 
     private void post(ObjectNode batch) {
-        Transport.Reply reply = transport.postToAny("/v1/flag-usage" + options.environmentQuery("?"),
+        Transport.Reply reply =
+                transport.postToAny("/v1/flag-usage" + options.environmentQuery("?"),
                 Json.object().set("counts", batch), null, transport.timeout());
         if (reply.status() != 404) { // Release 0.3 has no such route.
             reply.orThrow();

@@ -54,7 +54,8 @@ final class Rules {
             case "value" -> constant(rule.path(1));
             case "var" -> variable(rule);
             case "now" -> (root, scope) -> (double) (System.currentTimeMillis() / 1000);
-            case "random" -> (root, scope) -> (double) (ThreadLocalRandom.current().nextInt() >>> 1);
+            case "random" ->
+                    (root, scope) -> (double) (ThreadLocalRandom.current().nextInt() >>> 1);
             case "shared" -> shared(name);
             case "variant" -> (root, scope) -> scope.variantOf(name);
             case "if" -> conditional(list(rule, 1));
@@ -191,8 +192,8 @@ final class Rules {
         rule.path(2).forEach(pair ->
                 cases.putIfAbsent(Values.key(valueOf(pair.path(0))), compile(pair.path(1))));
         Rule otherwise = compile(rule.path(3));
-        return (root, scope) -> cases.getOrDefault(Values.key(subject.apply(root, scope)), otherwise)
-                .apply(root, scope);
+        return (root, scope) -> cases
+                .getOrDefault(Values.key(subject.apply(root, scope)), otherwise).apply(root, scope);
     }
 
     private static Rule until(boolean truth, Rule[] parts) {

@@ -206,8 +206,9 @@ final class Transport {
                 }
                 last = reply.error();
                 // A proxy may answer 503 after it has passed the request on, but it sends no code.
-                refused = reply.status() == 429
-                        || reply.status() == 503 && reply.body().has("code");
+                // A member that is stopping may have proposed the write.
+                refused = reply.status() == 429 || reply.status() == 503
+                        && !reply.body().path("code").asText("stopped").equals("stopped");
             } catch (ConfmanException e) {
                 if (e.kind() != Kind.UNAVAILABLE) {
                     throw e;

@@ -104,8 +104,8 @@ final class FakeServer implements Backend {
             }
             if (change.path("if_version").asLong(version) != version
                     || change.has("op") && version == 0) {
-                ObjectNode conflict = JSON.createObjectNode().put("code", "precondition").put(
-                        "detail", key + (version == 0 ? " does not exist" : " has another version"));
+                ObjectNode conflict = JSON.createObjectNode().put("code", "precondition")
+                        .put("detail", key + (version == 0 ? " does not exist" : " has changed"));
                 conflict.putArray("errors").addObject().put("version", version);
                 return answer(412, conflict);
             }
@@ -158,8 +158,8 @@ final class FakeServer implements Backend {
         } else if (type.equals("services")) {
             Map<Instance, Integer> all =
                     new LinkedHashMap<>(instances.getOrDefault(query.get("service"), Map.of()));
-            registrationsOf(query.get("service"))
-                    .forEach(each -> all.put(instanceOf(each), each.at("/weights/passing").asInt(1)));
+            registrationsOf(query.get("service")).forEach(each ->
+                    all.put(instanceOf(each), each.at("/weights/passing").asInt(1)));
             ArrayNode up = message.putArray("up");
             all.forEach((instance, weight) -> up.add(JSON.<ObjectNode>valueToTree(instance)
                     .put("id", instance.address()).put("weight", weight)));

@@ -27,6 +27,7 @@ public final class LiveProperties {
     private final Set<ConfigurationPropertyName> selfApplied = ConcurrentHashMap.newKeySet();
     private List<PropertiesBean> beans;
     private volatile Snapshot current;
+    private volatile List<Import> origins = List.of();
 
     LiveProperties(ConfigurableApplicationContext context) {
         this.context = context;
@@ -37,11 +38,18 @@ public final class LiveProperties {
 
     /** Returns the current instance of a class. Its values all belong to the same change. */
     public <T> T get(Class<T> type) {
-        return current.get(type);
+        return snapshot().get(type);
     }
 
-    /** Returns the current instances of all classes, for reading several of them together. */
+    /**
+     * Returns the current instances of all classes, for reading several of them together.
+     *
+     * @throws ConfmanException only with strict reads, if no server has answered for the timeout
+     */
     public Snapshot snapshot() {
+        for (Import each : origins) {
+            each.feed().checkReadable();
+        }
         return current;
     }
 
@@ -63,6 +71,7 @@ public final class LiveProperties {
 
     /** Validates the first configs. If they are refused, the cache files take their place. */
     synchronized void initialize(List<Import> imports) {
+        origins = imports;
         beans = PropertiesBean.findAll(context.getBeanFactory());
         List<InjectedValue> values = InjectedValue.findAll(context.getBeanFactory());
         // The reads of the validation are no copies.

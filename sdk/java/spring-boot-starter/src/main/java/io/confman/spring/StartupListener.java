@@ -1,7 +1,9 @@
 package io.confman.spring;
 
+import io.confman.Confman;
 import io.confman.ConfmanException;
 import io.confman.ConfmanException.Kind;
+import io.confman.Flags;
 import java.util.List;
 import java.util.Objects;
 import org.springframework.beans.factory.config.BeanDefinition;
@@ -73,16 +75,24 @@ final class StartupListener implements ApplicationListener<ApplicationEvent> {
         context = application;
         live = new LiveProperties(context);
         context.getBeanFactory().registerSingleton("confmanLiveProperties", live);
-        context.getBeanFactory()
-                .registerSingleton("confmanClient", imports.get(0).client().confman());
+        Confman confman = imports.get(0).client().confman();
+        context.getBeanFactory().registerSingleton("confmanClient", confman);
+        BeanDefinitionRegistry registry = (BeanDefinitionRegistry) context.getBeanFactory();
+        RootBeanDefinition flags = new RootBeanDefinition(Flags.class, confman::flags);
+        flags.setLazyInit(true); // An application without flags does not subscribe to them.
+        registry.registerBeanDefinition("confmanClientFlags", flags);
+        RootBeanDefinition health =
+                HealthReport.indicator(context, imports.stream().map(Import::feed).toList());
+        if (health != null) {
+            registry.registerBeanDefinition("confmanHealthIndicator", health);
+        }
         // Post-processors are created when all beans are defined, and before the others are made.
         RootBeanDefinition validation = new RootBeanDefinition(BeanPostProcessor.class, () -> {
             live.initialize(imports);
             return new BeanPostProcessor() { };
         });
         validation.setRole(BeanDefinition.ROLE_INFRASTRUCTURE);
-        ((BeanDefinitionRegistry) context.getBeanFactory())
-                .registerBeanDefinition("confmanValidation", validation);
+        registry.registerBeanDefinition("confmanValidation", validation);
     }
 
     /** Lets a rollout know that the application does not start with its configs. */

@@ -1,0 +1,121 @@
+package io.confman.openfeature;
+
+import dev.openfeature.sdk.ErrorCode;
+import dev.openfeature.sdk.EvaluationContext;
+import dev.openfeature.sdk.EventProvider;
+import dev.openfeature.sdk.ImmutableMetadata;
+import dev.openfeature.sdk.Metadata;
+import dev.openfeature.sdk.ProviderEvaluation;
+import dev.openfeature.sdk.ProviderEventDetails;
+import dev.openfeature.sdk.Value;
+import io.confman.Confman;
+import io.confman.Evaluation;
+import io.confman.Flags;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.function.Consumer;
+import java.util.function.Function;
+
+/** Translates between OpenFeature's types and {@link Flags}. */
+final class Provider extends EventProvider {
+    private final Confman confman;
+    private final Consumer<Set<String>> listener = names -> emitProviderConfigurationChanged(
+            ProviderEventDetails.builder().flagsChanged(List.copyOf(names)).build());
+    private volatile Flags followed;
+
+    Provider(Confman confman) {
+        this.confman = confman;
+    }
+
+    @Override
+    public Metadata getMetadata() {
+        return () -> "confman";
+    }
+
+    @Override
+    public void initialize(EvaluationContext context) {
+        followed = confman.flags().onChange(listener);
+    }
+
+    @Override
+    public void shutdown() {
+        if (followed != null) {
+            followed.removeListener(listener);
+        }
+        super.shutdown();
+    }
+
+    @Override
+    public ProviderEvaluation<Boolean> getBooleanEvaluation(String flag, Boolean fallback,
+            EvaluationContext context) {
+        return evaluate(flag, Boolean.class, Function.identity(), fallback, context);
+    }
+
+    @Override
+    public ProviderEvaluation<String> getStringEvaluation(String flag, String fallback,
+            EvaluationContext context) {
+        return evaluate(flag, String.class, Function.identity(), fallback, context);
+    }
+
+    @Override
+    public ProviderEvaluation<Integer> getIntegerEvaluation(String flag, Integer fallback,
+            EvaluationContext context) {
+        return evaluate(flag, Integer.class, Function.identity(), fallback, context);
+    }
+
+    @Override
+    public ProviderEvaluation<Long> getLongEvaluation(String flag, Long fallback,
+            EvaluationContext context) {
+        return evaluate(flag, Long.class, Function.identity(), fallback, context);
+    }
+
+    @Override
+    public ProviderEvaluation<Double> getDoubleEvaluation(String flag, Double fallback,
+            EvaluationContext context) {
+        return evaluate(flag, Double.class, Function.identity(), fallback, context);
+    }
+
+    @Override
+    public ProviderEvaluation<Value> getObjectEvaluation(String flag, Value fallback,
+            EvaluationContext context) {
+        return evaluate(flag, Object.class, Value::objectToValue, fallback, context);
+    }
+
+    private <V, T> ProviderEvaluation<T> evaluate(String flag, Class<V> type,
+            Function<V, T> convert, T fallback, EvaluationContext context) {
+        Evaluation result = confman.flags()
+                .evaluate(flag, type, context == null ? null : context.asObjectMap());
+        return ProviderEvaluation.<T>builder()
+                .value(result.value() == null ? fallback : convert.apply(type.cast(result.value())))
+                .variant(result.variant()).reason(result.reason())
+                .errorCode(result.errorCode() == null ? null : codeOf(result.errorCode()))
+                .errorMessage(result.errorMessage()).flagMetadata(metadataOf(result.metadata()))
+                .build();
+    }
+
+    private static ErrorCode codeOf(String name) {
+        return Arrays.stream(ErrorCode.values()).filter(code -> code.name().equals(name)).findAny()
+                .orElse(ErrorCode.GENERAL);
+    }
+
+    /** OpenFeature's metadata has only scalars. */
+    private static ImmutableMetadata metadataOf(Map<String, Object> fields) {
+        ImmutableMetadata.ImmutableMetadataBuilder metadata = ImmutableMetadata.builder();
+        fields.forEach((name, value) -> {
+            if (value instanceof String text) {
+                metadata.addString(name, text);
+            } else if (value instanceof Boolean bool) {
+                metadata.addBoolean(name, bool);
+            } else if (value instanceof Integer number) {
+                metadata.addInteger(name, number);
+            } else if (value instanceof Long number) {
+                metadata.addLong(name, number);
+            } else if (value instanceof Number number) {
+                metadata.addDouble(name, number.doubleValue());
+            }
+        });
+        return metadata.build();
+    }
+}
