@@ -18,7 +18,7 @@
     <dependency>
       <groupId>io.getunleash</groupId>
       <artifactId>unleash-client-java</artifactId>
-      <version>RELEASE</version>
+      <version>12.2.3</version>
     </dependency>
   </dependencies>
 </project>

@@ -300,7 +300,8 @@ final class Subscription {
             case "error" -> {
                 ConfmanException error =
                         new ConfmanException(Kind.UNAVAILABLE, endpoint + " reports: " + detail);
-                if (reported.add(detail)) {
+                // The server tells a replaced connection that another one has its name.
+                if (isCurrent(current) && reported.add(detail)) {
                     options.report(error);
                 }
                 if (message.has("id")) { // otherwise the subscription goes on
@@ -356,9 +357,14 @@ final class Subscription {
         delayMs = Math.max(atLeastMs, Transport.backoffMs(failures++));
     }
 
+    /** Waits for a replacement that is under way. */
+    private synchronized boolean isCurrent(Connection candidate) {
+        return connection == candidate;
+    }
+
     /** Returns false if the connection has ended only because it was replaced. */
     private synchronized boolean dropIfCurrent(Connection failed, long atLeastMs) {
-        if (connection != failed) {
+        if (!isCurrent(failed)) {
             return false;
         }
         drop(atLeastMs);

@@ -11,6 +11,8 @@ import java.io.OutputStream;
 import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.Base64;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
@@ -27,6 +29,7 @@ class FeedsTest {
     private final BlockingQueue<String> acknowledged = new LinkedBlockingQueue<>();
     private final BlockingQueue<Exception> errors = new LinkedBlockingQueue<>();
     private final Map<String, OutputStream> streams = new ConcurrentHashMap<>();
+    private volatile String firstValue = "b";
     private HttpServer server;
     private Options options;
 
@@ -62,7 +65,7 @@ class FeedsTest {
             exchange.sendResponseHeaders(200, 0);
             streams.put(prefix, exchange.getResponseBody());
             send(prefix, "{'type':'welcome','resolve':true}");
-            sendSecret(prefix, 1, shared ? "a-b-c" : "b");
+            sendSecret(prefix, 1, shared ? "a-b-c" : firstValue);
         }
     }
 
@@ -89,6 +92,24 @@ class FeedsTest {
             sendSecret("app/", 3, "b");
             assertEquals("a restart is needed to apply app/key", errors.take().getMessage());
             assertEquals("1 3", acknowledged.take() + " " + acknowledged.take());
+        }
+    }
+
+    /** Each token claims to end after a second, so the subscription moves again and again. */
+    @Test
+    void aRenewedTokenDoesNotRepeatARefusedChange() throws InterruptedException {
+        try (Confman confman = new Confman(options.tokenCallback(() -> "e30."
+                + Base64.getUrlEncoder().encodeToString(
+                        ("{\"exp\":" + (System.currentTimeMillis() + 1000) + "e-3}")
+                                .getBytes(StandardCharsets.UTF_8)) + ".x"))) {
+            ConfigFeed feed = confman.feed("app/");
+            feed.open();
+            firstValue = "c";
+            feed.start(view -> {
+                throw new IllegalArgumentException("no");
+            });
+            assertEquals("no no", refusals.take() + " " + refusals.take());
+            assertEquals(List.of("no"), errors.stream().map(Exception::getMessage).toList());
         }
     }
 
