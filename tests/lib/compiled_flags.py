@@ -1,7 +1,9 @@
 """A subscriber of the topic `flags`, which evaluates with the Python SDK's evaluator."""
+import contextlib
 import importlib
 import json
 import os
+import socket
 import sys
 
 from lib.events import Events
@@ -29,6 +31,8 @@ class FlagSubscriber:
         return self
 
     def __exit__(self, *failure):
+        with contextlib.suppress(OSError):  # The server may have closed it.
+            self.events.socket.shutdown(socket.SHUT_RDWR)
         self.events.close()
 
     def next(self, kind):

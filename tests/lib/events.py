@@ -32,6 +32,7 @@ class Events:
     def __init__(self, port, path, headers=()):
         self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
         self.connection.request("GET", path, headers=dict(headers, Accept="text/event-stream"))
+        self.socket = self.connection.sock  # The connection forgets it at "Connection: close".
         self.answer = self.connection.getresponse()
         self.queue = queue.Queue()
         if self.answer.status == 200:

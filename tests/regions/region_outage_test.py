@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
+from lib.compiled_flags import FlagSubscriber
 from lib.etcd_api import load, pb
 from lib.events import Events
 from lib.libconfman import Driver
@@ -177,6 +178,8 @@ class WithoutFailover(ThreeRegions):
         pushed, ofrep = (self.enterContext(contextlib.closing(Events(ap.door.port, path)))
                          for path in ("/v1/subscribe?flags=", "/ofrep/v1/events"))
         ofrep.next()  # the initial event
+        sdk = self.enterContext(FlagSubscriber(ap.door))
+        self.assertIn("plain", sdk.update())
         library = Driver(ap.door.endpoint)
         library.ask("copy", "default", "-", 1)
         library.ask("wait", 2, PATIENCE * 1000)
@@ -199,6 +202,7 @@ class WithoutFailover(ThreeRegions):
 
         self.assertEqual(next(synced).count(b"targeting"), 3)
         self.assertIn(b"plain", next(changes))
+        self.assertEqual((sdk.update(), sdk.value("plain")), (["plain"], False))
         self.assertEqual(self.next_change(pushed)["definition"], KILLED)
         while "refetchEvaluation" not in ofrep.next().get("data", ""):
             pass

@@ -15,6 +15,7 @@ import unittest
 import grpc
 import websockets
 
+from lib.compiled_flags import FlagSubscriber, served
 from lib.etcd_api import load
 from lib.fleet import QUICK, SECONDS, Gates, Program, ask, vector
 from lib.node import ROOT, Node, confman_bin, confman_only, free_port, wait_until
@@ -565,6 +566,26 @@ class DoorsTest(Base):
         self.call("PUT", "/v1/flags/f?$E", dict(OFF, kill=True), if_match=self.headers["etag"])
         self.assertEqual(self.users_on(plan="staff"), set())
         self.until("undone")
+
+    def test_compiled_flags_follow_the_waves(self):
+        self.call("PUT", "/v1/flags/f?$E", dict(percentage=20, target_users=["u1"]))
+        sdk = self.enterContext(FlagSubscriber(self.node, self.env))
+        contexts = [dict(plan="staff"), {}, *(dict(targetingKey=f"u{i}") for i in range(40))]
+
+        def users_on():
+            expected = [served(self.node.rest, self.env, "f", c) for c in contexts]
+            while [sdk.evaluate("f", c) for c in contexts] != expected:
+                sdk.update()
+            return sum(result.get("value", False) for result in expected)
+        sdk.update()
+        before = users_on()
+        self.start(changes=[dict(kind="flag", key="f", value=ON)], gates=PERSON,
+                   waves=[dict(where=dict(plan="staff")), dict(percent=50)])
+        staff, half = (self.wave(n) and users_on() for n in (1, 2))
+        self.assertTrue(before < staff < half < len(contexts), (before, staff, half))
+        self.do("abort")
+        self.until("undone")
+        self.assertEqual(users_on(), before)
 
     def test_the_stored_value_as_a_kill_switch_ends_it(self):
         disabled = dict(kind="flag", key="f", value=dict(OFF, state="DISABLED"))

@@ -307,12 +307,17 @@ static void write_change(struct span name, const struct slot *slot, struct buf *
     }
 }
 
+static bool needs_full(const struct flagrule_bundle *from, const struct flagrule_bundle *to)
+{
+    return !from ||
+           (from->shared != to->shared && !span_equal(from->shared->json, to->shared->json));
+}
+
 bool flagrule_encode(const struct flagrule_bundle *from, const struct flagrule_bundle *to,
                      struct flagrule_cursor *c, struct buf *out)
 {
     CHECK(to->complete && !c->done);
-    bool full =
-        !from || (from->shared != to->shared && !span_equal(from->shared->json, to->shared->json));
+    bool full = needs_full(from, to);
     bool needed = full || c->started;
     size_t n_from = full ? 0 : from->n, end = out->len + FLAGRULE_CHUNK_BYTES;
     buf_text(out, full ? "\"full\":true," : "\"full\":false,");

@@ -125,7 +125,7 @@ struct translation {
     const struct rule *lenient; /* a comparison whose "try" gives false for a failure */
     bool frugal;                /* see translate_within_limits */
     bool in_loop_source;
-    size_t work; /* how many rules have been translated */
+    size_t work, work_max; /* in translated rules; the rest gives up */
     /* The worst case of the server's evaluation. `times` is how often the current rule runs. */
     double times, steps, kept_bytes, peak_bytes;
 };

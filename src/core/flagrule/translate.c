@@ -87,7 +87,9 @@ static const struct expr *translate_or(struct translation *t, const struct rule 
 {
     const struct expr **args = translate_args(t, rule);
     /* A rollout wraps a rule in this way. Its branches stay results of the flag. */
-    if (rule->n == 2 && !args[1]->op && args[0]->traits & HAS_NO_KEY)
+    bool is_rollout = rule->n == 2 && !args[1]->op && args[0]->traits & HAS_NO_KEY;
+    t->work += is_rollout ? args[0]->size / 16 : 0;
+    if (is_rollout)
         return expr_map_branches(t->arena, args[0], or_else,
                                  &(struct alternative){ t->arena, args[1] });
     return expr_or(t->arena, args, rule->n);
@@ -113,6 +115,7 @@ static const struct expr *translate_try(struct translation *t, const struct rule
     t->lenient = gives_false ? &rule->args[0] : NULL;
     for (uint32_t i = 0; i < rule->n; i++) {
         const struct expr *next = translate(t, &rule->args[i]);
+        t->work += e->traits & HAS_THROW ? e->size / 16 : 0;
         e = i ? expr_catch(t->arena, e, next) : next;
         t->root = ROOT_ERROR;
     }
@@ -276,7 +279,8 @@ static const struct expr *translate_inline(struct translation *t, const struct r
 {
     /* This is the rule's own step, and one for rounding, lookups and the text of a number. */
     t->steps += t->times * (rule->op ? 2 : 1);
-    t->work++;
+    if (++t->work > t->work_max)
+        return &expr_remote;
     if (!rule->op)
         return rule->dynamic ? translate_list(t, rule) : expr_constant(t->arena, rule->value);
     if (rule->n < rule->op->min && !rule->dynamic)
@@ -296,10 +300,15 @@ static const struct shared_summary *summarize(struct shared_translations *shared
     struct shared_summary *s = &shared->summaries[index];
     if (s->expr)
         return s;
-    struct translation t = { .arena = shared->arena, .shared = shared, .times = 1 };
+    /* A rule that grows much by the rules that it copies is left to the flags that use it. */
+    size_t work_max = 256 + 4 * shared->named->members[index].raw.len;
+    struct translation t = {
+        .arena = shared->arena, .shared = shared, .times = 1, .work_max = work_max
+    };
     const struct rule *rule = shared_rules_compile(shared->rules, index);
     const struct expr *e = rule ? translate(&t, rule) : &expr_remote;
-    *s = (struct shared_summary){ e, t.needs_caller, t.steps, t.kept_bytes, t.peak_bytes };
+    *s = (struct shared_summary){ e, t.needs_caller || t.work > work_max, t.steps, t.kept_bytes,
+                                  t.peak_bytes };
     return s;
 }
 
@@ -316,9 +325,13 @@ const struct expr *translate(struct translation *t, const struct rule *rule)
     size_t index = rule->shared - 1U;
     if (!t->shared->readable)
         return &expr_remote;
+    const struct shared_summary *s = summarize(t->shared, index);
+    if (rule_is_literal(rule) && !s->expr->op) {
+        t->steps += t->times;
+        return s->expr;
+    }
     if (t->trying || t->frugal || !translate_shared(t->shared, index))
         return translate_inline(t, rule);
-    const struct shared_summary *s = summarize(t->shared, index);
     double kept_bytes = t->kept_bytes + s->kept_bytes;
     t->steps += t->times * s->steps;
     translate_allocate(t, s->peak_bytes);
@@ -335,9 +348,11 @@ const struct expr *translate(struct translation *t, const struct rule *rule)
  * gives up at a loop over a list from the context, and at a pattern on a long text. */
 const struct expr *translate_within_limits(struct translation *t, const struct rule *rule)
 {
+    enum { WORK_MAX = 4 * FLAG_VALUES_MAX };
     for (int attempt = 0; attempt < 2; attempt++) {
         t->frugal = attempt > 0;
         t->times = 1;
+        t->work_max = t->work + WORK_MAX;
         t->steps = t->kept_bytes = t->peak_bytes = 0;
         const struct expr *e = translate(t, rule);
         if (t->steps <= FLAG_STEPS_MAX && t->peak_bytes <= FLAG_SCRATCH_BYTES)

@@ -15,8 +15,11 @@ enum {
 struct audience {
     struct audience *next;
     struct flag_subscription *first;
-    struct flag_subscription *cursor; /* the next subscriber to serve in this round */
-    struct buf key;                   /* the environment, and then the readable ranges */
+    /* A round visits each subscriber. It starts where the last one ended, so that frequent changes
+     * do not keep the last subscribers waiting. */
+    struct flag_subscription *cursor;
+    size_t n, unvisited;
+    struct buf key; /* the environment, and then the readable ranges */
     size_t environment_len;
     struct flagrule_bundle *bundle; /* NULL before the first build */
     struct flagrule_bundle *draft;  /* an incomplete build of the next one, or NULL */
@@ -39,6 +42,7 @@ struct flag_subscription {
 
 struct flag_topic {
     struct audience *audiences;
+    struct alloc alloc;          /* of the bundles */
     uint64_t epoch, permissions; /* the versions that all audiences are known to have seen */
     bool due, retry_is_set;
     struct loop_timer retry;
@@ -77,7 +81,7 @@ static void replace(struct flagrule_bundle **holder, struct flagrule_bundle *bun
 
 static void start_round(struct node *n, struct audience *a)
 {
-    a->cursor = a->first;
+    a->unvisited = a->n;
     a->has_waiters = false;
     topic_of(n)->due = true;
     node_schedule_immediate_loop_iteration(n);
@@ -165,6 +169,7 @@ static bool list_flags(const struct access *x, const struct flagset *set, struct
 static void leave_audience(struct flag_subscription *u)
 {
     struct audience *a = u->audience;
+    a->n--;
     if (a->cursor == u)
         a->cursor = u->next;
     *(u->prev ? &u->prev->next : &a->first) = u->next;
@@ -205,6 +210,7 @@ static void join_audience(struct flag_subscription *u, struct span environment)
     if (u->next)
         u->next->prev = u;
     a->first = u;
+    a->n++;
     start_round(n, a);
 }
 
@@ -282,14 +288,18 @@ static void build(struct node *n, struct audience *a, struct flagset *set, struc
     };
     while (a->first && !access.reads_some)
         deny(a->first);
-    bool listed = a->first && list_flags(&access, set, &reader.part);
-    while (a->first && !listed) /* After a denial, an SDK evaluates each flag on the server. */
-        end_with(a->first, PUSH_DENIED, ERR_ANSWER_TOO_LARGE,
-                 "a subscription has at most 10,000 flags; use a key of one project");
-    if (!listed)
+    const char *refusal = NULL;
+    if (!a->bundle && !a->draft && topic_of(n)->alloc.used > (size_t)n->params.flag_cache_bytes)
+        refusal = "this member has no memory for more compiled flags; raise --flag-cache-bytes";
+    else if (a->first && !list_flags(&access, set, &reader.part))
+        refusal = "a subscription has at most 10,000 flags; use a key of one project";
+    while (a->first && refusal) /* After a denial, an SDK evaluates each flag on the server. */
+        end_with(a->first, PUSH_DENIED, ERR_ANSWER_TOO_LARGE, refusal);
+    if (!a->first)
         return;
-    struct flagrule_bundle *next = flagrule_build(&reader, a->draft ? a->draft : a->bundle,
-                                                  &n->alloc, &n->metrics.flag_rules_compiled);
+    struct flagrule_bundle *next =
+        flagrule_build(&reader, a->draft ? a->draft : a->bundle, &topic_of(n)->alloc,
+                       &n->metrics.flag_rules_compiled);
     replace(&a->draft, flagrule_is_complete(next) ? NULL : next);
     if (!a->draft) {
         replace(&a->bundle, next);
@@ -405,10 +415,14 @@ static bool serve_audience(struct node *n, struct audience *a)
     if (a->first && a->draft)
         return false;
     /* Compiling may have used up the time, and must not keep the result from being sent. */
-    for (int served = 0; a->cursor && (served < SERVED_MIN || loop_left(n->loop)); served++)
-        if (!serve(n, a->cursor))
-            a->cursor = a->cursor->next;
-    return !a->cursor;
+    for (int served = 0; a->first && a->unvisited && (served < SERVED_MIN || loop_left(n->loop));) {
+        struct flag_subscription *u = a->cursor ? a->cursor : a->first;
+        bool takes_more = serve(n, u);
+        a->cursor = takes_more ? u : u->next;
+        a->unvisited -= !takes_more;
+        served++;
+    }
+    return !a->first || !a->unvisited;
 }
 
 bool flag_topic_step(struct node *n)
@@ -425,7 +439,7 @@ bool flag_topic_step(struct node *n)
     loop_spend(n->loop, SEND_BUDGET_US);
     while (*at && !more) {
         struct audience *a = *at;
-        bool works = a->first && (a->cursor || !is_current(n, a));
+        bool works = a->first && (a->unvisited || !is_current(n, a));
         more = works && (!serve_audience(n, a) || !loop_left(n->loop));
         has_waiters |= a->has_waiters;
         if (a->first) {
@@ -549,6 +563,7 @@ bool flag_topic_is_pending(const struct push_stream *s)
 void flag_topic_collect_gauges(const struct node *n, struct gauges *g)
 {
     g->push_flag_subscriptions = (double)topic_of(n)->n_subscriptions;
+    g->flag_rules_bytes = (double)topic_of(n)->alloc.used;
     g->flag_rules_remote = 0;
     for (const struct audience *a = topic_of(n)->audiences; a; a = a->next)
         g->flag_rules_remote +=
@@ -560,6 +575,7 @@ void flag_topic_open(struct node *n)
     struct flag_topic *x = mem_zero(&n->alloc, sizeof(*x));
     n->state.streams->subscriptions->flags = x;
     x->retry = (struct loop_timer){ .callback = on_retry, .context = n };
+    alloc_heap(&x->alloc);
     buf_open(&x->last.text, &n->alloc);
 }
 
@@ -571,6 +587,7 @@ void flag_topic_close(struct node *n)
         free_audience(n, a);
     }
     forget_last_message(x);
+    CHECK(x->alloc.used == 0);
     buf_close(&x->last.text);
     loop_timer_clear(n->loop, &x->retry);
     mem_free(&n->alloc, x, sizeof(*x));
