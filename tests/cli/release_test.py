@@ -58,6 +58,7 @@ def test_everything_has_one_version():
     assert version.rpartition(".")[0] == TABLE[-1].name
     for path, text in (("contrib/helm/confman/Chart.yaml", '\nversion: {0}\nappVersion: "{0}"'),
                        ("docs/operate/containers.md", "/confman:{0}"),
+                       ("sdk/dotnet/src/Confman.csproj", "<Version>{0}</Version>"),
                        ("sdk/java/pom.xml", "<version>{0}</version>"),
                        ("sdk/node/package.json", '"version": "{0}"'),
                        ("sdk/python/pyproject.toml", '\nversion = "{0}"')):

@@ -54,7 +54,7 @@ from lib.cluster import FIRST_LEVEL, Cluster
 from lib.node import ROOT, free_port, make_certificate
 from lib.seal import make_key
 
-LANGUAGES = os.environ.get("SDK_LANGUAGES", "c,python,go,java,node").split(",")
+LANGUAGES = os.environ.get("SDK_LANGUAGES", "c,python,go,java,node,dotnet").split(",")
 SDKS = [language for language in LANGUAGES if language != "c"]
 BUILD = os.environ.get("SDK_BUILD", os.path.join(ROOT, "build", "sdk"))
 SECONDS = 60    # only ends a test that would hang

@@ -1,8 +1,8 @@
 """Rolls values out to 20 real programs on hosts of their own, with the default waves and a bake
 time of 30 s.
 
-    tests/py tests/rollouts/rollout_crashes.py [--clients run,python,go,java,node] [--only TEXT]
-                                              [--jobs N]
+    tests/py tests/rollouts/rollout_crashes.py [--clients run,python,go,java,node,dotnet]
+                                              [--only TEXT] [--jobs N]
 
 A value that crashes the program must reach at most two of them, and be rolled back for that reason.
 A good value must finish during a rolling restart. Each scenario has an environment of its own, and
@@ -44,9 +44,9 @@ sleep $((20 * TIMEOUT)); exit 1"""
 
 # ---- the programs: each function builds one, and returns its command ----
 
-def install(language):
+def install(language, *arguments):
     folder = os.path.join(BUILD, language)
-    subprocess.run([os.path.join(ROOT, "sdk", language, "build.sh")], check=True)
+    subprocess.run([os.path.join(ROOT, "sdk", language, "build.sh"), *arguments], check=True)
     return folder
 
 
@@ -80,7 +80,12 @@ def build_node(unused):
     return ["node", shutil.copy(SOURCES + "/app.mjs", install("node") + "/crashing.mjs")]
 
 
-CLIENTS = dict(run=build_run, python=build_python, go=build_go, java=build_java, node=build_node)
+def build_dotnet(unused):
+    return [install("dotnet", "crashing=%s/Crashing.cs" % SOURCES) + "/crashing"]
+
+
+CLIENTS = dict(run=build_run, python=build_python, go=build_go, java=build_java, node=build_node,
+               dotnet=build_dotnet)
 
 
 class Instance(threading.Thread):

@@ -2,14 +2,23 @@
 # Checks and installs each client library, then runs the scenarios; arguments go to pytest. The last
 # line is "N passed, N failed, N skipped".
 #   CONFMAN_BIN     the server (./confman)
-#   SDK_LANGUAGES   c,python,go,java,node, or some of them
+#   SDK_LANGUAGES   c,python,go,java,node,dotnet, or some of them
 #   SDK_BUILD       where to install the libraries (a temporary folder outside the checkout)
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 work=$(mktemp -d) || exit 1
 trap 'chmod -R u+w "$work"; rm -rf "$work"' EXIT # Go's module cache is read-only
 export SDK_BUILD="${SDK_BUILD:-$work/sdk}"
-export SDK_LANGUAGES="${SDK_LANGUAGES:-c,python,go,java,node}"
+if [ -z "${SDK_LANGUAGES:-}" ]; then
+    SDK_LANGUAGES=c,python,go,java,node
+    if sh -c '. sdk/dotnet/env.sh'; then
+        SDK_LANGUAGES=$SDK_LANGUAGES,dotnet
+    else
+        echo "SKIP sdk/dotnet: the .NET SDK can be neither found nor installed"
+        echo 0 0 1 >>"$work/counts"
+    fi
+fi
+export SDK_LANGUAGES
 
 # script PATH: runs it as one test, and shows its output only if it fails.
 script() {

@@ -1,0 +1,128 @@
+using Microsoft.Extensions.Configuration;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.DependencyInjection.Extensions;
+using Microsoft.Extensions.Hosting;
+using Microsoft.Extensions.Logging;
+using Microsoft.Extensions.Options;
+
+namespace Confman;
+
+/// <summary>Adds confman to an application's configuration, services and health checks.</summary>
+public static class ConfmanExtensions
+{
+    /// <summary>
+    /// Adds the configs below a prefix, and follows their changes. In a host, a change becomes
+    /// visible and is acknowledged only if all registered options bind and validate, and
+    /// <see cref="ConfmanClient"/> and <see cref="ConfmanFlags"/> become services.
+    /// </summary>
+    /// <param name="builder">The configuration.</param>
+    /// <param name="prefix">With "app/", the config app/db/host is the key db:host.</param>
+    /// <param name="configure">Without it, further prefixes share the client of the first.</param>
+    /// <exception cref="ConfmanException">Neither a server nor the cache file has them.</exception>
+    public static IConfigurationBuilder AddConfman(
+        this IConfigurationBuilder builder, string prefix, Action<ConfmanOptions>? configure = null)
+        => builder.AddConfman(prefix, FindClient(builder, configure));
+
+    /// <summary>Uses a given client, such as a test double's, and disposes of it later.</summary>
+    public static IConfigurationBuilder AddConfman(
+        this IConfigurationBuilder builder, string prefix, ConfmanClient client) =>
+        // A host gives its configuration a file provider before the application gets it.
+        Add(builder, prefix, client,
+            builder is IConfigurationManager && builder.Properties.ContainsKey("FileProvider"));
+
+    /// <summary>The same as AddConfman on the configuration, for an IHostBuilder.</summary>
+    public static IHostBuilder UseConfman(
+        this IHostBuilder builder, string prefix, Action<ConfmanOptions>? configure = null)
+    {
+        HostObserver.Install();
+        return builder.ConfigureAppConfiguration((_, configuration) =>
+            Add(configuration, prefix, FindClient(configuration, configure), awaitsHost: true));
+    }
+
+    /// <summary>
+    /// Adds <see cref="ConfmanClient"/> and <see cref="ConfmanFlags"/> to an application that loads
+    /// no configs. The host's shutdown disposes of the client.
+    /// </summary>
+    public static IServiceCollection AddConfman(
+        this IServiceCollection services, Action<ConfmanOptions>? configure = null)
+    {
+        if (configure is not null)
+        {
+            services.AddSingleton(provider => WithLogger(CreateClient(configure), provider));
+        }
+        Register(services, []);
+        return services;
+    }
+
+    /// <summary>
+    /// Adds the check "confman". It is degraded while a subscription has no server or a change is
+    /// rejected, and unhealthy only when strict reads fail.
+    /// </summary>
+    public static IHealthChecksBuilder AddConfman(this IHealthChecksBuilder builder)
+    {
+        Register(builder.Services, []);
+        return builder.Add(new("confman", provider =>
+            new ConfmanHealthCheck(provider.GetRequiredService<ConfmanClient>()), null, null));
+    }
+
+    internal static void Register(IServiceCollection services, ConfmanSource[] sources)
+    {
+        services.AddOptions();
+        if (sources.Length > 0)
+        {
+            services.AddSingleton(sources);
+            ReplaceDefault(services, typeof(OptionsFactory<>), typeof(ConsistentOptionsFactory<>));
+        }
+        if (sources.Any(source => source.Client.Settings.StrictReads))
+        {
+            ReplaceDefault(services, typeof(OptionsCache<>), typeof(StrictOptionsCache<>));
+        }
+        if (services.Any(service => service.ServiceType == typeof(HostLink)))
+        {
+            return;
+        }
+        services.AddSingleton(provider => new HostLink(services, provider));
+        services.TryAddSingleton(provider => WithLogger(
+            ConfmanSource.FindIn(provider.GetService<IConfiguration>()).FirstOrDefault()?.Client
+            ?? new ConfmanClient(), provider));
+        services.TryAddSingleton(provider =>
+            provider.GetRequiredService<ConfmanClient>().GetFlagsAsync().GetAwaiter().GetResult());
+        // The first hosted service stops last, so the others can use the client until their end.
+        services.Insert(0, ServiceDescriptor.Singleton<IHostedService>(
+            provider => provider.GetRequiredService<HostLink>().Attach()));
+    }
+
+    private static IConfigurationBuilder Add(
+        IConfigurationBuilder builder, string prefix, ConfmanClient client, bool awaitsHost)
+    {
+        HostObserver.Install();
+        return builder.Add(new ConfmanSource(client, prefix, awaitsHost));
+    }
+
+    private static ConfmanClient FindClient(
+        IConfigurationBuilder builder, Action<ConfmanOptions>? configure) =>
+        configure is null && builder.Sources.OfType<ConfmanSource>().FirstOrDefault() is { } first
+            ? first.Client : CreateClient(configure);
+
+    private static ConfmanClient CreateClient(Action<ConfmanOptions>? configure)
+    {
+        var options = new ConfmanOptions();
+        configure?.Invoke(options);
+        return new(options);
+    }
+
+    private static ConfmanClient WithLogger(ConfmanClient client, IServiceProvider provider)
+    {
+        client.UseLogger(provider.GetService<ILoggerFactory>());
+        return client;
+    }
+
+    /// <summary>An application's own implementation of the service stays.</summary>
+    private static void ReplaceDefault(IServiceCollection services, Type standard, Type own)
+    {
+        if (services.FirstOrDefault(service => service.ImplementationType == standard) is { } found)
+        {
+            services[services.IndexOf(found)] = new(found.ServiceType, own, found.Lifetime);
+        }
+    }
+}

@@ -1,0 +1,194 @@
+using System.ComponentModel.DataAnnotations;
+using Confman.Testing;
+using Microsoft.AspNetCore.Builder;
+using Microsoft.Extensions.Diagnostics.HealthChecks;
+using Microsoft.Extensions.Options;
+
+namespace Confman.Tests;
+
+internal static class HostingTests
+{
+    public static async Task ChangeIsAcknowledgedAfterAllValidators()
+    {
+        using var server = new ScriptedServer();
+        server.Set("app/size", 1);
+        using var host = Build(server, services =>
+        {
+            Equal(server.Posted.Length, 0);
+            services.AddOptions<Pool>().Validate(pool => pool.Size != 7, "7 is unlucky");
+            services.AddSingleton<IValidateOptions<Pool>>(
+                new ValidateOptions<Pool>(null, pool => pool.Size != 8, "8 is too round"));
+        });
+        await host.StartAsync();
+        Equal(server.Posted.Single(), """{"type":"ack","revision":1}""");
+        var monitor = host.Services.GetRequiredService<IOptionsMonitor<Pool>>();
+        var seen = new List<int>();
+        monitor.OnChange(pool => seen.Add(pool.Size));
+        foreach (var (value, error) in new (object, string)[]
+            { (0, "between 1 and 100"), (7, "unlucky"), (8, "too round"), ("many", "Size") })
+        {
+            server.Set("app/size", value);
+            Has(Json.Parse(server.Posted[^1]).Text("error"), error);
+            Equal(monitor.CurrentValue.Size, 1);
+            Equal(host.Services.GetRequiredService<IConfiguration>()["size"], "1");
+            Equal((await Health(host)).Status, HealthStatus.Degraded);
+        }
+        server.Set("app/size", 2);
+        Equal(server.Posted[^1], """{"type":"ack","revision":6}""");
+        Equal(seen.Single(), 2);
+        Equal((await Health(host)).Status, HealthStatus.Healthy);
+        await host.StopAsync();
+        Equal(server.Posted[^1], """{"type":"leave"}""");
+    }
+
+    public static void CandidateIsInvisibleToOtherThreadsAndOtherOptions()
+    {
+        using var server = new ScriptedServer();
+        server.Set("app/size", 1);
+        string? elsewhere = null;
+        using var host = Build(server, services =>
+        {
+            services.AddOptions<Other>().BindConfiguration("");
+            var options = services.AddOptions<Pool>();
+            options.Validate<IConfiguration, IOptions<Other>>((pool, all, other) =>
+            {
+                var thread = new Thread(() => elsewhere = all["size"]);
+                thread.Start();
+                thread.Join();
+                return pool.Size == 1 || other.Value.Size < 0;
+            });
+        });
+        server.Set("app/size", 2);
+        Equal(server.Errors.Count, 1);
+        Equal(elsewhere, "1");
+        Equal(host.Services.GetRequiredService<IOptions<Other>>().Value.Size, 1);
+    }
+
+    public static void SnapshotHasOneRevision()
+    {
+        using var server = new ScriptedServer();
+        server.Set("app/size", 1);
+        int? interrupted = null;
+        using var host = Build(server, services =>
+            services.AddOptions<Other>().Configure<IConfiguration>((other, all) =>
+            {
+                interrupted = all.GetValue<int>("size");
+                server.Set("app/size", 2);
+                other.Size = all.GetValue<int>("size");
+            }));
+        Equal(host.Services.GetRequiredService<IOptionsFactory<Other>>().Create("").Size, 1);
+        Equal(interrupted, 1);
+        Equal(host.Services.GetRequiredService<IOptionsMonitor<Pool>>().CurrentValue.Size, 2);
+    }
+
+    public static void FailingListenerRestoresTheOldValues()
+    {
+        using var server = new ScriptedServer();
+        server.Set("app/size", 1);
+        using var host = Build(server);
+        var monitor = host.Services.GetRequiredService<IOptionsMonitor<Pool>>();
+        monitor.OnChange(pool => _ = pool.Size switch
+        {
+            2 => throw new InvalidOperationException("cannot resize"),
+            3 => throw new RestartNeededException(),
+            _ => 0,
+        });
+        server.Set("app/size", 2);
+        Equal(Json.Parse(server.Posted[^1]).Text("error"), "cannot resize");
+        server.Set("app/size", 3);
+        Has(Json.Parse(server.Posted[^1]).Text("restart"), "app/size");
+        Equal(monitor.CurrentValue.Size, 1);
+    }
+
+    public static async Task InvalidStartUsesTheCacheFileOrFails()
+    {
+        using var server = new ScriptedServer();
+        server.Set("app/size", 5);
+        void UseCache(ConfmanOptions options) => options.CacheFile = server.PathOf("cache");
+        Build(server, configure: UseCache).Dispose();
+        server.Set("app/size", 0);
+        using (var host = Build(server, configure: UseCache))
+        {
+            Equal(host.Services.GetRequiredService<IOptions<Pool>>().Value.Size, 5);
+            Has(server.Errors.Single(), "started from cache file");
+        }
+        await Throws<ConfmanException>(() => Build(server), "between 1 and 100");
+        Equal(server.Posted[^1], """{"type":"leave"}""");
+    }
+
+    public static void WebApplicationWithNamedOptionsAndTwoPrefixes()
+    {
+        using var fake = new FakeConfman();
+        fake.SetConfig("app/read/size", 1);
+        fake.SetConfig("more/write/size", 2);
+        fake.SetFlag("dark", true);
+        var builder = WebApplication.CreateSlimBuilder();
+        builder.Logging.ClearProviders();
+        builder.Configuration.AddConfman("app", fake.Client).AddConfman("more/");
+        builder.Configuration.SetBasePath(AppContext.BaseDirectory); // It rebuilds the providers.
+        foreach (string name in new[] { "read", "write" })
+        {
+            builder.Services.AddOptions<Pool>(name).BindConfiguration(name)
+                .ValidateDataAnnotations();
+        }
+        using var app = builder.Build();
+        var monitor = app.Services.GetRequiredService<IOptionsMonitor<Pool>>();
+        fake.SetConfig("app/read/size", 3);
+        fake.DeleteConfig("more/write/size");
+        Equal((monitor.Get("read").Size, monitor.Get("write").Size), (3, 2));
+        Equal(fake.Errors.Count, 1);
+        Equal(app.Services.GetRequiredService<ConfmanFlags>().IsEnabled("dark"), true);
+    }
+
+    public static void OlderHostBuilderValidates()
+    {
+        using var fake = new FakeConfman();
+        fake.SetConfig("app/size", 1);
+        using var host = new HostBuilder()
+            .ConfigureAppConfiguration(all => all.AddConfman("other/", fake.Client))
+            .UseConfman("app/")
+            .ConfigureServices(services =>
+                services.AddOptions<Pool>().BindConfiguration("").ValidateDataAnnotations())
+            .Build();
+        fake.SetConfig("app/size", 0);
+        Equal(host.Services.GetRequiredService<IOptionsMonitor<Pool>>().CurrentValue.Size, 1);
+    }
+
+    public static void ConfigurationWithoutHostReloadsAndAcknowledges()
+    {
+        using var server = new ScriptedServer();
+        using (var configuration = new ConfigurationManager())
+        {
+            configuration.AddConfman("app/", server.Connect());
+            server.Set("app/db/host", "db1");
+            Equal(configuration["DB:Host"], "db1");
+            Equal(server.Posted[^1], """{"type":"ack","revision":1}""");
+        }
+        Equal(server.Posted[^1], """{"type":"leave"}""");
+    }
+
+    private static Task<HealthReport> Health(IHost host) =>
+        host.Services.GetRequiredService<HealthCheckService>().CheckHealthAsync();
+
+    private static IHost Build(ScriptedServer server, Action<IServiceCollection>? register = null,
+        Action<ConfmanOptions>? configure = null)
+    {
+        var builder = Host.CreateEmptyApplicationBuilder(null);
+        builder.Configuration.AddConfman("app/", server.Connect(configure));
+        builder.Services.AddOptions<Pool>().Bind(builder.Configuration).ValidateDataAnnotations();
+        builder.Services.AddHealthChecks().AddConfman();
+        register?.Invoke(builder.Services);
+        return builder.Build();
+    }
+
+    private sealed class Pool
+    {
+        [Range(1, 100)]
+        public int Size { get; set; }
+    }
+
+    private sealed class Other
+    {
+        public int Size { get; set; }
+    }
+}
