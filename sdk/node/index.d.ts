@@ -220,7 +220,7 @@ export interface Client extends EventEmitter {
   ): Promise<Config<T>>;
   /** Reads one config from a server. It sees this client's earlier writes. */
   get(key: string): Promise<Entry | undefined>;
-  /** See `transact` for the errors. */
+  /** A Buffer with UTF-8 text is read back as a string. See `transact` for the errors. */
   put(key: string, value: Value, options?: WriteOptions): Promise<void>;
   /** Resolves with false if the environment has no such config, unless `ifVersion` is given. */
   delete(key: string, options?: WriteOptions): Promise<boolean>;

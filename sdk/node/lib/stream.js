@@ -181,11 +181,17 @@ class Stream {
       outage.retried = true;
       return backoff(1); // the credentials may have changed, which Cluster.send handles
     }
+    // During a rolling upgrade, another member may send flags. If none does, return to this one.
+    if (refused && tooOld && ++outage.failures < cluster.endpoints.length) {
+      outage.rounds = 2;
+      return 0;
+    }
     if (refused && (denied || tooOld || statusOf(error) === 400)) {
       await refused(error, true);
       this.settle();
-      Object.assign(outage, { failures: 0, causes: new Map() });
-      const context = `${endpoint.name} denied access to ${this.subscriber.subject()}`;
+      Object.assign(outage, { failures: 0, rounds: 1, causes: new Map() });
+      const verb = denied ? "denied access to" : "refused";
+      const context = `${endpoint.name} ${verb} ${this.subscriber.subject()}`;
       if (tooOld) outage.reported = "";
       else this.reportOnce(messageOf(error), wrap(context, error));
       return REFUSED_RETRY_MS;
@@ -193,6 +199,7 @@ class Stream {
     if (inStream) await refused?.(error, false);
     outage.causes.set(endpoint.name, `${endpoint.name}: ${messageOf(error)}`);
     const wait = retryAfterOf(error) + backoff(++outage.failures);
+    const attempts = outage.rounds * cluster.endpoints.length;
     const causes = [...outage.causes.values()].join("; ");
     const unavailable = new ConfmanError("unavailable", `no server is available: ${causes}`);
     if (denied) {
@@ -204,13 +211,13 @@ class Stream {
     } else if (!this.started) {
       // The start fails when every endpoint has been tried and the time is over.
       const left = deadline - performance.now();
-      if (outage.failures < cluster.endpoints.length) return 0;
+      if (outage.failures < attempts) return 0;
       if (left > retryAfterOf(error)) return Math.min(wait, left);
       outage.reported = "unavailable";
       this.settle(await this.subscriber.fallback(unavailable).catch((failure) => failure));
     } else if (inStream) {
       this.reportOnce(codeOf(error), wrap(`${endpoint.name} ended the subscription`, error));
-    } else if (outage.failures > cluster.endpoints.length) { // the first ended a good connection
+    } else if (outage.failures > attempts) { // the first ended a good connection
       this.reportOnce("unavailable", unavailable);
     }
     return wait;
@@ -314,7 +321,7 @@ class Stream {
 
 /** The state of the failures since the last message that was handled. */
 function newOutage() {
-  return { failures: 0, causes: new Map(), reported: "", retried: false };
+  return { failures: 0, rounds: 1, causes: new Map(), reported: "", retried: false };
 }
 
 module.exports = { Stream, EventParser };

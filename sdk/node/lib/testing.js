@@ -10,6 +10,14 @@ const { parseJson, stringifyJson } = require("./values");
 /** @param {number} status @param {object} body */
 const answer = (status, body) => replay({ status, headers: {}, body: stringifyJson(body) });
 
+/** As in the server, bytes that are text become a string.
+ * @param {any} value @param {string | undefined} type */
+function stored(value, type) {
+  const text = type === "bytes" ? Buffer.from(value, "base64").toString() : "\0";
+  const isText = !text.includes("\0") && Buffer.from(text).toString("base64") === value;
+  return isText ? { value: text } : { value, type };
+}
+
 /** One subscription's stream of events. */
 class Feed {
   /** @param {() => object} read returns the whole state, as a message
@@ -153,7 +161,7 @@ class MemoryCluster extends Cluster {
     }
     for (const { key, op, value, type } of changes) {
       if (op === "delete") this.configs.delete(key);
-      else this.configs.set(key, { key, value, type, version: versionOf(key) + 1 });
+      else this.configs.set(key, { key, ...stored(value, type), version: versionOf(key) + 1 });
     }
     this.publish();
     return answer(200, {});

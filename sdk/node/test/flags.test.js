@@ -115,6 +115,19 @@ test("the results of an old server are kept, also over a restart", async (t) => 
   assert.equal((await restarted.evaluate("a%41?b#c")).errorCode, "GENERAL");
 });
 
+test("an old member evaluates flags only if no other member sends them", async (t) => {
+  const old = await flagServer(t, { refusal: OLD });
+  const current = await flagServer(t, { flags: [fixed("a", true)] });
+  const others = [[current.endpoint, "local"], [`unix:${folder(t)}/none`, "server"]];
+  for (const [other, source] of others) {
+    for (const endpoints of [[old.endpoint, other], [other, old.endpoint]]) {
+      const client = createClient({ endpoints, timeoutMs: 60000 });
+      assert.equal((await (await client.flags()).evaluate("a")).source, source);
+      await client.close();
+    }
+  }
+});
+
 test("the least recently used result leaves first", () => {
   const results = new Remote();
   const questions = Array.from({ length: 10001 }, (_, i) => questionOf("f", { i }));

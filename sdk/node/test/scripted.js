@@ -33,7 +33,6 @@ async function scripted(t, first, changes = {}) {
       return;
     }
     script.send = (message) => response.write(`data: ${JSON.stringify(message)}\n\n`);
-    script.end = () => response.end();
     script.subscriptions.push(request);
     script.send({ type: "welcome", stream: "s", resolve: true, ping_ms: 30000, ...welcome });
     script.send({ type: "of a later release" });

@@ -35,6 +35,8 @@ test("writes have conditions, and are atomic", async () => {
   assert.deepEqual([await client.delete("a"), await client.delete("a"), await client.get("a")],
     [true, false, undefined]);
   await assert.rejects(client.delete("a", { ifVersion: 1 }), ConflictError);
+  await client.put("a", Buffer.from("é"), { ifVersion: 0 });
+  assert.equal((await client.get("a")).value, "é");
 });
 
 test("flags change, and registrations can be seen", async () => {
