@@ -51,7 +51,8 @@ class RandomFlags:
         return [make() for _ in range(self.random.randint(least, most))]
 
     def user(self):
-        return self.pick(["user-%d", "%d", "üser-%d"]) % self.random.randrange(self.pick([9, 9999]))
+        number = self.random.randrange(self.pick([9, 9999]))
+        return self.pick(["user-%d", "%d", "üser-%d"]) % number
 
     def context(self):
         context = {name: self.pick(ODD if self.chance(0.1) else values)
