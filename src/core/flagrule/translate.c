@@ -55,9 +55,11 @@ static const struct expr *translate_if(struct translation *t, const struct rule 
     }
     const struct expr **args = EXPR_ARRAY(a, rule->n);
     double most_bytes = 0;
+    bool is_source = t->in_loop_source;
     args[rule->n] = &expr_null;
     for (uint32_t i = 0; i < rule->n; i++) {
         double before = t->kept_bytes;
+        t->in_loop_source = is_source && (i % 2 || i + 1 == rule->n);
         args[i] = translate(t, &rule->args[i]);
         most_bytes = t->kept_bytes > most_bytes ? t->kept_bytes : most_bytes;
         if (i % 2) /* Only one branch runs. */
