@@ -21,8 +21,9 @@ VALUES = dict(
     beta=[True, False, "true", 1],
     groups=[[], ["staff"], ["staff", "qa"], ["qa", 7, None], "staff"],
     org=[dict(id="acme"), dict(id=42), dict(id="globex", tier="pro"), {}])
-ODD = [None, True, False, 0, 1, -1, 0.1, 1e21, "", "0", "1", "a", "on", "off", "\U0001f600",
-       "\uffff", "7\n", "٣", [], [1], ["a", "b"], {}]
+ODD: list[object] = [
+    None, True, False, 0, 1, -1, 0.1, 1e21, "", "0", "1", "a", "on", "off", "\U0001f600",
+    "\uffff", "7\n", "٣", [], [1], ["a", "b"], {}]
 PATTERNS = ["^qa-", r"@example\.(com|org)$", "^[bB]ob@", r"^\w+-\d+@", "^[^@]{3}@", "j.rg",
             r"\bqa\b", "(a+)+$"]
 VARIANTS = [dict(on=True, off=False), dict(on="new", off="old", third="ü"),
