@@ -83,7 +83,7 @@ class ReportTest(ProjectTest):
             self.root.put(f"flags/{name}?environment=staging", FLAG)
         stream = open_sync(self, self.node, "staging", self.shop.tokens["staging"])
         wait_until(lambda: unused(self.root, "staging") == ["other.idle"], 60, "one is unused")
-        self.assertIn("in-process",
+        self.assertIn("flagd's providers",
                       self.root.get("flags?unused_for=1ms&environment=staging")["warning"])
         self.assertEqual(unused(self.shop.rest["developer"], "staging"), [])
         stream.cancel()
@@ -155,6 +155,15 @@ class OneMemberTest(unittest.TestCase):
         for prefix, left in ("&own=true", ["idle", "shop.cart"]), ("shop.", ["idle"]), ("", []):
             with urllib.request.urlopen(node.url + "/v1/subscribe?flags=" + prefix, timeout=60):
                 wait_until(lambda: unused(node.rest) == left, 60, f"{left} are unused")
+
+    def test_a_provider_that_caches_results_hides_its_flags(self):
+        node = self.start("cart")
+        wait_until(lambda: unused(node.rest) == ["cart"], 60, "the flag is unused")
+        channel = self.enterContext(grpc.insecure_channel(node.endpoint))
+        events = channel.unary_stream("/flagd.evaluation.v1.Service/EventStream")(b"")
+        next(events)
+        self.assertNotIn("unused_since", usage(node.rest)["cart"])
+        events.cancel()
 
     def test_the_command_line(self):
         node = self.start("cart", "idle")

@@ -135,6 +135,8 @@ class UnleashTest(ImportTest):
         self.check(constraint("x", "IN_CIDR", ["0.0.0.0/1", "192.168.1.7/24", "200.0.0.1"]), "x",
                    {"127.255.255.255": True, "128.0.0.0": False, "192.168.1.0": True,
                     "192.168.2.0": False, "200.0.0.1": True, "x": False, None: False})
+        self.check(constraint("x", "NUM_LT", "5"), "x",
+                   {"4.5": True, "5": False, "few": False, None: False})
         self.check(constraint("x", "SEMVER_GT", "1.0.0"), "x", {"1.1.0": True, "1.1": False})
         self.check(constraint("currentTime", "DATE_BEFORE", "2020-01-01T01:00:00.000+01:00"),
                    "currentTime", {"2019-12-31T23:59:59.999Z": True, "2020-01-01T00:00:00Z": False,
@@ -185,6 +187,27 @@ class LaunchDarklyTest(ImportTest):
             self.assertIs(self.value("half", kind="org", targetingKey=key), want)
             self.assertIs(self.value("half", kind="multi", org={"key": key}, user=ann), want)
             self.assertIs(self.value("half", targetingKey=key), False)
+
+    def test_other_operations_on_the_kind(self):
+        said = self.bring("launchdarkly", flags={"f": boolean_flag("f", {
+            "attribute": "kind", "op": "startsWith", "values": ["us", "or"]})})
+        self.assertIn("warning: f: in a context of several kinds", said)
+        ann = {"targetingKey": "ann"}
+        for context, want in ((ann, True), ({"kind": "org", **ann}, True),
+                              ({"kind": "device", **ann}, False),
+                              ({"kind": "multi", "user": ann}, True),
+                              ({"kind": "multi", "device": ann}, False)):
+            self.assertIs(self.value("f", **context), want, context)
+
+    def test_contains_needs_no_operator_that_flagd_lacks(self):
+        self.bring("launchdarkly", flags={"f": boolean_flag("f", {
+            "attribute": "x", "op": "contains", "values": ["1"]})})
+        self.assertNotIn('"type"', self.flag("get", "f").stdout)
+        with FlagSubscriber(self.node, self.environment) as sdk:
+            sdk.update()
+            for x, want in ("a1", True), (["b", "1"], True), ("a", False), (1, False):
+                self.assertIs(self.value("f", targetingKey="u", x=x), want)
+                self.assertIs(sdk.value("f", targetingKey="u", x=x), want)
 
     def test_dates(self):
         self.bring("launchdarkly", flags={"f": boolean_flag("f", {

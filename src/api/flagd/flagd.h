@@ -61,7 +61,7 @@ struct flagd_call {
     bool ready;     /* of a stream: it has begun */
     int64_t told;   /* of a sync: the revision that was told last */
     enum err error; /* of a sync: why the document could not be sent */
-    /* When the flags of a sync were last recorded as being evaluated without counts. */
+    /* When the flags of a stream were last recorded as being evaluated without counts. */
     int64_t noted_ms;
 };
 

@@ -254,9 +254,10 @@ static json_t *compare_edge(struct convert *c, json_t *x, const char *how, json_
 static json_t *compare_part(struct convert *c, json_t *x, const char *how, json_t *value)
 {
     (void)c;
-    return json_is_string(value)
-               ? json_pack("{s:[o, {s:[O, O]}]}", "and", has_type(x, "string"), how, value, x)
-               : NULL;
+    /* Only a string equals its own text. flagd's in-process providers lack the operator "type". */
+    return json_is_string(value) ? json_pack("{s:[{s:[{s:[O]}, O]}, {s:[O, O]}]}", "and",
+                                             "===", "cat", x, x, how, value, x)
+                                 : NULL;
 }
 
 static json_t *compare_number(struct convert *c, json_t *x, const char *how, json_t *value)
@@ -344,8 +345,11 @@ static json_t *item_test(struct convert *c, const json_t *clause)
 /* A multi-kind context matches if one of its kinds does. A rule cannot list them. */
 static json_t *kind_test(struct convert *c, const json_t *clause)
 {
-    if (strcmp(jsonr_get_string(clause, "op"), "in") != 0)
-        return convert_refuse(c, "a clause on \"kind\" has an operation other than \"in\"");
+    if (strcmp(jsonr_get_string(clause, "op"), "in") != 0) {
+        convert_warn(c, "in a context of several kinds, its clause on \"kind\" tests only \"user\"");
+        return json_pack("{s:[{s:[o, {s:[o, [s], []]}, [o]]}, o?]}", "some", "if", is_multi(), "if",
+                         has_kind("user"), "user", single_kind(), item_test(c, clause));
+    }
     json_t *list = json_array(), *value;
     size_t i;
     json_array_foreach(json_object_get(clause, "values"), i, value)

@@ -12,8 +12,6 @@ const struct topic upgrade_topics[] = {
           "process with an outdated variable has restarted.",
           "If a Spring listener applies a property itself, such as by rebuilding a pool, call "
           "`appliedByApplication` for it. Otherwise its rollouts wait for a restart.",
-          "If a Python application forks long-lived children that use no configs, call "
-          "`client.close()` in them. Otherwise its rollouts wait until they exit.",
           "Give recurring jobs that subscribe to configs the label `passive=true`. Otherwise their "
           "exits can roll a rollout back.",
           "If you wrote your own subscriber, send the label `boot_id`, so that rollouts detect its "
@@ -26,6 +24,12 @@ const struct topic upgrade_topics[] = {
           "fallback, set `\"state\": \"DISABLED\"`.",
           "If a program tests OFREP's reason to recognize a killed flag, test the value instead. "
           "The reason is `DEFAULT`, because some providers discard a value with `DISABLED`.",
+      } },
+    { "0.4", "region_flags", "Flags in regions, until all are upgraded",
+      .path = "/v1/regions", .list = "regions",
+      .steps = {
+          "Do not import flags from Unleash or LaunchDarkly, or use the flag operators that need "
+          "cluster version 32. A region that is not upgraded cannot evaluate them.",
       } },
     { "0.3", "running_rollouts", "Rollouts are running",
       .certain = true, .path = "/v1/rollouts?limit=1000", .list = "items",

@@ -301,8 +301,8 @@ void snapshot_handle_rest(struct call *call);
  * The caller must end the call if they set flagd_call.error. */
 void call_flagd_send_ready(struct call *call, struct span user);
 void call_flagd_send_changes(struct call *call, struct span user, const struct watch_batch *batch);
-/* Records that the client of a sync stream evaluates flags without counts. Call it each second. */
-void call_flagd_keep_noting_sync(struct call *call, struct span user);
+/* Records that the client of a stream evaluates flags without counts. Call it each second. */
+void call_flagd_note_uncounted(struct call *call, struct span user);
 struct flagset_period;
 /* Notifies a flagd client of the flags whose schedule started or ended during the period `elapsed`.
  * If `elapsed` is NULL, all flags are reported as changed. */

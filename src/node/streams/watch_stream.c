@@ -389,10 +389,10 @@ static void send_schedule_changes(struct watch_stream *s, int64_t now_ms)
     struct node *n = s->node;
     const struct flagd_call *f = call_flagd(s->call);
     struct flagset_period elapsed = { s->schedules.from_ms, now_ms };
-    if (f && f->ask == FLAGD_SYNC) { /* In-process providers evaluate schedules themselves. */
-        call_flagd_keep_noting_sync(s->call, s->user);
-        return;
-    }
+    if (f)
+        call_flagd_note_uncounted(s->call, s->user);
+    if (f && f->ask == FLAGD_SYNC)
+        return; /* In-process providers evaluate schedules themselves. */
     if (f && !f->ready)
         return; /* The initial messages will name every flag. */
     if ((elapsed.from_ms <= now_ms && now_ms < s->schedules.until_ms) || !has_queue_space(s))

@@ -141,6 +141,6 @@ const char *flag_usage_warning(const struct flag_usage *u, struct arena *arena)
                             "unused for that long",
                             RFC3339_BYTES, since);
     return u->n_uncounted ? "some flags are left out, because clients that report no counts "
-                            "evaluate them, such as flagd's in-process providers"
+                            "evaluate them, such as flagd's providers"
                           : NULL;
 }

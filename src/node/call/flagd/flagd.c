@@ -64,7 +64,8 @@ static enum err list_part(struct call *call, struct span user, const struct flag
     return ERR_OK;
 }
 
-/* In-process providers report no counts, so the flags that they hold must not look unused. A
+/* Providers report no counts, so the flags that they hold must not look unused. An in-process
+ * provider holds the definitions, and a remote one caches results while its event stream is open. A
  * narrowed call needs its part listed. */
 static void note_uncounted(struct call *call)
 {
@@ -77,7 +78,7 @@ static void note_uncounted(struct call *call)
         usage_note_uncounted(usage_record_of(own, f->environment, f->part.names[i]), f->noted_ms);
 }
 
-void call_flagd_keep_noting_sync(struct call *call, struct span user)
+void call_flagd_note_uncounted(struct call *call, struct span user)
 {
     struct flagd_call *f = call_flagd(call);
     struct arena scratch;
@@ -249,7 +250,7 @@ static void send_document(struct call *call, struct span user)
     call_message_end(call);
     f->told = revision;
     f->noted_ms = 0; /* The document may have other flags than the last one. */
-    call_flagd_keep_noting_sync(call, user);
+    call_flagd_note_uncounted(call, user);
 }
 
 void call_flagd_send_names(struct call *call, struct span user,
@@ -304,6 +305,7 @@ void call_flagd_send_ready(struct call *call, struct span user)
     }
     flagd_ready(call_message_begin(call));
     call_message_end(call);
+    call_flagd_note_uncounted(call, user);
     /* Any flag may have changed while the client was disconnected. */
     if (f->scope)
         send_part_names(call, user);
