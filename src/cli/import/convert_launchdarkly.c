@@ -346,7 +346,8 @@ static json_t *item_test(struct convert *c, const json_t *clause)
 static json_t *kind_test(struct convert *c, const json_t *clause)
 {
     if (strcmp(jsonr_get_string(clause, "op"), "in") != 0) {
-        convert_warn(c, "in a context of several kinds, its clause on \"kind\" tests only \"user\"");
+        convert_warn(c,
+                     "in a context of several kinds, its clause on \"kind\" tests only \"user\"");
         return json_pack("{s:[{s:[o, {s:[o, [s], []]}, [o]]}, o?]}", "some", "if", is_multi(), "if",
                          has_kind("user"), "user", single_kind(), item_test(c, clause));
     }

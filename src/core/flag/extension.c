@@ -158,11 +158,13 @@ const char *matches_compile(struct rule *rule, struct arena *arena, size_t *byte
     struct pattern_memory memory = { arena, &used, PATTERN_MEMORY_MAX };
     const char *why;
     bool too_large;
-    rule->pattern =
+    struct rule *args = ARENA_ARRAY(arena, struct rule, 2);
+    rule->args = memcpy(args, rule->args, 2 * sizeof(*args));
+    args[1].pattern =
         pattern_compile(source, pattern_context(&memory), arena, arena->alloc, &why, &too_large);
-    if (!rule->pattern)
+    if (!args[1].pattern)
         return arena_format(arena, "the pattern is not valid: %s", why);
-    *bytes += pattern_bytes(rule->pattern);
+    *bytes += pattern_bytes(args[1].pattern);
     return *bytes > FLAG_PATTERN_BYTES_MAX ? too_many : NULL;
 }
 
@@ -184,9 +186,9 @@ LAZY(matches)
     bool stopped = false;
     arena_open(&arena, r->alloc);
     pcre2_general_context *context = pattern_context(&memory);
-    *out =
-        fval_bool(pattern_match(rule->pattern, fval_span(&v), pcre2_match_data_create(1, context),
-                                pcre2_match_context_create(context), r->alloc, &steps, &stopped));
+    *out = fval_bool(
+        pattern_match(rule->args[1].pattern, fval_span(&v), pcre2_match_data_create(1, context),
+                      pcre2_match_context_create(context), r->alloc, &steps, &stopped));
     arena_close(&arena);
     r->steps = stopped ? -1 : PATTERN_STEPS_MAX - (int64_t)steps;
     return run_charge(r, 0);

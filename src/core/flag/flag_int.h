@@ -99,9 +99,11 @@ struct rule {
         dynamic : 1; /* the one argument is a rule whose list is the arguments; or a list to make */
     uint32_t shared : 31; /* 1 + the index of the shared rule that this is a copy of, or 0 */
     uint32_t n;
-    const struct rule *args;
+    union {
+        const struct rule *args;
+        const struct pattern *pattern; /* of the constant string that "matches" takes */
+    };
     struct fval value;
-    const struct pattern *pattern; /* of "matches" */
 };
 
 /* Returns the shared rule with this index, or NULL if it is not valid. */
