@@ -83,7 +83,7 @@ internal sealed class RenewedToken(
     {
         lock (_lock)
         {
-            return _asking is { IsCompleted: false } ? _asking : _asking = Task.Run(AskAsync);
+            return _asking ??= Task.Run(AskAsync);
         }
     }
 
@@ -102,6 +102,7 @@ internal sealed class RenewedToken(
         }
         lock (_lock)
         {
+            _asking = null;
             bool isNew = token is not null && (token != Token || _nextAsk == default);
             if (isNew)
             {

@@ -110,8 +110,12 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
     {
         try
         {
-            // The server answers 202 until rollouts have recorded the orderly shutdown.
             long start = Stopwatch.GetTimestamp();
+            while (Slot > 0 && IsResuming && _mailbox is null && !_running.IsCompleted)
+            {
+                await Task.Delay(10); // The stream for a renewed token is just being opened.
+            }
+            // The server answers 202 until rollouts have recorded the orderly shutdown.
             while (Slot > 0 && await PostAsync(new { type = "leave" }) == HttpStatusCode.Accepted
                 && Stopwatch.GetElapsedTime(start) < Settings.Timeout)
             {
