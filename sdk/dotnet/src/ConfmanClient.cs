@@ -1,4 +1,3 @@
-using System.Diagnostics;
 using Microsoft.Extensions.Logging;
 
 namespace Confman;
@@ -16,7 +15,7 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
     private volatile ILogger? _logger;
     private ConfmanFlags? _flags;
     private Task? _closing;
-    private long _lastWriteAt;
+    private volatile bool _hasWritten;
 
     /// <summary>Checks the options. It does not connect yet.</summary>
     /// <param name="options">They override the CONFMAN_ variables.</param>
@@ -63,14 +62,10 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
         RunAsync(async () =>
         {
             ArgumentException.ThrowIfNullOrEmpty(key);
-            // Long after a write, any member whose state is younger will do, even with no quorum.
-            long? age = Volatile.Read(ref _lastWriteAt) is not 0 and var at
-                ? (long)Stopwatch.GetElapsedTime(at).TotalMilliseconds : null;
-            bool isLinearizable = Settings.StrictReads || age < 60_000;
+            bool isLinearizable = Settings.StrictReads || _hasWritten;
             var request = new Request("/v1/config/" + Uri.EscapeDataString(key) + Request.Query(
                 ("resolve", "true"), ("environment", Settings.Environment),
-                ("consistency", isLinearizable ? "linearizable" : null),
-                ("max_staleness_ms", isLinearizable ? null : age)));
+                ("consistency", isLinearizable ? "linearizable" : null)));
             try
             {
                 var config = await Transport.CallAsync(request, cancellationToken);
@@ -113,9 +108,8 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
     /// <param name="changeLog">Their reason, for the history.</param>
     /// <param name="cancellationToken">A cancelled write may still be applied.</param>
     /// <exception cref="ConfmanConflictException">A config has another version.</exception>
-    /// <exception cref="ConfmanUnavailableException">
-    /// No server has answered. The message says if the write may have been applied.
-    /// </exception>
+    /// <exception cref="ConfmanUnavailableException">Nothing was written.</exception>
+    /// <exception cref="ConfmanUnknownOutcomeException">It may have been applied.</exception>
     public Task TransactAsync(IEnumerable<ConfigChange> changes, string? changeLog = null,
         CancellationToken cancellationToken = default) => RunAsync(async () =>
         {
@@ -126,16 +120,9 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
                 body["change_log"] = changeLog;
             }
             string path = "/v1/txn" + Request.Query(("environment", Settings.Environment));
-            try
-            {
-                return await Transport.CallAsync(
-                    new Request(path, Json.Write(body)) { IsWrite = true }, cancellationToken);
-            }
-            finally
-            {
-                // After a conflict too, the next read must see the version that caused it.
-                Volatile.Write(ref _lastWriteAt, Stopwatch.GetTimestamp());
-            }
+            _hasWritten = true; // After a conflict too, a read must see the version that caused it.
+            return await Transport.CallAsync(
+                new Request(path, Json.Write(body)) { IsWrite = true }, cancellationToken);
         });
 
     /// <summary>

@@ -48,6 +48,10 @@ public sealed class ConfmanConflictException(string message) : ConfmanException(
 public sealed class ConfmanUnavailableException(string message, Exception? innerException = null)
     : ConfmanException(message, innerException);
 
+/// <summary>A write was sent, but not confirmed. It may have been applied.</summary>
+public sealed class ConfmanUnknownOutcomeException(string message, Exception? innerException = null)
+    : ConfmanException(message, innerException);
+
 /// <summary>
 /// Throw it in a validator or a change listener if only a restart can apply a change. The old
 /// values stay, and a rollout waits instead of rolling back.

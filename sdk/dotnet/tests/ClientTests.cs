@@ -73,7 +73,7 @@ internal static class ClientTests
         {
             server.Requests.Clear();
             server.Script = _ => (status, new { code });
-            await Throws<ConfmanUnavailableException>(() => client.PutAsync("a", 1), "may have");
+            await Throws<ConfmanUnknownOutcomeException>(() => client.PutAsync("a", 1), "may have");
             Equal(server.Requests.Count, 1);
         }
         server.Script = _ => server.Requests.Count < 4 ? (503, new { code = "no_leader" }) : null;

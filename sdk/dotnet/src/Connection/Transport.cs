@@ -133,8 +133,9 @@ internal sealed class Transport(Settings settings, HttpMessageHandler? handler) 
                 Avoid(index);
                 if (MayHaveBeenApplied(request, e))
                 {
-                    throw e.Reworded($"{Endpoints[index].Name}: {e.Message}; the write may have "
-                        + "been applied, so read the config before you repeat it");
+                    throw new ConfmanUnknownOutcomeException(
+                        $"{Endpoints[index].Name}: {e.Message}; the write may have been applied, "
+                        + "so read the config before you repeat it", e);
                 }
                 if (tried == Endpoints.Length)
                 {
@@ -157,7 +158,7 @@ internal sealed class Transport(Settings settings, HttpMessageHandler? handler) 
             {
                 return await FailOverAsync(request, limit, cancel);
             }
-            catch (ConfmanUnavailableException e) when (!MayHaveBeenApplied(request, e))
+            catch (ConfmanUnavailableException e)
             {
                 var wait = e.RetryAfter + Background.Backoff(failures);
                 if (Stopwatch.GetElapsedTime(start) + wait > limit)
@@ -172,7 +173,7 @@ internal sealed class Transport(Settings settings, HttpMessageHandler? handler) 
     public void Dispose() => Array.ForEach(Endpoints, endpoint => endpoint.Dispose());
 
     private static bool MayHaveBeenApplied(Request request, ConfmanException failure) =>
-        request.IsWrite && request.WasSent && failure.Status != 429
+        request.IsWrite && request.WasSent
         && failure is not { Status: 503, Code: not (null or "stopped") };
 
     private static async Task<ConfmanException> ReadFailureAsync(
