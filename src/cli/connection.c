@@ -78,6 +78,12 @@ static bool covers(const struct context *c, const char *endpoints, struct arena 
     return endpoints_include_all(known, endpoints, c->cacert || c->insecure_skip_verify);
 }
 
+/* `confman run` lasts as long without a child process as with one. */
+static bool supervises(const struct options *o)
+{
+    return o->command || (o->verb && verb_find_option(o->verb, "on-change") >= 0);
+}
+
 static void apply_context(struct options *o, const struct context *c)
 {
     o->context = c;
@@ -100,7 +106,7 @@ static void apply_context(struct options *o, const struct context *c)
      * child process, such as `confman run`, prefers the password even to a stored token, because
      * the process may outlive the token. */
     bool logs_in = !o->verb || !o->verb->anonymous || o->password_file || c->password_file;
-    if (logs_in && !o->token && (!c->token || (c->login_is_renewable && o->command)))
+    if (logs_in && !o->token && (!c->token || (c->login_is_renewable && supervises(o))))
         default_to(&o->user, c->user);
     if (c->user && (!o->user || strcmp(o->user, c->user) == 0))
         default_to(&o->password_file, c->password_file);

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include "base/backoff.h"
 #include "libconfman/service_int.h"
+#include "libconfman/service_list.h"
 #include "wire/protobuf/protobuf.h"
 
 enum { SAVE_MS = 1000, SERVICE_NAME_MAX = 255 };
@@ -49,13 +50,40 @@ static void set_live(struct confman_service *s, bool live, const struct confman_
         return;
     monitor_enter(s->client->monitor);
     s->live = live;
-    s->resolving = live && service_is_waiting_for_dns(s);
+    s->resolving = live && s->event < 0 && service_is_waiting_for_dns(s);
     if (live)
         s->error = (struct confman_error){ .code = CONFMAN_OK };
     else if (error)
         s->error = *error;
     monitor_wake(s->client->monitor);
     monitor_leave(s->client->monitor);
+    if (s->event >= 0)
+        monitor_signal(s->event);
+}
+
+static void publish_list(struct confman_service *s)
+{
+    if (s->event < 0 || !s->known)
+        return;
+    monitor_enter(s->client->monitor);
+    buf_reset(&s->listed);
+    buf_text(&s->listed, "[");
+    for (size_t i = 0; i < s->seats.n; i++) {
+        buf_text(&s->listed, i ? "," : "");
+        buf_span(&s->listed, s->seats.items[i]->json);
+    }
+    buf_text(&s->listed, "]");
+    monitor_leave(s->client->monitor);
+    monitor_signal(s->event);
+}
+
+bool service_list_read(struct confman_service *s, struct buf *out)
+{
+    monitor_enter(s->client->monitor);
+    bool known = s->listed.len > 0;
+    buf_span(out, buf_all(&s->listed));
+    monitor_leave(s->client->monitor);
+    return known;
 }
 
 static void back_off(struct confman_service *s, const struct confman_error *error)
@@ -92,6 +120,7 @@ bool service_on_stream_message(struct confman *c, const struct told *t, struct a
     if (s->cache_file && !s->save_ms)
         s->save_ms = client_now(c) + SAVE_MS;
     service_update_balancer(s);
+    publish_list(s);
     set_live(s, true, NULL);
     return true;
 }
@@ -160,7 +189,9 @@ static void step(struct confman_service *s)
         subscribe(s);
     if (s->save_ms && s->save_ms <= client_now(c))
         service_save_cache(s);
-    s->wait_ms = service_resolve_hosts(s, s->watching ? INT64_MAX : 2 * BACKOFF_MS);
+    s->wait_ms = s->watching ? INT64_MAX : 2 * BACKOFF_MS;
+    if (s->event < 0)
+        s->wait_ms = service_resolve_hosts(s, s->wait_ms);
     service_update_balancer(s);
     if (s->resolving && !service_is_waiting_for_dns(s)) {
         monitor_enter(c->monitor);
@@ -274,8 +305,10 @@ static void do_open(void *context)
         s->stripes[i].random = loop_random() | 1;
         s->stripes[i].turn = (uint32_t)loop_random();
     }
-    if (s->cache_file && service_load_cache(s, p->work.error))
+    if (s->cache_file && service_load_cache(s, p->work.error)) {
         service_update_balancer(s);
+        publish_list(s);
+    }
     monitor_enter(c->monitor);
     s->next = c->serving;
     c->serving = s;
@@ -294,6 +327,7 @@ static void free_service(struct confman_service *s)
         arena_close(&s->identities);
     VEC_CLOSE(&s->seats, &s->alloc);
     map_close(&s->by_id);
+    buf_close(&s->listed);
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
         free(texts[i]);
     free(s);
@@ -302,6 +336,13 @@ static void free_service(struct confman_service *s)
 enum confman_code confman_service_open(struct confman *c,
                                        const struct confman_service_options *options,
                                        struct confman_service **out, struct confman_error *error)
+{
+    return service_list_open(c, options, -1, out, error);
+}
+
+enum confman_code service_list_open(struct confman *c,
+                                    const struct confman_service_options *options, int event,
+                                    struct confman_service **out, struct confman_error *error)
 {
     struct open_args p = { .o = options };
     if (!out || !options || !HAS(options, calls_max))
@@ -313,6 +354,8 @@ enum confman_code confman_service_open(struct confman *c,
     memset(p.service, 0, sizeof(*p.service));
     alloc_heap(&p.service->alloc);
     map_open(&p.service->by_id, &p.service->alloc);
+    buf_open(&p.service->listed, &p.service->alloc);
+    p.service->event = event;
     enum confman_code code = work_run(&p.work, c, error, do_open);
     if (code == CONFMAN_OK || code == CONFMAN_FILE) {
         *out = p.service;

@@ -101,10 +101,12 @@ struct confman_service {
     const char *identity;    /* expected TLS identity; NULL for plaintext */
     char *service, *ns, *tag, *zone, *cache_file;
     bool names_ns; /* If false, the server chooses the namespace. */
+    int event;     /* of service_list_open; otherwise -1 */
     /* The following fields are protected by the client's lock. */
     bool closing, closed, live;
     bool resolving; /* no instance has an address yet, but a pending DNS lookup may give one */
     struct confman_error error;
+    struct buf listed; /* what service_list_read returns */
     /* The following fields are used only by the library's background thread. */
     struct alloc alloc;
     int64_t wait_ms; /* Time until the background thread must next work on this service. */

@@ -4,6 +4,7 @@ import os
 import pty
 import shlex
 import subprocess
+import tempfile
 
 from lib.node import Node, confman_bin, free_port
 from lib.projects import ProjectTest, Team, add_user
@@ -262,6 +263,24 @@ def test_a_key_selects_its_project_without_authentication():
         node.cli.must("config", "set", "shop/workers", "3", "-e", "dev")
         key = node.cli.must("project", "key", "add", "shop", "-e", "dev").strip()
         assert node.cli.must("run", "--", "sh", "-c", "echo $WORKERS", token=key) == "3\n"
+
+
+class Templates(CliTest):
+    def test_each_environment_has_its_own_instances(self):
+        source = os.path.join(self.node.folder, "template")
+        with open(source, "w", encoding="utf-8") as f:
+            f.write("{{config.workers}} {{secret.PW}}{{#service.shop}} {{port}}{{/service.shop}}")
+        self.type("developer", "config set workers 3 -e dev")
+        self.type("developer", "secret put db password=x -e dev")
+        self.type("root", "service register shop 127.0.0.1:2 -e dev")
+        self.type("prod", "service register shop 127.0.0.1:3")
+        for who, project, options in ("dev", "", ""), ("developer", "shop", "-e dev"):
+            with tempfile.TemporaryDirectory(dir="/dev/shm") as memory:
+                out = os.path.join(memory, "out")
+                self.type(who, "run --once --secret db#password=PW --template %s=%s %s"
+                          % (source, out, options), project=project)
+                with open(out, encoding="utf-8") as f:
+                    self.assertEqual(f.read(), "3 x 2")
 
 
 class Mistakes(CliTest):

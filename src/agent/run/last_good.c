@@ -10,7 +10,7 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
-#include "agent/run/run.h"
+#include "agent/run/template.h"
 #include "base/format.h"
 #include "cli/message.h"
 #include "cli/output.h"
@@ -27,8 +27,9 @@ static const char *encrypted_path(const struct options *o, struct arena *arena)
 
 /* Builds the associated data (AAD) for encrypting the cache file, from the options that select
  * configs and secrets. A file that was written with other options then fails to decrypt. */
-static struct span associated_data(const struct options *o, struct arena *arena)
+static struct span associated_data(const struct last_good_cache *cache, struct arena *arena)
 {
+    const struct options *o = cache->o;
     static const char *const texts[] = { "environment", "prefix", "namespace" };
     static const char *const lists[] = { "map", "file", "secret" };
     struct buf b;
@@ -42,16 +43,21 @@ static struct span associated_data(const struct options *o, struct arena *arena)
         for (int k = 0; k < list->n; k++)
             buf_sized(&b, span_text(list->items[k]));
     }
+    if (option_list(o, "template")->n)
+        buf_u64(&b, templates_text_hash(cache->templates));
     return arena_take(arena, &b);
 }
 
-int last_good_cache_open(struct last_good_cache *cache, const struct options *o)
+int last_good_cache_open(struct last_good_cache *cache, const struct options *o,
+                         const struct templates *templates)
 {
     char why[CIPHER_WHY_MAX];
     const char *key_file = option_text(o, "cache-key-file");
     const char *path = option_text(o, "cache-file");
     struct stat s;
-    *cache = (struct last_good_cache){ .o = o, .path = path, .has_key = key_file != NULL };
+    *cache = (struct last_good_cache){
+        .o = o, .templates = templates, .path = path, .has_key = key_file != NULL
+    };
     /* The file is replaced by renaming, which would remove a device such as /dev/null. */
     if (path && stat(path, &s) == 0 && !S_ISREG(s.st_mode) && !S_ISDIR(s.st_mode)) {
         cli_error(EXIT_DONE, "run: %s is a device, pipe or socket, so nothing is cached", path);
@@ -86,15 +92,17 @@ static enum err save_encrypted(const struct last_good_cache *cache, const struct
     buf_open(&plain, &cli_heap);
     buf_open(&box, &cli_heap);
     /* Reserve all the space first, so that no reallocation leaves a copy of the secrets behind. */
-    buf_room(&plain, 5 * sizeof(uint64_t) + r->variables.len + r->files.len);
+    buf_room(&plain, 7 * sizeof(uint64_t) + r->variables.len + r->inputs.len + r->files.len);
     buf_u64(&plain, (uint64_t)r->revision);
     buf_u64(&plain, r->configs_hash);
     buf_u64(&plain, 0); /* Release 0.3 expects a number here. */
     buf_u64(&plain, r->n_variables);
     buf_u64(&plain, r->variables.len);
     buf_span(&plain, buf_all(&r->variables));
+    if (option_list(cache->o, "template")->n)
+        buf_sized(&plain, buf_all(&r->inputs));
     buf_span(&plain, buf_all(&r->files));
-    cipher_seal(cache->key, associated_data(cache->o, arena), buf_all(&plain), &box);
+    cipher_seal(cache->key, associated_data(cache, arena), buf_all(&plain), &box);
     cipher_wipe(plain.data, plain.len);
     buf_close(&plain);
     return write_private_file(path, arena_take(arena, &box));
@@ -131,18 +139,21 @@ static struct span read_file(const char *path, struct arena *arena)
     return bytes;
 }
 
-static bool decode(struct span plain, struct rendered_output *r)
+static bool decode(const struct options *o, struct span plain, struct rendered_output *r)
 {
-    struct span variables;
+    struct span variables, inputs = SPAN_NONE;
     uint64_t revision, hash, unused, n, len;
     if (!span_u64(&plain, &revision) || !span_u64(&plain, &hash) || !span_u64(&plain, &unused) ||
         !span_u64(&plain, &n) || !span_u64(&plain, &len) || !span_take(&plain, len, &variables))
+        return false;
+    if (option_list(o, "template")->n && !span_sized(&plain, plain.len, &inputs))
         return false;
     r->revision = (int64_t)revision;
     r->configs_hash = hash;
     r->n_variables = n;
     r->has_secrets = true;
     buf_span(&r->variables, variables);
+    buf_span(&r->inputs, inputs);
     buf_span(&r->files, plain);
     return true;
 }
@@ -157,9 +168,9 @@ bool last_good_cache_load_encrypted(const struct last_good_cache *cache,
     arena_open(&arena, &cli_heap);
     buf_open(&plain, &cli_heap);
     const char *path = encrypted_path(cache->o, &arena);
-    bool good = cipher_open(cache->key, associated_data(cache->o, &arena), read_file(path, &arena),
-                            &plain) &&
-                decode(buf_all(&plain), out);
+    bool good =
+        cipher_open(cache->key, associated_data(cache, &arena), read_file(path, &arena), &plain) &&
+        decode(cache->o, buf_all(&plain), out);
     if (!good && access(path, F_OK) == 0)
         cli_error(EXIT_DONE,
                   "run: %s is not used: it is damaged, or was written with another key or "
@@ -184,9 +195,10 @@ bool last_good_cache_load(const struct last_good_cache *cache, struct confman *c
                                          option_text_or(o, "prefix", ""), &list))
         return false;
     out->revision = list->revision;
-    bool loaded = last_good_cache_load_encrypted(cache, list, out) ||
-                  (render_configs(o, c, list, out, out) == EXIT_DONE &&
-                   render_secrets(o, c, out) == EXIT_DONE && render_end(out) == EXIT_DONE);
+    bool loaded =
+        last_good_cache_load_encrypted(cache, list, out) ||
+        (render_configs(o, cache->templates, c, list, out, out) == EXIT_DONE &&
+         render_secrets(o, cache->templates, c, out) == EXIT_DONE && render_end(out) == EXIT_DONE);
     confman_list_free(list);
     if (!loaded) {
         rendered_close(out);
@@ -210,9 +222,12 @@ static const char *refusal_path(const struct last_good_cache *cache, struct aren
     return arena_format(arena, "%s.refused", cache->path);
 }
 
-static struct span refusal_text(uint64_t templates_hash, struct arena *arena)
+/* An edit of a --template ends a refusal too. */
+static struct span refusal_text(const struct last_good_cache *cache, uint64_t templates_hash,
+                                struct arena *arena)
 {
-    return span_text(arena_format(arena, "%016llx\n", (unsigned long long)templates_hash));
+    uint64_t hash = templates_hash ^ templates_text_hash(cache->templates);
+    return span_text(arena_format(arena, "%016llx\n", (unsigned long long)hash));
 }
 
 void last_good_cache_refuse(const struct last_good_cache *cache, uint64_t templates_hash)
@@ -220,7 +235,7 @@ void last_good_cache_refuse(const struct last_good_cache *cache, uint64_t templa
     struct arena arena;
     arena_open(&arena, &cli_heap);
     if (cache->path && write_private_file(refusal_path(cache, &arena),
-                                          refusal_text(templates_hash, &arena)) != ERR_OK)
+                                          refusal_text(cache, templates_hash, &arena)) != ERR_OK)
         cli_error(EXIT_DONE, "run: the next start will try the refused values: %s", file_why());
     arena_close(&arena);
 }
@@ -230,7 +245,7 @@ bool last_good_cache_is_refused(const struct last_good_cache *cache, uint64_t te
     struct arena arena;
     arena_open(&arena, &cli_heap);
     bool refused = cache->path && span_equal(read_file(refusal_path(cache, &arena), &arena),
-                                             refusal_text(templates_hash, &arena));
+                                             refusal_text(cache, templates_hash, &arena));
     arena_close(&arena);
     return refused;
 }

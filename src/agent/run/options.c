@@ -10,7 +10,9 @@ enum { SPREAD_MAX_S = 7 * 86400, RELOAD_MAX_S = 86400 };
 static int take_action(const struct options *o, struct on_change *change)
 {
     const char *what = option_text_or(o, "on-change", "restart");
-    if (strcmp(what, "restart") == 0) {
+    if (!o->command && !option_given(o, "on-change")) {
+        change->action = option_flag(o, "once") ? ACTION_NONE : ACTION_WRITE;
+    } else if (strcmp(what, "restart") == 0) {
         change->action = ACTION_RESTART;
     } else if (strcmp(what, "none") == 0) {
         change->action = ACTION_NONE;
@@ -38,9 +40,39 @@ static int take_action(const struct options *o, struct on_change *change)
                              list == option_list(o, "map") ? "map" : "file",
                              list == option_list(o, "map") ? "KEY=VARIABLE" : "KEY=PATH", one);
     }
-    return o->command
-               ? EXIT_DONE
-               : cli_error(EXIT_USAGE, "run: wants a program after --; see confman run --help");
+    return EXIT_DONE;
+}
+
+static int check_program(const struct options *o, const struct on_change *change)
+{
+    static const char *const lasting[] = { "on-change", "follow-secrets" };
+    bool once = option_flag(o, "once");
+    if (o->command)
+        return once ? cli_error(EXIT_USAGE, "run: --once starts no program; to start one and "
+                                            "ignore changes, use --on-change none")
+                    : EXIT_DONE;
+    if (option_given(o, "service"))
+        return cli_error(EXIT_USAGE, "run: --service needs a program after --");
+    for (size_t i = 0; i < sizeof(lasting) / sizeof(lasting[0]); i++)
+        if (once && option_given(o, lasting[i]))
+            return cli_error(EXIT_USAGE, "run: --%s cannot be used with --once", lasting[i]);
+    if (option_given(o, "on-change") && change->action != ACTION_EXEC)
+        return cli_error(EXIT_USAGE, "run: without a program after --, --on-change must be "
+                                     "exec:COMMAND");
+    return EXIT_DONE;
+}
+
+static void warn_of_repeated_keys(const struct option_list *list)
+{
+    for (int i = 0; i < list->n; i++) {
+        size_t len = strcspn(list->items[i], "=") + 1;
+        int first = 0;
+        while (strncmp(list->items[first], list->items[i], len) != 0)
+            first++;
+        if (strcmp(list->items[first], list->items[i]) != 0)
+            cli_error(EXIT_DONE, "run: --map %s has no effect, because --map %s comes first",
+                      list->items[i], list->items[first]);
+    }
 }
 
 static int check_secret_options(const struct options *o, const struct on_change *change)
@@ -69,10 +101,14 @@ int run_check_options(const struct options *o, struct on_change *change)
 {
     int status = take_action(o, change);
     if (status == EXIT_DONE)
+        status = check_program(o, change);
+    if (status == EXIT_DONE)
         status = service_registration_validate_options(o);
     if (status == EXIT_DONE)
         status = check_secret_options(o, change);
     if (status == EXIT_DONE)
         status = check_reload_timeout(o, change);
-    return status == EXIT_DONE ? render_check_options(o) : status;
+    if (status == EXIT_DONE)
+        warn_of_repeated_keys(option_list(o, "map"));
+    return status;
 }

@@ -2,9 +2,8 @@
 #include <ctype.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
-#include <unistd.h>
-#include "agent/run/run.h"
+#include "agent/run/files.h"
+#include "agent/run/template.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
@@ -13,7 +12,6 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
-#include "io/file/file.h"
 #include "io/process/process.h"
 #include "libconfman/confman.h"
 
@@ -27,17 +25,17 @@ void rendered_open(struct rendered_output *r)
     buf_open(&r->variables, &cli_heap);
     buf_open(&r->secret_keys, &cli_heap);
     buf_open(&r->files, &cli_heap);
+    buf_open(&r->inputs, &cli_heap);
+    buf_open(&r->expanded, &cli_heap);
 }
 
 void rendered_close(struct rendered_output *r)
 {
     buf_close(&r->secret_keys);
-    struct buf *bufs[] = { &r->variables, &r->files };
-    for (int i = 0; i < 2; i++) {
-        if (bufs[i]->cap)
-            explicit_bzero(bufs[i]->data, bufs[i]->cap);
-        buf_close(bufs[i]);
-    }
+    buf_close_wiped(&r->variables);
+    buf_close_wiped(&r->files);
+    buf_close_wiped(&r->inputs);
+    buf_close_wiped(&r->expanded);
     confman_answer_free(r->snapshot);
     r->snapshot = NULL;
 }
@@ -45,7 +43,8 @@ void rendered_close(struct rendered_output *r)
 bool rendered_same(const struct rendered_output *a, const struct rendered_output *b)
 {
     return span_equal(buf_all(&a->variables), buf_all(&b->variables)) &&
-           span_equal(buf_all(&a->files), buf_all(&b->files));
+           span_equal(buf_all(&a->files), buf_all(&b->files)) &&
+           span_equal(buf_all(&a->expanded), buf_all(&b->expanded));
 }
 
 /* Returns the next "NAME=value", with its NUL. */
@@ -171,45 +170,9 @@ int render_end(const struct rendered_output *r)
     return status;
 }
 
-enum file_kind { KIND_PLAIN, KIND_SECRET, KIND_REMOVED };
-
-struct rendered_file {
-    const char *path;
-    enum file_kind kind;
-    struct span value;
-};
-
-static void add_file(struct rendered_output *r, const char *path, enum file_kind kind,
-                     struct span value)
-{
-    buf_put(&r->files, path, strlen(path) + 1);
-    buf_u8(&r->files, (uint8_t)kind);
-    buf_sized(&r->files, value);
-}
-
-static bool next_file(struct span *rest, struct rendered_file *out)
-{
-    if (!rest->len)
-        return false;
-    out->path = (const char *)rest->data;
-    size_t n = strlen(out->path) + 1;
-    out->kind = (enum file_kind)rest->data[n];
-    *rest = span_from(*rest, n + 1);
-    CHECK(span_sized(rest, rest->len, &out->value));
-    return true;
-}
-
-static int refuse_disk(const char *path)
-{
-    return cli_error(EXIT_USAGE,
-                     "run: %s is not on a file system in memory (tmpfs, such as "
-                     "/run or /dev/shm): a secret would stay on the disk",
-                     path);
-}
-
-/* Checks the file of a config that is marked as secret. In a list from an older server all configs
- * are marked, so the server is asked for this one alone. */
-static int check_file(const struct options *o, struct confman *c, const char *key, const char *path)
+/* In a list from an older server all configs are marked as secret if one is, so the server is asked
+ * for this one alone. */
+static int ask_if_secret(const struct options *o, struct confman *c, const char *key, bool *secret)
 {
     struct confman_answer *answer = NULL;
     struct confman_error e;
@@ -224,11 +187,11 @@ static int check_file(const struct options *o, struct confman *c, const char *ke
     enum confman_code code =
         confman_request(c, "GET", (const char *)url.data, NULL, 0, 1, &answer, &e);
     buf_close(&url);
-    bool secret = code != CONFMAN_OK || answer->no_store;
+    *secret = code != CONFMAN_OK || answer->no_store;
     confman_answer_free(answer);
     if (code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN || code == CONFMAN_BUSY)
         return cli_error(EXIT_UNREACHABLE, "run: %s: %s", key, e.text);
-    return secret ? refuse_disk(path) : EXIT_DONE;
+    return EXIT_DONE;
 }
 
 static int by_key(const void *key, const void *config)
@@ -249,7 +212,7 @@ static void miss(const struct option_list *options, const struct confman_list *l
             cli_error(EXIT_DONE, "run: no config is called %s%s", key,
                       files ? ": its file is not there" : "");
             if (files)
-                add_file(r, path, KIND_REMOVED, SPAN_NONE);
+                files_add(&r->files, path, KIND_REMOVED, SPAN_NONE);
         }
         free(key);
     }
@@ -334,58 +297,109 @@ void rendered_hash_configs(const struct confman_list *list, struct rendered_outp
     }
 }
 
-static int add_config_file(const struct options *o, struct confman *c,
-                           const struct confman_config *k, const char *path,
-                           struct rendered_output *r)
+/* The configs that are being rendered. */
+struct rendering {
+    const struct options *o;
+    const struct templates *templates;
+    struct confman *client;
+    struct rendered_output *out;
+};
+
+static int add_config_files(const struct rendering *g, const struct confman_config *k)
 {
-    bool in_memory = k->secret && process_in_memory(path);
-    add_file(r, path, in_memory ? KIND_SECRET : KIND_PLAIN, span_of(k->value, k->value_size));
-    if (!k->secret || in_memory)
-        return EXIT_DONE;
-    return k->template_hash ? refuse_disk(path) : check_file(o, c, k->key, path);
+    const struct option_list *files = option_list(g->o, "file");
+    size_t n = strlen(k->key);
+    int status = EXIT_DONE;
+    for (int i = 0; i < files->n && status == EXIT_DONE; i++) {
+        if (strncmp(files->items[i], k->key, n) != 0 || files->items[i][n] != '=')
+            continue;
+        const char *path = files->items[i] + n + 1;
+        bool secret = k->secret, on_disk = secret && !process_in_memory(path);
+        if (on_disk && !k->template_hash)
+            status = ask_if_secret(g->o, g->client, k->key, &secret);
+        if (on_disk && secret && status == EXIT_DONE)
+            status = files_refuse_disk(path);
+        files_add(&g->out->files, path, secret ? KIND_SECRET : KIND_PLAIN,
+                  span_of(k->value, k->value_size));
+    }
+    return status;
 }
 
-int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
-                   const struct rendered_output *previous, struct rendered_output *r)
+static int add_config_input(const struct rendering *g, const struct confman_config *k,
+                            struct template_input *input)
 {
+    int status = k->secret && !k->template_hash
+                     ? ask_if_secret(g->o, g->client, k->key, &input->secret)
+                     : EXIT_DONE;
+    template_input_add(&g->out->inputs, input);
+    return status;
+}
+
+static int add_usual_variable(const struct confman_config *k, const char *short_key,
+                              struct rendered_output *r)
+{
+    char usual[NAME_MAX_BYTES];
+    usual_name(short_key, usual);
+    if (env_var_can_inject_code(usual))
+        return cli_error(EXIT_DONE,
+                         "run: %s is left out because %s can decide which code a program runs; "
+                         "--map %s=%s allows it",
+                         k->key, usual, k->key, usual);
+    return usual[0] ? add_variable(r, usual, k->key, span_of(k->value, k->value_size)) : EXIT_DONE;
+}
+
+/* A config that goes into a file or a template is also a variable only if --map says so. */
+static int render_config(const struct rendering *g, const struct confman_config *k,
+                         const struct rendered_output *previous)
+{
+    struct rendered_output *r = g->out;
+    const char *short_key = k->key + strlen(option_text_or(g->o, "prefix", ""));
+    const char *name = given(option_list(g->o, "map"), k->key);
+    struct template_input input = { .root = ROOT_CONFIG,
+                                    .name = span_text(short_key + (short_key[0] == '/')),
+                                    .value = span_of(k->value, k->value_size),
+                                    .json = k->type != CONFMAN_STRING && k->type != CONFMAN_BYTES,
+                                    .secret = k->secret };
+    bool filed = given(option_list(g->o, "file"), k->key) != NULL, omitted = name && !name[0];
+    bool templated = !omitted && templates_use(g->templates, &input);
+    if (!filed && !templated && (name ? omitted : !g->o->command))
+        return EXIT_DONE;
+    int status = check_resolved(k, previous, r);
+    if (k->secret && !k->unresolved)
+        rendered_add_secret_key(r, k->key);
+    r->has_secrets |= k->secret;
+    r->staged |= k->staged;
+    r->configs_hash = hash_config(k, r->configs_hash);
+    if (status == EXIT_DONE)
+        status = add_config_files(g, k);
+    if (status == EXIT_DONE && templated)
+        status = add_config_input(g, k, &input);
+    if (status != EXIT_DONE || omitted)
+        return status;
+    if (name)
+        return add_variable(r, name, k->key, input.value);
+    return filed || templated ? EXIT_DONE : add_usual_variable(k, short_key, r);
+}
+
+int render_configs(const struct options *o, const struct templates *templates, struct confman *c,
+                   const struct confman_list *list, const struct rendered_output *previous,
+                   struct rendered_output *r)
+{
+    struct rendering g = { .o = o, .templates = templates, .client = c, .out = r };
     int status = EXIT_DONE;
-    size_t skip = option_text(o, "prefix") ? strlen(option_text(o, "prefix")) : 0;
     miss(option_list(o, "file"), list, r, true);
     miss(option_list(o, "map"), list, r, false);
-    for (size_t i = 0; i < list->count && status == EXIT_DONE; i++) {
-        const struct confman_config *k = list->configs[i];
-        const char *file = given(option_list(o, "file"), k->key),
-                   *name = given(option_list(o, "map"), k->key);
-        char usual[NAME_MAX_BYTES];
-        if (!file && name && !name[0])
-            continue;
-        status = check_resolved(k, previous, r);
-        if (k->secret && !k->unresolved)
-            rendered_add_secret_key(r, k->key);
-        r->has_secrets |= k->secret;
-        r->staged |= k->staged;
-        r->configs_hash = hash_config(k, r->configs_hash);
-        if (file && status == EXIT_DONE)
-            status = add_config_file(o, c, k, file, r);
-        if (name ? !name[0] : file != NULL)
-            continue;
-        usual_name(k->key + skip, usual);
-        if (!name && env_var_can_inject_code(usual))
-            cli_error(EXIT_DONE,
-                      "run: %s is left out because %s can decide which code a program runs; "
-                      "--map %s=%s allows it",
-                      k->key, usual, k->key, usual);
-        else if (status == EXIT_DONE && (name || usual[0]))
-            status = add_variable(r, name ? name : usual, k->key, span_of(k->value, k->value_size));
-    }
+    for (size_t i = 0; i < list->count && status == EXIT_DONE; i++)
+        status = render_config(&g, list->configs[i], previous);
     return status;
 }
 
 /* ---- secrets ---- */
 
 static int take_member(const char *body, size_t size, const char *spec, const char *member,
-                       size_t member_len, const char *to, struct rendered_output *r)
+                       size_t member_len, const char *to, const struct rendering *g)
 {
+    struct rendered_output *r = g->out;
     char why[JSONR_WHY_MAX], name[NAME_MAX_BYTES];
     json_t *json = NULL;
     const json_t *v = NULL;
@@ -401,6 +415,7 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
     buf_open(&text, &cli_heap);
     if (v)
         jsonr_append_as_plain_string_or_json(v, &text);
+    struct template_input input = { ROOT_SECRET, span_text(to), buf_all(&text), .secret = true };
     int status = EXIT_DONE;
     if (!v)
         status = cli_error(EXIT_REFUSED,
@@ -408,7 +423,9 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
                            "or it is null; confman secret get shows its fields",
                            spec);
     else if (strchr(to, '/'))
-        add_file(r, to, KIND_SECRET, buf_all(&text));
+        files_add(&r->files, to, KIND_SECRET, buf_all(&text));
+    else if (templates_use(g->templates, &input))
+        template_input_add(&r->inputs, &input);
     else
         status = add_variable(r, to, spec, buf_all(&text));
     if (text.cap)
@@ -419,8 +436,7 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
 }
 
 /* PATH#NAME=VARIABLE or PATH#NAME=/FILE */
-static int render_secret(const struct options *o, struct confman *c, const char *spec,
-                         struct rendered_output *r)
+static int render_secret(const struct rendering *g, const char *spec)
 {
     const char *hash = strrchr(spec, '#'), *equals = hash ? strchr(hash, '=') : NULL;
     struct confman_answer *answer = NULL;
@@ -429,32 +445,35 @@ static int render_secret(const struct options *o, struct confman *c, const char 
     if (!equals || hash == spec || equals == hash + 1 || !equals[1])
         return cli_error(EXIT_USAGE, "run: --secret wants PATH#NAME=VARIABLE, not \"%s\"", spec);
     if (strchr(equals, '/') && !process_in_memory(equals + 1))
-        return refuse_disk(equals + 1);
+        return files_refuse_disk(equals + 1);
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/secrets/");
     percent_encode(span_of(spec, (size_t)(hash - spec)), "/", &path);
     buf_text(&path, "?reason=confman%20run&namespace=");
-    path_add(&path, option_text_or(o, "namespace", "secret"), "/");
+    path_add(&path, option_text_or(g->o, "namespace", "secret"), "/");
     buf_u8(&path, 0);
     enum confman_code code =
-        confman_request(c, "GET", (const char *)path.data, NULL, 0, 1, &answer, &e);
+        confman_request(g->client, "GET", (const char *)path.data, NULL, 0, 1, &answer, &e);
     buf_close(&path);
-    r->unavailable = code != CONFMAN_OK && (code == CONFMAN_BUSY || !strcmp(e.reason, "sealed"));
+    g->out->unavailable =
+        code != CONFMAN_OK && (code == CONFMAN_BUSY || !strcmp(e.reason, "sealed"));
     if (code != CONFMAN_OK)
         return cli_error(code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED,
                          "run: secret %.*s: %s", (int)(hash - spec), spec, e.text);
     int status = take_member(answer->body, answer->body_size, spec, hash + 1,
-                             (size_t)(equals - hash) - 1, equals + 1, r);
+                             (size_t)(equals - hash) - 1, equals + 1, g);
     confman_answer_free(answer);
     return status;
 }
 
-int render_secrets(const struct options *o, struct confman *c, struct rendered_output *r)
+int render_secrets(const struct options *o, const struct templates *templates, struct confman *c,
+                   struct rendered_output *r)
 {
+    struct rendering g = { .o = o, .templates = templates, .client = c, .out = r };
     int status = EXIT_DONE;
     r->has_secrets |= option_list(o, "secret")->n > 0;
     for (int i = 0; i < option_list(o, "secret")->n && status == EXIT_DONE; i++)
-        status = render_secret(o, c, option_list(o, "secret")->items[i], r);
+        status = render_secret(&g, option_list(o, "secret")->items[i]);
     return status;
 }
 
@@ -480,76 +499,6 @@ const char *const *secret_names(const struct options *o, struct arena *arena)
     return names;
 }
 
-/* ---- options ---- */
-
-static void warn_of_repeated_keys(const struct options *o, const char *option)
-{
-    const struct option_list *list = option_list(o, option);
-    for (int i = 0; i < list->n; i++) {
-        size_t len = strcspn(list->items[i], "=") + 1;
-        int first = 0;
-        while (strncmp(list->items[first], list->items[i], len) != 0)
-            first++;
-        if (strcmp(list->items[first], list->items[i]) != 0)
-            cli_error(EXIT_DONE, "run: --%s %s has no effect, because --%s %s comes first", option,
-                      list->items[i], option, list->items[first]);
-    }
-}
-
-/* Returns the files of --file and --secret, ended by NULL. */
-static const char **output_paths(const struct options *o, struct arena *arena)
-{
-    const struct option_list *files = option_list(o, "file"), *secrets = option_list(o, "secret");
-    const char **paths = ARENA_ARRAY(arena, const char *, (size_t)(files->n + secrets->n) + 1);
-    size_t n = 0;
-    for (int i = 0; i < files->n; i++)
-        paths[n++] = strchr(files->items[i], '=') + 1;
-    for (int i = 0; i < secrets->n; i++) {
-        const char *hash = strrchr(secrets->items[i], '#');
-        const char *equals = hash ? strchr(hash, '=') : NULL;
-        if (equals && strchr(equals, '/'))
-            paths[n++] = equals + 1;
-    }
-    paths[n] = NULL;
-    return paths;
-}
-
-/* Files are replaced by renaming, which would remove a device or a pipe. */
-static int check_replaceable(const char *path)
-{
-    struct stat s;
-    if (stat(path, &s) != 0 || S_ISREG(s.st_mode) || S_ISDIR(s.st_mode))
-        return EXIT_DONE;
-    return cli_error(EXIT_USAGE, "run: %s is a device, pipe or socket; name a regular file", path);
-}
-
-static int check_output(const struct options *o, const char *const *paths)
-{
-    static const char *const reserved[] = { "cache-file", "cache-key-file" };
-    for (size_t i = 0; i < sizeof(reserved) / sizeof(reserved[0]); i++)
-        if (strcmp(paths[0], option_text_or(o, reserved[i], "")) == 0)
-            return cli_error(EXIT_USAGE, "run: %s is also the --%s; name another file", paths[0],
-                             reserved[i]);
-    for (size_t i = 1; paths[i]; i++)
-        if (strcmp(paths[0], paths[i]) == 0)
-            cli_error(EXIT_DONE, "run: %s is named twice, and gets only one of the values",
-                      paths[0]);
-    return check_replaceable(paths[0]);
-}
-
-int render_check_options(const struct options *o)
-{
-    struct arena arena;
-    int status = EXIT_DONE;
-    warn_of_repeated_keys(o, "map");
-    warn_of_repeated_keys(o, "file");
-    arena_open(&arena, &cli_heap);
-    for (const char **path = output_paths(o, &arena); *path && status == EXIT_DONE; path++)
-        status = check_output(o, path);
-    arena_close(&arena);
-    return status;
-}
-
 /* ---- to the program ---- */
 
 char **rendered_environment(const struct rendered_output *r, struct arena *arena)
@@ -565,103 +514,4 @@ char **rendered_environment(const struct rendered_output *r, struct arena *arena
     for (size_t i = 0; i < r->n_variables; i++, at += strlen(at) + 1)
         out[k++] = at;
     return out;
-}
-
-static const char *temporary_name(const char *path, struct arena *arena)
-{
-    return arena_format(arena, "%s.confman-new", path);
-}
-
-static enum err write_temporary(const char *path, struct span value, bool sync)
-{
-    struct file *f;
-    enum err e = file_remove(path); /* an existing file could have another owner or mode */
-    e = file_open(path, FILE_CREATE, &f);
-    if (e != ERR_OK)
-        return e;
-    e = file_write(f, 0, value);
-    if (e == ERR_OK && sync)
-        e = file_sync(f);
-    file_close(f);
-    return e;
-}
-
-enum err write_private_file(const char *path, struct span data)
-{
-    struct arena arena;
-    arena_open(&arena, &cli_heap);
-    const char *temporary = temporary_name(path, &arena);
-    enum err e = write_temporary(temporary, data, true);
-    if (e == ERR_OK)
-        e = file_rename(temporary, path);
-    if (e != ERR_OK)
-        unlink(temporary);
-    arena_close(&arena);
-    return e;
-}
-
-/* Removes the file only if it looks like one of ours. Others, such as a default that came with the
- * program, stay. */
-static void remove_ours(const char *path)
-{
-    struct stat s;
-    if (lstat(path, &s) != 0)
-        return;
-    if (!S_ISREG(s.st_mode) || s.st_uid != geteuid() || (s.st_mode & 0777) != 0600)
-        cli_error(EXIT_DONE, "run: %s is not deleted because confman run did not write it", path);
-    else if (file_remove(path) != ERR_OK)
-        cli_error(EXIT_DONE, "run: %s", file_why());
-}
-
-enum write_step { STEP_WRITE, STEP_RENAME, STEP_DISCARD };
-
-static enum err step_file(enum write_step step, const char *path, const char *temporary,
-                          struct span value)
-{
-    struct stat s;
-    if (step == STEP_DISCARD) {
-        unlink(temporary);
-        return ERR_OK;
-    }
-    if (step == STEP_RENAME) /* it is gone if the same path was given twice */
-        return lstat(temporary, &s) == 0 ? file_rename(temporary, path) : ERR_OK;
-    enum err e = write_temporary(temporary, value, false);
-    /* Renaming onto a directory fails, which must be known before another file is replaced. */
-    if (e == ERR_OK && lstat(path, &s) == 0 && S_ISDIR(s.st_mode))
-        e = file_rename(temporary, path);
-    return e;
-}
-
-static enum err step_all_files(const struct rendered_output *r, enum write_step step,
-                               struct arena *arena)
-{
-    struct span rest = buf_all(&r->files);
-    struct rendered_file f;
-    enum err e = ERR_OK;
-    while (e == ERR_OK && next_file(&rest, &f)) {
-        if (f.kind != KIND_REMOVED)
-            e = step_file(step, f.path, temporary_name(f.path, arena), f.value);
-        else if (step == STEP_RENAME)
-            remove_ours(f.path);
-    }
-    return e;
-}
-
-int rendered_write(const struct rendered_output *r)
-{
-    struct arena arena;
-    struct rendered_file f;
-    int status = EXIT_DONE;
-    /* Values from the cache were rendered when other file systems may have been mounted. */
-    for (struct span rest = buf_all(&r->files); next_file(&rest, &f);)
-        if (f.kind == KIND_SECRET && !process_in_memory(f.path))
-            return refuse_disk(f.path);
-    arena_open(&arena, &cli_heap);
-    if (step_all_files(r, STEP_WRITE, &arena) != ERR_OK ||
-        step_all_files(r, STEP_RENAME, &arena) != ERR_OK) {
-        status = cli_error(EXIT_REFUSED, "run: %s", file_why());
-        step_all_files(r, STEP_DISCARD, &arena);
-    }
-    arena_close(&arena);
-    return status;
 }

@@ -1,15 +1,12 @@
 /* `confman run`: a program with its configs, looked after. */
 #include <signal.h>
 #include <string.h>
-#include <strings.h>
 #include <unistd.h>
-#include "agent/run/run.h"
+#include "agent/run/running.h"
 #include "base/backoff.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
-#include "cli/client.h"
-#include "cli/connection.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -31,52 +28,7 @@ enum {
     SPREAD_S = 60,              /* the default of --spread */
     GAP_MS = 1000,
     GAP_MAX_MS = 60000,
-    CALM_MS = 30000,   /* between restarts: doubles, until calm */
-    GOODBYE_MS = 4000, /* how long the exit waits for a server to record an orderly shutdown */
-};
-
-struct running {
-    const struct options *o;
-    struct confman *client;
-    struct confman_copy *copy;
-    struct loop *loop;
-    struct service_registration *served; /* NULL: it is no service */
-    struct loop_timer due, stop, drain, settle, rotate, first_reload, reload_timeout, access,
-        unready;
-    int drained; /* what it is sent when others know that it is not there any more; 0: nothing */
-    struct on_change change;
-    int signals, child, status;
-    int64_t changes, revision, started_ms, gap_ms; /* revision: of what was read last */
-    int reload;     /* process ID of the running --on-change command, or 0 */
-    bool overdue;   /* that command has exceeded --reload-timeout */
-    bool deferred;  /* a change waits for that command to end */
-    bool unproven;  /* the check or the reload command has not succeeded with the current values */
-    bool starting;  /* the reload command is verifying the values of the start */
-    bool unusable;  /* the latest revision could not be rendered, or was refused */
-    bool leaving;   /* an orderly shutdown was announced */
-    bool stopping;  /* asked to end so that it can be started again */
-    bool ending;    /* asked to end for good */
-    bool exited;    /* the program has exited, but processes that it started may remain */
-    bool signalled; /* its whole process group has got SIGTERM */
-    bool killed;    /* and SIGKILL */
-    bool offline;   /* it was started from the cache, and no server has answered yet */
-    bool refused;   /* a refusal by the server was reported, and has not ended */
-    bool cached;    /* the cache file has usable values */
-    bool settling;  /* the timer `settle` is set */
-    enum { ROTATION_NONE, ROTATION_WAITING, ROTATION_DUE } rotation; /* of changed secrets */
-    bool settled;       /* the program has run well with the current values for a while */
-    bool changed;       /* the values have changed since the first start */
-    bool reload_failed; /* the reload command has failed with the current values */
-    bool aborted;       /* it had crashed when the ending began, or caused it, as by `kill 0` */
-    /* While the program is back on earlier values: the refusal_hash of the values that it refused,
-     * and why. Otherwise 0. */
-    uint64_t refusal;
-    char refusal_why[96];
-    struct buf started_variables; /* the variables at the program's start */
-    struct process_group group;
-    struct last_good_cache cache;
-    struct rendered_output now;
-    struct rendered_output good; /* the last proven values before `now`; revision 0 if none */
+    CALM_MS = 30000, /* between restarts: doubles, until calm */
 };
 
 static int64_t drain_seconds(const struct options *o)
@@ -107,20 +59,29 @@ static enum confman_code read_copy(struct running *r, struct rendered_output *ou
     return code;
 }
 
+/* Uses the instances that the program has, so that a change of them cannot make values fail. */
+static int expand(struct running *r, struct rendered_output *values)
+{
+    return templates_expand(r->templates, buf_all(&values->inputs), instances_in_use(r->instances),
+                            &values->expanded);
+}
+
 static int render(struct running *r, struct rendered_output *out)
 {
     struct confman_list *list = NULL;
     rendered_open(out);
     enum confman_code code = read_copy(r, out, &list);
     int status = code == CONFMAN_OK
-                     ? render_configs(r->o, r->client, list, &r->now, out)
+                     ? render_configs(r->o, r->templates, r->client, list, &r->now, out)
                      : cli_error(EXIT_UNREACHABLE, "run: %s", confman_code_name(code));
     if (code == CONFMAN_OK)
         rendered_hash_configs(list, out);
     confman_list_free(list);
     if (status == EXIT_DONE)
-        status = render_secrets(r->o, r->client, out);
-    return status == EXIT_DONE ? render_end(out) : status;
+        status = render_secrets(r->o, r->templates, r->client, out);
+    if (status == EXIT_DONE)
+        status = render_end(out);
+    return status == EXIT_DONE ? expand(r, out) : status;
 }
 
 /* ---- the last known good ---- */
@@ -128,9 +89,8 @@ static int render(struct running *r, struct rendered_output *out)
 /* It includes the configs' revisions, so writing a refused value again makes another attempt. */
 static uint64_t refusal_hash(const struct rendered_output *values)
 {
-    return hash_bytes(buf_all(&values->files),
-                      hash_bytes(buf_all(&values->variables), values->templates_hash)) |
-           1;
+    uint64_t hash = hash_bytes(buf_all(&values->variables), values->templates_hash);
+    return hash_bytes(buf_all(&values->inputs), hash_bytes(buf_all(&values->files), hash)) | 1;
 }
 
 /* Replaces the refused values and their files with the last good ones, which the caller then gives
@@ -139,7 +99,8 @@ static bool fall_back(struct running *r, const char *why)
 {
     if (r->refusal || r->offline ||
         (!r->good.revision && !last_good_cache_load(&r->cache, r->client, &r->good)) ||
-        rendered_same(&r->good, &r->now) || rendered_write(&r->good) != EXIT_DONE)
+        expand(r, &r->good) != EXIT_DONE || rendered_same(&r->good, &r->now) ||
+        files_write(r->files, &r->good) != EXIT_DONE)
         return false;
     /* Otherwise only a secret differs, and the record could not tell when that is repaired. */
     if (r->now.configs_hash != r->good.configs_hash)
@@ -233,7 +194,11 @@ static void refuse(struct running *r, const char *why)
 static void on_unready(void *context)
 {
     struct running *r = context;
-    if (r->unproven && !r->ending && !r->reload)
+    if (r->reload && r->refreshing)
+        loop_timer_set(r->loop, &r->unready, loop_clock_us() / 1000 + QUIET_MS);
+    else if (r->refreshing && r->change.action == ACTION_RESTART)
+        cli_error(EXIT_DONE, "run: the check has not passed since the restart for other instances");
+    else if (r->unproven && !r->ending && !r->reload)
         refuse(r, "its check has not passed since its restart or reload");
 }
 
@@ -282,7 +247,9 @@ static int start(struct running *r)
     forget_started_variables(r);
     buf_span(&r->started_variables, buf_all(&r->now.variables));
     arena_open(&arena, &cli_heap);
-    enum err e = process_spawn(r->o->command, rendered_environment(&r->now, &arena), &r->child);
+    enum err e = r->o->command ? process_spawn(r->o->command, rendered_environment(&r->now, &arena),
+                                               &r->child)
+                               : ERR_OK;
     arena_close(&arena);
     r->started_ms = loop_clock_us() / 1000;
     if (e != ERR_OK) {
@@ -290,8 +257,9 @@ static int start(struct running *r)
         return cli_error(EXIT_REFUSED, "run: no process can be started");
     }
     service_registration_start(r->served);
-    /* Without a check, only the reload command can show that a rollout's values work. */
-    if (r->change.action == ACTION_EXEC && !r->served && r->now.staged)
+    /* Without a check, only the reload command can show that a rollout's values work. A
+     * program that was started elsewhere has not read the files yet. */
+    if (r->change.action == ACTION_EXEC && !r->served && (r->now.staged || !r->o->command))
         schedule_first_reload(r);
     else
         acknowledge_when_ready(r);
@@ -346,7 +314,7 @@ static void restart(struct running *r)
 
 /* One reload command runs at a time, and its files are not replaced meanwhile. Otherwise a slow
  * command could finish last and put older values into effect. */
-static void defer_change(struct running *r)
+void running_defer_change(struct running *r)
 {
     CHECK(r->reload);
     r->deferred = true;
@@ -365,10 +333,10 @@ static void on_reload_timeout(void *context)
     bool limited = option_given(r->o, "reload-timeout");
     cli_error(EXIT_DONE, "run: %s; it is killed when newer values arrive",
               limited ? problem : "the --on-change command has run for a minute");
-    if (limited)
+    if (limited && !r->refreshing)
         tell(r, problem);
     if (r->deferred)
-        defer_change(r);
+        running_defer_change(r);
 }
 
 static void on_reload_ended(struct running *r, int status)
@@ -380,6 +348,11 @@ static void on_reload_ended(struct running *r, int status)
         loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000);
     r->reload = 0;
     r->overdue = r->deferred = false;
+    r->interrupted = status && killed && !r->refreshing;
+    if (r->refreshing && !r->ending) {
+        refresh_on_reload_ended(r, status);
+        return;
+    }
     /* A command that we have stopped says nothing more about the values. */
     if (r->ending || (status && killed))
         return;
@@ -409,7 +382,10 @@ static void run_reload_command(struct running *r)
     if (process_spawn(words, rendered_environment(&r->now, &arena), &r->reload) != ERR_OK) {
         r->reload = 0;
         cli_error(EXIT_REFUSED, "run: no process can be started");
-        tell(r, "no process can be started for the --on-change command");
+        if (r->refreshing)
+            refresh_on_reload_ended(r, EXIT_REFUSED);
+        else
+            tell(r, "no process can be started for the --on-change command");
     } else {
         loop_timer_set(r->loop, &r->reload_timeout, loop_clock_us() / 1000 + timeout_ms);
     }
@@ -419,8 +395,12 @@ static void run_reload_command(struct running *r)
 static void on_first_reload_due(void *context)
 {
     struct running *r = context;
-    if (!r->ending && !r->reload)
+    if (r->reload && r->refreshing) {
+        schedule_first_reload(r);
+    } else if (!r->ending && !r->reload) {
+        r->refreshing = false;
         run_reload_command(r);
+    }
 }
 
 static void warn_of_stale_variables(const struct running *r)
@@ -436,10 +416,20 @@ static void warn_of_stale_variables(const struct running *r)
     arena_close(&arena);
 }
 
+void running_notify(struct running *r)
+{
+    if (r->change.action == ACTION_RESTART)
+        restart(r);
+    else if (r->change.action == ACTION_SIGNAL)
+        process_send(r->child, r->change.signal);
+    else if (r->change.action == ACTION_EXEC)
+        run_reload_command(r);
+}
+
 static void act(struct running *r)
 {
     r->changed = true;
-    r->starting = r->settled = r->reload_failed = false;
+    r->starting = r->settled = r->reload_failed = r->refreshing = r->interrupted = false;
     loop_timer_clear(r->loop, &r->unready);
     loop_timer_clear(r->loop, &r->first_reload);
     r->unproven = true;
@@ -447,21 +437,10 @@ static void act(struct running *r)
     loop_timer_clear(r->loop, &r->settle);
     if (r->served)
         service_registration_set_ready_callback(r->served, NULL, NULL);
-    switch (r->change.action) {
-    case ACTION_RESTART:
-        restart(r);
-        return;
-    case ACTION_SIGNAL:
-        warn_of_stale_variables(r);
-        process_send(r->child, r->change.signal);
+    warn_of_stale_variables(r);
+    running_notify(r);
+    if (r->change.action == ACTION_SIGNAL || r->change.action == ACTION_WRITE)
         acknowledge_when_ready(r);
-        return;
-    case ACTION_EXEC:
-        run_reload_command(r);
-        return;
-    case ACTION_NONE:
-        return;
-    }
 }
 
 static void on_rotation_due(void *context)
@@ -583,8 +562,8 @@ static void on_due(void *context)
         rendered_close(&next);
     } else if (r->reload) {
         rendered_close(&next);
-        defer_change(r);
-    } else if (rendered_write(&next) != EXIT_DONE) {
+        running_defer_change(r);
+    } else if (files_write(r->files, &next) != EXIT_DONE) {
         reject(r, &next, "its files cannot be written: see standard error");
         retry_later(r);
     } else {
@@ -640,7 +619,7 @@ static bool on_program_failed(struct running *r)
     char why[64];
     snprintf(why, sizeof(why), "the program has ended with status %d", r->status);
     tell(r, why);
-    if (r->settled || !r->cache.path)
+    if (r->settled || !r->cache.path || (r->refreshing && r->change.action == ACTION_RESTART))
         return false;
     /* The good values fail too, so the refused ones may not have been the cause. */
     if (r->refusal)
@@ -664,7 +643,8 @@ static void finish(struct running *r)
         loop_timer_clear(r->loop, &r->settle);
         loop_timer_clear(r->loop, &r->first_reload);
         (void)service_deregister_instance(r->served);
-        (void)rendered_write(&r->now); /* in case the program removed its files when it stopped */
+        (void)files_write(r->files,
+                          &r->now); /* in case the program removed its files when it stopped */
         r->status = start(r);
         if (r->status == EXIT_DONE) {
             on_copy(r, 0, 0); /* what has changed while it stopped */
@@ -724,6 +704,24 @@ static void announce_shutdown(struct running *r, bool unhealthy)
         tell(r, "it was stopped while its check was failing");
 }
 
+static void forward_signal(struct running *r, int number, bool typed, int sender)
+{
+    bool ends = number == SIGTERM || number == SIGINT || number == SIGQUIT;
+    if (ends && !r->ending)
+        r->aborted = r->o->command && sender == r->child && !r->stopping;
+    r->ending = r->ending || ends;
+    if (!r->o->command) {
+        if (ends)
+            loop_stop(r->loop);
+    } else if (ends && !typed) {
+        stop_by(r, number);
+    } else if (ends) {
+        (void)service_deregister_instance(r->served); /* the program is ending already */
+    } else if (!typed && !r->exited) {
+        process_send(r->child, number);
+    }
+}
+
 static void on_signal(void *context, int fd, int events)
 {
     struct running *r = context;
@@ -731,20 +729,9 @@ static void on_signal(void *context, int fd, int events)
     bool typed, child, was_ending = r->ending;
     bool unhealthy = service_registration_is_check_failing(r->served);
     (void)events;
-    while (process_signal_next_from(fd, &number, &typed, &child, &sender)) {
-        if (child)
-            continue;
-        bool ends = number == SIGTERM || number == SIGINT || number == SIGQUIT;
-        if (ends && !r->ending)
-            r->aborted = sender == r->child && !r->stopping;
-        r->ending = r->ending || ends;
-        if (ends && !typed)
-            stop_by(r, number);
-        else if (ends)
-            (void)service_deregister_instance(r->served); /* the program is ending already */
-        else if (!typed && !r->exited)
-            process_send(r->child, number);
-    }
+    while (process_signal_next_from(fd, &number, &typed, &child, &sender))
+        if (!child)
+            forward_signal(r, number, typed, sender);
     while (process_reap(&id, &status))
         if (id == r->child && !r->exited)
             on_program_exited(r, status);
@@ -759,73 +746,6 @@ static void on_signal(void *context, int fd, int events)
 
 /* ---- from beginning to end ---- */
 
-/* An environment needs no record, so it is unknown only if it has no configs either. */
-static void warn_of_unknown_environment(const struct running *r, struct arena *arena)
-{
-    const char *name = option_text_or(r->o, "environment", "default");
-    struct confman_answer *record = NULL, *configs = NULL;
-    if (strcmp(name, "default") != 0 &&
-        confman_request(r->client, "GET", arena_format(arena, "/v1/environments/%s", name), NULL, 0,
-                        1, &record, NULL) == CONFMAN_NOT_FOUND &&
-        confman_request(r->client, "GET",
-                        arena_format(arena, "/v1/config?limit=1&environment=%s", name), NULL, 0, 1,
-                        &configs, NULL) == CONFMAN_OK &&
-        strstr(configs->body, "{\"items\":[]") == configs->body)
-        cli_error(EXIT_DONE,
-                  "run: there is no environment \"%s\", so the program gets no configs; "
-                  "confman environment list shows those that exist",
-                  name);
-    confman_answer_free(record);
-    confman_answer_free(configs);
-}
-
-static int follow(struct running *r, struct arena *arena)
-{
-    struct confman_copy_options what = CONFMAN_COPY_OPTIONS;
-    struct confman_error e;
-    what.environment = option_text(r->o, "environment");
-    what.prefix = option_text(r->o, "prefix");
-    what.cache_file = r->cache.path;
-    what.resolve = 1;
-    what.reports = 1;
-    what.cache_read_only = 1;
-    what.follow_secrets = option_flag(r->o, "follow-secrets");
-    what.secrets = secret_names(r->o, arena);
-    enum confman_code code = confman_copy_open(r->client, &what, &r->copy, &e);
-    if (code == CONFMAN_INVALID && what.secrets[0] && !what.follow_secrets) {
-        what.secrets = NULL;
-        code = confman_copy_open(r->client, &what, &r->copy, &e);
-        if (code == CONFMAN_OK)
-            cli_error(EXIT_DONE, "run: --secret names too many secrets for confman deliveries "
-                                 "to show their versions");
-    }
-    if (code != CONFMAN_OK)
-        return cli_error(EXIT_USAGE, "run: %s", e.text);
-    r->cached = what.cache_file && e.code != CONFMAN_FILE && access(what.cache_file, F_OK) == 0;
-    if (e.code == CONFMAN_FILE)
-        cli_error(EXIT_DONE, "run: the last known good is not used: %s", e.text);
-    if (confman_copy_wait(r->copy, CONFMAN_LIVE, r->o->timeout_ms, &e) == CONFMAN_OK) {
-        warn_of_unknown_environment(r, arena);
-        return EXIT_DONE;
-    }
-    /* The CORRUPT alarm stops everyone's reads, so it is an outage and not a denial of access. */
-    bool outage =
-        e.code == CONFMAN_UNAVAILABLE || strcmp(e.reason, err_code(ERR_CORRUPT_CLUSTER)) == 0;
-    r->offline = outage && !confman_copy_changes(r->copy);
-    if (confman_copy_state(r->copy) == CONFMAN_EMPTY && e.code == CONFMAN_DENIED && !what.prefix)
-        return cli_error(EXIT_REFUSED, "run: %s; without --prefix, all configs are read", e.text);
-    if (confman_copy_state(r->copy) == CONFMAN_EMPTY)
-        return cli_error(e.code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED, "run: %s",
-                         e.text);
-    cli_error(EXIT_DONE, "run: with the last known good, of revision %lld: %s",
-              (long long)confman_copy_revision(r->copy), e.text);
-    r->refused = e.code == CONFMAN_LOGIN || e.code == CONFMAN_DENIED;
-    if (e.code == CONFMAN_DENIED)
-        cli_error(EXIT_DONE, "run: with an older server, or configs that exceed a resolved view, "
-                             "subscribing needs read on the whole environment and its parents");
-    return EXIT_DONE;
-}
-
 static bool no_more(void *context)
 {
     (void)context;
@@ -839,17 +759,28 @@ static int prepare_first_values(struct running *r)
     bool cached = r->offline && confman_copy_list(r->copy, NULL, &list) == CONFMAN_OK &&
                   last_good_cache_load_encrypted(&r->cache, list, &r->now);
     confman_list_free(list);
-    int status = cached ? EXIT_DONE : render(r, &r->now);
+    int status = cached ? expand(r, &r->now) : render(r, &r->now);
     r->revision = r->now.revision;
     if (status != EXIT_DONE)
         return status;
     if (!last_good_cache_is_refused(&r->cache, r->now.templates_hash) || !fall_back(r, why))
-        return rendered_write(&r->now);
+        return files_write(r->files, &r->now);
     tell(r, why);
     return EXIT_DONE;
 }
 
-static int supervise(struct running *r)
+int running_write_once(struct running *r)
+{
+    int status = prepare_first_values(r);
+    r->leaving = status == EXIT_DONE && !r->offline;
+    if (status == EXIT_DONE) {
+        tell(r, NULL);
+        save_cache(r);
+    }
+    return status;
+}
+
+int running_supervise(struct running *r)
 {
     int status = prepare_first_values(r);
     r->settle = (struct loop_timer){ .callback = on_settled, .context = r };
@@ -875,7 +806,9 @@ static int supervise(struct running *r)
     loop_watch(r->loop, r->signals, LOOP_READ, on_signal, r);
     loop_watch(r->loop, confman_copy_fd(r->copy), LOOP_READ, on_copy, r);
     on_copy(r, 0, 0); /* what has changed since it was read */
+    refresh_start(r);
     loop_run(r->loop, no_more, NULL, 0);
+    refresh_stop(r);
     loop_unwatch(r->loop, r->signals);
     loop_unwatch(r->loop, confman_copy_fd(r->copy));
     loop_timer_clear(r->loop, &r->due);
@@ -892,85 +825,4 @@ static int supervise(struct running *r)
     service_registration_close(r->served);
     loop_close(r->loop);
     return r->status;
-}
-
-static const char *name_of(char *const *command)
-{
-    const char *slash = command ? strrchr(command[0], '/') : NULL;
-    return slash ? slash + 1 : command ? command[0] : NULL;
-}
-
-/* Rollouts restart only some instances of a program at a time, and wait for no passive one. */
-static const char *labels_of(const struct running *r, struct arena *arena)
-{
-    struct buf b;
-    buf_open(&b, &cli_heap);
-    for (int i = 0; i < option_list(r->o, "label")->n; i++)
-        buf_format(&b, "%s,", option_list(r->o, "label")->items[i]);
-    if (option_text(r->o, "zone") && !strpbrk(option_text(r->o, "zone"), ",\r\n"))
-        buf_format(&b, "zone=%s,", option_text(r->o, "zone"));
-    buf_text(&b, r->change.action == ACTION_RESTART ? "restarts=true"
-                 : r->change.action == ACTION_NONE  ? "passive=true"
-                                                    : "");
-    return arena_take_text(arena, &b);
-}
-
-int run_run(const struct options *o, struct arena *arena)
-{
-    struct running r = { .o = o };
-    struct confman_options options = CONFMAN_OPTIONS;
-    struct confman_error e;
-    struct span user, password;
-    struct buf kept;
-    int status = run_check_options(o, &r.change);
-    if (status == EXIT_DONE && o->consistency && strcasecmp(o->consistency, "session") != 0 &&
-        strcasecmp(o->consistency, "serializable") != 0)
-        return cli_error(EXIT_USAGE, "run: --consistency must be session or serializable");
-    if (status == EXIT_DONE)
-        status = last_good_cache_open(&r.cache, o);
-    if (status == EXIT_DONE && !o->token)
-        status = credentials_read(o, &user, &password);
-    if (status != EXIT_DONE)
-        return status;
-    options.endpoints = o->endpoint;
-    options.ca_file = o->cacert;
-    options.cert_file = o->cert;
-    options.key_file = o->key;
-    options.insecure_skip_verify = o->insecure_skip_verify;
-    options.client = option_text_or(o, "client", name_of(o->command));
-    options.labels = labels_of(&r, arena);
-    options.token = o->token;
-    if (!o->token && user.len) {
-        options.user = arena_text(arena, user);
-        options.password = arena_text(arena, password);
-    }
-    buf_open(&kept, &cli_heap);
-    if (!o->token && !user.len && login_find_saved_token(o, o->endpoint, &kept))
-        options.token = arena_text(arena, buf_all(&kept));
-    buf_close(&kept);
-    options.timeout_ms = o->timeout_ms;
-    r.signals = process_signals(); /* before there are threads */
-    if (r.signals < 0 || confman_open(&options, &r.client, &e) != CONFMAN_OK)
-        return cli_error(EXIT_USAGE, "run: %s", r.signals < 0 ? "no descriptor" : e.text);
-    rendered_open(&r.now);
-    rendered_open(&r.good);
-    buf_open(&r.started_variables, &cli_heap);
-    if (confman_session_set(r.client, cli_get_session_token(o), &e) == CONFMAN_OK)
-        status = follow(&r, arena);
-    else
-        status = cli_error(EXIT_USAGE, "run: %s: %s", o->session, e.text);
-    process_group_open(&r.group);
-    if (status == EXIT_DONE)
-        status = supervise(&r);
-    process_group_close(&r.group);
-    if (r.leaving)
-        (void)!confman_goodbye(r.copy, GOODBYE_MS);
-    rendered_close(&r.now);
-    rendered_close(&r.good);
-    forget_started_variables(&r);
-    buf_close(&r.started_variables);
-    last_good_cache_close(&r.cache);
-    confman_copy_close(r.copy);
-    confman_close(r.client);
-    return status;
 }

@@ -11,9 +11,9 @@ int run_run(const struct options *o, struct arena *arena);
 const char *run_cached_environment(const struct options *o, const char *project,
                                    struct arena *arena);
 
-/* What --on-change asks for. */
+/* What --on-change asks for. ACTION_WRITE, the default without a program, only writes the files. */
 struct on_change {
-    enum { ACTION_RESTART, ACTION_SIGNAL, ACTION_EXEC, ACTION_NONE } action;
+    enum { ACTION_RESTART, ACTION_SIGNAL, ACTION_EXEC, ACTION_NONE, ACTION_WRITE } action;
     int signal;
     const char *command;
 };
@@ -23,6 +23,7 @@ int run_check_options(const struct options *o, struct on_change *change);
 struct confman_answer;
 struct confman_list;
 struct confman;
+struct templates;
 
 /* The environment variables and files that are generated for the child process. They are rebuilt
  * from all configs and secrets, and compared with the previous result to detect a change. */
@@ -30,6 +31,10 @@ struct rendered_output {
     struct buf variables;   /* "NAME=value", each ended by NUL */
     struct buf files;       /* path, NUL, enum file_kind (1 byte), length (varint), value */
     struct buf secret_keys; /* NUL-terminated keys of the configs that contain a secret */
+    /* The configs and secrets that templates use, and the files that templates_expand has made of
+     * them, in the form of `files`. Keeping the inputs lets any set of values, such as the last
+     * good one, be combined with the current service instances. */
+    struct buf inputs, expanded;
     size_t n_variables;
     int64_t revision;
     uint64_t configs_hash; /* a hash of the configs that ignores the values of secrets */
@@ -49,19 +54,17 @@ void rendered_close(struct rendered_output *r); /* wipes the buffers, which may 
 bool rendered_same(const struct rendered_output *a, const struct rendered_output *b);
 /* Appends the names of the variables that differ between two buffers like `variables`. */
 void list_changed_variables(struct span before, struct span after, struct buf *out);
-/* Validates the output options, and warns if --map or --file repeats a key. Prints an error and
- * returns EXIT_USAGE if an output file would overwrite a device, a pipe, the cache file or the
- * cache's key file. */
-int render_check_options(const struct options *o);
 /* Adds the configs in `list` to `r`, as environment variables and files. Prints an error and
  * returns EXIT_USAGE if a value is invalid for a variable, or if a secret would be stored on
  * disk. */
-int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
-                   const struct rendered_output *previous, struct rendered_output *r);
+int render_configs(const struct options *o, const struct templates *templates, struct confman *c,
+                   const struct confman_list *list, const struct rendered_output *previous,
+                   struct rendered_output *r);
 /* Sets templates_hash and values_hash. */
 void rendered_hash_configs(const struct confman_list *list, struct rendered_output *out);
 void rendered_add_secret_key(struct rendered_output *r, const char *key);
-int render_secrets(const struct options *o, struct confman *c, struct rendered_output *r);
+int render_secrets(const struct options *o, const struct templates *templates, struct confman *c,
+                   struct rendered_output *r);
 /* Call this after the other render functions. Prints an error and returns EXIT_USAGE if two
  * variables have the same name. */
 int render_end(const struct rendered_output *r);
@@ -71,10 +74,6 @@ bool env_var_can_inject_code(const char *variable);
 /* Returns this process's environment with r's variables added or replaced. The array is in the
  * arena, and points into r. */
 char **rendered_environment(const struct rendered_output *r, struct arena *arena);
-/* Writes the program's files and removes obsolete ones. No file is replaced if any of them cannot
- * be written, or if a file with a secret would be stored on disk instead of in a memory file system
- * such as tmpfs. */
-int rendered_write(const struct rendered_output *r);
 /* Replaces a file atomically and syncs its data. Only its owner can read it. */
 enum err write_private_file(const char *path, struct span data) MUST_CHECK;
 /* Returns a NULL-terminated array of the secrets that --secret names, each as "NAMESPACE/PATH". */
@@ -83,13 +82,15 @@ const char *const *secret_names(const struct options *o, struct arena *arena);
 /* The cache of the last values with which the program ran successfully (last_good.c). */
 struct last_good_cache {
     const struct options *o;
+    const struct templates *templates;
     const char *path; /* NULL if there is no cache */
     bool has_key;
     uint8_t key[CIPHER_KEY];
 };
 /* Initializes the cache, and reads the key in --cache-key-file if that is given. Prints an error
  * and returns EXIT_USAGE on failure. */
-int last_good_cache_open(struct last_good_cache *cache, const struct options *o);
+int last_good_cache_open(struct last_good_cache *cache, const struct options *o,
+                         const struct templates *templates);
 void last_good_cache_close(struct last_good_cache *cache);
 void last_good_cache_save(const struct last_good_cache *cache, const struct rendered_output *r);
 /* Loads the last saved configs and secrets from the encrypted cache file into `out`, which must be

@@ -374,7 +374,7 @@ static int expand_options(struct options *o, struct arena *arena)
     if (!option_given(o, prefix))
         option_set(o, prefix, "");
     /* The program's cache and its secrets are named after the environment. */
-    if (o->command && !option_given(o, "environment") && key_environment(o))
+    if (o->verb->run == run_run && !option_given(o, "environment") && key_environment(o))
         option_set(o, "environment", key_environment(o));
     for (int i = 0; i < VERB_OPTIONS_MAX && o->verb->options[i] && status == EXIT_DONE; i++)
         status = expand_option(o, i, arena);

@@ -13,10 +13,26 @@ static const struct cli_option opt_map = {
     .text = "use another variable name for a config; an empty name omits the config",
     .names = NAMES_CONFIG
 };
-static const struct cli_option opt_file = {
-    "file", OPTION_LIST, "KEY=PATH",
-    .text = "write this config to a file that only its owner can read", .names = NAMES_CONFIG
+static const struct cli_option opt_file = { "file", OPTION_LIST, "KEY=PATH",
+                                            .text =
+                                                "write this config to a file instead of a variable",
+                                            .names = NAMES_CONFIG };
+static const struct cli_option opt_template = {
+    "template", OPTION_LIST, "SOURCE=PATH",
+    .text = "write the file PATH from the Mustache template SOURCE, which can use config.KEY, "
+            "secret.VARIABLE, env.VARIABLE and service.NAME"
 };
+static const struct cli_option opt_file_mode = {
+    "file-mode", OPTION_LIST, "[PATH=]MODE",
+    .text = "the octal mode of one written file, or of all others (default: 0600)"
+};
+static const struct cli_option opt_file_owner = {
+    "file-owner", OPTION_LIST, "[PATH=]USER[:GROUP]",
+    .text = "the owner of one written file, or of all others; :GROUP sets only the group"
+};
+static const struct cli_option opt_run_once = { "once", OPTION_FLAG,
+                                                .text =
+                                                    "without a program: write the files and exit" };
 static const struct cli_option opt_secret = {
     "secret", OPTION_LIST, "PATH#NAME=VARIABLE|/FILE",
     .text = "pass a field of a secret in a variable or a file. The file must be on an in-memory "
@@ -25,7 +41,7 @@ static const struct cli_option opt_secret = {
 };
 static const struct cli_option opt_on_change = {
     "on-change", OPTION_TEXT, "restart|signal:NAME|exec:COMMAND|none",
-    .text = "what to do when configs have changed (default: restart)"
+    .text = "what to do when configs have changed (default: restart, or nothing without a program)"
 };
 static const struct cli_option opt_reload_timeout = {
     "reload-timeout", OPTION_SECONDS, "DURATION",
@@ -86,13 +102,14 @@ static const struct cli_option opt_host = {
 };
 
 static const struct cli_verb run_verbs[] = {
-    { "-- COMMAND...", VERB_READS, run_run, .names = { NAMES_CONFIG, .option = "prefix" },
+    { "[-- COMMAND...]", VERB_READS, run_run, .names = { NAMES_CONFIG, .option = "prefix" },
       .options = { &opt_environment,    &opt_run_prefix, &opt_map,        &opt_file,
                    &opt_secret,         &opt_namespace,  &opt_on_change,  &opt_reload_timeout,
                    &opt_follow_secrets, &opt_spread,     &opt_cache_file, &opt_cache_key_file,
                    &opt_client,         &opt_label,      &opt_service,    &opt_port,
                    &opt_check,          &opt_drain,      &opt_host,       &opt_ns,
-                   &opt_tags,           &opt_zone } },
+                   &opt_tags,           &opt_zone,       &opt_template,   &opt_file_mode,
+                   &opt_file_owner,     &opt_run_once } },
     { 0 },
 };
 
@@ -105,7 +122,8 @@ const struct cli_command run_command = {
         "example, with --prefix app/, the key app/db-host becomes DB_HOST. In a project, and with "
         "a project's key, the prefix is that of the project. When the configs "
         "change, the program is restarted or notified. confman run forwards signals to the "
-        "program, and exits with the program's status",
+        "program, and exits with the program's status. Without a program, it keeps the files up to "
+        "date",
     .example =
         "confman run --environment prod --prefix app/ --cache-file /var/cache/app -- ./server",
     .verbs = run_verbs,

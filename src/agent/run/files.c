@@ -1,0 +1,363 @@
+/* Writes all files of `confman run` together, each under a temporary name first. */
+#include "agent/run/files.h"
+#include <errno.h>
+#include <fcntl.h>
+#include <grp.h>
+#include <pwd.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include "base/check.h"
+#include "base/format.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "io/file/file.h"
+#include "io/process/process.h"
+
+enum { PRIVATE_MODE = 0600 };
+#define SAME_USER ((uid_t)(-1))
+#define SAME_GROUP ((gid_t)(-1))
+
+struct output {
+    const char *path;
+    mode_t mode;
+    uid_t user;
+    gid_t group;
+    bool has_mode; /* --file-mode applies to it */
+    bool warned;   /* of a secret that everybody can read */
+};
+
+struct files {
+    struct output items[3 * OPTIONS_LIST_MAX];
+    size_t n;
+};
+
+struct rendered_file {
+    const char *path;
+    enum file_kind kind;
+    struct span value;
+};
+
+void files_add(struct buf *list, const char *path, enum file_kind kind, struct span value)
+{
+    buf_put(list, path, strlen(path) + 1);
+    buf_u8(list, (uint8_t)kind);
+    buf_sized(list, value);
+}
+
+static bool next_file(struct span *rest, struct rendered_file *out)
+{
+    if (!rest->len)
+        return false;
+    out->path = (const char *)rest->data;
+    size_t n = strlen(out->path) + 1;
+    out->kind = (enum file_kind)rest->data[n];
+    *rest = span_from(*rest, n + 1);
+    CHECK(span_sized(rest, rest->len, &out->value));
+    return true;
+}
+
+int files_refuse_disk(const char *path)
+{
+    return cli_error(EXIT_USAGE,
+                     "run: %s is not on a file system in memory (tmpfs, such as "
+                     "/run or /dev/shm): a secret would stay on the disk",
+                     path);
+}
+
+static struct output *find_output(struct files *files, struct span path)
+{
+    for (size_t i = 0; i < files->n; i++)
+        if (span_is(path, files->items[i].path))
+            return &files->items[i];
+    return NULL;
+}
+
+/* ---- options ---- */
+
+static bool is_template(const struct options *o, const struct stat *file, struct arena *arena)
+{
+    const struct option_list *list = option_list(o, "template");
+    struct stat s;
+    for (int i = 0; i < list->n; i++)
+        if (stat(arena_text(arena, span_of(list->items[i], strcspn(list->items[i], "="))), &s) ==
+                0 &&
+            s.st_dev == file->st_dev && s.st_ino == file->st_ino)
+            return true;
+    return false;
+}
+
+static int add_output(struct files *files, const struct options *o, const char *path,
+                      struct arena *arena)
+{
+    static const char *const reserved[] = { "cache-file", "cache-key-file" };
+    struct stat s;
+    for (size_t i = 0; i < sizeof(reserved) / sizeof(reserved[0]); i++)
+        if (strcmp(path, option_text_or(o, reserved[i], "")) == 0)
+            return cli_error(EXIT_USAGE, "run: %s is also the --%s; name another file", path,
+                             reserved[i]);
+    if (find_output(files, span_text(path)))
+        return cli_error(EXIT_DONE, "run: %s is named twice, and gets only one of the values",
+                         path);
+    files->items[files->n++] = (struct output){
+        .path = path, .mode = PRIVATE_MODE, .user = SAME_USER, .group = SAME_GROUP
+    };
+    if (stat(path, &s) != 0 || S_ISDIR(s.st_mode))
+        return EXIT_DONE;
+    /* Files are replaced by renaming, which would remove a device or a pipe. */
+    if (!S_ISREG(s.st_mode))
+        return cli_error(EXIT_USAGE, "run: %s is a device, pipe or socket; name a regular file",
+                         path);
+    return is_template(o, &s, arena)
+               ? cli_error(EXIT_USAGE, "run: %s is also a template; name another file", path)
+               : EXIT_DONE;
+}
+
+/* Returns the file that a value of this option names, or NULL. */
+static const char *path_in(const char *option, const char *value)
+{
+    bool secret = strcmp(option, "secret") == 0;
+    const char *from = secret ? strrchr(value, '#') : value;
+    const char *equals = from ? strchr(from, '=') : NULL;
+    return equals && (!secret || strchr(equals, '/')) ? equals + 1 : NULL;
+}
+
+static int set_mode(struct output *out, const char *text, struct arena *arena)
+{
+    (void)arena;
+    unsigned long mode = strtoul(text, NULL, 8);
+    if (strlen(text) < 3 || text[strspn(text, "01234567")] || mode > 0777)
+        return cli_error(
+            EXIT_USAGE, "run: --file-mode wants an octal mode up to 0777, such as 0640, not \"%s\"",
+            text);
+    out->mode = (mode_t)mode;
+    out->has_mode = true;
+    return EXIT_DONE;
+}
+
+static bool parse_id(const char *text, uint32_t *id)
+{
+    int64_t n;
+    if (!options_number(text, &n) || n < 0 || n >= UINT32_MAX)
+        return false;
+    *id = (uint32_t)n;
+    return true;
+}
+
+static int set_owner(struct output *out, const char *text, struct arena *arena)
+{
+    const char *user = arena_text(arena, span_of(text, strcspn(text, ":")));
+    const char *group = strchr(text, ':') ? strchr(text, ':') + 1 : NULL;
+    const struct passwd *u = user[0] ? getpwnam(user) : NULL;
+    out->user = u ? u->pw_uid : SAME_USER;
+    if (!u && (user[0] || !group) && !parse_id(user, &out->user))
+        return cli_error(EXIT_USAGE, "run: --file-owner: there is no user \"%s\"", user);
+    const struct group *g = group ? getgrnam(group) : NULL;
+    out->group = g ? g->gr_gid : SAME_GROUP;
+    if (!g && group && !parse_id(group, &out->group))
+        return cli_error(EXIT_USAGE, "run: --file-owner: there is no group \"%s\"", group);
+    /* A trial shows at the start what a file that is written later would meet. */
+    int fd = memfd_create("confman", MFD_CLOEXEC);
+    int error = fd >= 0 && fchown(fd, out->user, out->group) != 0 ? errno : 0;
+    if (fd >= 0)
+        close(fd);
+    return error ? cli_error(EXIT_USAGE,
+                             "run: files cannot be given to %s: %s; run as root, or give only "
+                             ":GROUP with one of your own groups",
+                             text, strerror(error))
+                 : EXIT_DONE;
+}
+
+/* Applies the values without a path first, so that those with one override them. */
+static int apply_option(struct files *files, const struct options *o, const char *option,
+                        int (*set)(struct output *, const char *, struct arena *),
+                        struct arena *arena)
+{
+    const struct option_list *list = option_list(o, option);
+    int status = EXIT_DONE;
+    if (list->n && !files->n)
+        return cli_error(EXIT_USAGE, "run: --%s needs a file of --file, --secret or --template",
+                         option);
+    for (int i = 0; i < list->n; i++)
+        for (size_t k = 0; k < files->n && status == EXIT_DONE; k++)
+            if (!strchr(list->items[i], '='))
+                status = set(&files->items[k], list->items[i], arena);
+    for (int i = 0; i < list->n && status == EXIT_DONE; i++) {
+        const char *equals = strrchr(list->items[i], '=');
+        if (!equals)
+            continue;
+        struct span path = span_of(list->items[i], (size_t)(equals - list->items[i]));
+        struct output *out = find_output(files, path);
+        status = out ? set(out, equals + 1, arena)
+                     : cli_error(EXIT_USAGE,
+                                 "run: --%s names %.*s, which no --file, --secret or --template "
+                                 "writes; spell the path in the same way",
+                                 option, SPAN_ARG(path));
+    }
+    return status;
+}
+
+int files_read_options(const struct options *o, struct arena *arena, struct files **out)
+{
+    static const char *const options[] = { "file", "secret", "template" };
+    struct files *files = *out = ARENA_NEW(arena, struct files);
+    int status = EXIT_DONE;
+    for (size_t i = 0; i < sizeof(options) / sizeof(options[0]); i++) {
+        const struct option_list *list = option_list(o, options[i]);
+        for (int k = 0; k < list->n && status == EXIT_DONE; k++) {
+            const char *path = path_in(options[i], list->items[k]);
+            status = path ? add_output(files, o, path, arena) : EXIT_DONE;
+        }
+    }
+    if (status == EXIT_DONE && !o->command && !files->n)
+        return cli_error(EXIT_USAGE, "run: wants a program after --, or files to write; see "
+                                     "confman run --help");
+    if (status == EXIT_DONE)
+        status = apply_option(files, o, "file-mode", set_mode, arena);
+    return status == EXIT_DONE ? apply_option(files, o, "file-owner", set_owner, arena) : status;
+}
+
+/* ---- writing ---- */
+
+static const char *temporary_name(const char *path, struct arena *arena)
+{
+    return arena_format(arena, "%s.confman-new", path);
+}
+
+enum err write_private_file(const char *path, struct span data)
+{
+    struct arena arena;
+    struct file *f;
+    arena_open(&arena, &cli_heap);
+    const char *temporary = temporary_name(path, &arena);
+    unlink(temporary); /* an existing file could have another owner or mode */
+    enum err e = file_open(temporary, FILE_CREATE, &f);
+    if (e == ERR_OK) {
+        e = file_write(f, 0, data);
+        e = e == ERR_OK ? file_sync(f) : e;
+        file_close(f);
+    }
+    if (e == ERR_OK)
+        e = file_rename(temporary, path);
+    if (e != ERR_OK)
+        unlink(temporary);
+    arena_close(&arena);
+    return e;
+}
+
+/* The folder may belong to the file's future owner, who must not be able to redirect the writing
+ * with a link. So the file is created exclusively, and changed only through its descriptor. */
+static int write_temporary(const struct output *out, const char *temporary, struct span value)
+{
+    unlink(temporary);
+    int fd = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, PRIVATE_MODE);
+    const char *failed = fd < 0 ? "open" : NULL;
+    while (!failed && value.len) {
+        ssize_t n = write(fd, value.data, value.len);
+        if (n >= 0)
+            value = span_from(value, (size_t)n);
+        else if (errno != EINTR)
+            failed = "write";
+    }
+    if (!failed && (out->user != SAME_USER || out->group != SAME_GROUP) &&
+        fchown(fd, out->user, out->group) != 0)
+        failed = "chown";
+    if (!failed && out->has_mode && fchmod(fd, out->mode) != 0)
+        failed = "chmod";
+    int status = failed
+                     ? cli_error(EXIT_REFUSED, "run: %s %s: %s", failed, temporary, strerror(errno))
+                     : EXIT_DONE;
+    if (fd >= 0)
+        close(fd);
+    return status;
+}
+
+/* Removes the file only if it looks like one of ours. Others, such as a default that came with the
+ * program, stay. */
+static void remove_ours(const struct output *out)
+{
+    struct stat s;
+    if (lstat(out->path, &s) != 0)
+        return;
+    if (!S_ISREG(s.st_mode) || s.st_uid != (out->user == SAME_USER ? geteuid() : out->user) ||
+        (s.st_mode & 0777) != out->mode)
+        cli_error(EXIT_DONE, "run: %s is not deleted because confman run did not write it",
+                  out->path);
+    else if (file_remove(out->path) != ERR_OK)
+        cli_error(EXIT_DONE, "run: %s", file_why());
+}
+
+static int replace(const char *temporary, const char *path)
+{
+    return file_rename(temporary, path) == ERR_OK ? EXIT_DONE
+                                                  : cli_error(EXIT_REFUSED, "run: %s", file_why());
+}
+
+/* Values from the cache were rendered when other file systems may have been mounted. */
+static int check_secret_file(struct output *out)
+{
+    if (!process_in_memory(out->path))
+        return files_refuse_disk(out->path);
+    if ((out->mode & S_IRWXO) && !out->warned)
+        cli_error(EXIT_DONE,
+                  "run: %s contains a secret, and mode %04o opens it to every user; use "
+                  "--file-owner with mode 0640 or 0600",
+                  out->path, (unsigned)out->mode);
+    out->warned = true;
+    return EXIT_DONE;
+}
+
+enum write_step { STEP_CHECK, STEP_WRITE, STEP_RENAME, STEP_DISCARD };
+
+static int step_file(enum write_step step, struct output *out, const struct rendered_file *f,
+                     const char *temporary)
+{
+    struct stat s;
+    if (f->kind == KIND_REMOVED) {
+        if (step == STEP_RENAME)
+            remove_ours(out);
+        return EXIT_DONE;
+    }
+    if (step == STEP_CHECK)
+        return f->kind == KIND_SECRET ? check_secret_file(out) : EXIT_DONE;
+    if (step == STEP_DISCARD) {
+        unlink(temporary);
+        return EXIT_DONE;
+    }
+    if (step == STEP_RENAME) /* it is gone if the same path was given twice */
+        return lstat(temporary, &s) == 0 ? replace(temporary, f->path) : EXIT_DONE;
+    int status = write_temporary(out, temporary, f->value);
+    /* Renaming onto a directory fails, which must be known before another file is replaced. */
+    if (status == EXIT_DONE && lstat(f->path, &s) == 0 && S_ISDIR(s.st_mode))
+        status = replace(temporary, f->path);
+    return status;
+}
+
+static int step_all_files(struct files *files, const struct rendered_output *r,
+                          enum write_step step)
+{
+    struct span lists[] = { buf_all(&r->files), buf_all(&r->expanded) };
+    struct rendered_file f;
+    struct arena arena;
+    int status = EXIT_DONE;
+    arena_open(&arena, &cli_heap);
+    for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++)
+        while (status == EXIT_DONE && next_file(&lists[i], &f)) {
+            struct output *out = find_output(files, span_text(f.path));
+            CHECK(out);
+            status = step_file(step, out, &f, temporary_name(f.path, &arena));
+        }
+    arena_close(&arena);
+    return status;
+}
+
+int files_write(struct files *files, const struct rendered_output *r)
+{
+    int status = EXIT_DONE;
+    for (enum write_step step = STEP_CHECK; step <= STEP_RENAME && status == EXIT_DONE; step++)
+        status = step_all_files(files, r, step);
+    if (status != EXIT_DONE)
+        step_all_files(files, r, STEP_DISCARD);
+    return status;
+}

@@ -1,0 +1,181 @@
+/* Sets up `confman run`: reads its options and templates, and connects to a server. */
+#include <string.h>
+#include <strings.h>
+#include <unistd.h>
+#include "agent/run/running.h"
+#include "base/format.h"
+#include "cli/client.h"
+#include "cli/connection.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "libconfman/confman.h"
+
+enum { GOODBYE_MS = 4000 }; /* how long the exit waits for a server to record an orderly shutdown */
+
+/* An environment needs no record, so it is unknown only if it has no configs either. */
+static void warn_of_unknown_environment(const struct running *r, struct arena *arena)
+{
+    const char *name = option_text_or(r->o, "environment", "default");
+    struct confman_answer *record = NULL, *configs = NULL;
+    if (strcmp(name, "default") != 0 &&
+        confman_request(r->client, "GET", arena_format(arena, "/v1/environments/%s", name), NULL, 0,
+                        1, &record, NULL) == CONFMAN_NOT_FOUND &&
+        confman_request(r->client, "GET",
+                        arena_format(arena, "/v1/config?limit=1&environment=%s", name), NULL, 0, 1,
+                        &configs, NULL) == CONFMAN_OK &&
+        strstr(configs->body, "{\"items\":[]") == configs->body)
+        cli_error(EXIT_DONE,
+                  "run: there is no environment \"%s\", so the program gets no configs; "
+                  "confman environment list shows those that exist",
+                  name);
+    confman_answer_free(record);
+    confman_answer_free(configs);
+}
+
+static int follow(struct running *r, struct arena *arena)
+{
+    struct confman_copy_options what = CONFMAN_COPY_OPTIONS;
+    struct confman_error e;
+    what.environment = option_text(r->o, "environment");
+    what.prefix = option_text(r->o, "prefix");
+    what.cache_file = r->cache.path;
+    what.resolve = 1;
+    what.reports = 1;
+    what.cache_read_only = 1;
+    what.follow_secrets = option_flag(r->o, "follow-secrets");
+    what.secrets = secret_names(r->o, arena);
+    enum confman_code code = confman_copy_open(r->client, &what, &r->copy, &e);
+    if (code == CONFMAN_INVALID && what.secrets[0] && !what.follow_secrets) {
+        what.secrets = NULL;
+        code = confman_copy_open(r->client, &what, &r->copy, &e);
+        if (code == CONFMAN_OK)
+            cli_error(EXIT_DONE, "run: --secret names too many secrets for confman deliveries "
+                                 "to show their versions");
+    }
+    if (code != CONFMAN_OK)
+        return cli_error(EXIT_USAGE, "run: %s", e.text);
+    r->cached = what.cache_file && e.code != CONFMAN_FILE && access(what.cache_file, F_OK) == 0;
+    if (e.code == CONFMAN_FILE)
+        cli_error(EXIT_DONE, "run: the last known good is not used: %s", e.text);
+    if (confman_copy_wait(r->copy, CONFMAN_LIVE, r->o->timeout_ms, &e) == CONFMAN_OK) {
+        warn_of_unknown_environment(r, arena);
+        return EXIT_DONE;
+    }
+    /* The CORRUPT alarm stops everyone's reads, so it is an outage and not a denial of access. */
+    bool outage =
+        e.code == CONFMAN_UNAVAILABLE || strcmp(e.reason, err_code(ERR_CORRUPT_CLUSTER)) == 0;
+    r->offline = outage && !confman_copy_changes(r->copy);
+    if (confman_copy_state(r->copy) == CONFMAN_EMPTY && e.code == CONFMAN_DENIED && !what.prefix)
+        return cli_error(EXIT_REFUSED, "run: %s; without --prefix, all configs are read", e.text);
+    if (confman_copy_state(r->copy) == CONFMAN_EMPTY)
+        return cli_error(e.code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED, "run: %s",
+                         e.text);
+    cli_error(EXIT_DONE, "run: with the last known good, of revision %lld: %s",
+              (long long)confman_copy_revision(r->copy), e.text);
+    r->refused = e.code == CONFMAN_LOGIN || e.code == CONFMAN_DENIED;
+    if (e.code == CONFMAN_DENIED)
+        cli_error(EXIT_DONE, "run: with an older server, or configs that exceed a resolved view, "
+                             "subscribing needs read on the whole environment and its parents");
+    return EXIT_DONE;
+}
+
+static const char *name_of(char *const *command)
+{
+    const char *slash = command ? strrchr(command[0], '/') : NULL;
+    return slash ? slash + 1 : command ? command[0] : "confman-run";
+}
+
+/* Rollouts restart only some instances of a program at a time, and wait for no passive one. */
+static const char *labels_of(const struct running *r, struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    for (int i = 0; i < option_list(r->o, "label")->n; i++)
+        buf_format(&b, "%s,", option_list(r->o, "label")->items[i]);
+    if (option_text(r->o, "zone") && !strpbrk(option_text(r->o, "zone"), ",\r\n"))
+        buf_format(&b, "zone=%s,", option_text(r->o, "zone"));
+    buf_text(&b, r->change.action == ACTION_RESTART ? "restarts=true"
+                 : r->change.action == ACTION_NONE  ? "passive=true"
+                                                    : "");
+    return arena_take_text(arena, &b);
+}
+
+static int open_client(struct running *r, struct arena *arena)
+{
+    const struct options *o = r->o;
+    struct confman_options options = CONFMAN_OPTIONS;
+    struct confman_error e;
+    struct span user = SPAN_NONE, password = SPAN_NONE;
+    struct buf kept;
+    int status = o->token ? EXIT_DONE : credentials_read(o, &user, &password);
+    if (status != EXIT_DONE)
+        return status;
+    options.endpoints = o->endpoint;
+    options.ca_file = o->cacert;
+    options.cert_file = o->cert;
+    options.key_file = o->key;
+    options.insecure_skip_verify = o->insecure_skip_verify;
+    options.client = option_text_or(o, "client", name_of(o->command));
+    options.labels = labels_of(r, arena);
+    options.token = o->token;
+    if (!o->token && user.len) {
+        options.user = arena_text(arena, user);
+        options.password = arena_text(arena, password);
+    }
+    buf_open(&kept, &cli_heap);
+    if (!o->token && !user.len && login_find_saved_token(o, o->endpoint, &kept))
+        options.token = arena_text(arena, buf_all(&kept));
+    buf_close(&kept);
+    options.timeout_ms = o->timeout_ms;
+    r->signals = process_signals(); /* before there are threads */
+    if (r->signals < 0 || confman_open(&options, &r->client, &e) != CONFMAN_OK)
+        return cli_error(EXIT_USAGE, "run: %s", r->signals < 0 ? "no descriptor" : e.text);
+    if (confman_session_set(r->client, cli_get_session_token(o), &e) != CONFMAN_OK)
+        return cli_error(EXIT_USAGE, "run: %s: %s", o->session, e.text);
+    return EXIT_DONE;
+}
+
+static int read_options(struct running *r, struct arena *arena)
+{
+    const struct options *o = r->o;
+    int status = run_check_options(o, &r->change);
+    if (status == EXIT_DONE && o->consistency && strcasecmp(o->consistency, "session") != 0 &&
+        strcasecmp(o->consistency, "serializable") != 0)
+        return cli_error(EXIT_USAGE, "run: --consistency must be session or serializable");
+    if (status == EXIT_DONE)
+        status = templates_load(o, arena, &r->templates);
+    if (status == EXIT_DONE)
+        status = files_read_options(o, arena, &r->files);
+    return status == EXIT_DONE ? last_good_cache_open(&r->cache, o, r->templates) : status;
+}
+
+int run_run(const struct options *o, struct arena *arena)
+{
+    struct running r = { .o = o };
+    int status = read_options(&r, arena);
+    if (status != EXIT_DONE)
+        return status;
+    rendered_open(&r.now);
+    rendered_open(&r.good);
+    buf_open(&r.started_variables, &cli_heap);
+    r.instances = instances_open(templates_services(r.templates), arena);
+    status = open_client(&r, arena);
+    if (status == EXIT_DONE)
+        status = follow(&r, arena);
+    if (status == EXIT_DONE)
+        status = instances_follow(r.instances, o, r.client, r.cache.path, r.offline);
+    process_group_open(&r.group);
+    if (status == EXIT_DONE)
+        status = option_flag(o, "once") ? running_write_once(&r) : running_supervise(&r);
+    process_group_close(&r.group);
+    if (r.leaving)
+        (void)!confman_goodbye(r.copy, GOODBYE_MS);
+    rendered_close(&r.now);
+    rendered_close(&r.good);
+    buf_close_wiped(&r.started_variables);
+    last_good_cache_close(&r.cache);
+    instances_close(r.instances);
+    confman_copy_close(r.copy);
+    confman_close(r.client);
+    return status;
+}
