@@ -135,7 +135,7 @@ export interface Evaluation {
  * Evaluates flags in the process, and never throws. A few rules need the server, and so do all
  * flags of a server of release 0.3 or older. `evaluate` then waits for the server. `enabled` and
  * `value` cannot wait: they return its last result for this context, or else the default, and ask
- * in the background.
+ * in the background. After a timeout, `evaluate` does the same until a server answers again.
  */
 export interface Flags extends EventEmitter {
   enabled(name: string, context?: Context, defaultValue?: boolean): boolean;
@@ -189,6 +189,8 @@ export interface RegisterOptions {
   ttlSeconds?: number;
   id?: string;
   zone?: string;
+  /** The share of the calls from clients that pick by weight, from 1 to 65,535; 1. */
+  weight?: number;
   tags?: readonly string[];
   metadata?: Readonly<Record<string, string>>;
   /**
@@ -218,7 +220,7 @@ export interface Client extends EventEmitter {
     validate: (configs: Tree) => T | Promise<T>,
     options?: LoadOptions,
   ): Promise<Config<T>>;
-  /** Reads one config from a server. It sees this client's earlier writes. */
+  /** Reads one config from a server. After this client's first write, it is linearizable. */
   get(key: string): Promise<Entry | undefined>;
   /** A Buffer with UTF-8 text is read back as a string. See `transact` for the errors. */
   put(key: string, value: Value, options?: WriteOptions): Promise<void>;

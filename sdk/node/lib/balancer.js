@@ -47,8 +47,8 @@ class Balancer {
       if (end <= now) avoided.delete(id);
       else this.validUntil = Math.min(this.validUntil, end);
     }
-    let candidates = prefer(instances, ({ id }) => !avoided.has(id));
-    if (weighted) candidates = prefer(candidates, ({ weight }) => weight > 0);
+    let candidates = weighted ? prefer(instances, ({ weight }) => weight > 0) : instances;
+    candidates = prefer(candidates, ({ id }) => !avoided.has(id));
     if (zone) candidates = prefer(candidates, (instance) => instance.zone === zone);
     // A report that leaves the same candidates must not send every call to the first of them.
     const isSame = candidates.length === this.candidates.length &&

@@ -122,13 +122,15 @@ class Client extends EventEmitter {
    * @param {import("../index").RegisterOptions} [options] */
   async register(service, host, port, options = {}) {
     this.#checkOpen();
-    refuseUnknown(options, ["ttlSeconds", "id", "zone", "tags", "metadata", "background"]);
-    const { ttlSeconds = 30, background = false, ...rest } = options;
+    refuseUnknown(options,
+      ["ttlSeconds", "id", "zone", "weight", "tags", "metadata", "background"]);
+    const { ttlSeconds = 30, background = false, weight, ...rest } = options;
     if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1) {
       throw invalid("ttlSeconds must be a positive integer");
     }
     const ns = this.#cluster.settings.namespace || undefined;
-    const body = { ...rest, service, host, port, ns, ttl_s: ttlSeconds };
+    const weights = weight === undefined ? undefined : { passing: weight };
+    const body = { ...rest, service, host, port, ns, weights, ttl_s: ttlSeconds };
     /** @type {Registration} */
     const entry = new Registration(this.#cluster, body, () => this.#registrations.delete(entry));
     this.#registrations.add(entry);

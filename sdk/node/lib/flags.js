@@ -122,9 +122,9 @@ class Flags extends EventEmitter {
     let result = this.#evaluateLocally(name, context);
     if ("body" in result) {
       const question = result;
-      result = this.#canAsk
+      result = this.#canAsk && performance.now() >= this.#remote.stalledUntil
         ? await this.#remote.ask(question).catch((e) => this.#recall(question, messageOf(e)))
-        : this.#recall(question);
+        : this.#recallAndRefresh(question);
     }
     return this.#finish(result, context, type);
   }
@@ -193,7 +193,7 @@ class Flags extends EventEmitter {
     // The server counts the evaluations that it is asked for.
     if (!this.#remote.refresh(question) && result) this.#count(flag, 1);
     return result ?? failure(flag, "PROVIDER_NOT_READY",
-      `flag ${flag} needs the server, which has not answered yet; call evaluate to wait for it`);
+      `flag ${flag} needs the server, which has not answered yet`);
   }
 
   /** Checks the type, and calls the hooks.

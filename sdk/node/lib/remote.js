@@ -15,6 +15,9 @@ const { stringifyJson } = require("./values");
 const KEPT_MAX = 10000;
 const BACKGROUND_REQUESTS_MAX = 64;
 const DENIALS_MAX = 1000;
+/** Long enough for the subscription to notice a silent member. */
+const STALLED_MS = 60000;
+const KEPT_ERROR = "the last evaluation by a server failed";
 
 /** @param {string} flag @param {string} errorCode @param {string} errorDetails
  * @param {Evaluation["source"]} source */
@@ -55,6 +58,8 @@ class Remote {
     this.denied = new Set();
     /** The end of the wait that a rate limit has asked for. */
     this.notBefore = 0;
+    /** Until when no evaluation waits for a request, because one has timed out. */
+    this.stalledUntil = 0;
   }
 
   /** @param {string} key @param {Evaluation} result */
@@ -107,7 +112,9 @@ class Remote {
       const response = await this.request(question);
       this.denied.delete(flag);
       if (this.asked.has(question)) {
-        const [before, after] = [this.kept.get(key), toEvaluation(flag, response, "cache")];
+        // The server's message may quote the context, which must not reach the cache file.
+        const kept = { ...response, errorDetails: response.errorCode && KEPT_ERROR };
+        const [before, after] = [this.kept.get(key), toEvaluation(flag, kept, "cache")];
         this.keep(key, after);
         if (!isDeepStrictEqual(before, after)) this.onChange();
       }
@@ -132,7 +139,14 @@ class Remote {
     const { cluster } = this;
     const path = `/ofrep/v1/evaluate/flags/${encodeURIComponent(flag)}`;
     const request = { method: "POST", path, body, identity: cluster.identity() };
-    const reply = await cluster.failover(request, cluster.settings.timeoutMs);
+    const [began, { timeoutMs }] = [performance.now(), cluster.settings];
+    const reply = await cluster.failover(request, timeoutMs).catch((error) => {
+      // A timer can end a little early, so this does not compare with the whole timeout.
+      const now = performance.now();
+      this.stalledUntil = now - began > timeoutMs / 2 ? now + STALLED_MS : 0;
+      throw error;
+    });
+    this.stalledUntil = 0;
     const isResult = [400, 404].includes(reply.status) && reply.body.includes('"errorCode"');
     const response = isResult ? JSON.parse(reply.body) : decode(reply);
     if (!response.errorCode && !response.reason) throw new Error("the response is not OFREP");

@@ -60,8 +60,7 @@ class Store {
   constructor(cluster, report) {
     this.cluster = cluster;
     this.report = report;
-    /** When the last write ended. */
-    this.wroteAt = -Infinity;
+    this.hasWritten = false;
   }
 
   /** @param {string} key */
@@ -70,11 +69,8 @@ class Store {
     const { cluster } = this;
     /** @type {Record<string, string>} */
     const query = { resolve: "true" };
-    // The member's state must be younger than the last write. Unlike a linearizable read, this
-    // still works if the cluster loses its quorum later.
-    const age = Math.floor(performance.now() - this.wroteAt);
-    if (cluster.settings.strictReads) query.consistency = "linearizable";
-    else if (age < 2 ** 31) query.max_staleness_ms = String(age);
+    // Any member may answer, so only a linearizable read is sure to see an earlier write.
+    if (cluster.settings.strictReads || this.hasWritten) query.consistency = "linearizable";
     const path = cluster.pathOf(`/v1/config/${encodeURIComponent(key)}`, query);
     let item;
     try {
@@ -97,6 +93,7 @@ class Store {
     const path = this.cluster.pathOf("/v1/txn");
     const request = { method: "POST", path, body, once: true, connected: false };
     const subject = changes.length === 1 ? `config ${changes[0].key}` : `${changes.length} configs`;
+    this.hasWritten = true;
     try {
       const { warning } = JSON.parse((await this.cluster.retry(request)).body);
       if (warning) this.report(new ConfmanError("warning", warning));
@@ -109,8 +106,6 @@ class Store {
       }
       throw new ConfmanError("outcome_unknown", `the change of ${subject} may have been ` +
         `applied, so read before you repeat it: ${messageOf(error)}`);
-    } finally {
-      this.wroteAt = performance.now();
     }
   }
 }

@@ -102,7 +102,8 @@ class MemoryCluster extends Cluster {
         return this.transact(input.changes);
       case "POST /v1/register": {
         const id = `${input.service}/${input.id ?? `${input.host}:${input.port}`}`;
-        this.registrations.set(id, input);
+        const { weights, ...fields } = input;
+        this.registrations.set(id, weights ? { ...fields, weight: weights.passing } : fields);
         this.publish();
         return answer(200, { instance_id: id });
       }

@@ -25,7 +25,8 @@ async function flagServer(t, { flags = [], refusal, options }) {
   const intercept = (request, response) => {
     const reply = ([status, body]) => response.writeHead(status).end(JSON.stringify(body));
     if (request.method === "GET") return refusal && reply(refusal);
-    return text(request).then((body) => {
+    return text(request).then(async (body) => {
+      await server.onPost?.();
       server.posts.push([request.url, JSON.parse(body)]);
       reply(request.url.startsWith("/ofrep/") ? server.ofrep : [200, {}]);
     });
@@ -113,6 +114,33 @@ test("the results of an old server are kept, also over a restart", async (t) => 
   const restarted = await offline(t, cacheFile);
   assert.equal(restarted.enabled("a%41?b#c", context), true);
   assert.equal((await restarted.evaluate("a%41?b#c")).errorCode, "GENERAL");
+});
+
+test("an error result is kept without the server's message", async (t) => {
+  const cacheFile = `${folder(t)}/cache`;
+  const server = await flagServer(t, { refusal: OLD, options: { cacheFile } });
+  server.ofrep = [400, { errorCode: "INVALID_CONTEXT", errorDetails: "ann@ is not valid" }];
+  assert.match((await (await server.client.flags()).evaluate("a")).errorMessage, /ann@/);
+  await server.client.close();
+  assert.doesNotMatch(fs.readFileSync(`${cacheFile}.flags`, "utf8"), /ann@/);
+  assert.equal((await (await offline(t, cacheFile)).evaluate("a")).errorCode, "INVALID_CONTEXT");
+});
+
+test("a stalled member delays only one evaluation", async (t) => {
+  let [now, resume] = [0];
+  performance.now = () => now;
+  t.after(() => delete performance.now);
+  const server = await flagServer(t, { flags: [remote("r", "1")] });
+  const [flags, working] = [await server.client.flags(), server.ofrep];
+  const source = async () => (await flags.evaluate("r")).source;
+  assert.equal(await source(), "server");
+  [server.ofrep, server.onPost] = [[504, {}], () => (now += 60000)];
+  assert.equal(await source(), "cache");
+  const resumed = new Promise((resolve) => (resume = resolve));
+  [server.ofrep, server.onPost] = [working, () => resumed];
+  assert.deepEqual([await source(), await source(), server.posts.length], ["cache", "cache", 2]);
+  resume();
+  while (await source() !== "server") await setImmediate();
 });
 
 test("an old member evaluates flags only if no other member sends them", async (t) => {

@@ -21,16 +21,12 @@ test("a write is repeated only if it has certainly not been applied", async (t) 
   }
 });
 
-test("a read after a write refuses a member that is behind", async (t) => {
-  let now = 0;
-  performance.now = () => now;
-  t.after(() => delete performance.now);
+test("a read after a write is linearizable", async (t) => {
   const intercept = ({ url }, response) => response.end(JSON.stringify({ value: url }));
   const { client } = await scripted(t, {}, { intercept });
   assert.equal((await client.get("a")).value, "/v1/config/a?resolve=true");
   await client.put("a", 1);
-  now += 250.7;
-  assert.equal((await client.get("a")).value, "/v1/config/a?resolve=true&max_staleness_ms=250");
+  assert.equal((await client.get("a")).value, "/v1/config/a?resolve=true&consistency=linearizable");
 });
 
 test("a refusal has the server's reasons", async (t) => {

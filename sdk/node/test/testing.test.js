@@ -45,9 +45,9 @@ test("flags change, and registrations can be seen", async () => {
   flags.on("change", (names) => seen.push(...names));
   await double.setFlag("__proto__", true);
   assert.deepEqual([flags.enabled("__proto__"), seen], [true, ["__proto__"]]);
-  const registration = await double.client.register("web", "h", 80, { zone: "a" });
+  const registration = await double.client.register("web", "h", 80, { zone: "a", weight: 3 });
   assert.deepEqual(double.registrations,
-    [{ service: "web", host: "h", port: 80, zone: "a", ttlSeconds: 30 }]);
+    [{ service: "web", host: "h", port: 80, zone: "a", weight: 3, ttlSeconds: 30 }]);
   assert.equal((await double.client.service("web")).pick().address, "h:80");
   await registration.close();
   assert.deepEqual(double.registrations, []);
@@ -64,8 +64,8 @@ test("instances are chosen by weight and zone, and avoided for a while", async (
   assert.equal([...picks(await client.service("s"))].sort().join(""), "abcd");
   const service = await client.service("s", { weighted: true, zone: "x" });
   assert.equal(picks(service), "aaba");
-  const [a, b, c, d] = service.instances;
-  for (const [failing, wanted] of [[a, "bbbb"], [b, "dddd"], [d, "cccc"], [c, "aaba"]]) {
+  const [a, b, , d] = service.instances;
+  for (const [failing, wanted] of [[a, "bbbb"], [b, "dddd"], [d, "aaba"]]) {
     service.reportFailure(failing);
     now += 1000;
     assert.equal(picks(service), wanted);

@@ -23,9 +23,17 @@ class ChangesTest(Case):
         for self.server.post_status, self.server.on_post in (
                 (504, lambda handler: calls.append(handler.path)), (200, hang_up)):
             calls = []
-            with self.assertRaisesRegex(confman.UnavailableError, "may have been applied"):
+            with self.assertRaisesRegex(confman.OutcomeUnknownError, "may have been applied"):
                 client.transact([confman.Put("a", 1)])
             self.assertEqual(calls, ["/v1/txn"])
+
+    def test_write_leaves_a_member_without_a_leader(self):
+        def answer(handler):
+            self.server.post_status = statuses.pop(0)
+        statuses, self.server.on_post = [503, 200], answer
+        self.server.post_body = b'{"code": "no_leader", "version": 1}'
+        client = self.client_of(self.endpoint, f"localhost:{self.server.server_port}")
+        self.assertEqual((client.put("a", 1), statuses), (1, []))
 
     def test_read_after_a_write_is_linearizable(self):
         paths = []

@@ -4,6 +4,8 @@ import datetime
 import json
 import os
 import queue
+import subprocess
+import sys
 import threading
 import types
 from unittest import mock
@@ -44,7 +46,9 @@ class FlagsTest(Case):
                                loaded.value("half", 7), loaded.value("map", [])]),
                          "[7, False, 1.0, 2, 7, []]")
         loaded.value("map", {})["a"].append("changed")
-        self.assertEqual(loaded.evaluate("map").value, {"a": []})
+        loaded.evaluate("map").metadata["changed"] = True
+        result = loaded.evaluate("map")
+        self.assertEqual((result.value, result.metadata), ({"a": []}, {}))
         self.assertTrue(loaded.enabled("yes", types.MappingProxyType({})))
         self.assertEqual(loaded.evaluate("yes", "user-7").error_code, "INVALID_CONTEXT")
 
@@ -116,6 +120,63 @@ class FlagsTest(Case):
         self.send(flags(REMOTE, full=False))
         changes.get(timeout=SECONDS)
         self.assertEqual(loaded.evaluate("remote", {"n": 1}).error_code, "GENERAL")
+
+    def test_error_result_is_kept(self):
+        self.serve([OLD])
+        loaded = self.client.flags(on_error=self.errors.put)
+        self.server.post_body = b'{"errorCode": "FLAG_NOT_FOUND"}'
+        for self.server.post_status, source in (404, "server"), (503, "cache"):
+            result = loaded.evaluate("a")
+            self.assertEqual((result.error_code, result.source), ("FLAG_NOT_FOUND", source))
+
+    def test_stalled_member_blocks_only_one_evaluation(self):
+        self.enterContext(mock.patch("confman._flag_subscription._SAVE_INTERVAL_S", SECONDS * 60))
+        loaded = self.load(REMOTE)
+        remote = loaded._subscription.remote
+        self.assertEqual(loaded.evaluate("remote").source, "server")
+        with mock.patch("confman._remote.time") as clock, mock.patch.object(
+                self.client._transport, "post", side_effect=confman.UnavailableError) as post:
+            clock.monotonic.side_effect = lambda: post.call_count * SECONDS
+            for requests in 1, 2:
+                self.assertEqual([loaded.evaluate("remote").source for _ in "12"], ["cache"] * 2)
+                self.assertEqual(post.call_count, requests)
+                remote.probe()
+        remote.probe()
+        self.assertEqual(loaded.evaluate("remote").source, "server")
+
+    def test_flags_outlast_a_token_but_not_a_permission(self):
+        path, denied = self.cache(), {"type": "denied", "detail": "no"}
+        loaded = self.load(flag("a", 1))
+        self.serve(401)
+        self.send(denied)
+        self.assertIsInstance(self.errors.get(timeout=SECONDS), confman.AuthError)
+        self.assertEqual(loaded.evaluate("a").source, "local")
+        self.assertIsNotNone(json.loads(path.read_text())["flags"])
+        loaded._subscription._answered.clear()
+        self.serve([WELCOME, denied])
+        while loaded.evaluate("a").source != "server":
+            self.assertTrue(loaded._subscription._answered.wait(SECONDS))
+
+    def test_member_without_a_leader_evaluates_the_flags(self):
+        self.serve(401)
+        loaded = self.client.flags(on_error=self.errors.put)
+        self.serve([WELCOME, {"type": "error", "id": 0, "detail": "no leader"}])
+        while "no leader" not in str(self.errors.get(timeout=SECONDS)):
+            pass
+        self.assertEqual(loaded.evaluate("a").source, "server")
+
+    def test_error_listener_can_use_the_flags_during_the_start(self):
+        self.serve([WELCOME, flags(flag("a", True))])
+        self.client.flags(cache_file=self.folder() / "missing" / "cache",
+                          on_error=lambda _: self.errors.put(self.client.flags().enabled("a")))
+        self.assertIs(self.errors.get_nowait(), True)
+
+    def test_script_that_never_closes_its_client_reports_its_evaluations(self):
+        self.serve([WELCOME, flags(flag("a", True))])
+        script = "import confman; confman.Client().flags().enabled('a')"
+        subprocess.run([sys.executable, "-Bc", script], cwd=os.path.dirname(confman.__path__[0]),
+                       check=True, timeout=SECONDS)
+        self.assertEqual(self.posts(1), [{"counts": {"a": 1}}])
 
     def test_refused_credentials_do_not_start_from_the_cache_file(self):
         self.cache()

@@ -38,6 +38,13 @@ class ForkTest(Case):
         self.assertNotEqual(parent.split("instance=")[1], child.split("instance=")[1])
         self.assertEqual(config.value, {"n": 1})
 
+    def test_child_may_load_the_configs_again_with_the_same_cache_file(self):
+        def load():
+            return self.client.config("app/", dict, cache_file=path).value
+        path = self.folder() / "cache"
+        self.serve([WELCOME, view(1, n=1)], [WELCOME, view(2, n=2)])
+        self.assertEqual((load(), self.in_child(load)), ({"n": 1}, {"n": 2}))
+
     def test_child_that_uses_nothing_sends_nothing(self):
         self.serve([WELCOME, view(1, n=1)], [WELCOME, flags(flag("a", True))])
         self.client.config("app/", dict)

@@ -62,9 +62,9 @@ class FakeServerTest(Case):
     def test_services(self):
         self.assertEqual(self.client.service("db").pick().address, "[::1]:5432")
         web = self.client.service("web")
-        registration = self.client.register("web", "10.0.0.5", 80, tags=["a"])
+        registration = self.client.register("web", "10.0.0.5", 80, tags=["a"], weight=3)
         instance, = self.server.registrations("web")
-        self.assertEqual((instance.tags, web.instances), (("a",), (instance,)))
+        self.assertEqual((instance.tags, instance.weight, web.instances), (("a",), 3, (instance,)))
         registration.close()
         self.assertEqual((self.server.registrations("web"), web.instances), ((), ()))
 

@@ -7,11 +7,12 @@ from ._changes import Delete, Entry, Put
 from ._client import AsyncClient, Client
 from ._config import Config
 from ._errors import (AuthError, CacheError, ConfigError, ConflictError, ConfmanError,
-                      RestartNeeded, UnavailableError)
+                      OutcomeUnknownError, RestartNeeded, UnavailableError)
 from ._evaluation import Evaluation
 from ._flags import AsyncFlags, Flags
 from ._services import Instance, Registration, Service
 
 __all__ = ["AsyncClient", "AsyncFlags", "AuthError", "CacheError", "Client", "Config",
            "ConfigError", "ConflictError", "ConfmanError", "Delete", "Entry", "Evaluation", "Flags",
-           "Instance", "Put", "Registration", "RestartNeeded", "Service", "UnavailableError"]
+           "Instance", "OutcomeUnknownError", "Put", "Registration", "RestartNeeded", "Service",
+           "UnavailableError"]

@@ -113,6 +113,7 @@ class BaseClient:
         # The parent validates the same configs, and answers for them in rollouts. A child may end
         # at any time and without notice, which must not count as a crash.
         for number, config in enumerate(self._configs(), 1):
+            config._is_inherited = True
             config._headers = {"X-Confman-Client": _options.client_header(
                 self._name, f"{self._instance}.fork{number}", {**self._labels, "passive": "true"})}
         for part in self._parts:
@@ -134,7 +135,8 @@ class BaseClient:
         path = self._cache_path(cache_file)
         cache = CacheFile(path, self.environment, prefix) if path else None
         with self._lock:
-            others = self._configs()
+            # The child of a fork may load the configs of its parent again.
+            others = [config for config in self._configs() if not config._is_inherited]
             if cache and any(o._cache and o._cache.path == cache.path for o in others):
                 raise ValueError(f"another config uses the cache file {cache.path}; "
                                  'pass another cache_file, or "" for none')
@@ -147,6 +149,10 @@ class BaseClient:
                                     on_error))
 
     def _flags(self, on_error: ErrorListener | None, cache_file: Path | None) -> BaseFlags:
+        # Applications call this for each evaluation, so it takes no lock then.
+        if (flags := self._shared_flags) and not flags._subscription._closed and (
+                on_error is None and cache_file is None):
+            return flags
         path = self._cache_path(cache_file, ".flags")
         cache = CacheFile(path, self.environment) if path else None
         with self._lock:
@@ -183,7 +189,7 @@ class BaseClient:
 
     def _register(self, service: str, host: str, port: int, ttl: int, namespace: str,
                   zone: str | None, tags: Sequence[str], metadata: Mapping[str, str] | None,
-                  background: bool, on_error: ErrorListener | None) -> Registration:
+                  weight: int, background: bool, on_error: ErrorListener | None) -> Registration:
         if ttl < 1:
             raise ValueError("the TTL must be at least 1 second")
         instance = {"service": service, "host": host, "port": port, "ttl_s": ttl,
@@ -191,6 +197,8 @@ class BaseClient:
                     "metadata": dict(metadata or {})}
         if namespace:
             instance["ns"] = namespace
+        if weight != 1:
+            instance["weights"] = {"passing": weight}
         with self._lock:
             return self._add(Registration(self._transport, self._identity, instance, background,
                                           on_error))
@@ -264,7 +272,7 @@ class Client(BaseClient):
         """Sets a config to a JSON value or bytes, and returns its version.
 
         Raises ConflictError unless it has `if_version`, where 0 means that it does not exist.
-        A write is never repeated; an UnavailableError says if it may have been applied.
+        Raises OutcomeUnknownError if the write may have been applied, and does not repeat it.
         """
         return self._open_store().put(key, value, if_version)
 
@@ -304,14 +312,14 @@ class Client(BaseClient):
 
     def register(self, service: str, host: str, port: int, *, ttl: int = 30,
                  namespace: str = "", zone: str | None = None, tags: Sequence[str] = (),
-                 metadata: Mapping[str, str] | None = None, background: bool = False,
-                 on_error: ErrorListener | None = None) -> Registration:
+                 metadata: Mapping[str, str] | None = None, weight: int = 1,
+                 background: bool = False, on_error: ErrorListener | None = None) -> Registration:
         """Registers an instance until it or the client is closed. `ttl` is in seconds, and `zone`
         defaults to the label of that name. With `background`, it returns at once, keeps trying
         until a server accepts the instance, and passes errors to `on_error`."""
         refuse_coroutines(on_error)
         return _start(self._register(service, host, port, ttl, namespace, zone, tags, metadata,
-                                     background, on_error))
+                                     weight, background, on_error))
 
     def close(self) -> None:
         """Announces an orderly shutdown, ends all subscriptions, and deregisters. A `with` block
@@ -369,10 +377,10 @@ class AsyncClient(BaseClient):
     async def register(self, service: str, host: str, port: int, *, ttl: int = 30,
                        namespace: str = "", zone: str | None = None,
                        tags: Sequence[str] = (), metadata: Mapping[str, str] | None = None,
-                       background: bool = False,
+                       weight: int = 1, background: bool = False,
                        on_error: ErrorListener | None = None) -> Registration:
         return await _start_async(self._register(service, host, port, ttl, namespace, zone, tags,
-                                                 metadata, background, on_loop(on_error)))
+                                                 metadata, weight, background, on_loop(on_error)))
 
     async def close(self) -> None:
         await asyncio.to_thread(self._close, None)

@@ -38,6 +38,7 @@ class Config(Subscription, Generic[T]):
         self._running: dict[str, str] = {}  # the values behind `value`, for comparison
         self._refusal: ConfmanError | None = None
         self._server_knows_restart = False
+        self._is_inherited = False          # from the parent of a fork
 
     @property
     def value(self) -> T:

@@ -9,6 +9,10 @@ class UnavailableError(ConfmanError):
     """No server answered, or a service has no instance to call."""
 
 
+class OutcomeUnknownError(UnavailableError):
+    """A write may have been applied. Read the config before you repeat the write."""
+
+
 class AuthError(ConfmanError):
     """A server refused the credentials, or they lack a permission."""
 

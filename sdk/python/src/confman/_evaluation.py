@@ -51,13 +51,14 @@ def kind_of(default: object) -> tuple[type, ...]:
 
 
 def typed(result: Evaluation, kinds: tuple[type, ...]) -> Evaluation:
-    """The result for one caller, who may change its value."""
+    """The result for one caller, who may change its value. Without kinds, also its metadata."""
     value = result.value
-    if value is None:
-        return result
-    if not kinds or type(value) in kinds:
-        if type(value) is dict or type(value) is list:
-            return dataclasses.replace(result, value=copy.deepcopy(value))
+    is_mutable = type(value) is dict or type(value) is list
+    if not kinds or (is_mutable and type(value) in kinds):
+        return Evaluation(result.flag, copy.deepcopy(value) if is_mutable else value,
+                          result.variant, result.reason, dict(result.metadata), result.error_code,
+                          result.error_message, result.source)
+    if value is None or type(value) in kinds:
         return result
     if (kinds[0], type(value)) == (float, int) or (
             kinds[0] is int and type(value) is float and value.is_integer()):

@@ -1,4 +1,5 @@
 """Keeps a client's compiled flags current, in memory and in the cache file."""
+import atexit
 import json
 import sys
 import threading
@@ -12,7 +13,7 @@ from ._evaluation import Evaluation, from_result
 from ._listeners import ErrorListener, report
 from ._remote import Remote
 from ._rules import FlagSet
-from ._stream import Denied, Message, Unsupported
+from ._stream import Denied, Ended, Message, Unsupported
 from ._subscription import Session, Subscription
 from ._transport import Response
 from ._usage import Usage
@@ -48,6 +49,7 @@ class FlagSubscription(Subscription):
         self.cache = cache
         self.local: Local | None = None     # None if a server has to evaluate all flags
         self.ready = False                  # a server or the cache file has said which of the two
+        self.member_answers = False         # it sends no flags, but can evaluate them
         self.listeners: tuple[ChangeListener, ...] = ()
         # Unlike listeners, OpenFeature's providers do not make a forked child subscribe.
         self.providers: list[ChangeListener] = []
@@ -61,6 +63,7 @@ class FlagSubscription(Subscription):
         self._start_lock, self._save_lock = threading.Lock(), threading.Lock()
         self._ended = threading.Event()
         self._parts: list[Message] = []     # the messages with `more`
+        self._delivered = False             # the connection has brought flags
 
     def report(self, error: ConfmanError) -> None:
         report(self._on_error, error)
@@ -75,13 +78,17 @@ class FlagSubscription(Subscription):
         if not super()._connect():
             return False
         threading.Thread(target=self._maintain, name="confman-flags", daemon=True).start()
-        # A worker of multiprocessing ends with os._exit(), and has no place to close the client.
+        # Otherwise the flags of a script that never closes its client would look unused.
+        atexit.register(self._finish, orderly=False)
+        # A worker of multiprocessing ends with os._exit(), which skips that.
         if (util := sys.modules.get("multiprocessing.util")) and util.process.parent_process():
             util.Finalize(None, self.close, exitpriority=0)
         return True
 
     def _start(self) -> None:
-        """Never fails. Each caller returns when the start of the first one has ended."""
+        """Never fails. Each caller returns when there are flags, or the first start has ended."""
+        if self._loaded or self.ready:      # A listener that runs during the start must not wait.
+            return
         with self._start_lock:
             if self._loaded:
                 return
@@ -125,7 +132,11 @@ class FlagSubscription(Subscription):
         return Denied(response.error()) if response.status == 403 else super()._rejection(response)
 
     def _on_disconnect(self, error: ConfmanError | None) -> None:
-        self._parts = []
+        if isinstance(error, Denied) and self._delivered:
+            # The token may only have expired. The next connection shows if a permission is gone.
+            error = None
+        self._parts, self._delivered = [], False
+        self.member_answers = isinstance(error, Ended)
         if isinstance(error, Unsupported | Denied):
             with self._lock:
                 if self.local or self._stored:      # No server would keep them current.
@@ -135,9 +146,13 @@ class FlagSubscription(Subscription):
             error = Unsupported()   # Each evaluation reports a denial that concerns it.
         super()._on_disconnect(error)
 
+    @property
+    def _offline(self) -> bool:
+        return not self.member_answers and super()._offline
+
     def _handle(self, message: Message) -> None:
         if message.get("type") == "welcome":
-            self._parts = []
+            self._parts, self._delivered = [], False
             if not message.get("flags"):
                 raise Unsupported
         if message.get("type") != "flags":
@@ -145,7 +160,7 @@ class FlagSubscription(Subscription):
         self._parts.append(message)
         if message.get("more"):
             return
-        parts, self._parts = self._parts, []
+        parts, self._parts, self._delivered = self._parts, [], True
         with self._lock:
             self._errors.clear()
             changed = self._apply(parts)
@@ -203,14 +218,17 @@ class FlagSubscription(Subscription):
         while not self._ended.wait(_SAVE_INTERVAL_S):
             if self.remote.unsaved:
                 self._save()
+            self.remote.probe()
             if time.monotonic() >= report_at:
                 self.usage.report()
                 report_at = time.monotonic() + _REPORT_INTERVAL_S
 
     def _finish(self, orderly: bool) -> None:
+        atexit.unregister(self._finish)
         self._ended.set()
         with self._save_lock:       # The thread may be in the middle of a write.
             unsaved = self.remote.unsaved
         if unsaved:
             self._save()
-        self.usage.report()
+        if orderly or not self._offline:    # An outage must not delay an exit.
+            self.usage.report()

@@ -62,7 +62,7 @@ class BaseFlags:
             return failure(name, "INVALID_CONTEXT",
                            'the context must be a mapping, such as {"targetingKey": "user-7"}')
         if not (local := subscription.local):
-            return None if subscription.ready else failure(
+            return None if subscription.ready or subscription.member_answers else failure(
                 name, "PROVIDER_NOT_READY", f"no server has sent {subscription._subject} yet")
         if (results := local.results.get(name)) is None:
             return self._missing(name)
@@ -80,10 +80,10 @@ class BaseFlags:
     def _remotely(self, name: str, context: Context) -> Evaluation:
         subscription = self._subscription
         result = subscription.remote.evaluate(name, context, subscription._offline)
-        if result.source == "cache":
-            next(subscription.usage.counters[name])
-        elif result.error_code == "FLAG_NOT_FOUND":
+        if result.error_code == "FLAG_NOT_FOUND":
             self._missing(name)
+        elif result.source == "cache":
+            next(subscription.usage.counters[name])
         return result
 
     def _missing(self, name: str) -> Evaluation:

@@ -1,5 +1,6 @@
 """Asks the server to evaluate a flag, and keeps its results for an outage."""
 import collections
+import contextlib
 import hashlib
 import json
 import threading
@@ -26,6 +27,7 @@ class Remote:
         self._generation = 0    # increases when results are dropped
         self._denied: set[str] = set()
         self._paused_until = 0.0
+        self._unanswered: tuple[str, bytes] | None = None   # a request that has timed out
         self.lock = threading.Lock()
         self.unsaved = False
 
@@ -47,7 +49,7 @@ class Remote:
         if (code := response.field("errorCode")) is not None:
             # The server's message may quote the context, which must not reach the cache file.
             kept = {"errorCode": code, "errorDetails": "the last evaluation by a server failed"}
-            self._keep(key, kept if response.status == 400 else None, generation)
+            self._keep(key, kept, generation)
         elif response.status == 200 and response.field("reason") is not None:
             self._keep(key, json.loads(response.body), generation)
         else:
@@ -55,19 +57,36 @@ class Remote:
         return from_result(name, json.loads(response.body), "server")
 
     def _ask(self, name: str, body: bytes, offline: bool) -> Response:
-        if offline:
+        if offline or self._unanswered:
             raise UnavailableError("no server answers")
         if time.monotonic() < self._paused_until:
             raise UnavailableError("the server's rate limit is exceeded")
-        named = self._session.selection.get("environment")
-        response = self._session.transport.post(
-            "/ofrep/v1/evaluate/flags/" + quote(name, safe="", errors="replace"), body,
-            {"X-Confman-Environment": named} if named else {})
+        response = self._post(name, body)
         if response.status == 429 and response.retry_after.isdecimal():
             self._paused_until = time.monotonic() + min(int(response.retry_after), _PAUSE_MAX_S)
         if response.status in (401, 403, 429):
             raise response.error()
         return response
+
+    def _post(self, name: str, body: bytes) -> Response:
+        transport, named = self._session.transport, self._session.selection.get("environment")
+        began = time.monotonic()
+        try:
+            return transport.post(
+                "/ofrep/v1/evaluate/flags/" + quote(name, safe="", errors="replace"), body,
+                {"X-Confman-Environment": named} if named else {})
+        except UnavailableError:
+            if time.monotonic() - began >= transport.attempt_timeout:
+                self._unanswered = name, body
+            raise
+
+    def probe(self) -> None:
+        """After a timeout, only this method waits for a server, until one answers again."""
+        if request := self._unanswered:
+            with contextlib.suppress(ConfmanError):
+                self._post(*request)
+            if self._unanswered is request:     # Another timeout has not replaced it.
+                self._unanswered = None
 
     def _refuse(self, name: str, cause: AuthError) -> Evaluation:
         """Reports it too, because most callers see only their default."""
@@ -85,14 +104,13 @@ class Remote:
             self._kept.move_to_end(key)
             return from_result(key[0], self._kept[key], "cache")
 
-    def _keep(self, key: tuple[str, str], result: dict[str, Any] | None, generation: int) -> None:
+    def _keep(self, key: tuple[str, str], result: dict[str, Any], generation: int) -> None:
         with self.lock:
             if generation != self._generation:      # The flag may have changed during the request.
                 return
             if repr(self._kept.pop(key, None)) != repr(result):     # For ==, True is 1.
                 self.unsaved = True
-            if result:
-                self._kept[key] = result
+            self._kept[key] = result
             if len(self._kept) > _KEPT_MAX:
                 self._kept.popitem(last=False)
 

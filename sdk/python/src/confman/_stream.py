@@ -28,6 +28,10 @@ class Denied(AuthError):
     """The credentials are valid, but may not subscribe."""
 
 
+class Ended(UnavailableError):
+    """A member answers, but has ended the subscription, usually because it has no leader."""
+
+
 class Unsupported(ConfmanError):
     """The server does not offer the subscription, and the subscriber can do without it."""
 
@@ -210,7 +214,7 @@ class Stream:
                 raise Denied(f"{endpoint} denied these credentials access to "
                              f"{self._subscriber._subject}: {message['detail']}")
             elif kind == "error":
-                raise UnavailableError(f"{endpoint} ended the subscription: {message['detail']}")
+                raise Ended(f"{endpoint} ended the subscription: {message['detail']}")
             elif kind == "view":    # Requests follow, so that they too leave a cut-off member.
                 self._transport.prefer(endpoint)
             self._subscriber._receive(message)

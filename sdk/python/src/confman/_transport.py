@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ._credentials import Certificates, Credentials
-from ._errors import AuthError, ConflictError, ConfmanError, UnavailableError
+from ._errors import AuthError, ConflictError, ConfmanError, OutcomeUnknownError, UnavailableError
 from ._options import Endpoint
 
 NETWORK_ERRORS = (OSError, http.client.HTTPException)
@@ -20,6 +20,7 @@ BACKOFF_MIN_S, BACKOFF_MAX_S = 0.1, 5.0
 _BODY_BYTES_MAX = 16 << 20
 _IDLE_CONNECTIONS_MAX = 8   # for each endpoint
 _REFUSALS_BEFORE_PAUSE, _PASSWORD_PAUSE_S = 3, 10.0
+_NOT_APPLIED = "no_leader", "leader_changed"    # the errors after which a write may be repeated
 
 
 class Response(NamedTuple):
@@ -59,11 +60,9 @@ class Response(NamedTuple):
         return self
 
 
-class OutcomeUnknown(UnavailableError):
-    """A write may have reached a server, so it must not be sent again."""
-
-    def __str__(self) -> str:
-        return f"{self.args[0]}; the write may have been applied, so read before you repeat it"
+def _in_doubt(cause: ConfmanError) -> OutcomeUnknownError:
+    return OutcomeUnknownError(
+        f"{cause}; the write may have been applied, so read before you repeat it")
 
 
 class PasswordThrottle:
@@ -103,7 +102,7 @@ class Transport:
         self.endpoints = random.sample(endpoints, len(endpoints))
         self.timeout = timeout
         # One silent endpoint must not use up the time that is needed to try the others.
-        self._attempt_timeout = max(timeout / len(endpoints), min(timeout, 1))
+        self.attempt_timeout = max(timeout / len(endpoints), min(timeout, 1))
         self._certificates, self.credentials = certificates, credentials
         self._lock = threading.Lock()
         self._idle: dict[Endpoint, list[http.client.HTTPConnection]] = {e: [] for e in endpoints}
@@ -114,8 +113,8 @@ class Transport:
         if endpoint.tls and self._certificates:
             return http.client.HTTPSConnection(endpoint.host, endpoint.port,
                                                context=self._certificates.context(),
-                                               timeout=self._attempt_timeout)
-        return http.client.HTTPConnection(endpoint.host, endpoint.port, self._attempt_timeout)
+                                               timeout=self.attempt_timeout)
+        return http.client.HTTPConnection(endpoint.host, endpoint.port, self.attempt_timeout)
 
     def renew(self, authorization: str, response: Response) -> str | None:
         """Returns another authorization with which to repeat a request, if it got a 401."""
@@ -157,7 +156,7 @@ class Transport:
                 idle = self._idle.get(endpoint) if repeatable else None
                 reused = idle.pop() if idle else None
             connection, sent = reused or self.new_connection(endpoint), False
-            connection.timeout = min(self._attempt_timeout, limit)
+            connection.timeout = min(self.attempt_timeout, limit)
             try:
                 if not connection.sock:
                     connection.connect()
@@ -172,8 +171,8 @@ class Transport:
                 connection.close()
                 if reused and not isinstance(e, TimeoutError):
                     continue    # The server has closed the idle connection.
-                kind = OutcomeUnknown if sent and not repeatable else UnavailableError
-                raise kind(f"no answer from {endpoint}: {e}") from None
+                error = UnavailableError(f"no answer from {endpoint}: {e}")
+                raise _in_doubt(error) if sent and not repeatable else error from None
             self._release(endpoint, connection)
             return response
 
@@ -194,7 +193,7 @@ class Transport:
     def request(self, method: str, path: str, body: Any, headers: Mapping[str, str] | None = None,
                 limit: float = math.inf, repeatable: bool = True) -> Response:
         """Tries each endpoint once, beginning with the one that answered last. A request that is
-        not repeatable is sent at most once. `body` is None or bytes, or is encoded as JSON.
+        not repeatable is applied at most once. `body` is None or bytes, or is encoded as JSON.
         `limit` can shorten the time, in seconds, for which an endpoint may be silent."""
         errors = []
         first, count = self._preferred, len(self.endpoints)
@@ -203,8 +202,9 @@ class Transport:
                 response = self._request_at(self.endpoints[index], method, path, body, headers,
                                             limit, repeatable)
                 if response.status >= 500:
-                    raise response.error() if repeatable else OutcomeUnknown(response.error())
-            except OutcomeUnknown:
+                    may_repeat = repeatable or response.field("code") in _NOT_APPLIED
+                    raise response.error() if may_repeat else _in_doubt(response.error())
+            except OutcomeUnknownError:
                 self._preferred = (index + 1) % count
                 raise
             except UnavailableError as e:

@@ -100,7 +100,8 @@ class _State:
             return self.transact(body["changes"])
         if path == "/v1/register":
             name = f"{body.get('ns', 'default')}/{body['service']}/{body['host']}:{body['port']}"
-            self.registrations[name] = {**body, "id": name}
+            self.registrations[name] = {**body, "id": name,
+                                        "weight": body.get("weights", {}).get("passing", 1)}
             self.revision += 1
             return 200, {"instance_id": name}
         if path == "/v1/deregister":
