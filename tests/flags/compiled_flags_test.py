@@ -8,7 +8,7 @@ import websockets
 
 from lib.cluster import Cluster
 from lib.compiled_flags import REMOTE, FlagSubscriber, served
-from lib.node import Node, ServerTest, confman_only, wait_until
+from lib.node import Node, ServerTest, confman_only, peak_memory_kib, wait_until
 from lib.projects import ProjectTest, Team, add_user
 from lib.random_flags import HASHES, RandomFlags
 
@@ -86,16 +86,11 @@ class ResultTest(Case):
         self.expect_local(flags, [*users, {}, dict(targetingKey=""), dict(targetingKey="no-org")])
 
     def test_forms_of_imported_flags(self):
-        item, age = var(""), var("age")
-        is_small = {"and": [{"===": [{"+": [item]}, item]}, {"<": [item, 20]}]}
-        items = {"filter": [{"merge": [age]}, {"!==": [item, None]}]}
+        age = var("age")
         self.expect_local(dict(
             lenient=when({"try": [{">=": [age, 18]}, False]}),
-            unequal=when({"try": [{"!=": [age, 18]}, False]}),
-            typed=when({"some": [items, {"try": [is_small, False]}]}),
-            present=when({"exists": ["age"]}),
-            complete=when({"!": {"missing": ["age"]}}),
-            fallback=when({"===": [{"??": [{"val": ["age"]}, 18]}, 18]}),
+            typed=when({"some": [{"merge": [age]}, {"===": [{"type": [var("")]}, "number"]}]}),
+            fallback=when({"===": [{"??": [{"val": ["age"]}, None, 18]}, 18]}),
         ), [{}, *(dict(age=age) for age in (None, 17, 18, "18", "old", "", True, [7, "x"], {}))])
 
     def test_large_lists(self):
@@ -148,6 +143,26 @@ class ResultTest(Case):
             self.assertIn("limit", served(self.rest, self.env, name, context)["errorDetails"])
         self.assertEqual([sdk.value(name, **groups) for name in sdk.flags], [REMOTE] * 4)
         self.assertIs(sdk.value("steps", groups=-7), True)
+
+    def test_small_definitions_do_not_take_much_memory(self):
+        """Each would need far more memory if a part of it were expanded for every use."""
+        text = {"$ref": "text"}
+        node = self.enterContext(Node())
+        shared = {f"s{i}": dict(cat=[text]) for i in range(4000)}
+        write(node.rest, "default", shared=dict(shared, text="x" * 60000))
+        flags = dict(
+            first=when({"??": [var("a")] * 15000}),
+            names=when({"or": [var(text)] * 8000}),
+            seed=when({"or": [dict(fractional=[[0, 1], [1, 1]])] * 4000},
+                      bucketing=dict(algorithm="unleash", seed="x" * 100000)),
+            variants=dict(variants={str(i): i for i in range(1000)}, defaultVariant="0",
+                          targeting={"if": [var("a")] * 10000}))
+        for name, flag in flags.items():
+            node.rest.put("flags/" + name, flag)
+        before = peak_memory_kib(node)
+        with FlagSubscriber(node) as sdk:
+            self.assertEqual(sdk.update(), sorted(flags))
+        self.assertLess(peak_memory_kib(node) - before, 500_000)
 
     def test_chains_of_prerequisites(self):
         flags = dict(long0=ON, wide0=ON, loop=needs("loop"))
@@ -232,6 +247,16 @@ class DeliveryTest(Case):
         write(self.rest, self.env, dict(another=ON))
         self.assertIn("at most 10,000 flags", sdk.next("denied")["detail"])
 
+    def test_flags_beyond_64_mib_are_remote(self):
+        large = when({"or": [{"==": [var("a"), {"$ref": "text"}]}] * 5})  # 1 MB when compiled
+        sdk = self.subscribe(dict(z=ON), dict(text="x" * 200000))
+        write(self.rest, self.env, {f"f{i}": large for i in range(68)})
+        while len(sdk.flags) < 69:
+            sdk.update()
+        self.assertEqual((sdk.value("f0"), sdk.value("z")), (False, REMOTE))
+        self.rest.delete("flags/f0?force=true&environment=" + self.env)
+        self.assertEqual((sdk.update(), sdk.value("z")), (["f0", "z"], True))
+
     def test_a_slow_reader_skips_changes(self):
         def flag(version):
             return dict(variants=dict(a=f"<{version}>" + "x" * 200000), defaultVariant="a")
@@ -282,6 +307,27 @@ class PermissionTest(ProjectTest):
         write(self.root, "dev", {"shop.later": ON})
         self.assertEqual(sdk.update(), ["shop.later"])
 
+    def test_no_form_of_reference_reveals_a_shared_rule(self):
+        ceo = {"$ref": "ceo"}
+        flags = dict(item=when({"in": [var("email"), [ceo]]}),
+                     entry=when({"==": [dict(fractional=[[ceo, 1], ["", 1]]), var("email")]}),
+                     plain=when({"==": [var("name"), "jörg"]}),
+                     stopped=when(ceo, kill=True), early=when({"$ref": "later"}))
+        write(self.root, "hidden", flags, dict(ceo="eve@example.com"))
+        self.root.put("flags/escaped?environment=hidden",
+                      json.dumps(flags["item"]).replace("$", "\\u0024").encode())
+        add_user(self.root, "bob")
+        self.node.cli.must("role", "add", "hidden", "--user", "root:pw")
+        self.root.put("users/bob", dict(roles=["hidden"]))
+        self.grant("hidden", "confman/flag/hidden/")
+        sdk = self.subscribe(self.root.login("bob"), "hidden")
+        self.assertEqual([name for name in sdk.update() if sdk.value(name) is REMOTE],
+                         ["entry", "escaped", "item"])
+        self.assertNotIn("eve", json.dumps(sdk.messages))
+        self.assertEqual(sdk.evaluate("early", {})["errorCode"], "PARSE_ERROR")
+        write(self.root, "hidden", shared=dict(ceo="eve@example.com", later=STAFF))
+        self.assertEqual((sdk.update(), sdk.value("early")), (["early"], REMOTE))
+
     def test_changes_of_permissions(self):
         write(self.root, "lab", {"a.f": when({"$ref": "staff"}), "b.f": ON}, dict(staff=STAFF))
         add_user(self.root, "ann")
@@ -315,6 +361,16 @@ class OwnServerTest(unittest.TestCase):
             with FlagSubscriber(node, "other") as third:
                 self.assertIn("--flag-cache-bytes", third.next("denied")["detail"])
         wait_until(lambda: not node.rest.metric("confman_flag_rules_bytes"), SECONDS, "it is freed")
+
+    def test_flags_are_followed_after_they_leave_the_flag_cache(self):
+        node = self.enterContext(Node())
+        sdk = self.enterContext(FlagSubscriber(node))
+        sdk.update()
+        for i in range(257):
+            node.rest.post(f"/ofrep/v1/evaluate/flags?environment=e{i}", dict(context={}))
+        self.assertGreater(node.rest.metric("confman_flag_sets_evicted_total"), 0)
+        write(node.rest, "default", dict(f=ON))
+        self.assertEqual(sdk.update(), ["f"])
 
     def test_clients_leave_a_member_that_is_cut_off(self):
         cluster = self.enterContext(Cluster(3, proxied=True))

@@ -108,13 +108,13 @@ struct builder {
 static struct item *build_shared(struct builder *b, struct item *previous)
 {
     const struct fval *named = b->shared.named;
-    uint64_t digest = b->shared.readable;
-    for (uint32_t i = 0; b->shared.readable && i < named->n; i++)
+    uint64_t digest = b->reader->reads_shared;
+    for (uint32_t i = 0; b->reader->reads_shared && i < named->n; i++)
         digest = hash_bytes(named->members[i].raw, hash_bytes(named->members[i].name, digest));
     if (previous && previous->digest == digest)
         return item_retain(previous);
     buf_text(&b->json, "{");
-    for (uint32_t i = 0; b->shared.readable && i < named->n; i++) {
+    for (uint32_t i = 0; b->reader->reads_shared && i < named->n; i++) {
         const struct fval_member *m = &named->members[i];
         bool is_last = shared_rules_find(b->shared.rules, m->name) == (long)i;
         const struct expr *e = is_last ? translate_shared(&b->shared, i) : NULL;
@@ -153,10 +153,11 @@ static uint8_t state_of(const struct flagrule_reader *r, struct span name)
     return is_missing ? PREREQUISITE_MISSING : PREREQUISITE_HIDDEN;
 }
 
-/* True if the JSON text may have this name, perhaps with escapes. */
+/* True if the JSON text may have this name, perhaps with escapes for "$" or lower-case letters. */
 static bool may_mention(struct span json, struct span name)
 {
-    return span_contains(json, name) || span_contains(json, SPAN("\\u00"));
+    return span_contains(json, name) || span_contains(json, SPAN("\\u0024")) ||
+           span_contains(json, SPAN("\\u006")) || span_contains(json, SPAN("\\u007"));
 }
 
 /* Returns NULL if the flag needs compiling, but this call has done enough. */
@@ -165,13 +166,19 @@ static struct item *build_flag(struct builder *b, size_t i, struct item *previou
     const struct flagrule_reader *r = b->reader;
     struct flag_source source = { .name = r->part.names[i] };
     struct span definition = flagset_definition(r->set, source.name);
-    bool has_needs = may_mention(definition, SPAN("prerequisites"));
     if (b->work > BUILD_BYTES && !previous)
         return NULL;
     arena_reset(&b->flag_arena);
-    source.digest = hash_bytes(
-        definition, may_mention(definition, SPAN("$ref")) ? b->bundle->shared->digest : 0);
-    const struct flag *f = has_needs ? flagset_flag(r->set, source.name, &source.why) : NULL;
+    bool uses_shared = may_mention(definition, SPAN("$ref"));
+    bool is_over = b->bytes > FLAGRULE_BUNDLE_BYTES_MAX;
+    source.hides_rule = uses_shared && !r->reads_shared;
+    /* Other flags and hidden shared rules can change what the same definition compiles to. */
+    const struct flag *f = source.hides_rule || may_mention(definition, SPAN("prerequisites"))
+                               ? flagset_flag(r->set, source.name, &source.why)
+                               : NULL;
+    const uint8_t state[] = { is_over, f != NULL };
+    source.digest = hash_bytes(span_of(state, sizeof(state)),
+                               hash_bytes(definition, uses_shared ? b->bundle->shared->digest : 0));
     size_t visit_steps = 1 + definition.len / 4096;
     b->chains[i].visit_steps = (double)visit_steps;
     if (f && !f->disabled && !f->killed) {
@@ -189,7 +196,7 @@ static struct item *build_flag(struct builder *b, size_t i, struct item *previou
     struct flag_summary summary = { .has_remote = true };
     buf_reset(&b->json);
     source.flag = flagset_flag(r->set, source.name, &source.why);
-    if (b->bytes > FLAGRULE_BUNDLE_BYTES_MAX)
+    if (is_over)
         flagrule_write_remote(source.name, source.digest, &b->json);
     else
         summary = flagrule_write_flag(&source, &b->shared, &b->flag_arena, &b->json);
@@ -270,8 +277,6 @@ struct flagrule_bundle *flagrule_build(const struct flagrule_reader *reader,
         .named = named,
         .rules = flagset_shared_rules(reader->set),
         .summaries = ARENA_ARRAY(&b.arena, struct shared_summary, named->n + 1),
-        .readable = reader->reads_shared,
-        .scratch = arena_alloc(&b.arena, FLAG_SCRATCH_BYTES),
     };
     b.chains = ARENA_ARRAY(&b.arena, struct chain, n + 1);
     b.bundle->shared = build_shared(&b, previous ? previous->shared : NULL);

@@ -7,7 +7,6 @@
     }
 const struct expr expr_remote = GIVES_UP(HAS_REMOTE);
 const struct expr expr_unusual = GIVES_UP(0);
-const struct expr expr_throw = GIVES_UP(HAS_THROW);
 const struct expr expr_no_key = GIVES_UP(HAS_NO_KEY);
 const struct expr expr_null = { .value = { .type = FVAL_NULL }, .types = TYPE_NULL, .size = 5 };
 const struct expr expr_false = { .value = { .type = FVAL_FALSE },
@@ -24,6 +23,8 @@ static void measure(const struct fval *v, uint32_t depth, struct expr *e)
 {
     e->size += 8 + fval_span(v).len;
     e->depth = depth > e->depth ? depth : e->depth;
+    if (e->size > FLAGRULE_BYTES_MAX) /* A list can repeat a large shared value. */
+        return;
     for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
         measure(&v->items[i], depth + 1, e);
     for (uint32_t i = 0; v->type == FVAL_OBJECT && i < v->n; i++) {
@@ -101,7 +102,7 @@ const struct expr *expr_call(struct arena *a, const char *op, unsigned types,
 {
     for (size_t i = 0; i < n; i++)
         if (expr_is(args[i], "remote"))
-            return args[i] == &expr_throw ? &expr_throw : &expr_remote;
+            return &expr_remote;
     return expr_new(a, op, types, args, n);
 }
 
@@ -133,7 +134,7 @@ const struct expr *expr_if(struct arena *a, const struct expr *const *args, size
         if (!test->op && !fval_true(&test->value))
             continue;
         if (!test->op || expr_is(test, "remote")) {
-            last = !test->op ? args[i + 1] : test == &expr_throw ? test : &expr_remote;
+            last = !test->op ? args[i + 1] : &expr_remote;
             break;
         }
         kept[count++] = test;
@@ -264,46 +265,6 @@ const struct expr *expr_map_branches(struct arena *a, const struct expr *e,
     return expr_new(
         a, "split", types,
         EXPRS(x[0], x[1], x[2], x[3], x[4], x[5], expr_new(a, "", types, args, list->n)));
-}
-
-/* Returns an expression that is true only if `e` throws. Where it misses a case, the SDK gives up,
- * because that is how expr_throw is written. */
-static const struct expr *throws(struct arena *a, const struct expr *e)
-{
-    if (e == &expr_throw || !(e->traits & HAS_THROW))
-        return e == &expr_throw ? &expr_true : &expr_false;
-    const struct expr **args = EXPR_ARRAY(a, 4 * e->n);
-    bool is_if = expr_is(e, "if"), is_and = expr_is(e, "and"), is_or = expr_is(e, "or");
-    bool is_lazy = expr_is(e, "some") || expr_is(e, "all") || expr_is(e, "split");
-    size_t n = 0;
-    for (uint32_t i = 0; i < (is_lazy ? 1 : e->n); i++) {
-        const struct expr *arg = e->args[i];
-        args[n++] = throws(a, arg);
-        args[n++] = &expr_true;
-        if (i + 1 == e->n || !(is_if || is_and || is_or))
-            continue;
-        args[n++] = is_and ? expr_not(a, arg) : arg;
-        args[n++] = is_if ? throws(a, e->args[++i]) : &expr_false;
-    }
-    args[n++] = &expr_false;
-    return expr_if(a, args, n);
-}
-
-static const struct expr *without_throw(struct arena *a, const struct expr *e)
-{
-    struct expr *copy = ARENA_NEW(a, struct expr);
-    *copy = *e;
-    copy->traits &= (uint8_t)~HAS_THROW;
-    copy->test = NULL;
-    return copy;
-}
-
-const struct expr *expr_catch(struct arena *a, const struct expr *e, const struct expr *fallback)
-{
-    if (!(e->traits & HAS_THROW))
-        return e;
-    e = expr_repeatable(e);
-    return expr_if(a, EXPRS(without_throw(a, throws(a, e)), fallback, without_throw(a, e)));
 }
 
 void expr_write(const struct expr *e, uint64_t digest, struct buf *out)

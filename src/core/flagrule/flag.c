@@ -13,7 +13,9 @@ struct compiler {
     uint32_t n_results;
     /* The index of each result that has been listed, by reason and variant, or by error. */
     const struct expr **indexes, *errors[FLAG_NO_TARGETING_KEY + 1];
-    bool too_large; /* The results are too large or too deep to send. */
+    const struct expr *cases; /* of a "switch" over all values that choose a variant */
+    bool has_blank;           /* A variant has the name "". */
+    bool too_large;           /* The results are too large or too deep to send. */
 };
 
 /* A server-sent event must not contain a line break. Numbers keep all of their digits. */
@@ -93,6 +95,20 @@ static const struct expr *case_of(struct compiler *c, struct fval v)
     return expr_new(c->arena, "", 0, EXPRS(expr_constant(c->arena, v), result_of_value(c, v)));
 }
 
+static void list_cases(struct compiler *c)
+{
+    const struct expr **cases = EXPR_ARRAY(c->arena, c->flag->n_variants + 3);
+    uint32_t n = 0;
+    cases[n++] = case_of(c, expr_null.value);
+    cases[n++] = case_of(c, expr_false.value);
+    cases[n++] = case_of(c, expr_true.value);
+    for (uint32_t i = 0; i < c->flag->n_variants; i++) {
+        cases[n++] = case_of(c, fval_of(c->flag->variants[i].name));
+        c->has_blank |= !c->flag->variants[i].name.len;
+    }
+    c->cases = expr_new(c->arena, "", 0, cases, n);
+}
+
 static const struct expr *result_of_branch(void *context, const struct expr *e)
 {
     struct compiler *c = context;
@@ -104,20 +120,12 @@ static const struct expr *result_of_branch(void *context, const struct expr *e)
     if (e->types == TYPE_BOOLEAN)
         return expr_if(
             a, EXPRS(e, result_of_value(c, fval_bool(true)), result_of_value(c, fval_bool(false))));
-    const struct expr **cases = EXPR_ARRAY(a, c->flag->n_variants + 4);
-    uint32_t n = 0;
-    if (e->types & TYPE_NULL)
-        cases[n++] = case_of(c, expr_null.value);
-    for (int i = 0; i < 2 && e->types & TYPE_BOOLEAN; i++)
-        cases[n++] = case_of(c, fval_bool(i));
-    for (uint32_t i = 0; i < c->flag->n_variants && e->types & TYPE_STRING; i++)
-        cases[n++] = case_of(c, fval_of(c->flag->variants[i].name));
+    if (!c->cases)
+        list_cases(c);
     /* The server takes a number, list or object for the name "", unlike an unknown name. */
-    bool has_blank = flag_find_chosen_variant(c->flag, &(struct fval){ .type = FVAL_TEXT }) >= 0;
-    return expr_new(
-        a, "switch", TYPE_NUMBER,
-        EXPRS(e, expr_new(a, "", 0, cases, n),
-              has_blank ? &expr_unusual : error_result(c, FLAG_GENERAL, FLAG_NO_VARIANT_DETAIL)));
+    const struct expr *otherwise =
+        c->has_blank ? &expr_unusual : error_result(c, FLAG_GENERAL, FLAG_NO_VARIANT_DETAIL);
+    return expr_new(a, "switch", TYPE_NUMBER, EXPRS(e, c->cases, otherwise));
 }
 
 static const struct expr *by_shorthand(struct compiler *c)
@@ -174,7 +182,8 @@ static const struct expr *is_active(struct arena *a, const struct flag *f, const
     return n ? expr_and(a, tests, n) : &expr_true;
 }
 
-static const struct expr *compile(struct compiler *c, struct translation *t, const uint8_t *states)
+static const struct expr *compile(struct compiler *c, struct translation *t,
+                                  const struct flag_source *source)
 {
     const struct flag *f = c->flag;
     if (f->n_variants > VARIANTS_MAX)
@@ -184,9 +193,11 @@ static const struct expr *compile(struct compiler *c, struct translation *t, con
         return result(c, -1, FLAG_DISABLED);
     if (f->killed) /* OFREP's providers ignore the value of a flag whose reason is DISABLED. */
         return result(c, f->first, FLAG_DEFAULT);
-    const struct expr *active = is_active(c->arena, f, states), *e;
+    const struct expr *active = is_active(c->arena, f, source->states), *e;
     bool always = active == &expr_true;
-    if (f->rule)
+    if (f->rule && source->hides_rule)
+        e = &expr_remote;
+    else if (f->rule)
         e = expr_map_branches(c->arena, translate_within_limits(t, f->rule), result_of_branch, c);
     else if (f->shorthand)
         e = by_shorthand(c);
@@ -217,15 +228,18 @@ struct flag_summary flagrule_write_flag(const struct flag_source *source,
                                         struct buf *out)
 {
     struct compiler c = { .arena = arena, .flag = source->flag };
-    struct translation t = { .arena = arena, .shared = shared, .flag = source->flag };
+    size_t work = 0;
+    struct translation t = {
+        .arena = arena, .shared = shared, .flag = source->flag, .work = &work
+    };
     buf_open(&c.results, arena->alloc);
     const struct expr *rule =
-        source->flag ? compile(&c, &t, source->states) : error_result(&c, FLAG_PARSE, source->why);
+        source->flag ? compile(&c, &t, source) : error_result(&c, FLAG_PARSE, source->why);
     if (c.too_large)
         rule = &expr_remote;
     write_flag(source->name, rule->types ? buf_all(&c.results) : SPAN_NONE, rule, source->digest,
                out);
     buf_close(&c.results);
     return (struct flag_summary){ t.steps + (double)CONTEXT_STRING_BYTES / STEP_BYTES,
-                                  rule->traits & HAS_REMOTE, t.work };
+                                  rule->traits & HAS_REMOTE, work };
 }

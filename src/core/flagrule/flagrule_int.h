@@ -16,11 +16,10 @@ enum {
 };
 
 enum {
-    MAY_FAIL = 1,    /* The server may fail here, so the expression must not be optimized away. */
-    IS_RANDOM = 2,   /* It must not be evaluated twice. */
-    HAS_THROW = 4,   /* It contains expr_throw. */
-    HAS_NO_KEY = 8,  /* It contains expr_no_key. */
-    HAS_REMOTE = 16, /* It contains expr_remote. */
+    MAY_FAIL = 1,   /* The server may fail here, so the expression must not be optimized away. */
+    IS_RANDOM = 2,  /* It must not be evaluated twice. */
+    HAS_NO_KEY = 4, /* It contains expr_no_key. */
+    HAS_REMOTE = 8, /* It contains expr_remote. */
 };
 
 enum {
@@ -49,7 +48,6 @@ struct expr {
 /* These all give up. */
 extern const struct expr expr_remote;  /* at something that the format cannot express */
 extern const struct expr expr_unusual; /* at a context of an unusual type or size */
-extern const struct expr expr_throw;   /* at an error that "try" can catch */
 extern const struct expr expr_no_key;  /* unless it becomes the result TARGETING_KEY_MISSING */
 extern const struct expr expr_null, expr_false, expr_true;
 
@@ -87,8 +85,6 @@ const struct expr *expr_repeatable(const struct expr *e);
 const struct expr *expr_map_branches(struct arena *a, const struct expr *e,
                                      const struct expr *(*map)(void *, const struct expr *),
                                      void *context);
-/* Gives `fallback` where `e` throws. */
-const struct expr *expr_catch(struct arena *a, const struct expr *e, const struct expr *fallback);
 /* Each "remote" gets the digest, so that the rule changes with the part that it stands for. */
 void expr_write(const struct expr *e, uint64_t digest, struct buf *out);
 
@@ -111,8 +107,7 @@ struct shared_translations {
     const struct fval *named;
     struct shared_rules *rules;
     struct shared_summary *summaries;
-    bool readable;
-    void *scratch; /* FLAG_SCRATCH_BYTES, for computing constants */
+    size_t work; /* on all of them */
 };
 
 struct translation {
@@ -120,12 +115,10 @@ struct translation {
     struct shared_translations *shared;
     const struct flag *flag; /* NULL for a shared rule, which then sets needs_caller */
     bool needs_caller;
-    enum { ROOT_CONTEXT, ROOT_ITEM, ROOT_ERROR } root;
-    int trying;                 /* levels of "try" */
-    const struct rule *lenient; /* a comparison whose "try" gives false for a failure */
-    bool frugal;                /* see translate_within_limits */
+    bool in_loop; /* The root is an item, and not the context. */
+    bool frugal;  /* see translate_within_limits */
     bool in_loop_source;
-    size_t work, work_max; /* in translated rules; the rest gives up */
+    size_t *work, work_max; /* in translated rules, or the like; the rest gives up */
     /* The worst case of the server's evaluation. `times` is how often the current rule runs. */
     double times, steps, kept_bytes, peak_bytes;
 };
@@ -137,7 +130,6 @@ const struct expr *translate_within_limits(struct translation *t, const struct r
 const struct expr *translate_shared(struct shared_translations *shared, size_t index);
 void translate_charge(struct translation *t, double bytes);
 void translate_allocate(struct translation *t, double bytes);
-const struct expr *expr_has_number(struct arena *a, const struct expr *e);
 /* `how` is one of JSONLogic's comparisons, or "=". */
 const struct expr *expr_compare(struct arena *a, struct span how, const struct expr *x,
                                 const struct expr *y);
@@ -171,6 +163,7 @@ struct flag_source {
     const struct flag *flag; /* NULL if the definition is not valid */
     const char *why;         /* the reason for that */
     const uint8_t *states;   /* an enum prerequisite_state for each prerequisite */
+    bool hides_rule;         /* It may use shared rules, which the reader may not read. */
     uint64_t digest;
 };
 struct flag_summary {

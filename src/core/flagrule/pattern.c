@@ -378,15 +378,16 @@ static double most_steps(const struct parser *p, const struct branch *pattern, d
 const struct expr *translate_matches(struct translation *t, const struct rule *rule)
 {
     enum { LENGTH_MIN = 64, LOOP_LENGTH_MAX = 256 }; /* Java recurses for each repetition. */
+    enum { LOOP_WORK = 8 }; /* most_steps visits the items of a loop for each repetition. */
     struct arena *a = t->arena;
     struct parser p = { .arena = a, .rest = fval_span(&rule->args[1].value) };
     const struct expr *text = translate(t, &rule->args[0]);
-    if (p.rest.len > SOURCE_BYTES_MAX || (rule->args[1].shared && !t->shared->readable))
+    if (p.rest.len > SOURCE_BYTES_MAX)
         return &expr_remote;
-    t->work += p.rest.len;
     buf_open(&p.out, a->alloc);
     const struct branch *pattern = take_branches(&p, 0);
     const struct expr *source = expr_string(a, arena_take(a, &p.out));
+    *t->work += p.unrolled * (p.loops ? LOOP_WORK : 1);
     if (p.refused || p.rest.len || p.unrolled > UNROLLED_MAX)
         return &expr_remote;
     int length = p.loops ? LOOP_LENGTH_MAX : CONTEXT_STRING_CHARS;

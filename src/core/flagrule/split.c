@@ -142,7 +142,7 @@ static bool read_entry(struct translation *t, const struct rule *rule, bool whol
                        struct entry *out)
 {
     struct fval pair[2] = { { .type = FVAL_NULL } }, entry, variant;
-    bool is_computed = !rule->op && rule->dynamic && rule->n <= 2 && !rule->shared;
+    bool is_computed = !rule->op && rule->dynamic && rule->n <= 2;
     const struct expr *e = translate(t, is_computed ? &rule->args[0] : rule);
     const struct expr *weight = is_computed && rule->n == 2 ? translate(t, &rule->args[1]) : NULL;
     /* The server evaluates every entry, and the SDK only the chosen one. */
@@ -190,7 +190,7 @@ static const struct expr *by_targeting_key(struct translation *t, const struct s
 {
     struct arena *a = t->arena;
     t->needs_caller = true;
-    if (t->root != ROOT_CONTEXT)
+    if (t->in_loop)
         return &expr_remote;
     return expr_if(
         a, EXPRS(expr_has_targeting_key(a), split(a, s, true, expr_targeting_key(a)), &expr_null));
@@ -220,7 +220,7 @@ static const struct expr *by_value(struct translation *t, const struct shares *s
 static const struct expr *choose(struct translation *t, struct hashing h, const struct rule *rule)
 {
     const struct rule *first = rule->args;
-    if (!rule->n || (first->shared && !t->shared->readable))
+    if (!rule->n || h.seed.len + h.salt.len > CONTEXT_STRING_CHARS) /* An SDK would give up. */
         return &expr_remote;
     uint32_t start = first->op || !(first->dynamic || first->value.type == FVAL_LIST);
     const struct expr *value = start ? translate(t, first) : NULL;
@@ -249,8 +249,5 @@ const struct expr *translate_split(struct translation *t, const struct rule *rul
 {
     struct hashing h;
     struct rule fractional;
-    for (int i = 0; i < 3; i++)
-        if (rule->args[i].shared && !t->shared->readable)
-            return &expr_remote;
     return split_read(rule, &h, &fractional) ? choose(t, h, &fractional) : &expr_remote;
 }

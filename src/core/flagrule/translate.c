@@ -1,7 +1,8 @@
 /* Translates JSONLogic's control flow, comparisons, loops and shared rules. It also adds up the
  * most steps and memory that core/flag can need for them. */
 #include "core/flagrule/flagrule_int.h"
-#include <float.h>
+
+enum { WORK_MAX = 4 * FLAG_VALUES_MAX, WORK_BYTES = 16 }; /* see translation.work */
 
 void translate_charge(struct translation *t, double bytes)
 {
@@ -48,7 +49,7 @@ static bool is_key_marker(const struct rule *rule)
 static const struct expr *translate_if(struct translation *t, const struct rule *rule)
 {
     struct arena *a = t->arena;
-    if (rule->n == 3 && t->root == ROOT_CONTEXT && t->flag && is_key_marker(&rule->args[0])) {
+    if (rule->n == 3 && !t->in_loop && t->flag && is_key_marker(&rule->args[0])) {
         const struct expr *split = translate(t, &rule->args[2]);
         return expr_if(a, EXPRS(expr_has_targeting_key(a), split,
                                 split->traits & MAY_FAIL ? &expr_remote : &expr_no_key));
@@ -90,7 +91,7 @@ static const struct expr *translate_or(struct translation *t, const struct rule 
     const struct expr **args = translate_args(t, rule);
     /* A rollout wraps a rule in this way. Its branches stay results of the flag. */
     bool is_rollout = rule->n == 2 && !args[1]->op && args[0]->traits & HAS_NO_KEY;
-    t->work += is_rollout ? args[0]->size / 16 : 0;
+    *t->work += is_rollout ? args[0]->size / WORK_BYTES : 0;
     if (is_rollout)
         return expr_map_branches(t->arena, args[0], or_else,
                                  &(struct alternative){ t->arena, args[1] });
@@ -99,54 +100,18 @@ static const struct expr *translate_or(struct translation *t, const struct rule 
 
 static const struct expr *translate_coalesce(struct translation *t, const struct rule *rule)
 {
-    const struct expr **args = translate_args(t, rule);
-    const struct expr *e = rule->n ? args[rule->n - 1] : &expr_null;
-    for (uint32_t i = rule->n; i-- > 1;)
-        e = expr_if(t->arena,
-                    EXPRS(expr_has_type(t->arena, args[i - 1], TYPE_NULL), e, args[i - 1]));
-    return e;
-}
-
-static const struct expr *translate_try(struct translation *t, const struct rule *rule)
-{
-    const struct expr *e = &expr_remote;
-    bool gives_false =
-        rule->n == 2 && rule_is_literal(&rule->args[1]) && rule->args[1].value.type == FVAL_FALSE;
-    struct translation outer = *t;
-    t->trying++;
-    t->lenient = gives_false ? &rule->args[0] : NULL;
+    struct arena *a = t->arena;
+    const struct expr **values = translate_args(t, rule), **args = EXPR_ARRAY(a, 2 * rule->n);
+    size_t n = 0;
     for (uint32_t i = 0; i < rule->n; i++) {
-        const struct expr *next = translate(t, &rule->args[i]);
-        t->work += e->traits & HAS_THROW ? e->size / 16 : 0;
-        e = i ? expr_catch(t->arena, e, next) : next;
-        t->root = ROOT_ERROR;
+        if (i + 1 < rule->n)
+            args[n++] = expr_not(a, expr_has_type(a, values[i], TYPE_NULL));
+        args[n++] = values[i];
     }
-    t->root = outer.root;
-    t->lenient = NULL;
-    t->trying--;
-    return e;
+    return n ? expr_if(a, args, n) : &expr_null;
 }
 
 /* ---- comparisons ---- */
-
-const struct expr *expr_has_number(struct arena *a, const struct expr *e)
-{
-    double number;
-    if (!e->op)
-        return fval_number(&e->value, &number) ? &expr_true : &expr_false;
-    if (!(e->types & (TYPE_STRING | TYPE_LIST | TYPE_OBJECT)))
-        return &expr_true;
-    return expr_call(a, "<=", TYPE_BOOLEAN, EXPRS(expr_repeatable(e), expr_number(a, DBL_MAX)));
-}
-
-static const struct expr *are_comparable(struct arena *a, const struct expr *x,
-                                         const struct expr *y)
-{
-    const struct expr *texts = expr_and(a, EXPRS(expr_has_type(a, x, TYPE_NULL | TYPE_STRING),
-                                                 expr_has_type(a, y, TYPE_NULL | TYPE_STRING)));
-    return expr_or(a,
-                   EXPRS(texts, expr_and(a, EXPRS(expr_has_number(a, x), expr_has_number(a, y)))));
-}
 
 const struct expr *expr_compare(struct arena *a, struct span how, const struct expr *x,
                                 const struct expr *y)
@@ -163,7 +128,6 @@ static const struct expr *translate_comparison(struct translation *t, const stru
 {
     struct arena *a = t->arena;
     struct span how = span_text(rule->op->name);
-    bool is_lenient = rule == t->lenient && how.data[0] != '!';
     double kept_bytes = t->kept_bytes;
     const struct expr **args = translate_args(t, rule);
     t->kept_bytes = kept_bytes;
@@ -171,62 +135,53 @@ static const struct expr *translate_comparison(struct translation *t, const stru
         const struct expr *x = i ? expr_repeatable(args[i]) : args[i], *y = args[i + 1];
         translate_charge(t, x->bytes + y->bytes);
         args[i] = expr_compare(a, how, x, y);
-        if (t->trying && how.len < 3 && !is_lenient)
-            args[i] = expr_if(a, EXPRS(are_comparable(a, x, y), args[i], &expr_throw));
     }
     return expr_and(a, args, rule->n - 1);
 }
 
+/* True for a constant, and for a field of the context without a computed default. */
+static bool is_plain(const struct rule *rule)
+{
+    bool plain = rule->op && (rule->op->eager == op_var || rule->op->eager == op_val);
+    for (uint32_t i = 0; plain && i < rule->n; i++)
+        plain = rule_is_literal(&rule->args[i]);
+    return plain || rule_is_literal(rule);
+}
+
+/* Translates only {"try": [COMPARISON, false]}, which the importers write. The format's comparisons
+ * already give false for values that cannot be compared. */
+static const struct expr *translate_try(struct translation *t, const struct rule *rule)
+{
+    const struct rule *test = rule->args;
+    bool fits = rule->n == 2 && rule_is_literal(&rule->args[1]) &&
+                rule->args[1].value.type == FVAL_FALSE && test->op &&
+                memchr("=<>", test->op->name[0], 3);
+    for (uint32_t i = 0; fits && i < test->n; i++)
+        fits = is_plain(&test->args[i]);
+    t->steps += t->times;
+    return fits ? translate(t, test) : &expr_remote;
+}
+
 /* ---- loops ---- */
-
-/* Translates the test of a loop that runs for each of `items` items. */
-static const struct expr *translate_body(struct translation *t, const struct rule *rule,
-                                         double items)
-{
-    struct translation outer = *t;
-    t->root = ROOT_ITEM;
-    t->times *= items;
-    t->in_loop_source = false;
-    const struct expr *test = expr_test(translate(t, rule));
-    translate_allocate(t, (t->kept_bytes - outer.kept_bytes) * items);
-    t->root = outer.root;
-    t->times = outer.times;
-    t->in_loop_source = outer.in_loop_source;
-    return test;
-}
-
-/* Returns the list of a loop. If the rule filters a list, it returns that list and sets *filter. */
-static const struct expr *translate_source(struct translation *t, const struct rule *rule,
-                                           const struct expr **filter)
-{
-    bool filters = filter && rule->op && rule->op->lazy == op_filter && rule->n == 2;
-    bool was_source = t->in_loop_source;
-    t->in_loop_source = true;
-    const struct expr *list = translate(t, filters ? &rule->args[0] : rule);
-    t->in_loop_source = was_source;
-    if (t->trying) /* "filter" accepts a null that is not a constant. */
-        list = expr_if(t->arena, EXPRS(expr_has_type(t->arena, list, TYPE_LIST), list,
-                                       filters ? &expr_unusual : &expr_throw));
-    if (!filters)
-        return list;
-    translate_allocate(t, (double)sizeof(struct fval) * (list->items + 1));
-    *filter = translate_body(t, &rule->args[1], list->items);
-    /* The server filters all items first, and refuses the constant null as a filter. */
-    return (*filter)->traits & MAY_FAIL || !(*filter)->op ? &expr_remote : list;
-}
 
 static const struct expr *translate_loop(struct translation *t, const struct rule *rule)
 {
-    struct arena *a = t->arena;
-    bool is_all = rule->op->lazy == op_all;
-    double kept_bytes = t->kept_bytes;
-    const struct expr *filter = &expr_true;
-    const struct expr *list = translate_source(t, &rule->args[0], is_all ? NULL : &filter);
-    const struct expr *test = translate_body(t, &rule->args[1], list->items);
-    t->kept_bytes = kept_bytes;
-    const struct expr *e = expr_new(a, is_all ? "all" : "some", TYPE_BOOLEAN,
-                                    EXPRS(list, expr_and(a, EXPRS(filter, test))));
-    return rule->op->lazy == op_none ? expr_not(a, e) : e;
+    struct translation outer = *t;
+    t->in_loop_source = true;
+    const struct expr *list = translate(t, &rule->args[0]);
+    double list_bytes = t->kept_bytes;
+    t->in_loop_source = false;
+    t->in_loop = true;
+    t->times *= list->items;
+    const struct expr *test = expr_test(translate(t, &rule->args[1]));
+    translate_allocate(t, (t->kept_bytes - list_bytes) * list->items);
+    t->in_loop_source = outer.in_loop_source;
+    t->in_loop = outer.in_loop;
+    t->times = outer.times;
+    t->kept_bytes = outer.kept_bytes;
+    const struct expr *e = expr_new(t->arena, rule->op->lazy == op_all ? "all" : "some",
+                                    TYPE_BOOLEAN, EXPRS(list, test));
+    return rule->op->lazy == op_none ? expr_not(t->arena, e) : e;
 }
 
 /* ---- operations that flagd does not have ---- */
@@ -234,7 +189,7 @@ static const struct expr *translate_loop(struct translation *t, const struct rul
 static const struct expr *translate_unary(struct translation *t, const struct rule *rule)
 {
     if (!rule->n)
-        return &expr_throw;
+        return &expr_remote;
     const char *op = rule->op->name;
     const struct expr *arg = translate(t, &rule->args[0]);
     translate_charge(t, arg->bytes * STEP_PARSE_COST);
@@ -281,10 +236,15 @@ static const struct expr *translate_inline(struct translation *t, const struct r
 {
     /* This is the rule's own step, and one for rounding, lookups and the text of a number. */
     t->steps += t->times * (rule->op ? 2 : 1);
-    if (++t->work > t->work_max)
+    if (++*t->work > t->work_max)
         return &expr_remote;
+    if (rule_is_literal(rule)) {
+        const struct expr *e = expr_constant(t->arena, rule->value);
+        *t->work += e->size / WORK_BYTES;
+        return e;
+    }
     if (!rule->op)
-        return rule->dynamic ? translate_list(t, rule) : expr_constant(t->arena, rule->value);
+        return translate_list(t, rule);
     if (rule->n < rule->op->min && !rule->dynamic)
         return &expr_remote;
     if (rule->op->eager)
@@ -302,15 +262,16 @@ static const struct shared_summary *summarize(struct shared_translations *shared
     struct shared_summary *s = &shared->summaries[index];
     if (s->expr)
         return s;
-    /* A rule that grows much by the rules that it copies is left to the flags that use it. */
-    size_t work_max = 256 + 4 * shared->named->members[index].raw.len;
-    struct translation t = {
-        .arena = shared->arena, .shared = shared, .times = 1, .work_max = work_max
-    };
+    /* Beyond the limit, a rule is left to the flags that use it. */
+    struct translation t = { .arena = shared->arena,
+                             .shared = shared,
+                             .times = 1,
+                             .work = &shared->work,
+                             .work_max = WORK_MAX };
     const struct rule *rule = shared_rules_compile(shared->rules, index);
     const struct expr *e = rule ? translate(&t, rule) : &expr_remote;
-    *s = (struct shared_summary){ e, t.needs_caller || t.work > work_max, t.steps, t.kept_bytes,
-                                  t.peak_bytes };
+    *s = (struct shared_summary){ e, t.needs_caller || shared->work > WORK_MAX, t.steps,
+                                  t.kept_bytes, t.peak_bytes };
     return s;
 }
 
@@ -322,18 +283,10 @@ const struct expr *translate_shared(struct shared_translations *shared, size_t i
 
 const struct expr *translate(struct translation *t, const struct rule *rule)
 {
-    if (!rule->shared)
-        return translate_inline(t, rule);
     size_t index = rule->shared - 1U;
-    if (!t->shared->readable)
-        return &expr_remote;
-    const struct shared_summary *s = summarize(t->shared, index);
-    if (rule_is_literal(rule) && !s->expr->op) {
-        t->steps += t->times;
-        return s->expr;
-    }
-    if (t->trying || t->frugal || !translate_shared(t->shared, index))
+    if (!rule->shared || t->frugal || !translate_shared(t->shared, index))
         return translate_inline(t, rule);
+    const struct shared_summary *s = summarize(t->shared, index);
     double kept_bytes = t->kept_bytes + s->kept_bytes;
     t->steps += t->times * s->steps;
     translate_allocate(t, s->peak_bytes);
@@ -350,11 +303,10 @@ const struct expr *translate(struct translation *t, const struct rule *rule)
  * gives up at a loop over a list from the context, and at a pattern on a long text. */
 const struct expr *translate_within_limits(struct translation *t, const struct rule *rule)
 {
-    enum { WORK_MAX = 4 * FLAG_VALUES_MAX };
     for (int attempt = 0; attempt < 2; attempt++) {
         t->frugal = attempt > 0;
         t->times = 1;
-        t->work_max = t->work + WORK_MAX;
+        t->work_max = *t->work + WORK_MAX;
         t->steps = t->kept_bytes = t->peak_bytes = 0;
         const struct expr *e = translate(t, rule);
         if (t->steps <= FLAG_STEPS_MAX && t->peak_bytes <= FLAG_SCRATCH_BYTES)
