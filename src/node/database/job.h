@@ -1,0 +1,24 @@
+/* job: runs SQL for the server, in child processes. io/sql/sql.h describes a job and its result. */
+#pragma once
+#include "io/sql/sql.h"
+#include "node/host/host.h"
+
+enum {
+    DATABASE_JOBS_RUNNING_MAX = 8,   /* further jobs wait, in order */
+    DATABASE_JOB_TIMEOUT_MS = 15000, /* from database_job_start, including that wait */
+    /* The database enforces the timeout too. So a job whose outcome is unknown, or whose server has
+     * died, cannot take effect later than this after its start. */
+    DATABASE_JOB_SETTLE_MS = 2 * DATABASE_JOB_TIMEOUT_MS
+};
+
+/* `result` is valid only during the call. */
+typedef void database_job_done(struct node *n, void *context, const struct database_result *result);
+
+/* Copies the job and starts it. `done` is called once, on the core thread, and never from within
+ * this function. It is not called if the server shuts down first. */
+void database_job_start(struct node *n, const struct database_job *job, database_job_done *done,
+                        void *context);
+/* Counts the jobs that are waiting or running. */
+size_t database_job_count(const struct node *n);
+
+extern const struct subsystem database_jobs_subsystem;
