@@ -1,0 +1,186 @@
+/* Plans the writes with which requests change databases and rotations. */
+#include "node/database/database_int.h"
+
+#define TEXT(n, ...) arena_format(&(n)->turn, __VA_ARGS__)
+
+static const char *const needs_upgrade =
+    "databases need cluster version 32; upgrade all members to release 0.4 first";
+
+static void put(struct node *n, struct txn *t, struct span key, struct buf *value)
+{
+    key = arena_copy(t->arena, key);
+    txn_require_unchanged(t, n->machine.kv, key);
+    txn_put(t, key, value);
+}
+
+void database_txn_put(struct node *n, struct txn *t, const struct database_record *d)
+{
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    database_record_write(d, &b);
+    put(n, t, database_record_key(d->name, &n->turn), &b);
+}
+
+void rotation_txn_put(struct node *n, struct txn *t, const struct rotation *r)
+{
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    rotation_write(r, &b);
+    put(n, t, rotation_record_key(r->name, &n->turn), &b);
+}
+
+static const char *no_database(struct node *n, struct span name)
+{
+    return TEXT(n, "there is no database %.*s; an administrator adds it with `confman database add`",
+                SPAN_ARG(name));
+}
+
+static const char *already_managed(struct node *n, struct span database, struct span account)
+{
+    const struct kv_version *v =
+        kv_get(n->machine.kv, database_account_key(database, account, &n->turn), 0);
+    return v ? TEXT(n, "the password of account %.*s is already managed by %.*s", SPAN_ARG(account),
+                    SPAN_ARG(kv_value(v)))
+             : NULL;
+}
+
+const char *database_plan_put(struct node *n, struct txn *t, const struct database_record *d)
+{
+    struct database_record next = *d, before;
+    struct rotation admin;
+    bool exists = database_load(n, d->name, &before);
+    const char *why = n->machine.level < MACHINE_LEVEL_0_4 ? needs_upgrade
+                                                           : database_record_error(d);
+    if (why || (why = already_managed(n, d->name, d->user)))
+        return why;
+    if (!exists && database_list_keys(n, SPAN(DATABASE_RECORDS)).n >= DATABASES_MAX)
+        return "a cluster has at most 1,000 databases; delete one first";
+    /* A new login takes the place of an unfinished rotation of the old one. */
+    if (exists && !(span_equal(before.password, d->password) && span_equal(before.user, d->user)) &&
+        rotation_load(n, rotation_name_for_admin(d->name, &n->turn), &admin))
+        rotation_plan_delete(n, t, &admin);
+    next.resumed_ms = exists ? before.resumed_ms : loop_wall_ms(n->loop);
+    database_txn_put(n, t, &next);
+    return NULL;
+}
+
+const char *database_plan_delete(struct node *n, struct txn *t, struct span name)
+{
+    struct span accounts = database_account_key(name, SPAN_NONE, t->arena);
+    struct span key = database_record_key(name, t->arena);
+    struct kv_range_result managed = database_list_keys(n, accounts);
+    if (managed.n)
+        return TEXT(n, "database %.*s is still used by %.*s; stop that first", SPAN_ARG(name),
+                    SPAN_ARG(kv_value(managed.items[0])));
+    txn_require_no_put_in_prefix(t, n->machine.kv, accounts);
+    txn_delete(t, key, SPAN_NONE);
+    txn_delete(t, rotation_record_key(rotation_name_for_admin(name, &n->turn), t->arena),
+               SPAN_NONE);
+    return NULL;
+}
+
+/* Stores a rotation that is about to publish its first password. */
+static const char *start(struct node *n, struct txn *t, const struct database_record *d,
+                         struct rotation *r)
+{
+    const char *why = database_why_inactive(n, d);
+    if (why)
+        return why;
+    enum err e = database_encrypt_new_password(n, d->name, &r->passwords[!r->active]);
+    if (e != ERR_OK)
+        return err_text(e);
+    r->phase = ROTATION_PREPARING;
+    r->resumed_ms = d->resumed_ms;
+    txn_require_unchanged(t, n->machine.kv, database_record_key(d->name, t->arena));
+    rotation_txn_put(n, t, r);
+    return NULL;
+}
+
+const char *database_plan_admin_rotation(struct node *n, struct txn *t, struct span name)
+{
+    struct database_record d;
+    if (!database_load(n, name, &d))
+        return no_database(n, name);
+    struct rotation r = { .name = rotation_name_for_admin(name, &n->turn),
+                          .database = name,
+                          .accounts = { d.user, d.user } },
+                    unfinished;
+    return rotation_load(n, r.name, &unfinished) ? rotation_plan_request(n, t, &unfinished)
+                                                 : start(n, t, &d, &r);
+}
+
+static const char *claim_accounts(struct node *n, struct txn *t, const struct database_record *d,
+                                  const struct rotation *r)
+{
+    for (int i = 0; i <= rotation_has_two_accounts(r); i++) {
+        const char *why = already_managed(n, d->name, r->accounts[i]);
+        struct buf owner;
+        if (why)
+            return why;
+        if (span_equal(r->accounts[i], d->user))
+            return TEXT(n, "%.*s is the administrative account of the database; use another one",
+                        SPAN_ARG(d->user));
+        buf_open(&owner, &n->alloc);
+        buf_format(&owner, "the rotation of %.*s", SPAN_ARG(r->name));
+        put(n, t, database_account_key(d->name, r->accounts[i], &n->turn), &owner);
+    }
+    return NULL;
+}
+
+static bool has_same_accounts(const struct rotation *a, const struct rotation *b)
+{
+    int swap = !span_equal(a->accounts[0], b->accounts[0]);
+    return span_equal(a->database, b->database) && span_equal(a->accounts[0], b->accounts[swap]) &&
+           span_equal(a->accounts[1], b->accounts[!swap]);
+}
+
+const char *rotation_plan_put(struct node *n, struct txn *t, const struct rotation *settings)
+{
+    struct database_record d;
+    struct rotation r = { .name = settings->name,
+                          .database = settings->database,
+                          .accounts = { settings->accounts[0], settings->accounts[1] },
+                          .active = 1 };
+    const char *why = rotation_settings_error(settings);
+    if (why)
+        return why;
+    if (!database_load(n, settings->database, &d))
+        return no_database(n, settings->database);
+    bool exists = rotation_load(n, settings->name, &r);
+    if (!has_same_accounts(&r, settings))
+        return "the database and the accounts of a rotation cannot change; stop it first";
+    r.period_ms = settings->period_ms;
+    r.grace_ms = settings->grace_ms;
+    r.statements = settings->statements;
+    r.extra = settings->extra;
+    if (exists) {
+        rotation_txn_put(n, t, &r);
+        return NULL;
+    }
+    if (database_list_keys(n, SPAN(DATABASE_ROTATIONS)).n >= ROTATIONS_MAX)
+        return "a cluster has at most 1,000 rotations; stop one first";
+    why = claim_accounts(n, t, &d, &r);
+    return why ? why : start(n, t, &d, &r);
+}
+
+void rotation_plan_delete(struct node *n, struct txn *t, const struct rotation *r)
+{
+    struct span key = rotation_record_key(r->name, t->arena);
+    txn_require_unchanged(t, n->machine.kv, key);
+    txn_delete(t, key, SPAN_NONE);
+    for (int i = 0; !rotation_is_for_admin(r) && i <= rotation_has_two_accounts(r); i++)
+        txn_delete(t, database_account_key(r->database, r->accounts[i], t->arena), SPAN_NONE);
+}
+
+const char *rotation_plan_request(struct node *n, struct txn *t, const struct rotation *r)
+{
+    struct database_record d;
+    struct rotation next = *r;
+    const char *why = database_load(n, r->database, &d) ? database_why_inactive(n, &d)
+                                                        : no_database(n, r->database);
+    next.requested = r->phase != ROTATION_PREPARING;
+    next.error = SPAN_NONE;
+    if (!why)
+        rotation_txn_put(n, t, &next);
+    return why;
+}
