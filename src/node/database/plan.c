@@ -31,7 +31,8 @@ void rotation_txn_put(struct node *n, struct txn *t, const struct rotation *r)
 
 static const char *no_database(struct node *n, struct span name)
 {
-    return TEXT(n, "there is no database %.*s; an administrator adds it with `confman database add`",
+    return TEXT(n,
+                "there is no database %.*s; an administrator adds it with `confman database add`",
                 SPAN_ARG(name));
 }
 
@@ -49,8 +50,8 @@ const char *database_plan_put(struct node *n, struct txn *t, const struct databa
     struct database_record next = *d, before;
     struct rotation admin;
     bool exists = database_load(n, d->name, &before);
-    const char *why = n->machine.level < MACHINE_LEVEL_0_4 ? needs_upgrade
-                                                           : database_record_error(d);
+    const char *why =
+        n->machine.level < MACHINE_LEVEL_0_4 ? needs_upgrade : database_record_error(d);
     if (why || (why = already_managed(n, d->name, d->user)))
         return why;
     if (!exists && database_list_keys(n, SPAN(DATABASE_RECORDS)).n >= DATABASES_MAX)

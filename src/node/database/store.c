@@ -83,8 +83,8 @@ enum err database_encrypt_new_password(struct node *n, struct span database, str
 /* The journal names another cluster until the leader has recorded the restore. */
 bool database_is_paused(const struct node *n, const struct database_record *d)
 {
-    return n->machine.restored_ms > d->resumed_ms ||
-           journal_get_cluster_id(n->machine.journal) != n->header.cluster_id;
+    uint64_t recorded = journal_get_cluster_id(n->machine.journal);
+    return n->machine.restored_ms > d->resumed_ms || (recorded && recorded != n->header.cluster_id);
 }
 
 const char *database_why_inactive(struct node *n, const struct database_record *d)
