@@ -14,6 +14,7 @@ static void build_path(struct buf *path, const struct options *o, bool dry_run)
     buf_text(path, "/v1/import?format=flags");
     path_query(path, "environment", option_text(o, "environment"));
     path_query(path, "change_log", option_text(o, "change-log"));
+    path_query(path, "force", option_flag(o, "force") ? "true" : NULL);
     path_query(path, "dry_run", dry_run ? "true" : NULL);
 }
 
@@ -163,6 +164,11 @@ static int import(const struct options *o, struct arena *arena, const json_t *fi
     int left_out = flag_convert(format, file, known, flags, &shared);
     json_decref(known);
     int status = left_out < 0 ? EXIT_USAGE : EXIT_DONE;
+    if (status == EXIT_DONE && o->project && strcmp(format, "flagd") != 0) {
+        left_out += flag_move_into_project(o->project, flags, shared, gone);
+        json_decref(shared);
+        shared = NULL;
+    }
     for (void *at = json_object_iter(flags); at && o->project && status == EXIT_DONE;
          at = json_object_iter_next(flags, at))
         if (!span_equal(project_name_of(span_text(json_object_iter_key(at))),
@@ -172,8 +178,10 @@ static int import(const struct options *o, struct arena *arena, const json_t *fi
                 "flag import: %s is not in project %s; begin each name in the file with \"%s.\"",
                 terminal_escape_single_line(json_object_iter_key(at)), o->project, o->project);
     if (status == EXIT_DONE) {
+        size_t before = json_object_size(flags);
         drop_rejected_flags(o, arena, flags, shared, gone);
-        left_out += (int)json_object_size(gone) + flag_heirs(flags, gone);
+        left_out += (int)(before - json_object_size(flags));
+        left_out += flag_heirs(flags, gone);
         status = write_flags(o, flags, shared);
     }
     json_decref(flags);

@@ -743,7 +743,7 @@ static const struct cli_verb flag_verbs[] = {
       .options = { &opt_environment, &opt_inherited, &opt_revision } },
     { "import [FILE|-]", VERB_WRITES, cli_run_flag_import_command, .names = { .kind = NAMES_FULL },
       .text = "read a flagd file, or an export of another system",
-      .options = { WRITE_OPTIONS, &opt_format, &opt_dry_run } },
+      .options = { WRITE_OPTIONS, &opt_format, &opt_dry_run, &opt_delete_force } },
     { 0 },
 };
 
