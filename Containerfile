@@ -12,7 +12,8 @@ RUN make deb
 FROM $BASE
 COPY --from=build /src/build/deb/confman_*.deb /tmp/
 RUN apt-get update && \
-    apt-get install -y --no-install-recommends /tmp/confman_*.deb ca-certificates && \
+    apt-get install -y --no-install-recommends /tmp/confman_*.deb ca-certificates libpq5 \
+        libmariadb3 && \
     rm -rf /tmp/*.deb /var/lib/apt/lists/* && \
     install -d -m 700 -o 65532 -g 65532 /var/lib/confman
 USER 65532:65532

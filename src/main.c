@@ -5,6 +5,7 @@
 #include <string.h>
 #include "cli/cmd/cmd.h"
 #include "cli/upgrade/upgrade.h"
+#include "io/sql/sql.h"
 #include "node/node.h"
 
 static bool is_called(const char *path, const char *name)
@@ -70,6 +71,8 @@ int main(int argc, char **argv)
         return node_run(argc - 2, argv + 2);
     if (argc > 1 && strcmp(argv[1], "__check-settings") == 0) /* for init and join */
         return node_check_settings(argc - 2, argv + 2);
+    if (argc == 2 && strcmp(argv[1], "__sql") == 0)
+        return sql_child_main();
     if (cli_is_offline_subcommand(argc - 1, argv + 1) && !wants_help(argc, argv))
         return run_offline(argc - 1, argv + 1);
     if (argc > 2 && strcmp(argv[1], "docs") == 0)

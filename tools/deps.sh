@@ -12,7 +12,7 @@
 set -eu
 
 build="gcc make python3 libc6-dev libnghttp2-dev libssl-dev libjansson-dev libwslay-dev libyaml-dev
-       libpq-dev librdkafka-dev libp11-kit-dev
+       libpq-dev libmariadb-dev librdkafka-dev libp11-kit-dev
        libexpat1-dev zlib1g-dev libzstd-dev libxxhash-dev libcrypt-dev libpcre2-dev
        libcurl4-openssl-dev libmaxminddb-dev libjs-codemirror libjs-chart.js libjs-marked"
 test="protobuf-compiler curl openssl ca-certificates iproute2 etcd-server etcd-client
@@ -26,7 +26,7 @@ check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy 
        protobuf-compiler-grpc python3-pip python3-venv maven openjdk-17-jdk-headless"
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
         python3-fixtures python3-ddt patroni prometheus pngquant gdnsd bird2
-        libmaxmind-db-writer-perl musl-tools"
+        libmaxmind-db-writer-perl musl-tools mariadb-server-core mariadb-client-core"
 
 list=
 [ "${1:-}" != --list ] || { list=1 && shift; }

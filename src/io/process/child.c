@@ -4,6 +4,7 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <stdio.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <unistd.h>
@@ -83,7 +84,7 @@ static enum err finish(struct process_filter *f, int id, int out, int err)
     struct pollfd fds[3] = { { out, POLLIN, 0 }, { err, POLLIN, 0 }, { ended, POLLIN, 0 } };
     buf_open(&errors, f->output->alloc);
     const char *error = ended < 0 ? strerrordesc_np(errno) : collect(f, fds, &errors);
-    int status = process_script_kill_and_wait(id);
+    int status = f->status = process_script_kill_and_wait(id);
     while (errors.len && errors.data[errors.len - 1] <= ' ')
         errors.len--;
     for (size_t i = 0; i < errors.len; i++)
@@ -110,11 +111,22 @@ enum err process_run_and_capture_output(struct process_filter *f)
                 write(in[1], f->input.data, f->input.len) == (ssize_t)f->input.len &&
                 fcntl(in[0], F_SETFL, 0) == 0;
     const int theirs[4] = { in[0], out[1], err[1], in[1] };
-    int error = made ? process_spawn_with_fds(f->path, f->argv, environ, theirs, NULL, &id) : errno;
+    char *const *variables = f->environment ? f->environment : environ;
+    int error =
+        made ? process_spawn_with_fds(f->path, f->argv, variables, theirs, NULL, &id) : errno;
     close_all(theirs, 4);
     if (error)
         snprintf(f->why, sizeof(f->why), "it cannot be started: %s", strerrordesc_np(error));
     enum err e = error ? ERR_IO : finish(f, id, out[0], err[0]);
     close_all((int[]){ out[0], err[0] }, 2);
     return e;
+}
+
+void process_end_with_reader(void)
+{
+    struct pollfd output = { STDOUT_FILENO, 0, 0 };
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
+    /* If the parent has ended already, the pipe has no reader. */
+    if (poll(&output, 1, 0) > 0)
+        _exit(128 + SIGPIPE);
 }

@@ -104,16 +104,20 @@ enum err process_spawn_self(const char *const argv[], int *id, int *talk, int *o
 struct process_filter {
     const char *path;
     const char *const *argv;
-    struct span input; /* at most PROCESS_INPUT_MAX bytes */
+    char *const *environment; /* NULL: that of this process */
+    struct span input;        /* at most PROCESS_INPUT_MAX bytes */
     struct buf *output;
     size_t output_max;
     int64_t timeout_ms;
     const atomic_bool *stop;       /* true: give up; may be NULL */
     char why[2 * PROCESS_WHY_MAX]; /* with the beginning of its standard error */
+    int status;                    /* as of process_wait */
 };
 enum { PROCESS_INPUT_MAX = 16 << 10 };
 /* Waits for it. ERR_IO: it did not start, failed, wrote too much or took too long. */
 enum err process_run_and_capture_output(struct process_filter *f) MUST_CHECK;
+/* For such a program: it is killed when the process that started it and reads its output ends. */
+void process_end_with_reader(void);
 
 /* Whether the file system that path is to be on keeps its files in memory alone. */
 bool process_in_memory(const char *path);

@@ -4,6 +4,7 @@
  * Names and passwords never become SQL. The built-in statements quote them through the client
  * library, and a template accepts only values of a safe alphabet. */
 #pragma once
+#include <stdatomic.h>
 #include "base/buf.h"
 
 enum database_action {
@@ -11,7 +12,7 @@ enum database_action {
     DATABASE_SET_PASSWORD, /* of `account` */
     DATABASE_CREATE,       /* by default, an account without privileges */
     DATABASE_RENEW,        /* by default, sets the expiration in PostgreSQL and nothing in MySQL */
-    DATABASE_DROP,         /* by default, succeeds also if the account does not exist */
+    DATABASE_DROP,         /* succeeds, without running statements, if the account does not exist */
     DATABASE_LIST_ACCOUNTS /* those that can log in and whose names start with `account` */
 };
 
@@ -52,3 +53,11 @@ struct database_result {
 /* Checks a driver's name and a URL without connecting. Returns NULL, or a sentence that says what is
  * wrong. A URL with a user or password is refused. */
 const char *database_check_url(struct span driver, struct span url);
+
+/* Serializes a job for sql_run_in_child. It ends at deadline_ms, on the clock of loop_lasting_ms. */
+void sql_encode_job(const struct database_job *job, int64_t deadline_ms, struct buf *out);
+/* Runs a serialized job in a child process, and waits for it. `result` points into `output`. */
+void sql_run_in_child(struct span job, int64_t left_ms, const atomic_bool *stop, struct buf *output,
+                      struct database_result *result);
+/* `confman __sql`: the child. It reads a job from standard input, and prints the result. */
+int sql_child_main(void);

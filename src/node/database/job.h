@@ -4,7 +4,7 @@
 #include "node/host/host.h"
 
 enum {
-    DATABASE_JOBS_RUNNING_MAX = 8,   /* further jobs wait, in order */
+    DATABASE_JOBS_RUNNING_MAX = 8,   /* further jobs wait */
     DATABASE_JOB_TIMEOUT_MS = 15000, /* from database_job_start, including that wait */
     /* The database enforces the timeout too. So a job whose outcome is unknown, or whose server has
      * died, cannot take effect later than this after its start. */

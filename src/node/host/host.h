@@ -190,6 +190,7 @@ struct states {
     struct secrets *secrets;
     struct vault_cache *providers;
     struct sinks *sinks;
+    struct database_jobs *database_jobs;
     struct vault_state *vault;
     struct resolver *resolver;
     struct registry *registry;

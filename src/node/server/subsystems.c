@@ -13,6 +13,7 @@
 #include "node/backup/backup.h"
 #include "node/consul/consul.h"
 #include "node/registry/registry.h"
+#include "node/database/job.h"
 #include "node/dns/dns.h"
 #include "node/doctor/doctor.h"
 #include "node/enroll/enroll.h"
@@ -111,6 +112,7 @@ static const struct subsystem *const subsystems[] = {
     &region_subsystem,
     &providers_subsystem,
     &sinks_subsystem,
+    &database_jobs_subsystem,
     &streams_subsystem,
     &rollouts_subsystem,
     &services_subsystem,

@@ -1,0 +1,49 @@
+/* sql_int: what the child process and its drivers share. */
+#pragma once
+#include "base/format.h"
+#include "io/sql/sql.h"
+
+/* The database gives up on a statement, a lock or a silent client after this time. It is less than
+ * half of DATABASE_JOB_TIMEOUT_MS, on which DATABASE_JOB_SETTLE_MS relies. */
+#define SQL_STEP_SECONDS "7"
+
+struct sql_session {
+    struct database_job job; /* each text is followed by a NUL */
+    struct arena arena;
+    struct buf rows; /* the first column of the last statement's rows, a line each */
+    struct database_result result;
+    void *connection;
+};
+
+/* A function that returns false has called sql_fail. */
+struct sql_driver {
+    bool (*connect)(struct sql_session *s);
+    bool (*act)(struct sql_session *s); /* not called for DATABASE_LOGIN */
+    void (*close)(struct sql_session *s);
+};
+extern const struct sql_driver sql_postgres, sql_mysql;
+
+static inline const char *sql_text(struct span job_text)
+{
+    return (const char *)job_text.data;
+}
+
+/* Records the outcome, with the job's passwords removed from the message. Returns false. */
+__attribute__((format(printf, 3, 4))) bool
+sql_fail(struct sql_session *s, enum database_outcome outcome, const char *format, ...);
+
+/* Fills in the job's templates, and passes each to `run`. If `verifier` is not NULL, it stands for
+ * the password in a PASSWORD clause. */
+bool sql_run_templates(struct sql_session *s, const char *verifier,
+                       bool (*run)(struct sql_session *s, const char *sql));
+enum { SQL_TIME_BYTES = 32 };
+void sql_format_expiration(int64_t ms, char out[SQL_TIME_BYTES]);
+
+enum mysql_tls { TLS_PREFERRED, TLS_OFF, TLS_UNVERIFIED, TLS_VERIFIED };
+struct mysql_url {
+    struct span host, socket, database, ca_file;
+    unsigned port;
+    enum mysql_tls tls;
+};
+/* Returns NULL, or what is wrong. */
+const char *sql_parse_mysql_url(struct span url, struct mysql_url *out);
