@@ -141,6 +141,7 @@ type Client struct {
 	tokens        *tokenSource           // replaces authorization if it is set
 	throttle      passwordThrottle
 	hasWritten    atomic.Bool
+	flags         atomic.Pointer[Flags] // set under mu
 
 	// Tests replace these.
 	now                      func() time.Time
@@ -151,7 +152,6 @@ type Client struct {
 	streams       map[*stream]bool
 	registrations map[*Registration]bool
 	lists         map[string]*instanceList
-	flags         *Flags
 }
 
 // New validates the options and returns a Client. It does not connect yet.
@@ -216,15 +216,14 @@ func (c *Client) String() string { return "confman.Client(" + c.options.Name + "
 func (c *Client) GoString() string { return c.String() }
 
 // Close announces an orderly shutdown, ends all subscriptions, deregisters all instances, and sends
-// the evaluation counts of flags. It waits for running callbacks, so do not call it from
-// one.
+// the evaluation counts of flags. It waits for running callbacks, so do not call it from one.
 func (c *Client) Close() (err error) {
 	c.mu.Lock()
 	var streams []*stream // each stays in c.streams until its callbacks have returned
 	for s := range c.streams {
 		streams = append(streams, s)
 	}
-	registrations, flags := c.registrations, c.flags
+	registrations, flags := c.registrations, c.flags.Load()
 	c.closed, c.registrations = true, nil
 	c.mu.Unlock()
 	for _, s := range streams {

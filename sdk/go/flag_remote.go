@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/url"
 	"sync"
+	"time"
 )
 
 func (f *Flags) evaluateRemotely(ctx context.Context, set *flagSet, name string, user FlagContext,
@@ -25,25 +26,29 @@ func (f *Flags) evaluateRemotely(ctx context.Context, set *flagSet, name string,
 		return failedEvaluation(name, "local", "INVALID_CONTEXT",
 			"the context has no JSON form: "+err.Error())
 	}
-	kept := keptResult{Flag: name, Digest: fmt.Sprintf("%x", sha256.Sum256(body))}
-	kept.Result, err = f.ask(ctx, name, body)
+	digest := fmt.Sprintf("%x", sha256.Sum256(body))
+	result, err := f.ask(ctx, name, body)
 	changed := false
 	switch {
 	case serverError(err).Status == http.StatusForbidden:
-		kept.Result = flagResult{ErrorCode: "GENERAL", ErrorDetails: err.Error()}
+		result = flagResult{ErrorCode: "GENERAL", ErrorDetails: err.Error()}
 		changed = f.kept.drop(func(other string) bool { return other == name })
 	case err != nil:
-		if result, found := f.kept.get(name, kept.Digest); found {
+		if result, found := f.kept.get(name, digest); found {
 			f.usage.add(name, 1)
 			return result.evaluation(name, "cache")
 		}
 		return failedEvaluation(name, "local", "GENERAL",
 			fmt.Sprintf("flag %s needs a server: %v", name, err))
-	case kept.Result.ErrorCode == "FLAG_NOT_FOUND":
-		kept.Result.ErrorDetails = f.warnOfMissing(set, name)
-		changed = f.kept.drop(func(other string) bool { return other == name })
 	default:
+		kept := keptResult{name, digest, result}
+		if result.ErrorCode != "" { // the details may quote the context
+			kept.Result.ErrorDetails = "the last evaluation by a server failed"
+		}
 		changed = f.kept.put(kept, func() bool { return f.set.Load().flags[name] == set.flags[name] })
+	}
+	if result.ErrorCode == "FLAG_NOT_FOUND" {
+		result.ErrorDetails = f.warnOfMissing(set, name)
 	}
 	if changed {
 		select {
@@ -51,26 +56,23 @@ func (f *Flags) evaluateRemotely(ctx context.Context, set *flagSet, name string,
 		default:
 		}
 	}
-	return kept.Result.evaluation(name, "server")
+	return result.evaluation(name, "server")
 }
 
 // ask returns an error if no server has evaluated the flag. A failed evaluation is a result.
 func (f *Flags) ask(ctx context.Context, name string, body []byte) (result flagResult, err error) {
-	c := f.client
-	start := c.now()
-	if f.offline.Load() || start.Before(*f.askAt.Load()) {
+	if f.offline.Load() || f.stalled.Load() {
 		return result, ErrUnavailable
 	}
-	limited, cancel := context.WithTimeout(ctx, c.options.Timeout)
-	defer cancel()
-	resp, err := c.failover(limited, request{method: http.MethodPost, identity: c.identity(1),
-		path: "/ofrep/v1/evaluate/flags/" + url.PathEscape(name), body: body}, c.options.Timeout)
+	c := f.client
+	r := request{method: http.MethodPost, identity: c.identity(1),
+		path: "/ofrep/v1/evaluate/flags/" + url.PathEscape(name), body: body}
+	start := c.now()
+	resp, err := c.failover(ctx, r, c.options.Timeout)
 	if err != nil {
-		if ctx.Err() == nil {
-			// A server that hangs may hold up the application for at most half of the time.
-			now := c.now()
-			next := now.Add(now.Sub(start))
-			f.askAt.Store(&next)
+		waited := c.now().Sub(start)
+		if (waited >= time.Second || waited >= c.options.Timeout) && !f.stalled.Swap(true) {
+			go f.awaitAnswer(r)
 		}
 		return result, markOutage(ctx, err)
 	}
@@ -85,6 +87,17 @@ func (f *Flags) ask(ctx context.Context, name string, body []byte) (result flagR
 		return result, errors.New("the response is invalid")
 	}
 	return result, decode(withBody(*resp, data), nil)
+}
+
+// awaitAnswer waits for members that hang, so that the application's evaluations do not.
+func (f *Flags) awaitAnswer(r request) {
+	defer f.stalled.Store(false)
+	for failures := 1; ; failures++ {
+		_, err := f.client.failover(f.stream.ctx, r, f.client.options.Timeout)
+		if err == nil || !sleep(f.stream.ctx, backoff(failures)) {
+			return
+		}
+	}
 }
 
 const maxKeptResults = 10_000

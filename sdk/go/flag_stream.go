@@ -14,10 +14,7 @@ import (
 
 // startFlags subscribes. The caller holds c.mu.
 func startFlags(ctx context.Context, c *Client) *Flags {
-	f := &Flags{client: c, warned: map[string]bool{}, unsaved: make(chan struct{}, 1),
-		done: make(chan struct{})}
-	f.askAt.Store(&time.Time{})
-	f.fail(errors.New("no server has answered yet"))
+	f := &Flags{client: c, unsaved: make(chan struct{}, 1), done: make(chan struct{})}
 	s := &stream{client: c, kind: "flags", query: f.query, handle: f.onFlags, ended: f.onEnd,
 		fallback: f.startFromCache, report: c.report, cacheFile: f.cache().path,
 		subject: "the flags in environment " + c.environmentLabel(),
@@ -47,11 +44,9 @@ func (f *Flags) query() url.Values {
 }
 
 func (f *Flags) onFlags(m *message) error {
-	if m.Warning != "" && !f.stream.renewed {
-		f.client.report(errors.New(m.Warning))
-	}
 	if f.pending == nil {
-		f.pending = &message{Full: m.Full, Environment: m.Environment, Shared: map[string]any{}}
+		f.pending = &message{Full: m.Full, Environment: m.Environment, Warning: m.Warning,
+			Shared: map[string]any{}}
 	}
 	change := f.pending
 	change.Flags.List = append(change.Flags.List, m.Flags.List...)
@@ -75,6 +70,9 @@ func (f *Flags) onFlags(m *message) error {
 	f.unanswered = 0
 	f.offline.Store(false)
 	f.replace(set)
+	if change.Warning != "" {
+		f.warnOnce(change.Warning, change.Warning)
+	}
 	return nil
 }
 

@@ -7,14 +7,13 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 )
 
 // FlagContext has the attributes that a flag's rules test. "targetingKey" identifies the user.
 // Each value is evaluated as its JSON form would be.
 type FlagContext = map[string]any
 
-// Evaluation is the result of evaluating a flag. Its Value and Metadata must not be modified.
+// Evaluation is the result of evaluating a flag.
 type Evaluation struct {
 	Flag string
 	// Value is a bool, int64, float64, string, []any or map[string]any, or nil if the application's
@@ -31,6 +30,34 @@ type Evaluation struct {
 	Source string
 }
 
+// clone copies the maps and lists, because all evaluations with one result share them.
+func (e *Evaluation) clone() Evaluation {
+	copied := *e
+	copied.Value = cloneJSON(e.Value)
+	if e.Metadata != nil {
+		copied.Metadata = cloneJSON(e.Metadata).(map[string]any)
+	}
+	return copied
+}
+
+func cloneJSON(value any) any {
+	switch v := value.(type) {
+	case []any:
+		items := make([]any, len(v))
+		for i := range v {
+			items[i] = cloneJSON(v[i])
+		}
+		return items
+	case map[string]any:
+		fields := make(map[string]any, len(v))
+		for name := range v {
+			fields[name] = cloneJSON(v[name])
+		}
+		return fields
+	}
+	return value
+}
+
 // Flags evaluates the flags of the Client's environment in the process, and follows their changes.
 // It asks a server only for what it cannot evaluate itself; the ctx of an evaluation limits that
 // request. It is safe for concurrent use.
@@ -38,10 +65,10 @@ type Flags struct {
 	client  *Client
 	stream  *stream
 	set     atomic.Pointer[flagSet] // nil until a server or the cache file has given one
-	failure atomic.Pointer[string]  // why set is nil
+	failure atomic.Pointer[string]  // why set is nil; nil during the start
 	hooks   atomic.Pointer[[]func(Evaluation, FlagContext)]
-	offline atomic.Bool               // the subscription has found no server
-	askAt   atomic.Pointer[time.Time] // no request is sent before this time
+	offline atomic.Bool // the subscription has found no server
+	stalled atomic.Bool // a request has waited in vain, and is repeated in the background
 	usage   flagUsage
 	kept    keptResults
 	unsaved chan struct{} // signals that kept has changed
@@ -51,7 +78,9 @@ type Flags struct {
 
 	mu        sync.Mutex
 	listeners []func(names []string)
-	warned    map[string]bool
+
+	warned   sync.Map
+	warnings atomic.Int64 // the size of warned
 
 	// Only the stream's goroutine uses these.
 	unanswered int      // attempts in a row that have reached no member
@@ -66,11 +95,14 @@ const maxWarnings = 1000
 // Options.Timeout or the deadline of ctx, and then uses the cache file. Without either, evaluations
 // give the default with the error PROVIDER_NOT_READY until a server answers.
 func (c *Client) Flags(ctx context.Context) *Flags {
+	f := c.flags.Load()
+	if f != nil && (f.set.Load() != nil || f.failure.Load() != nil) {
+		return f // without waiting, because OnError may ask for the flags during their start
+	}
 	c.mu.Lock()
-	f := c.flags
-	if f == nil {
+	if f = c.flags.Load(); f == nil {
 		f = startFlags(ctx, c)
-		c.flags = f
+		c.flags.Store(f)
 	}
 	c.mu.Unlock()
 	if f.stream != nil {
@@ -104,7 +136,7 @@ func FlagValue[T any](ctx context.Context, f *Flags, name string, fallback T, us
 		}
 	}
 	f.callHooks(result, user)
-	return fallback, *result
+	return fallback, result.clone()
 }
 
 func convert[T any](value any) (converted T, ok bool) {
@@ -132,11 +164,11 @@ func convert[T any](value any) (converted T, ok bool) {
 func (f *Flags) Evaluate(ctx context.Context, name string, user FlagContext) Evaluation {
 	result := f.resolve(ctx, name, user)
 	f.callHooks(result, user)
-	return *result
+	return result.clone()
 }
 
 // OnEvaluation adds a hook for analytics. Each evaluation calls it before it returns. A panic goes
-// to Options.OnError, and does not change the result.
+// to Options.OnError once for each flag, and does not change the result.
 func (f *Flags) OnEvaluation(hook func(Evaluation, FlagContext)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -159,8 +191,9 @@ func (f *Flags) OnChange(listener func(names []string)) {
 func (f *Flags) callHooks(result *Evaluation, user FlagContext) {
 	if hooks := f.hooks.Load(); hooks != nil {
 		for _, hook := range *hooks {
-			if err := attempt(func() error { hook(*result, user); return nil }); err != nil {
-				f.client.report(fmt.Errorf("the hook for flag %s failed: %w", result.Flag, err))
+			if err := attempt(func() error { hook(result.clone(), user); return nil }); err != nil {
+				subject := "the hook for flag " + result.Flag
+				f.warnOnce(subject, subject+" failed: "+err.Error())
 			}
 		}
 	}
@@ -169,8 +202,12 @@ func (f *Flags) callHooks(result *Evaluation, user FlagContext) {
 func (f *Flags) resolve(ctx context.Context, name string, user FlagContext) *Evaluation {
 	set := f.set.Load()
 	if set == nil {
+		cause := "no server has answered yet"
+		if failure := f.failure.Load(); failure != nil {
+			cause = *failure
+		}
 		return failedEvaluation(name, "local", "PROVIDER_NOT_READY",
-			"the flags are not loaded: "+*f.failure.Load())
+			"the flags are not loaded: "+cause)
 	}
 	if flag := set.flags[name]; flag != nil {
 		if result := flag.evaluate(set, user); result != nil {
@@ -185,16 +222,19 @@ func (f *Flags) resolve(ctx context.Context, name string, user FlagContext) *Eva
 // warnOfMissing returns the warning, and reports it the first time.
 func (f *Flags) warnOfMissing(set *flagSet, name string) string {
 	warning := "flag " + name + " does not exist in " + set.Name + ", or may not be read"
-	f.mu.Lock()
-	isFirst := !f.warned[name] && len(f.warned) < maxWarnings
-	if isFirst {
-		f.warned[name] = true
+	f.warnOnce(warning, warning)
+	return warning
+}
+
+// warnOnce keeps frequent evaluations from filling the log.
+func (f *Flags) warnOnce(topic, warning string) {
+	if _, isKnown := f.warned.Load(topic); isKnown || f.warnings.Load() >= maxWarnings {
+		return
 	}
-	f.mu.Unlock()
-	if isFirst {
+	if _, isKnown := f.warned.LoadOrStore(topic, true); !isKnown {
+		f.warnings.Add(1)
 		f.client.report(errors.New(warning))
 	}
-	return warning
 }
 
 func failedEvaluation(name, source, code, message string) *Evaluation {

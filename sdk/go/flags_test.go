@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -36,6 +37,8 @@ func serveFlags(t *testing.T, cache string, refusal int64) *flagServer {
 			}
 			if w.WriteHeader(status); status == 200 {
 				fmt.Fprint(w, `{"value":"remote","reason":"SPLIT"}`)
+			} else if status == 404 {
+				fmt.Fprint(w, `{"errorCode":"FLAG_NOT_FOUND","errorDetails":"hunter2"}`)
 			}
 			return
 		}
@@ -46,7 +49,9 @@ func serveFlags(t *testing.T, cache string, refusal int64) *flagServer {
 		}
 		for next := `{"type":"welcome","flags":true}`; next != ""; {
 			fmt.Fprintf(w, "data: %s\n\n", next)
-			w.(http.Flusher).Flush()
+			if w.(http.Flusher).Flush(); strings.Contains(next, `"denied"`) {
+				return // so that the next message goes to the next connection
+			}
 			select {
 			case next = <-s.messages:
 			case <-r.Context().Done():
@@ -121,6 +126,64 @@ func TestTypedValuesAndHooks(t *testing.T) {
 		f.Enabled(background, "off", true, nil)}, []any{uint8(2), "default", true, true})
 	equal(t, seen, []string{"", "ERRORTYPE_MISMATCH", "ERRORTYPE_MISMATCH", "DISABLED"})
 	fails(t, <-s.errors, "the hook for flag two failed: panic: broken")
+	fails(t, <-s.errors, "the hook for flag off failed")
+	equal(t, len(s.errors), 0)
+}
+
+func TestCallersDoNotShareValues(t *testing.T) {
+	s := serveFlags(t, "", 0)
+	s.send(`"full":true`, `{"name":"a","rule":0,"results":[{"value":[{"n":1}],"metadata":{"m":1}}]}`)
+	f := s.client.Flags(background)
+	spoil := func(e Evaluation, _ FlagContext) {
+		equal(t, fmt.Sprint(e.Value, e.Metadata), "[map[n:1]] map[m:1]")
+		e.Value.([]any)[0].(map[string]any)["n"], e.Metadata["m"] = 2, 2
+	}
+	f.OnEvaluation(spoil)
+	for i := 0; i < 2; i++ {
+		spoil(f.Evaluate(background, "a", nil), nil)
+		_, details := FlagValue[any](background, f, "a", nil, nil)
+		spoil(details, nil)
+	}
+	equal(t, len(s.errors), 0)
+}
+
+func TestErrorListenerMayUseFlagsDuringTheStart(t *testing.T) {
+	for _, refusal := range []int64{401, 503} {
+		s, seen := serveFlags(t, "", refusal), make(chan string, 10)
+		s.client.options.OnError = func(error) { seen <- outcome(s.client.Flags(background), "a", "u") }
+		s.client.Flags(background)
+		equal(t, <-seen, "<nil> local PROVIDER_NOT_READY")
+	}
+}
+
+func TestMemberThatHangsDelaysOnlyOneEvaluation(t *testing.T) {
+	var seconds, requests atomic.Int64
+	resumed := make(chan struct{})
+	client := serve(t, Options{}, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			http.NotFound(w, r)
+			return
+		}
+		if n := requests.Add(1); n == 2 {
+			seconds.Add(5)
+			panic(http.ErrAbortHandler)
+		} else if n > 2 {
+			<-resumed
+		}
+		fmt.Fprint(w, `{"value":1,"reason":"STATIC"}`)
+	})
+	client.now = func() time.Time { return time.Unix(seconds.Load(), 0) }
+	client.endpoints[0].transport.DisableKeepAlives = true // or net/http repeats the failed request
+	f := client.Flags(background)
+	equal(t, outcome(f, "a", "u"), "1 server")
+	for i := 0; i < 10; i++ {
+		equal(t, outcome(f, "a", "u"), "1 cache")
+		seconds.Add(3600)
+	}
+	close(resumed)
+	for outcome(f, "a", "u") != "1 server" {
+		runtime.Gosched()
+	}
 }
 
 func TestResultsAreKeptUntilTheFlagChanges(t *testing.T) {
@@ -149,7 +212,10 @@ func TestResultsOfAnOldServerSurviveARestart(t *testing.T) {
 	for _, user := range []string{"u", "v"} {
 		old := serveFlags(t, cache, 400)
 		equal(t, outcome(old.client.Flags(background), "a", user), "remote server")
-		equal(t, []any{old.client.Close(), len(old.errors)}, []any{nil, 0})
+		equal(t, len(old.errors), 0)
+		old.status.Store(404)
+		equal(t, outcome(old.client.Flags(background), "gone", user), "<nil> server FLAG_NOT_FOUND")
+		equal(t, old.client.Close(), nil)
 	}
 	data, err := os.ReadFile(cache + ".flags")
 	equal(t, []any{err, strings.Contains(string(data), "hunter2")}, []any{nil, false})
@@ -157,6 +223,20 @@ func TestResultsOfAnOldServerSurviveARestart(t *testing.T) {
 	f := serveFlags(t, cache, 503).client.Flags(background)
 	equal(t, []string{outcome(f, "a", "u"), outcome(f, "a", "v"), outcome(f, "a", "w")},
 		[]string{"remote cache", "remote cache", "<nil> local GENERAL"})
+	equal(t, outcome(f, "gone", "u"), "<nil> cache FLAG_NOT_FOUND")
+}
+
+func TestRevokedPermissionEndsLocalResults(t *testing.T) {
+	s := serveFlags(t, "", 0)
+	s.send(`"full":true`, flagWith("a", "1"))
+	f := s.client.Flags(background)
+	changes := changesOf(f)
+	s.status.Store(403)
+	for i := 0; i < 3; i++ {
+		s.messages <- `{"type":"denied","id":1}`
+	}
+	equal(t, []any{<-changes, outcome(f, "a", "u")}, []any{[]string{"a"}, "<nil> server GENERAL"})
+	equal(t, errors.Is(<-s.errors, ErrDenied), true)
 }
 
 func TestDeniedSubscriptionAsksTheServer(t *testing.T) {

@@ -56,10 +56,6 @@ var binaryOperations = map[string]func(a, b any) any{
 	"%":           onNumbers(remainder),
 }
 
-// arities has the number of arguments of the other operations that take a fixed number.
-var arities = map[string]int{"value": 1, "now": 0, "random": 0, "shared": 1, "variant": 1,
-	"switch": 3, "one_of": 2, "matches": 2, "some": 2, "all": 2, "version": 2, "split": 7}
-
 // compiler compiles the flags of one set, and each shared rule once.
 type compiler struct {
 	sources map[string]any
@@ -85,9 +81,6 @@ func (c *compiler) compile(source any) (compiled rule) {
 	if operation := binaryOperations[name]; operation != nil && len(args) == 2 {
 		a, b := c.compile(args[0]), c.compile(args[1])
 		return func(s scope) any { return operation(a(s), b(s)) }
-	}
-	if arity, isFixed := arities[name]; isFixed {
-		require(len(args) == arity)
 	}
 	return c.operation(name, args)
 }

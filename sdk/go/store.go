@@ -12,10 +12,10 @@ import (
 )
 
 var (
-	// ErrNotFound matches the error of Client.Get for a key without a config.
+	// ErrNotFound matches the error of Client.Get and Client.Delete for a key without a config.
 	ErrNotFound = errors.New("there is no such config")
 	// ErrConflict matches the error of a write that changed nothing, because a config does not have
-	// the expected version, or a config to delete does not exist.
+	// the expected version, or a config that a transaction deletes does not exist.
 	ErrConflict = errors.New("a config does not have the expected version")
 	// ErrOutcomeUnknown matches the error of a write that may have been applied. Read before you
 	// repeat it, unless it has a Condition.
@@ -119,9 +119,14 @@ func (c *Client) Put(ctx context.Context, key string, value any, condition ...Co
 	return c.Transact(ctx, "", Put(key, value, condition...))
 }
 
-// Delete is Transact with one Delete.
+// Delete is Transact with one Delete. Without a condition, it fails with ErrNotFound if the
+// environment has no config of its own at this key.
 func (c *Client) Delete(ctx context.Context, key string, condition ...Condition) error {
-	return c.Transact(ctx, "", Delete(key, condition...))
+	err := c.Transact(ctx, "", Delete(key, condition...))
+	if len(condition) == 0 && errors.Is(err, ErrConflict) {
+		return fmt.Errorf("cannot delete config %s: %w", key, ErrNotFound)
+	}
+	return err
 }
 
 // Transact applies all of the changes or none. changeLog is the reason in the history, and may be

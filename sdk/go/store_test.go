@@ -31,6 +31,16 @@ func TestWriteIsRepeatedOnlyIfItWasNotApplied(t *testing.T) {
 	}
 }
 
+func TestDeleteOfAMissingConfig(t *testing.T) {
+	client := serve(t, Options{}, func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `{"code":"precondition"}`, http.StatusPreconditionFailed)
+	})
+	equal(t, []bool{errors.Is(client.Delete(background, "k"), ErrNotFound),
+		errors.Is(client.Delete(background, "k", IfVersion(1)), ErrConflict),
+		errors.Is(client.Transact(background, "", Delete("k")), ErrConflict)},
+		[]bool{true, true, true})
+}
+
 func TestStrictReadFailsAfterTheTimeout(t *testing.T) {
 	s := scripted(t, 30000, `{"n": 1}`)
 	var seconds atomic.Int64

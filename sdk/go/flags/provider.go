@@ -2,7 +2,6 @@ package flags
 
 import (
 	"context"
-	"maps"
 	"strings"
 	"sync"
 
@@ -94,7 +93,7 @@ func resolve[T any](ctx context.Context, p *InProcessProvider, name string, fall
 	return openfeature.GenericResolutionDetail[T]{Value: value,
 		ProviderResolutionDetail: openfeature.ProviderResolutionDetail{
 			Reason: openfeature.Reason(result.Reason), Variant: result.Variant,
-			FlagMetadata: maps.Clone(result.Metadata), ResolutionError: resolutionError(result)}}
+			FlagMetadata: result.Metadata, ResolutionError: resolutionError(result)}}
 }
 
 func resolutionError(result confman.Evaluation) openfeature.ResolutionError {
