@@ -59,7 +59,7 @@ public final class Bench {
         System.exit(0);
     }
 
-    /** It counts usage as usual, but it neither fetches flags nor sends the counts. */
+    /** Its native engine counts each evaluation. {@code disableMetrics} only stops the reports. */
     private static Unleash unleash() throws IOException {
         String flags = Files.readString(Path.of(System.getenv("BENCH_FLAGS")));
         Path folder = Files.createTempDirectory("confman-bench");

@@ -9,22 +9,17 @@ import java.util.Optional;
 
 /** Reads and writes single configs. */
 final class Configs {
-    /** Regions cannot promise a staleness of less than a few seconds. */
-    private static final long STALENESS_MIN_MS = 10_000;
-    private static final long STALENESS_MAX_MS = 86_400_000;
-
     private final Transport transport;
     private final Options options;
     private final Identity identity;
-    private final boolean strict;
-    /** When the last write ended; null before the first. */
-    private volatile Long writtenNanos;
+    /** Set by strict reads and by the first write, so that any member shows that write. */
+    private volatile boolean linearizable;
 
     Configs(Transport transport, Options options, Identity identity) {
         this.transport = transport;
         this.options = options;
         this.identity = identity;
-        strict = options.isTrue("strict-reads");
+        linearizable = options.isTrue("strict-reads");
     }
 
     Optional<Config> get(String key) {
@@ -32,7 +27,8 @@ final class Configs {
             throw new ConfmanException(Kind.INVALID, "the key of the config is empty");
         }
         Transport.Reply reply = transport.getFromAny("/v1/config/" + Identity.encode(key)
-                + "?resolve=true" + options.environmentQuery("&") + consistency(), identity);
+                + "?resolve=true" + options.environmentQuery("&")
+                + (linearizable ? "&consistency=linearizable" : ""), identity);
         JsonNode item = reply.body();
         if (item.path("code").asText().equals("config_not_found")) {
             return Optional.empty();
@@ -40,17 +36,6 @@ final class Configs {
         reply.orThrow();
         return Optional.of(new Config(key, View.valueOf(item),
                 item.has("from") ? 0 : item.path("version").asLong()));
-    }
-
-    /** A member whose state is younger than the last write has that write, and needs no quorum. */
-    private String consistency() {
-        Long written = writtenNanos;
-        if (written == null && !strict) {
-            return "";
-        }
-        long ageMs = strict ? 0 : (System.nanoTime() - written) / 1_000_000;
-        return ageMs < STALENESS_MIN_MS ? "&consistency=linearizable"
-                : "&max_staleness_ms=" + Math.min(ageMs, STALENESS_MAX_MS);
     }
 
     boolean delete(String key) {
@@ -73,13 +58,8 @@ final class Configs {
         if (changeLog != null) {
             request.put("change_log", changeLog);
         }
-        try {
-            return transport.postOnce("/v1/txn" + options.environmentQuery("?"), request, identity);
-        } finally {
-            synchronized (this) {
-                writtenNanos = System.nanoTime();
-            }
-        }
+        linearizable = true;
+        return transport.postOnce("/v1/txn" + options.environmentQuery("?"), request, identity);
     }
 
     private static void check(Transport.Reply reply, List<Change> changes) {

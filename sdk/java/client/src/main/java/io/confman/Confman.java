@@ -124,8 +124,9 @@ public final class Confman implements AutoCloseable {
     }
 
     /**
-     * Applies all changes or none. A write that may have been applied is never repeated.
+     * Applies all changes or none.
      *
+     * @throws OutcomeUnknownException if they may have been applied; they are not sent again
      * @throws ConflictException if a config has another version, or one to delete does not exist
      */
     public void transact(List<Change> changes) {
@@ -179,6 +180,12 @@ public final class Confman implements AutoCloseable {
      */
     public Registration registerInBackground(String service, Instance instance, Duration ttl) {
         return register(service, instance, ttl, 1, true);
+    }
+
+    /** Registers an instance in the background, with a weight. */
+    public Registration registerInBackground(String service, Instance instance, Duration ttl,
+            int weight) {
+        return register(service, instance, ttl, weight, true);
     }
 
     /** Registers an instance in the background, with a TTL of 30 seconds. */

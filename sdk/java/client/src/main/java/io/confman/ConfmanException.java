@@ -1,7 +1,8 @@
 package io.confman;
 
 /** An error of the client. Its message never contains a secret or a credential. */
-public sealed class ConfmanException extends RuntimeException permits ConflictException {
+public sealed class ConfmanException extends RuntimeException
+        permits ConflictException, OutcomeUnknownException {
     private static final long serialVersionUID = 1;
 
     /** What went wrong. */

@@ -29,7 +29,8 @@ public record Evaluation(String flag, Object value, String variant, String reaso
     static Evaluation of(String flag, JsonNode result, Source source) {
         if (result.has("errorCode")) {
             return error(flag, result.get("errorCode").asText(),
-                    result.path("errorDetails").asText(), source);
+                    result.path("errorDetails").asText("the last evaluation by a server failed"),
+                    source);
         }
         return new Evaluation(flag, toJava(result.path("value")),
                 result.path("variant").textValue(), result.path("reason").textValue(),

@@ -7,8 +7,6 @@ import java.util.concurrent.atomic.LongAdder;
 
 /** The evaluations that the server has not been told about yet. */
 final class FlagCounts {
-    private static final int BATCH_MAX = 1000;
-
     private final Transport transport;
     private final Options options;
     private final Map<String, LongAdder> counts = new ConcurrentHashMap<>();
@@ -25,28 +23,23 @@ final class FlagCounts {
     /** Counts that do not arrive are sent the next time. */
     synchronized void send() {
         ObjectNode batch = Json.object();
+        counts.forEach((flag, count) -> {
+            if (count.sum() > 0) {
+                batch.put(flag, count.sum());
+            }
+        });
+        if (batch.isEmpty()) {
+            return;
+        }
         try {
-            counts.forEach((flag, count) -> {
-                if (count.sum() > 0 && batch.put(flag, count.sum()).size() == BATCH_MAX) {
-                    post(batch);
-                }
-            });
-            if (!batch.isEmpty()) {
-                post(batch);
+            int status = transport.postToAny("/v1/flag-usage" + options.environmentQuery("?"),
+                    Json.object().set("counts", batch), null, transport.timeout()).status();
+            if (status == 200 || status == 404) { // Release 0.3 has no such route.
+                batch.properties()
+                        .forEach(sent -> of(sent.getKey()).add(-sent.getValue().asLong()));
             }
         } catch (ConfmanException ignored) {
             // The subscription reports outages and refused credentials.
         }
-    }
-
-    private void post(ObjectNode batch) {
-        Transport.Reply reply =
-                transport.postToAny("/v1/flag-usage" + options.environmentQuery("?"),
-                Json.object().set("counts", batch), null, transport.timeout());
-        if (reply.status() != 404) { // Release 0.3 has no such route.
-            reply.orThrow();
-        }
-        batch.properties().forEach(sent -> of(sent.getKey()).add(-sent.getValue().asLong()));
-        batch.removeAll();
     }
 }

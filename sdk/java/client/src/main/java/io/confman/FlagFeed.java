@@ -17,6 +17,7 @@ import java.util.function.Consumer;
 final class FlagFeed {
     private static final long SAVE_SECONDS = 2;
     private static final long COUNT_SECONDS = 60;
+    private static final long STALL_NANOS = 1_000_000_000;
 
     private final Transport transport;
     private final Options options;
@@ -28,6 +29,10 @@ final class FlagFeed {
     private volatile State state = new State(null, false);
     /** The state to which the kept results belong. It is the cache file's until one is used. */
     private State known = state;
+    /** For messages. The server names it, even if a project's key has selected it. */
+    private volatile String environment;
+    /** A request that has waited in vain. No evaluation waits again until it gets an answer. */
+    private volatile Runnable stalled;
     private volatile boolean unsaved;
     private boolean saveFailed;
 
@@ -46,16 +51,19 @@ final class FlagFeed {
 
     /** Waits for the first set. Later, {@code listener} gets the names of the changed flags. */
     void start(Consumer<Set<String>> listener) {
+        environment = transport.environmentName();
         String fallback = load();
         try {
             receive(subscription.first(), listener);
         } catch (ConfmanException e) {
             if (!fallsBackToServer(e)) {
                 boolean outage = e.kind() == Kind.UNAVAILABLE;
+                String instead = state.remote() ? "asking the server for each evaluation"
+                        : outage ? fallback : "using their defaults";
                 state = outage ? known : state;
                 subscription.markReported(e);
                 options.report(new ConfmanException(e.kind(), "cannot load the flags: "
-                        + e.getMessage() + "; " + (outage ? fallback : "using their defaults")));
+                        + e.getMessage() + "; " + instead));
             }
         }
         subscription.follow(message -> receive(message, listener), this::fallsBackToServer);
@@ -83,15 +91,17 @@ final class FlagFeed {
     }
 
     private CacheFile cache() {
-        return !options.has("cache-file") ? null : new CacheFile(
-                Path.of(options.get("cache-file", null) + ".flags"), environment(), null);
+        String file = options.get("cache-file", null);
+        return file == null ? null
+                : new CacheFile(Path.of(file + ".flags"), transport.environmentName(), null);
     }
 
     String environment() {
-        return transport.environmentName();
+        return environment;
     }
 
     private void receive(JsonNode message, Consumer<Set<String>> listener) {
+        environment = message.path("environment").asText(environment);
         FlagSet before = known.set() != null ? known.set() : FlagSet.EMPTY;
         FlagSet next = before.apply(message, counts::of);
         Set<String> changed = next.differences(before);
@@ -112,7 +122,10 @@ final class FlagFeed {
         }
     }
 
-    /** Returns true if a server answers, but is too old or not allowed to send compiled flags. */
+    /**
+     * Changes to OFREP if a server is too old or not allowed to send compiled flags. Returns true
+     * for an old server, which is not reported.
+     */
     private boolean fallsBackToServer(ConfmanException error) {
         if (error.status() != 400 && error.status() != 403 && error.status() != 404) {
             return false;
@@ -125,7 +138,7 @@ final class FlagFeed {
                 unsaved = true;
             }
         }
-        return true;
+        return error.status() != 403;
     }
 
     Evaluation evaluate(String flag, Map<String, ?> context) {
@@ -156,12 +169,17 @@ final class FlagFeed {
         KeptResults.Key key =
                 new KeptResults.Key(flag, Hashes.sha256(request.get("context").toString()));
         String problem = "no server answers";
+        long startNanos = System.nanoTime();
         try {
-            if (subscription.mayReachServer()) {
+            if (stalled == null && subscription.mayReachServer()) {
                 return keep(key, ofrep.apply(flag, request), current);
             }
         } catch (ConfmanException e) {
             problem = e.getMessage();
+            if (e.kind() == Kind.UNAVAILABLE && System.nanoTime() - startNanos
+                    >= Math.min(STALL_NANOS, transport.timeout().toNanos())) {
+                stalled = () -> ofrep.apply(flag, request);
+            }
         }
         JsonNode last = kept.get(key);
         if (last == null) {
@@ -175,9 +193,15 @@ final class FlagFeed {
     private Evaluation keep(KeptResults.Key key, Confman.OfrepAnswer answer, State asked) {
         if (!(answer.body() instanceof ObjectNode body) || Transport.isDenial(answer.status())
                 || answer.status() != 200 && !body.has("errorCode")) {
-            return Evaluation.error(key.flag(), "GENERAL", "the server answered " + answer.status()
-                    + ": " + answer.body().path("detail")
-                            .asText(answer.body().path("errorDetails").asText()), Source.SERVER);
+            String problem = "the server answered " + answer.status() + ": " + answer.body()
+                    .path("detail").asText(answer.body().path("errorDetails").asText());
+            if (answer.status() != 403) {
+                throw new ConfmanException(Kind.INVALID, problem);
+            }
+            if (kept.drop(Set.of(key.flag()))) {
+                unsaved = true;
+            }
+            return Evaluation.error(key.flag(), "GENERAL", problem, Source.SERVER);
         }
         Evaluation result = Evaluation.of(key.flag(), body, Source.SERVER);
         // The details of an error are not kept, because they may quote the context.
@@ -196,12 +220,25 @@ final class FlagFeed {
             for (long seconds = SAVE_SECONDS; !closed.await(SAVE_SECONDS, TimeUnit.SECONDS);
                     seconds += SAVE_SECONDS) {
                 save();
+                repeatStalled();
                 if (seconds % COUNT_SECONDS == 0) {
                     counts.send();
                 }
             }
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
+        }
+    }
+
+    private void repeatStalled() {
+        Runnable request = stalled;
+        try {
+            if (request != null) {
+                request.run();
+                stalled = null;
+            }
+        } catch (ConfmanException ignored) {
+            // It is repeated again.
         }
     }
 

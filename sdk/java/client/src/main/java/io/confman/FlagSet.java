@@ -3,11 +3,8 @@ package io.confman;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import java.util.ArrayDeque;
 import java.util.ArrayList;
-import java.util.Deque;
 import java.util.HashMap;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -24,9 +21,6 @@ final class FlagSet {
     private final Map<String, Flag> flags;
 
     private record Flag(JsonNode source, Rules.Rule rule, Evaluation[] results, LongAdder count) { }
-
-    /** A flag ("variant") or a shared rule ("shared"), as a rule refers to it. */
-    private record Reference(String operation, String name) { }
 
     private FlagSet(JsonNode shared, Map<String, Flag> flags) {
         this.shared = shared;
@@ -46,7 +40,8 @@ final class FlagSet {
             Flag old = flags.get(name);
             if (source.path("deleted").asBoolean()) {
                 next.remove(name);
-            } else if (sameShared && old != null && old.source().equals(source)) {
+            } else if (old != null && old.source().equals(source)
+                    && (sameShared || !source.path("rule").toString().contains("\"shared\""))) {
                 next.put(name, old);
             } else {
                 List<Evaluation> results = new ArrayList<>();
@@ -67,42 +62,12 @@ final class FlagSet {
         return message;
     }
 
-    /** Returns the flags that differ in the other set, or depend on something that does. */
-    Set<String> differences(FlagSet other) {
-        Map<Reference, JsonNode> own = sources();
-        Map<Reference, JsonNode> theirs = other.sources();
-        Set<Reference> changed = new HashSet<>(own.keySet());
-        changed.addAll(theirs.keySet());
-        changed.removeIf(each -> own.containsKey(each) && own.get(each).equals(theirs.get(each)));
-        Map<Reference, List<Reference>> users = new HashMap<>();
-        own.forEach((user, source) -> findUses(user, source, users));
-        Set<String> names = new TreeSet<>();
-        for (Deque<Reference> open = new ArrayDeque<>(changed); !open.isEmpty();) {
-            Reference each = open.pop();
-            users.getOrDefault(each, List.of()).stream().filter(changed::add).forEach(open::push);
-            if (each.operation().equals("variant")) {
-                names.add(each.name());
-            }
-        }
+    /** Returns the flags that {@link #apply} has added, compiled again or deleted. */
+    Set<String> differences(FlagSet before) {
+        Set<String> names = new TreeSet<>(flags.keySet());
+        names.addAll(before.flags.keySet());
+        names.removeIf(name -> flags.get(name) == before.flags.get(name));
         return names;
-    }
-
-    private Map<Reference, JsonNode> sources() {
-        Map<Reference, JsonNode> all = new HashMap<>();
-        flags.forEach((name, flag) -> all.put(new Reference("variant", name), flag.source()));
-        shared.properties()
-                .forEach(rule -> all.put(new Reference("shared", rule.getKey()), rule.getValue()));
-        return all;
-    }
-
-    private static void findUses(Reference user, JsonNode json,
-            Map<Reference, List<Reference>> users) {
-        String operation = json.path(0).textValue();
-        if ("variant".equals(operation) || "shared".equals(operation)) {
-            users.computeIfAbsent(new Reference(operation, json.path(1).asText()),
-                    used -> new ArrayList<>()).add(user);
-        }
-        json.forEach(child -> findUses(user, child, users));
     }
 
     /** Evaluates and counts a flag. Returns null if there is none, or throws {@link GiveUp}. */

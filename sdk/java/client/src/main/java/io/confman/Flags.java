@@ -133,7 +133,7 @@ public final class Flags {
         return this;
     }
 
-    /** Calls a listener after each change, with the flags whose results may have changed. */
+    /** Calls a listener after each change, with the flags that were added, changed or deleted. */
     public Flags onChange(Consumer<Set<String>> listener) {
         listeners.add(listener);
         return this;

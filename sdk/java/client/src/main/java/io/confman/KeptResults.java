@@ -28,8 +28,8 @@ final class KeptResults {
         return !result.equals(old);
     }
 
-    synchronized void drop(Set<String> flags) {
-        results.keySet().removeIf(key -> flags.contains(key.flag()));
+    synchronized boolean drop(Set<String> flags) {
+        return results.keySet().removeIf(key -> flags.contains(key.flag()));
     }
 
     synchronized void clear() {

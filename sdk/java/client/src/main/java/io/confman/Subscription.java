@@ -105,7 +105,7 @@ final class Subscription {
                         reportOnce(e);
                     }
                 } catch (RuntimeException | Error e) {
-                    drop(0);
+                    drop(0, true);
                     reportOnce(new ConfmanException(Kind.UNAVAILABLE,
                             "a message could not be handled: " + e.getClass().getName()));
                 }
@@ -215,7 +215,7 @@ final class Subscription {
                     return message;
                 }
             } catch (ConfmanException e) {
-                if (dropIfCurrent(current, current.delivered ? current.reconnectMs : 0)) {
+                if (dropIfCurrent(current, current.delivered ? current.reconnectMs : 0, e)) {
                     throw e;
                 }
             }
@@ -253,7 +253,7 @@ final class Subscription {
             return opened;
         } catch (ConfmanException e) {
             unanswered = e.kind() == Kind.UNAVAILABLE && e.status() != 429 ? unanswered + 1 : 0;
-            drop(retryAfterMs);
+            drop(retryAfterMs, e.kind() == Kind.UNAVAILABLE);
             throw e;
         }
     }
@@ -338,8 +338,11 @@ final class Subscription {
                 + " has no resolved subscriptions; upgrade it");
     }
 
-    /** Closes the connection, and chooses the next member and a backoff with full jitter. */
-    private synchronized void drop(long atLeastMs) {
+    /**
+     * Closes the connection, and chooses the next member and a backoff with full jitter. Requests
+     * stay at a member that has only refused the subscription, because the next one may hang.
+     */
+    private synchronized void drop(long atLeastMs, boolean outage) {
         Connection lost = connection;
         connection = null;
         if (live) {
@@ -349,7 +352,7 @@ final class Subscription {
         if (lost != null) {
             lost.events.close();
         }
-        if (lost == null || !lost.leaderless) { // it may be the only member that answers
+        if (outage && (lost == null || !lost.leaderless)) { // it may be the only one that answers
             transport.avoid(endpoint);
         }
         List<String> all = transport.endpoints();
@@ -363,11 +366,12 @@ final class Subscription {
     }
 
     /** Returns false if the connection has ended only because it was replaced. */
-    private synchronized boolean dropIfCurrent(Connection failed, long atLeastMs) {
+    private synchronized boolean dropIfCurrent(Connection failed, long atLeastMs,
+            ConfmanException cause) {
         if (!isCurrent(failed)) {
             return false;
         }
-        drop(atLeastMs);
+        drop(atLeastMs, cause.kind() == Kind.UNAVAILABLE);
         return true;
     }
 
@@ -383,7 +387,7 @@ final class Subscription {
                 recovered();
             }
         } catch (ConfmanException e) {
-            if (dropIfCurrent(current, Transport.BACKOFF_MIN_MS)) {
+            if (dropIfCurrent(current, Transport.BACKOFF_MIN_MS, e)) {
                 reportOnce(e);
             }
         }

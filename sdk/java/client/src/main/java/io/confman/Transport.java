@@ -187,8 +187,7 @@ final class Transport {
     }
 
     Reply getFromAny(String path, Identity identity) {
-        return askAny(endpoint ->
-                read(endpoint, sendAs(new Request(endpoint, path, null, identity, timeout))));
+        return retry(() -> askAny(endpoint -> post(endpoint, path, null, identity, timeout)));
     }
 
     /**
@@ -196,33 +195,31 @@ final class Transport {
      * configs, so the write goes to another member only if it has certainly had no effect.
      */
     Reply postOnce(String path, JsonNode body, Identity identity) {
-        ConfmanException last = null;
-        for (String endpoint : endpoints()) {
-            boolean refused;
+        return retry(() -> askAny(endpoint -> {
+            ConfmanException failure;
             try {
                 Reply reply = post(endpoint, path, body, identity, timeout);
-                if (reply.status() / 100 == 2 || reply.error().kind() != Kind.UNAVAILABLE) {
-                    return reply;
-                }
-                last = reply.error();
                 // A proxy may answer 503 after it has passed the request on, but it sends no code.
                 // A member that is stopping may have proposed the write.
-                refused = reply.status() == 429 || reply.status() == 503
-                        && !reply.body().path("code").asText("stopped").equals("stopped");
+                if (reply.status() < 500 || reply.status() == 503
+                        && !reply.body().path("code").asText("stopped").equals("stopped")) {
+                    return reply;
+                }
+                failure = reply.error();
             } catch (ConfmanException e) {
-                if (e.kind() != Kind.UNAVAILABLE) {
+                if (e.kind() != Kind.UNAVAILABLE || e.status() == ConfmanException.NOT_SENT) {
                     throw e;
                 }
-                last = e;
-                refused = e.status() == ConfmanException.NOT_SENT;
+                failure = e;
             }
             avoid(endpoint);
-            if (!refused) {
-                throw new ConfmanException(Kind.UNAVAILABLE, last.getMessage()
-                        + "; the write may have been applied, so read before you repeat it");
-            }
-        }
-        throw last;
+            throw new OutcomeUnknownException(failure.getMessage()
+                    + "; the write may have been applied, so read before you repeat it");
+        }));
+    }
+
+    private static boolean mayRepeat(ConfmanException error) {
+        return error.kind() == Kind.UNAVAILABLE && !(error instanceof OutcomeUnknownException);
     }
 
     private Reply askAny(Function<String, Reply> request) {
@@ -239,7 +236,7 @@ final class Transport {
                 }
                 last = reply.error();
             } catch (ConfmanException e) {
-                if (e.kind() != Kind.UNAVAILABLE) {
+                if (!mayRepeat(e)) {
                     throw e;
                 }
                 last = e;
@@ -249,15 +246,19 @@ final class Transport {
         throw last;
     }
 
-    /** Retries until the timeout while the cluster is unavailable or limits the rate. */
     Reply postWithRetries(String path, JsonNode body, Identity identity) {
+        return retry(() -> postToAny(path, body, identity, timeout));
+    }
+
+    /** Retries until the timeout while the cluster is unavailable or limits the rate. */
+    private Reply retry(Supplier<Reply> request) {
         long deadline = System.nanoTime() + timeout.toNanos();
         for (int failures = 0;; failures++) {
             try {
-                return postToAny(path, body, identity, timeout);
+                return request.get();
             } catch (ConfmanException e) {
                 long leftMs = (deadline - System.nanoTime()) / 1_000_000;
-                if (e.kind() != Kind.UNAVAILABLE || leftMs <= 0) {
+                if (!mayRepeat(e) || leftMs <= 0) {
                     throw e;
                 }
                 try {

@@ -9,15 +9,20 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import io.confman.Evaluation.Source;
+import io.confman.testing.FakeConfman;
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.LongAdder;
 import org.junit.jupiter.api.Test;
@@ -71,10 +76,87 @@ class FlagsTest {
     }
 
     @Test
-    void aChangeReachesTheFlagsThatDependOnIt() {
-        String[] flags =
-                {flag("a", "['shared','s']"), flag("b", "['variant','a']"), flag("c", "1")};
-        assertEquals(Set.of("a", "b"), set("'s':1", flags).differences(set("'s':0", flags)));
+    void aChangeOfASharedRuleChangesTheFlagsThatUseOne() {
+        FlagSet before = set("'s':1", flag("a", "['shared','s']"), flag("b", "1"));
+        FlagSet after = before.apply(before.toJson().set("shared", json("{'s':0}")),
+                name -> new LongAdder());
+        assertEquals(Set.of("a"), after.differences(before));
+        assertEquals(false, after.evaluate("a", ANN).value());
+    }
+
+    @Test
+    void aListenerMayCloseTheClient() {
+        try (FakeConfman fake = new FakeConfman().setFlag("f", 1)) {
+            CompletableFuture<Void> closed = new CompletableFuture<>();
+            Flags flags = fake.client().flags().onChange(names -> {
+                fake.client().close();
+                closed.complete(null);
+            });
+            fake.setFlag("f", 2.5);
+            closed.join();
+            assertEquals(2.5, flags.value("f", 0.0, ANN));
+            assertEquals(7, flags.value("f", 7, ANN));
+        }
+    }
+
+    @Test
+    void aMemberThatHangsDelaysOnlyOneEvaluation() throws InterruptedException {
+        Thread application = Thread.currentThread();
+        AtomicInteger requests = new AtomicInteger();
+        CompletableFuture<Void> resumed = new CompletableFuture<>();
+        try (Confman confman = new Confman(options((uri, body) -> {
+            if (body == null || !uri.getPath().startsWith("/ofrep/")) {
+                return answer(404, "{}");
+            }
+            if (Thread.currentThread() != application) {
+                resumed.join();
+            } else if (requests.incrementAndGet() == 2) {
+                new CompletableFuture<>().completeOnTimeout(null, 2, TimeUnit.MILLISECONDS).join();
+                return answer(504, "{}");
+            }
+            return answer(200, "{'value':true}");
+        }).timeout(Duration.ofMillis(1)))) {
+            Flags flags = confman.flags();
+            assertEquals(Source.SERVER, flags.evaluate("f", ANN).source());
+            for (int i = 0; i < 10; i++) {
+                assertEquals(Source.CACHE, flags.evaluate("f", ANN).source());
+            }
+            assertEquals(2, requests.get());
+            resumed.complete(null);
+            while (flags.evaluate("f", ANN).source() != Source.SERVER) {
+                Thread.sleep(10);
+            }
+        }
+    }
+
+    @Test
+    void requestsStayAtAMemberThatOnlyRefusesTheSubscription() {
+        Options options = options((uri, body) -> answer(400, "{}"))
+                .endpoints("127.0.0.1:1", "127.0.0.1:2");
+        Transport transport = new Transport(options);
+        List<String> before = transport.endpoints();
+        assertFails("400",
+                new Subscription(transport, options, null, "flags", "", () -> "")::first);
+        assertEquals(before, transport.endpoints());
+    }
+
+    @Test
+    void aDenialIsReportedAndEndsTheKeptResults() {
+        List<ConfmanException> errors = new CopyOnWriteArrayList<>();
+        AtomicInteger status = new AtomicInteger();
+        try (Confman confman = new Confman(options((uri, body) -> body == null ? answer(403, "{}")
+                : answer(status.get(), "{'value':true}")).onError(errors::add)
+                .timeout(Duration.ofMinutes(1)))) {
+            Flags flags = confman.flags();
+            assertEquals(ConfmanException.Kind.DENIED, errors.get(0).kind());
+            List<String> results = new ArrayList<>();
+            for (int next : List.of(200, 401, 403, 401)) {
+                status.set(next);
+                results.add(flags.enabled("f", ANN) + " " + flags.evaluate("f", ANN).source());
+            }
+            assertEquals(List.of("true SERVER", "true CACHE", "false SERVER", "false LOCAL"),
+                    results);
+        }
     }
 
     @Test
@@ -112,16 +194,31 @@ class FlagsTest {
     }
 
     @Test
-    void aWriteGoesToAnotherMemberOnlyIfItHadNoEffect() {
-        Map.of(503, 2, 504, 1).forEach((status, expected) -> {
+    void aWriteIsRepeatedOnlyIfItHadNoEffect() {
+        for (int status : List.of(503, 504)) {
             AtomicInteger attempts = new AtomicInteger();
-            Confman confman = new Confman(options((uri, body) -> {
-                attempts.incrementAndGet();
-                return answer(status, "{'code':'no_leader','detail':'no leader'}");
-            }).endpoints("127.0.0.1:1", "127.0.0.1:2"));
-            assertFails(status == 504 ? "may have been applied" : "no leader",
-                    () -> confman.put("a", 1));
-            assertEquals(expected, attempts.get());
-        });
+            Confman confman = new Confman(options((uri, body) -> answer(
+                    attempts.incrementAndGet() < 3 ? status : 200, "{'code':'no_leader'}"))
+                    .endpoints("127.0.0.1:1", "127.0.0.1:2").timeout(Duration.ofMinutes(1)));
+            if (status == 503) {
+                confman.put("a", 1);
+            } else {
+                assertThrows(OutcomeUnknownException.class, () -> confman.put("a", 1));
+            }
+            assertEquals(status == 503 ? 3 : 1, attempts.get());
+        }
+    }
+
+    @Test
+    void readsAreLinearizableFromTheFirstWriteOn() {
+        List<Boolean> linearizable = new ArrayList<>();
+        Confman confman = new Confman(options((uri, body) -> {
+            linearizable.add(uri.toString().contains("consistency=linearizable"));
+            return answer(200, "{'value':1}");
+        }));
+        confman.get("a");
+        confman.put("a", 1);
+        confman.get("a");
+        assertEquals(List.of(false, false, true), linearizable);
     }
 }

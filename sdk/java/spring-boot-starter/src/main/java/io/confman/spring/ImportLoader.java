@@ -2,6 +2,7 @@ package io.confman.spring;
 
 import io.confman.Confman;
 import io.confman.Options;
+import java.lang.reflect.Method;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -47,10 +48,25 @@ final class ImportLoader implements ConfigDataLocationResolver<Import>, ConfigDa
                 options = options.client(
                         binder.bind("spring.application.name", String.class).orElse(null));
             }
+            TokenCallback callback = tokenCallback(context);
+            options = callback == null ? options : options.tokenCallback(callback);
             client = new Import.Client(new Confman(options), used);
         }
         return List.of(
                 new Import(client, location.getNonPrefixedValue(SCHEME), location.isOptional()));
+    }
+
+    /** Uses reflection, because Spring Boot 3 and 4 have the registry in different packages. */
+    private static TokenCallback tokenCallback(ConfigDataLocationResolverContext context) {
+        try {
+            Method getter =
+                    ConfigDataLocationResolverContext.class.getMethod("getBootstrapContext");
+            return (TokenCallback) getter.getReturnType()
+                    .getMethod("getOrElse", Class.class, Object.class)
+                    .invoke(getter.invoke(context), TokenCallback.class, null);
+        } catch (ReflectiveOperationException e) {
+            throw new IllegalStateException("cannot get the TokenCallback", e);
+        }
     }
 
     /** Reads the property {@code confman.NAME}, which Spring also finds in CONFMAN_NAME. */
