@@ -9,22 +9,26 @@ export DOTNET_TC_BackgroundWorkerTimeoutMs=0 DOTNET_TC_CallCountThreshold=2000
 
 # has_sdk FOLDER
 has_sdk() {
-    [ -x "$1/dotnet" ] && "$1/dotnet" --list-sdks | grep -q '^[1-9][0-9]\.'
+    [ -x "$1/dotnet" ] && "$1/dotnet" --list-sdks | grep -q '^10\.' &&
+        "$1/dotnet" --list-runtimes | grep -q '^Microsoft.AspNetCore.App 10\.'
 }
 
 find_dotnet() {
     cache=${XDG_CACHE_HOME:-$HOME/.cache}/confman/dotnet-10
     on_path=$(command -v dotnet) && on_path=$(dirname "$(readlink -f "$on_path")")
-    for DOTNET_ROOT in "${DOTNET_ROOT:-}" "$on_path" "$cache/lib/dotnet"; do
+    for DOTNET_ROOT in "${DOTNET_ROOT:-}" "$on_path"; do
         if has_sdk "$DOTNET_ROOT"; then return; fi
     done
-    command -v micromamba >/dev/null || return
-    mkdir -p "$(dirname "$cache")"
-    if ! micromamba create -q -y -p "$cache" -c conda-forge dotnet-sdk=10 dotnet-aspnetcore=10 >&2
-    then
-        rm -rf "$cache"
-    fi
-    has_sdk "$DOTNET_ROOT"
+    DOTNET_ROOT=$cache/lib/dotnet
+    mkdir -p "$(dirname "$cache")" || return
+    # Several runs may share the cache, and an earlier one may have been interrupted.
+    (
+        flock 9
+        [ -e "$cache/complete" ] && exit
+        command -v micromamba >/dev/null && rm -rf "$cache" &&
+            micromamba create -q -y -p "$cache" -c conda-forge dotnet-sdk=10 \
+                dotnet-aspnetcore=10 >&2 && touch "$cache/complete"
+    ) 9>"$cache.lock" && has_sdk "$DOTNET_ROOT"
 }
 
 if ! find_dotnet; then
