@@ -111,6 +111,31 @@ internal static class FlagsTests
         }
     }
 
+    public static async Task ProxyWithoutBackendIsAnOutage()
+    {
+        using var server = new ScriptedServer();
+        server.SetRule("f", "1");
+        await using var client = server.Connect();
+        var flags = await client.GetFlagsAsync();
+        server.Script = _ => (404, "page not found");
+        flags.Feed.CheckConnection();
+        await Until(() => !server.Errors.IsEmpty || flags.Feed.IsRemote);
+        Equal(flags.IsEnabled("f"), true);
+    }
+
+    public static async Task SilentServerIsAskedOnce()
+    {
+        using var server = new ScriptedServer();
+        server.SetRule("f", """["remote", "one"]""");
+        await using var client = server.Connect();
+        var flags = await client.GetFlagsAsync();
+        server.Script = _ => throw new OperationCanceledException(); // This is how a timeout ends.
+        Equal((flags.IsEnabled("f"), flags.IsEnabled("f")), (false, false));
+        Equal(server.Requests.Count(request => request.Path == Ofrep), 1);
+        server.Script = path => path == Ofrep ? (200, new { value = true }) : null;
+        await Until(() => flags.IsEnabled("f"));
+    }
+
     public static async Task RefusedCredentialsDoNotStartFromTheCache()
     {
         using var server = new ScriptedServer();

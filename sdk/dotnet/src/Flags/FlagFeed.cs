@@ -111,7 +111,9 @@ internal sealed class FlagFeed : Subscription
 
     protected override TimeSpan? OnFailure(ConfmanException failure)
     {
-        if (failure is { Status: 400 or 403 or 404 } or { Code: "denied" })
+        // A proxy without a backend may answer 403 or 404 too, but it gives no code.
+        if (failure is { Status: 400 } or { Status: 403 or 404, Code: not null }
+            or { Code: "denied" })
         {
             // The server is old, or lets this client evaluate flags but not read them.
             _ = _cacheFailure.Value;
