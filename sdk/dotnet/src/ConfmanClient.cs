@@ -31,7 +31,12 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
         Transport = new(Settings, handler);
         _onError = options.OnError;
         UseLogger(options.LoggerFactory);
+        // A test may add this client to a host whose build has begun, which is too late to join.
+        HostObserver.Install();
     }
+
+    /// <summary>False if the application has created it, and so must dispose of it.</summary>
+    internal bool IsOwnedByHost { get; init; }
 
     internal Settings Settings { get; }
 

@@ -3,6 +3,7 @@ using Confman.Testing;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.Extensions.Diagnostics.HealthChecks;
 using Microsoft.Extensions.Options;
+using static System.StringComparison;
 
 namespace Confman.Tests;
 
@@ -140,18 +141,77 @@ internal static class HostingTests
         Equal(app.Services.GetRequiredService<ConfmanFlags>().IsEnabled("dark"), true);
     }
 
-    public static void OlderHostBuilderValidates()
+    public static async Task OlderHostBuilderValidatesBeforeItAcknowledges()
+    {
+        using var server = new ScriptedServer();
+        server.Set("app/size", 0);
+        await using var client = server.Connect();
+        foreach (var add in new Func<IHostBuilder, IHostBuilder>[]
+        {
+            builder => builder.ConfigureAppConfiguration(all => all.AddConfman("app/", client)),
+            builder => builder.ConfigureAppConfiguration(all => all.AddConfman("other/", client))
+                .UseConfman("app/"),
+        })
+        {
+            var builder = add(new HostBuilder()).ConfigureServices(services =>
+            {
+                Equal(server.Posted.Any(posted => posted.EndsWith(":1}", Ordinal)), false);
+                services.AddOptions<Pool>().BindConfiguration("").ValidateDataAnnotations();
+            });
+            await Throws<ConfmanException>(builder.Build, "between 1 and 100");
+        }
+    }
+
+    public static async Task ChainedConfigurationIsValidatedAtTheStart()
     {
         using var fake = new FakeConfman();
-        fake.SetConfig("app/size", 1);
-        using var host = new HostBuilder()
-            .ConfigureAppConfiguration(all => all.AddConfman("other/", fake.Client))
-            .UseConfman("app/")
-            .ConfigureServices(services =>
-                services.AddOptions<Pool>().BindConfiguration("").ValidateDataAnnotations())
-            .Build();
         fake.SetConfig("app/size", 0);
-        Equal(host.Services.GetRequiredService<IOptionsMonitor<Pool>>().CurrentValue.Size, 1);
+        var builder = Host.CreateEmptyApplicationBuilder(null);
+        builder.Configuration.AddConfiguration(
+            new ConfigurationBuilder().AddConfman("app/", fake.Client).Build());
+        builder.Services.AddOptions<Pool>().BindConfiguration("").ValidateDataAnnotations();
+        await Throws<ConfmanException>(builder.Build, "between 1 and 100");
+    }
+
+    public static async Task HostsShareAGivenClient()
+    {
+        await using var fake = new FakeConfman();
+        for (int size = 1; size <= 2; size++)
+        {
+            var builder = Host.CreateEmptyApplicationBuilder(null);
+            builder.Configuration.AddConfman("app/", fake.Client);
+            builder.Services.AddHealthChecks().AddConfman();
+            using var host = builder.Build();
+            await host.StartAsync();
+            fake.SetConfig("app/size", size);
+            Equal(builder.Configuration.GetValue<int>("size"), size);
+            Equal(host.Services.GetRequiredService<ConfmanClient>(), fake.Client);
+            await host.StopAsync();
+            Equal(fake.Client.Parts<ConfigFeed>().Length, 0);
+        }
+    }
+
+    public static async Task ItemOfAWrongTypeIsRejected()
+    {
+        using var server = new ScriptedServer();
+        server.Set("app/size", 1);
+        using var host = Build(server);
+        await using var client = server.Connect();
+        var live = await client.LoadAsync<Pool>("app/");
+        var monitor = host.Services.GetRequiredService<IOptionsMonitor<Pool>>();
+        foreach (var (key, bad, good) in new[]
+        {
+            ("ports", """[1, "x"]""", "[1, 2]"), ("limits", """{"a": "x"}""", """{"a": 1}"""),
+            ("others", """[{"size": "x"}]""", """[{"size": 1, "unknown": "x"}]"""),
+        })
+        {
+            server.Set("app/" + key, Json.Parse(good));
+            server.Set("app/" + key, Json.Parse(bad));
+            Array.ForEach(server.Posted[^2..], ack => Has(Json.Parse(ack).Text("error"), "'x'"));
+            Equal((monitor.CurrentValue.Ports.Count, live.Value.Ports.Count), (2, 2));
+            server.Set("app/" + key, Json.Parse(good));
+        }
+        Equal(server.Errors.Count, 6);
     }
 
     public static void ConfigurationWithoutHostReloadsAndAcknowledges()
@@ -185,6 +245,12 @@ internal static class HostingTests
     {
         [Range(1, 100)]
         public int Size { get; set; }
+
+        public List<int> Ports { get; } = [];
+
+        public Dictionary<string, int> Limits { get; } = [];
+
+        public Other[] Others { get; set; } = [];
     }
 
     private sealed class Other

@@ -72,10 +72,6 @@ internal sealed class ConfigFeed : Subscription
         await _turn.WaitAsync();
         try
         {
-            if (!_isHeld)
-            {
-                return;
-            }
             (_isHeld, _running) = (false, null);
             if (_serverRevision is not { } revision)
             {

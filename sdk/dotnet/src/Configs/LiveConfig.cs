@@ -44,8 +44,8 @@ public sealed class LiveConfig<T> : IAsyncDisposable where T : class
             return;
         }
         using var root = new ConfigurationRoot([configs]);
-        var next = root.Get<T>() ?? (typeof(T).GetConstructor([]) is not null
-            ? Activator.CreateInstance<T>()
+        var next = StrictBinding.Run(configs, root.Get<T>)
+            ?? (typeof(T).GetConstructor([]) is not null ? Activator.CreateInstance<T>()
             : throw new ConfmanException($"there are no configs, but {typeof(T).Name} needs some"));
         if (new DataAnnotationValidateOptions<T>(null).Validate(null, next) is { Failed: true } bad)
         {

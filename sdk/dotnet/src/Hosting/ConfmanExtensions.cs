@@ -10,6 +10,10 @@ namespace Confman;
 /// <summary>Adds confman to an application's configuration, services and health checks.</summary>
 public static class ConfmanExtensions
 {
+    private static readonly ServiceDescriptor s_defaultClient = ServiceDescriptor.Singleton(
+        provider => WithLogger(ConfmanSource.FindIn(provider.GetService<IConfiguration>())
+            .FirstOrDefault()?.Client ?? CreateClient(null), provider));
+
     /// <summary>
     /// Adds the configs below a prefix, and follows their changes. In a host, a change becomes
     /// visible and is acknowledged only if all registered options bind and validate, and
@@ -23,20 +27,18 @@ public static class ConfmanExtensions
         this IConfigurationBuilder builder, string prefix, Action<ConfmanOptions>? configure = null)
         => builder.AddConfman(prefix, FindClient(builder, configure));
 
-    /// <summary>Uses a given client, such as a test double's, and disposes of it later.</summary>
+    /// <summary>Uses a given client, such as a test double's. The caller disposes of it.</summary>
     public static IConfigurationBuilder AddConfman(
         this IConfigurationBuilder builder, string prefix, ConfmanClient client) =>
-        // A host gives its configuration a file provider before the application gets it.
-        Add(builder, prefix, client,
-            builder is IConfigurationManager && builder.Properties.ContainsKey("FileProvider"));
+        builder.Add(new ConfmanSource(client, prefix, BelongsToHost(builder)));
 
     /// <summary>The same as AddConfman on the configuration, for an IHostBuilder.</summary>
     public static IHostBuilder UseConfman(
         this IHostBuilder builder, string prefix, Action<ConfmanOptions>? configure = null)
     {
         HostObserver.Install();
-        return builder.ConfigureAppConfiguration((_, configuration) =>
-            Add(configuration, prefix, FindClient(configuration, configure), awaitsHost: true));
+        return builder.ConfigureAppConfiguration((_, configuration) => configuration.Add(
+            new ConfmanSource(FindClient(configuration, configure), prefix, awaitsHost: true)));
     }
 
     /// <summary>
@@ -68,9 +70,16 @@ public static class ConfmanExtensions
     internal static void Register(IServiceCollection services, ConfmanSource[] sources)
     {
         services.AddOptions();
+        services.TryAdd(s_defaultClient);
         if (sources.Length > 0)
         {
             services.AddSingleton(sources);
+            if (!sources[0].Client.IsOwnedByHost
+                && services.IndexOf(s_defaultClient) is >= 0 and var index)
+            {
+                // The container would dispose of a factory's result, but leaves an instance alone.
+                services[index] = ServiceDescriptor.Singleton(sources[0].Client);
+            }
             ReplaceDefault(services, typeof(OptionsFactory<>), typeof(ConsistentOptionsFactory<>));
         }
         if (sources.Any(source => source.Client.Settings.StrictReads))
@@ -82,9 +91,6 @@ public static class ConfmanExtensions
             return;
         }
         services.AddSingleton(provider => new HostLink(services, provider));
-        services.TryAddSingleton(provider => WithLogger(
-            ConfmanSource.FindIn(provider.GetService<IConfiguration>()).FirstOrDefault()?.Client
-            ?? new ConfmanClient(), provider));
         services.TryAddSingleton(provider =>
             provider.GetRequiredService<ConfmanClient>().GetFlagsAsync().GetAwaiter().GetResult());
         // The first hosted service stops last, so the others can use the client until their end.
@@ -92,12 +98,13 @@ public static class ConfmanExtensions
             provider => provider.GetRequiredService<HostLink>().Attach()));
     }
 
-    private static IConfigurationBuilder Add(
-        IConfigurationBuilder builder, string prefix, ConfmanClient client, bool awaitsHost)
-    {
-        HostObserver.Install();
-        return builder.Add(new ConfmanSource(client, prefix, awaitsHost));
-    }
+    /// <summary>
+    /// A host gives its configuration a file provider before the application gets it. An
+    /// IHostBuilder also chains the host's own settings to it.
+    /// </summary>
+    private static bool BelongsToHost(IConfigurationBuilder builder) =>
+        builder.Properties.ContainsKey("FileProvider") && builder is IConfigurationManager
+            or { Sources: [ChainedConfigurationSource { ShouldDisposeConfiguration: true }, ..] };
 
     private static ConfmanClient FindClient(
         IConfigurationBuilder builder, Action<ConfmanOptions>? configure) =>
@@ -108,7 +115,7 @@ public static class ConfmanExtensions
     {
         var options = new ConfmanOptions();
         configure?.Invoke(options);
-        return new(options);
+        return new(options) { IsOwnedByHost = true };
     }
 
     private static ConfmanClient WithLogger(ConfmanClient client, IServiceProvider provider)

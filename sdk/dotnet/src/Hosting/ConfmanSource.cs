@@ -13,7 +13,6 @@ internal sealed class ConfmanSource : IConfigurationSource
     private readonly Lazy<bool> _start;
     private volatile ConfigSet _published = new("", []);
     private volatile HostLink? _host;
-    private HostLink? _validatedBy;
 
     public ConfmanSource(ConfmanClient client, string prefix, bool awaitsHost)
     {
@@ -52,20 +51,25 @@ internal sealed class ConfmanSource : IConfigurationSource
 
     public void Attach(HostLink host) => _host = host;
 
+    /// <summary>Ends the subscription. A host's client ends with its last one.</summary>
+    public async Task CloseAsync()
+    {
+        await Feed.DisposeAsync().ConfigureAwait(false);
+        if (Client.IsOwnedByHost && Client.Parts<ConfigFeed>().Length == 0)
+        {
+            await Client.DisposeAsync().ConfigureAwait(false);
+        }
+    }
+
     private void Apply(ConfigSet next)
     {
         var host = _host;
         // The sources of a host take turns, so that each is validated against the others' values.
         lock (host?.Turn ?? _lock)
         {
+            host?.Validate(this, next);
             var previous = _published;
-            bool isSame = next.HasValuesOf(previous);
-            if (!isSame || host != _validatedBy)
-            {
-                host?.Validate(this, next);
-                _validatedBy = host;
-            }
-            if (isSame)
+            if (next.HasValuesOf(previous))
             {
                 return;
             }
@@ -108,11 +112,7 @@ internal sealed class ConfmanSource : IConfigurationSource
                 return;
             }
         }
-        Feed.DisposeAsync().AsTask().GetAwaiter().GetResult();
-        if (Client.Parts<ConfigFeed>().Length == 0)
-        {
-            Client.Dispose();
-        }
+        CloseAsync().GetAwaiter().GetResult();
     }
 
     private sealed class Provider(ConfmanSource source) : ConfigurationProvider, IDisposable

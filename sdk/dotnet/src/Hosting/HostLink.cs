@@ -14,6 +14,7 @@ internal sealed class HostLink(IServiceCollection registered, IServiceProvider s
     private readonly ConcurrentDictionary<(Type, string), ConfmanSource[]> _sourcesOf = new();
     private Trial[]? _trials;
     private ConfmanSource[] _sources = [];
+    private ConfmanClient? _injected;
     private volatile bool _isStarting;
 
     public Lock Turn { get; } = new();
@@ -44,7 +45,7 @@ internal sealed class HostLink(IServiceCollection registered, IServiceProvider s
             catch (ConfmanException)
             {
                 // The application gets no host that it could dispose of.
-                Array.ForEach(_sources, each => each.Client.Dispose());
+                StopAsync(default).GetAwaiter().GetResult();
                 throw;
             }
         }
@@ -65,7 +66,7 @@ internal sealed class HostLink(IServiceCollection registered, IServiceProvider s
                 using var reading = new Reading(source, candidate);
                 try
                 {
-                    create();
+                    StrictBinding.Run(candidate, create);
                     _sourcesOf[(type, name)] = [.. reading.Used];
                 }
                 catch (Exception e)
@@ -98,33 +99,37 @@ internal sealed class HostLink(IServiceCollection registered, IServiceProvider s
         }
     }
 
-    public Task StartAsync(CancellationToken cancellationToken) => Task.CompletedTask;
+    public Task StartAsync(CancellationToken cancellationToken)
+    {
+        _injected = services.GetRequiredService<ConfmanClient>();
+        return Task.CompletedTask;
+    }
 
     public Task StopAsync(CancellationToken cancellationToken) =>
-        Task.WhenAll(_sources.Select(source => source.Client)
-            .Append(services.GetRequiredService<ConfmanClient>()).Distinct()
-            .Select(client => client.DisposeAsync().AsTask()));
+        Task.WhenAll(_sources.Select(source => source.CloseAsync()).Append(
+            _injected is { IsOwnedByHost: true } own ? own.DisposeAsync().AsTask()
+            : Task.CompletedTask));
 
     private abstract class Trial
     {
         /// <summary>Returns a way to create each named instance of one type of options.</summary>
-        public abstract IEnumerable<(Type, string, Action)> Prepare(IServiceProvider services);
+        public abstract IEnumerable<(Type, string, Func<object>)> Prepare(IServiceProvider scope);
     }
 
     private sealed class Trial<T> : Trial where T : class
     {
-        public override IEnumerable<(Type, string, Action)> Prepare(IServiceProvider services)
+        public override IEnumerable<(Type, string, Func<object>)> Prepare(IServiceProvider scope)
         {
-            var factory = services.GetRequiredService<IOptionsFactory<T>>();
+            var factory = scope.GetRequiredService<IOptionsFactory<T>>();
             Func<string, T> create = factory is ConsistentOptionsFactory<T> own
                 ? own.Create : factory.Create;
             // The classes behind Configure and Validate share no interface that has their name.
-            var names = services.GetServices<IOptionsChangeTokenSource<T>>()
+            var names = scope.GetServices<IOptionsChangeTokenSource<T>>()
                 .Select(source => source.Name)
-                .Concat(services.GetServices<IConfigureOptions<T>>().Select(setup =>
+                .Concat(scope.GetServices<IConfigureOptions<T>>().Select(setup =>
                     setup.GetType().GetProperty("Name")?.GetValue(setup) as string));
             return names.Select(name => name ?? Options.DefaultName).Distinct()
-                .Select(name => (typeof(T), name, (Action)(() => create(name))));
+                .Select(name => (typeof(T), name, (Func<object>)(() => create(name))));
         }
     }
 }
