@@ -457,7 +457,10 @@ class StartTest(unittest.TestCase):
         for args, word in ((("--oidc-issuer", "http://login.example"), "https"),
                            (("--oidc-issuer", "https://login.example"), "oidc-client-id"),
                            (("--oidc-issuer", "https://login.example", "--oidc-client-id", "c",
-                             "--oidc-map", "x"), "oidc-map")):
+                             "--oidc-map", "x"), "oidc-map"),
+                           (("--oidc-issuer", "https://login.example", "--oidc-client-id", "c",
+                             "--oidc-require", "x"), "oidc-require"),
+                           (("--oidc-require", "a=b"), "needs oidc-issuer")):
             node = Node(args=args)
             with self.assertRaises(AssertionError) as told:
                 node.start()

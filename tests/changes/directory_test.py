@@ -17,7 +17,7 @@ import yaml
 
 from lib.command import CommandTest
 from lib.issuer import Issuer
-from lib.node import Node, confman_bin, wait_until
+from lib.node import ROOT, Node, confman_bin, wait_until
 from lib.web import curl
 
 DRIFT, PARTLY_APPLIED = 4, 5
@@ -1043,11 +1043,10 @@ class Pipeline(DirectoryTest):
     def test_the_recipe_of_the_manual(self):
         issuer = Issuer()
         self.addCleanup(issuer.close)
-        subjects = {"review": "repo:shop/config:pull_request",
-                    "deploy": "repo:shop/config:ref:refs/heads/main"}
-        (self.root / "issuers").write_text(json.dumps({"ci": {
-            "issuer": issuer.url, "audience": "confman", "user-claim": "sub",
-            "map": ",".join("sub=%s:%s" % (sub, role) for role, sub in subjects.items())}}))
+        page = pathlib.Path(ROOT, "docs/configs/directory.md").read_text(encoding="utf-8")
+        recipe = page.split("## In CI, with OIDC")[1].split("```json")[1].split("```")[0]
+        (self.root / "issuers").write_text(
+            recipe.replace("https://token.actions.githubusercontent.com", issuer.url))
         node = self.enterContext(Node(args=["--oidc-issuers-file", str(self.root / "issuers")]))
         for line in ("role grant review app -e prod --verbs propose",
                      'flag set app {"enabled":true} -e prod',
@@ -1057,10 +1056,31 @@ class Pipeline(DirectoryTest):
         self.write(owns={"configs": ["prod/app/*"], "flags": ["prod/app*"]}, configs={"app/a": 1},
                    flags={"app": {"enabled": False}})
 
+        def job(event, ref, repository="shop/config", number="456"):
+            context = "pull_request" if event.startswith("pull_request") else "ref:" + ref
+            return issuer.token(sub="repo:%s:%s" % (repository, context), event_name=event, ref=ref,
+                                repository_id=number)
+
+        def me(token):
+            return curl(node.url + "/v1/me", "-H", "Authorization: Bearer " + token)
+
+        main, merge = "refs/heads/main", "refs/pull/1/merge"
+        wait_until(lambda: me(job("push", main)).status == 200, 30, "a login")
+        for repository in ("shop@123/config@456", "shop/config"):
+            for event, ref, roles in (
+                    ("push", main, ["deploy"]), ("schedule", main, ["deploy"]),
+                    ("push", "refs/heads/other", []), ("pull_request_target", main, []),
+                    ("pull_request", merge, ["review"])):
+                answer = me(job(event, ref, repository)).json
+                self.assertEqual([role["name"] for role in answer["roles"]], roles, (event, ref))
+        for repository in ("stranger/config", "shop/config", "shop@123/config@457"):
+            self.assertEqual(me(job("push", main, repository, "457")).status, 401)
+        users = self.cli("user", "list", "--user", "root:p", node=node)
+        self.assertIn("config@456", users)
+        self.assertNotIn("stranger", users)
+
         def run(role, *words, status):
-            token = issuer.token(sub=subjects[role], aud="confman")
-            wait_until(lambda: curl(node.url + "/v1/me", "-H",
-                                    "Authorization: Bearer " + token).status == 200, 30, "a login")
+            token = job("push", main) if role == "deploy" else job("pull_request", merge)
             return self.attempt(*words, str(self.dir), "--token", token, node=node, status=status)
 
         self.assertEqual(json.loads(run("review", "plan", "--json", status=DRIFT).stdout)

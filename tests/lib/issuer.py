@@ -55,6 +55,7 @@ class Issuer:
         self.nameless = False   # keys have no kid
         self.devices = {}   # device code -> None, or the claims of who has agreed
         self.signed_out = []    # queries of the page that signs out
+        self.metadata = {}      # more fields of the discovery document
         issuer = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -135,7 +136,7 @@ class Issuer:
                 "token_endpoint": self.url + "/token",
                 "userinfo_endpoint": self.url + "/userinfo",
                 "end_session_endpoint": self.url + "/logout",
-                "device_authorization_endpoint": self.url + "/device"}
+                "device_authorization_endpoint": self.url + "/device", **self.metadata}
             if self.secret:
                 body["token_endpoint_auth_methods_supported"] = ["client_secret_basic"]
         elif path.endswith("/keys"):

@@ -151,8 +151,9 @@ struct caller {
     bool exchanged;  /* authenticated by an OIDC code exchange, not by a header */
     /* The OIDC token was obtained by a login flow, rather than presented in the request. */
     bool by_login;
-    bool ticket;   /* authenticated by a signed URL parameter (ticket.h) */
-    bool informed; /* the issuer's userinfo endpoint has been queried */
+    bool public_grant; /* The login's tokens were requested without the client secret. */
+    bool ticket;       /* authenticated by a signed URL parameter (ticket.h) */
+    bool informed;     /* the issuer's userinfo endpoint has been queried */
     /* A credential may be checked several times, but each metric counts it once per call. */
     bool token_refusal_counted, key_refusal_counted, oidc_refusal_counted;
     bool long_lived; /* The call is a stream or a waiting request (call_expect_wait). */

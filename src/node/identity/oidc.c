@@ -234,8 +234,10 @@ static enum err verify_claims(struct call *call, struct span claims, struct span
         oidc_refused(n, call, OIDC_KIND, "it belongs to a login to the web UI");
         return ERR_AUTH_TOKEN;
     }
+    oidc_match_requirements(claims, caller->info, span_text(o->is.require), &c);
     enum oidc_fault fault = oidc_validate_claims(&c, &wanted);
-    bool more = (fault == OIDC_FINE || fault == OIDC_USER) && c.lacks && may_wait;
+    bool more =
+        (fault == OIDC_FINE || fault == OIDC_USER || fault == OIDC_CLAIM) && c.lacks && may_wait;
     if (more && !caller->by_login && oidc_request_userinfo(call, token))
         return ERR_OK;
     if (fault != OIDC_FINE) {
@@ -256,8 +258,10 @@ bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span 
     if (oidc_verify_signature(o, token, &parts, &wanted.signer, needs_keys, &why) != OIDC_FINE ||
         !oidc_is_login_token_type(parts.type) ||
         oidc_parse_claims(parts.claims, info, span_text(o->is.user_claim), o->rules, o->n_rules,
-                          &n->turn, &c) != ERR_OK ||
-        oidc_validate_claims(&c, &wanted) != OIDC_FINE ||
+                          &n->turn, &c) != ERR_OK)
+        return false;
+    oidc_match_requirements(parts.claims, info, span_text(o->is.require), &c);
+    if (oidc_validate_claims(&c, &wanted) != OIDC_FINE ||
         !span_equal(build_user_name(o, &c, &n->turn), user))
         return false;
     for (size_t i = 0; i < o->n_rules; i++) {

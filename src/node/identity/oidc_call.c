@@ -25,7 +25,8 @@ void oidc_abandon_code_exchange(struct oidc_code *c)
 
 /* Starts a request to the issuer and suspends the call until it completes. Returns NULL if too many
  * are in progress. */
-static struct oidc_code *begin_exchange(struct call *call, void (*done)(struct oidc_exchange *x))
+static struct oidc_code *begin_exchange(struct call *call, bool *grant_is_public,
+                                        void (*done)(struct oidc_exchange *x))
 {
     struct node *n = call->node;
     if (n->state.identity->oidc->n_codes >= OIDC_CODES_MAX) {
@@ -33,7 +34,7 @@ static struct oidc_code *begin_exchange(struct call *call, void (*done)(struct o
         return NULL;
     }
     struct oidc_code *c = mem_zero(&n->alloc, sizeof(*c));
-    oidc_init_token_exchange(&c->x, n, done);
+    oidc_init_token_exchange(&c->x, n, grant_is_public, done);
     c->call = call;
     call->caller.code = c;
     call->caller.waits = true;
@@ -73,6 +74,7 @@ static void log_in(struct oidc_exchange *x)
         token = arena_copy(&call->arena, c->x.answer.token);
         call->caller.refresh = arena_copy(&call->arena, c->x.answer.refresh);
         call->caller.info = arena_copy(&call->arena, c->x.info);
+        call->caller.public_grant = c->x.is_public;
     }
     code_free(c);
     if (call)
@@ -91,7 +93,9 @@ static void begin_login(struct call *call)
 
 enum err oidc_start_code_exchange(struct call *call, const struct oidc_authorization *back)
 {
-    struct oidc_code *c = begin_exchange(call, log_in);
+    struct oidc *o = call->node->state.identity->oidc;
+    struct oidc_code *c =
+        begin_exchange(call, back->loopback ? &o->loopback_is_public : NULL, log_in);
     if (!c)
         return ERR_LOGINS_FULL;
     begin_login(call);
@@ -125,7 +129,7 @@ void oidc_handle_authorization_code_login(struct call *call)
     const struct access_request *a = call->rest->access;
     if (wait_for_discovery(call, o && o->discovery.token_url.len))
         return;
-    struct oidc_authorization back = { a->code, a->verifier, a->nonce, a->back };
+    struct oidc_authorization back = { a->code, a->verifier, a->nonce, a->back, true };
     enum err e = oidc_start_code_exchange(call, &back);
     if (e != ERR_OK)
         oidc_send_login_error(call, e, NULL);
@@ -176,7 +180,7 @@ static void on_device_code(struct oidc_exchange *x)
 
 void oidc_start_device_login(struct call *call)
 {
-    const struct oidc *o = call->node->state.identity->oidc;
+    struct oidc *o = call->node->state.identity->oidc;
     if (wait_for_discovery(call, o && o->discovery.issuer.len))
         return;
     if (!o->discovery.device_url.len) {
@@ -184,7 +188,7 @@ void oidc_start_device_login(struct call *call)
                               "the issuer does not support device logins (RFC 8628)");
         return;
     }
-    struct oidc_code *c = begin_exchange(call, on_device_code);
+    struct oidc_code *c = begin_exchange(call, &o->device_is_public, on_device_code);
     if (!c) {
         oidc_send_login_error(call, ERR_LOGINS_FULL, NULL);
         return;
@@ -215,10 +219,10 @@ static void on_poll_result(struct oidc_exchange *x)
 
 void oidc_poll_device_login(struct call *call)
 {
-    const struct oidc *o = call->node->state.identity->oidc;
+    struct oidc *o = call->node->state.identity->oidc;
     if (wait_for_discovery(call, o && o->discovery.token_url.len))
         return;
-    struct oidc_code *c = begin_exchange(call, on_poll_result);
+    struct oidc_code *c = begin_exchange(call, &o->device_is_public, on_poll_result);
     if (!c) {
         oidc_send_login_error(call, ERR_LOGINS_FULL, NULL);
         return;
@@ -277,7 +281,7 @@ bool oidc_request_userinfo(struct call *call, struct span token)
     no_userinfo_key(call, token, hash);
     if (token_cache_find(&n->state.identity->logins.seen, hash, now))
         return false;
-    struct oidc_code *c = begin_exchange(call, on_userinfo);
+    struct oidc_code *c = begin_exchange(call, NULL, on_userinfo);
     if (!c)
         return false;
     if (!call->caller.said.len)

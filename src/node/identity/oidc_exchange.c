@@ -1,6 +1,9 @@
 /* Sends the requests to the OIDC issuer for one login. The first goes to the token endpoint, with
  * the client secret in the header or form (RFC 6749 2.3.1). If the token lacks claims, a second
- * goes to the userinfo endpoint (OpenID Connect Core 5.3, 5.4). */
+ * goes to the userinfo endpoint (OpenID Connect Core 5.3, 5.4).
+ *
+ * Most issuers want the secret with every grant. Entra ID treats a command-line login and its
+ * renewals as those of a public client, and refuses the secret there. */
 #include "base/format.h"
 #include "base/text.h"
 #include "node/identity/oidc_int.h"
@@ -11,10 +14,11 @@ void oidc_append_param(struct buf *out, const char *name, struct span value)
     percent_encode(value, "~", out);
 }
 
-void oidc_init_token_exchange(struct oidc_exchange *x, struct node *n,
+void oidc_init_token_exchange(struct oidc_exchange *x, struct node *n, bool *grant_is_public,
                               void (*done)(struct oidc_exchange *x))
 {
-    *x = (struct oidc_exchange){ .node = n, .done = done };
+    *x = (struct oidc_exchange){ .node = n, .done = done, .grant_is_public = grant_is_public };
+    x->is_public = grant_is_public && *grant_is_public;
     x->in_head = n->state.identity->oidc->in_head;
     arena_open(&x->arena, &n->alloc);
     buf_open(&x->wanted, &n->alloc);
@@ -66,11 +70,12 @@ static void post_as_client(struct oidc_exchange *x, struct span url, void (*done
     oidc_free_http_request(j);
     oidc_init_http_request(j, n->params.oidc_ca_file);
     buf_span(&j->form, buf_all(&x->wanted));
-    if (o->secret.len && x->in_head) {
+    bool has_secret = o->secret.len && !x->is_public;
+    if (has_secret && x->in_head) {
         write_basic_header(o, client, &j->head);
     } else {
         oidc_append_param(&j->form, "client_id", client);
-        if (o->secret.len)
+        if (has_secret)
             oidc_append_param(&j->form, "client_secret", buf_all(&o->secret));
     }
     buf_u8(&j->form, 0);
@@ -95,22 +100,45 @@ static void fail(struct oidc_exchange *x, const char *what)
     x->why = arena_format(&x->arena, "%s: %.*s", what, SPAN_ARG(description));
 }
 
-/* If the issuer has rejected the client secret, retries once with the other way of sending it, and
- * returns true. The secret can go in a header or in the form. The issuer expects the way that was
- * registered for this client, which may differ from what its discovery document advertises. */
+/* Chooses another way to authenticate the client, after the issuer has refused one. Returns false
+ * if none is left. The issuer expects the way that was registered for this client, which may differ
+ * from what its discovery document advertises. */
+static bool choose_other_method(struct oidc_exchange *x)
+{
+    /* This is Entra ID's error code for a public client that has sent a secret. */
+    bool unwanted =
+        x->grant_is_public && span_contains(buf_all(&x->job.body), SPAN("AADSTS700025"));
+    if (x->is_public || unwanted) {
+        if (x->switched_public)
+            return false;
+        x->is_public = !x->is_public;
+        return x->switched_public = true;
+    }
+    if (x->switched_head)
+        return false;
+    x->in_head = !x->in_head;
+    return x->switched_head = true;
+}
+
+/* If the issuer has refused the client, repeats the request in another way and returns true. A way
+ * that the issuer accepts is used first from then on. That holds even if the issuer refuses the
+ * grant, because the first attempt may have used up the code. */
 static bool retry_other_method(struct oidc_exchange *x, struct span url,
                                void (*done)(struct job *job))
 {
     struct oidc *o = x->node->state.identity->oidc;
-    bool refused = x->job.fetch.status == 401 || span_is(x->code, "invalid_client");
-    if (x->job.err == ERR_OK && x->retried)
+    bool failed = x->job.err != ERR_OK;
+    if (failed && (x->job.fetch.status == 401 || span_is(x->code, "invalid_client"))) {
+        if (!o->secret.len || o->ending || !choose_other_method(x))
+            return false;
+        post_as_client(x, url, done);
+        return true;
+    }
+    if (!failed && x->switched_head)
         o->in_head = x->in_head;
-    if (x->job.err == ERR_OK || !refused || x->retried || !o->secret.len || o->ending)
-        return false;
-    x->retried = true;
-    x->in_head = !x->in_head;
-    post_as_client(x, url, done);
-    return true;
+    if (x->switched_public && (!failed || x->code.len))
+        *x->grant_is_public = x->is_public;
+    return false;
 }
 
 /* ---- userinfo ---- */
@@ -145,10 +173,12 @@ static bool lacks_claims(const struct oidc_exchange *x)
     const struct oidc *o = n->state.identity->oidc;
     struct jwt_parts parts;
     struct oidc_claims c;
-    return jwt_split(x->answer.token, &n->turn, &parts) == ERR_OK &&
-           oidc_parse_claims(parts.claims, SPAN_NONE, span_text(n->params.oidc_user_claim),
-                             o->rules, o->n_rules, &n->turn, &c) == ERR_OK &&
-           c.lacks;
+    if (jwt_split(x->answer.token, &n->turn, &parts) != ERR_OK ||
+        oidc_parse_claims(parts.claims, SPAN_NONE, span_text(n->params.oidc_user_claim), o->rules,
+                          o->n_rules, &n->turn, &c) != ERR_OK)
+        return false;
+    oidc_match_requirements(parts.claims, SPAN_NONE, span_text(o->is.require), &c);
+    return c.lacks;
 }
 
 /* ---- tokens ---- */

@@ -29,7 +29,7 @@ struct oidc_job {
 /* An issuer's settings, from the parameters or from an entry of oidc-issuers-file. */
 struct oidc_settings {
     const char *name; /* empty for the primary issuer (oidc-issuer) */
-    const char *issuer, *audience, *client_id, *user_claim, *map, *tenants, *ca_file;
+    const char *issuer, *audience, *client_id, *user_claim, *map, *tenants, *ca_file, *require;
 };
 
 struct oidc {
@@ -44,6 +44,9 @@ struct oidc {
     struct buf secret; /* client secret; empty if none */
     bool in_head;      /* send the secret in a Basic header, not in the form */
     bool ending;       /* shutting down; no new requests start */
+    /* True if the issuer refuses the client secret in logins with a loopback redirect, and in
+     * device logins. */
+    bool loopback_is_public, device_is_public;
 
     enum oidc_stage stage;
     struct worker *key_worker; /* fetches the discovery document and the keys */
@@ -142,7 +145,11 @@ struct oidc_exchange {
     /* The form body of the request to the issuer, without the client credentials. */
     struct buf wanted;
     void (*done)(struct oidc_exchange *x);
-    bool in_head, retried;
+    /* Remembers whether the issuer refuses the client secret for this kind of grant. It is NULL
+     * for the web UI's login, which always has the secret. */
+    bool *grant_is_public;
+    bool is_public, in_head;             /* the request has no secret; the secret is in a header */
+    bool switched_public, switched_head; /* each is tried the other way at most once */
     struct oidc_answer answer;
     struct span info; /* the userinfo response, or empty */
     /* OIDC_FINE if the exchange succeeded and the field `answer` is valid. */
@@ -151,7 +158,7 @@ struct oidc_exchange {
     const char *why;  /* on failure, a human-readable message */
 };
 
-void oidc_init_token_exchange(struct oidc_exchange *x, struct node *n,
+void oidc_init_token_exchange(struct oidc_exchange *x, struct node *n, bool *grant_is_public,
                               void (*done)(struct oidc_exchange *x));
 void oidc_free_token_exchange(struct oidc_exchange *x);
 /* Requests tokens from the issuer's token endpoint. x->wanted must hold the form fields of the
@@ -171,6 +178,7 @@ void oidc_append_param(struct buf *out, const char *name,
  * began with. */
 struct oidc_authorization {
     struct span code, verifier, nonce, url;
+    bool loopback; /* a program on the user's machine has received the code (RFC 8252) */
 };
 /* Starts exchanging an authorization code for tokens, and suspends the call until it is
  * authenticated. Fails with ERR_LOGINS_FULL. */

@@ -40,6 +40,8 @@ static const char *validate_settings(struct oidc *o)
         return "oidc-user-claim must name a claim";
     if (!oidc_parse_role_mappings(span_text(o->is.map), o->rules, &o->n_rules))
         return "oidc-map must be a comma-separated list of at most 128 claim=value:role entries";
+    if (!oidc_requirements_are_valid(span_text(o->is.require)))
+        return "oidc-require must be a comma-separated list of at most 128 claim=value entries";
     if (o->is.ca_file[0] && access(o->is.ca_file, R_OK) != 0)
         return "oidc-ca-file cannot be read";
     if (!o->is.name[0] && p->oidc_client_secret_file[0] &&
@@ -53,8 +55,8 @@ static const char *validate_settings(struct oidc *o)
 static const char *add_issuer(struct node *n, size_t place, struct oidc_settings is)
 {
     struct oidc *o = n->state.identity->issuers[place] = mem_zero(&n->alloc, sizeof(*o));
-    const char **texts[] = { &is.name,       &is.issuer, &is.audience,
-                             &is.user_claim, &is.map,    &is.ca_file };
+    const char **texts[] = { &is.name, &is.issuer,  &is.audience, &is.user_claim,
+                             &is.map,  &is.ca_file, &is.require };
     arena_open(&o->texts, &n->alloc);
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
         *texts[i] = arena_text(&o->texts, span_text(*texts[i]));
@@ -83,15 +85,17 @@ static uint8_t issuer_index(const struct node *n, struct span issuer)
 
 static const char *add_entry(struct node *n, size_t place, const char *name, json_t *entry)
 {
-    struct oidc_settings is = { name, "", "", "", "sub", "", "", "" };
+    struct oidc_settings is = { name, "", "", "", "sub", "", "", "", "" };
     if (place == OIDC_ISSUERS_MAX)
         return "the file can have at most 15 issuers";
     if (!bearer_name_good(span_text(name)) || strlen(name) > ISSUER_NAME_MAX)
         return "a name has 1 to 32 letters, digits, dots, hyphens and underscores";
-    if (json_unpack(entry, "{sssss?ss?ss?s!}", "issuer", &is.issuer, "audience", &is.audience,
-                    "user-claim", &is.user_claim, "map", &is.map, "ca-file", &is.ca_file) != 0 ||
+    if (json_unpack(entry, "{sssss?ss?ss?ss?s!}", "issuer", &is.issuer, "audience", &is.audience,
+                    "user-claim", &is.user_claim, "map", &is.map, "ca-file", &is.ca_file, "require",
+                    &is.require) != 0 ||
         strlen(is.audience) >= PARAM_TEXT_MAX)
-        return "it needs the strings issuer and audience, and may have user-claim, map and ca-file";
+        return "it needs the strings issuer and audience, and may have user-claim, require, map "
+               "and ca-file";
     if (issuer_index(n, span_text(is.issuer)) || strcmp(is.issuer, n->params.oidc_issuer) == 0)
         return "its issuer is named twice";
     return add_issuer(n, place, is);
@@ -127,11 +131,13 @@ bool oidc_open(struct node *n, char *why)
     const struct params *p = &n->params;
     struct oidc_settings own = {
         "",          p->oidc_issuer,  p->oidc_audience, p->oidc_client_id, p->oidc_user_claim,
-        p->oidc_map, p->oidc_tenants, p->oidc_ca_file
+        p->oidc_map, p->oidc_tenants, p->oidc_ca_file,  p->oidc_require
     };
     const char *error = p->oidc_issuer[0] ? add_issuer(n, 0, own) : NULL, *name;
     size_t place = 1;
     n->state.identity->oidc = n->state.identity->issuers[0];
+    if (p->oidc_require[0] && !p->oidc_issuer[0])
+        error = "oidc-require needs oidc-issuer; in oidc-issuers-file, set \"require\" instead";
     if (error)
         snprintf(why, KEY_WHY_MAX, "%s", error);
     if (error || !p->oidc_issuers_file[0])
@@ -217,10 +223,10 @@ struct oidc_mappings oidc_list_mappings(const struct node *n, struct arena *aren
     for (size_t i = 0; i < OIDC_ISSUERS_MAX; i++) {
         for (size_t k = 0; issuers[i] && k < issuers[i]->n_rules; k++) {
             const struct oidc_rule *rule = &issuers[i]->rules[k];
-            all.items[all.n++] =
-                (struct oidc_mapping){ span_text(issuers[i]->is.issuer),
-                                       ARENA_JOIN(arena, rule->claim, SPAN("="), rule->value),
-                                       rule->role };
+            all.items[all.n++] = (struct oidc_mapping){
+                span_text(issuers[i]->is.issuer),
+                ARENA_JOIN(arena, rule->claim, SPAN("="), rule->value, rule->also), rule->role
+            };
         }
     }
     return all;

@@ -86,8 +86,10 @@ static const char *parse_discovery(struct oidc *o)
     }
     if (tenants && !o->is.tenants[0])
         return "it serves several tenants: list the allowed ones in oidc-tenants";
-    if (!o->discovery.issuer.len)
+    if (!o->discovery.issuer.len) {
         o->in_head = d.secret_in_head;
+        o->loopback_is_public = o->device_is_public = d.is_entra;
+    }
     arena_reset(&o->found);
     struct span *const texts[] = { &d.issuer,   &d.keys_url,   &d.login_url, &d.token_url,
                                    &d.info_url, &d.logout_url, &d.device_url };

@@ -255,7 +255,7 @@ void oidc_handle_login_callback(struct call *call)
         detail = call->caller.why;
     }
     if (e == ERR_OK) {
-        struct oidc_authorization back = { code, words[2], words[1], redirect_uri(call) };
+        struct oidc_authorization back = { code, words[2], words[1], redirect_uri(call), false };
         e = oidc_start_code_exchange(call, &back);
     }
     if (e != ERR_OK)

@@ -26,6 +26,7 @@ struct oidc_session {
      * pending. */
     int64_t store_again_ms;
     bool busy;
+    bool is_public; /* the refresh token is sent without the client secret */
 };
 
 static void session_free(struct oidc_session *s)
@@ -76,6 +77,7 @@ void oidc_register_session_for_renewal(struct call *call, struct span token)
     struct oidc_session *s = mem_zero(&n->alloc, sizeof(*s));
     s->node = n;
     s->ends_ms = c->session_ms;
+    s->is_public = c->public_grant;
     set_due(s);
     buf_open(&s->token, &n->alloc);
     buf_open(&s->refresh, &n->alloc);
@@ -148,7 +150,7 @@ static void on_refreshed(struct oidc_exchange *x)
 static void renew(struct oidc_session *s)
 {
     CHECK(!s->busy);
-    oidc_init_token_exchange(&s->x, s->node, on_refreshed);
+    oidc_init_token_exchange(&s->x, s->node, &s->is_public, on_refreshed);
     buf_text(&s->x.wanted, "grant_type=refresh_token");
     oidc_append_param(&s->x.wanted, "refresh_token", buf_all(&s->refresh));
     s->busy = true;

@@ -45,7 +45,7 @@ static int64_t rule_id(struct node *n, const struct oidc_rule *rule)
 {
     uint8_t hash[TOKEN_HASH];
     int64_t id = 0;
-    token_hash(ARENA_JOIN(&n->turn, rule->claim, SPAN("="), rule->value), hash);
+    token_hash(ARENA_JOIN(&n->turn, rule->claim, SPAN("="), rule->value, rule->also), hash);
     for (size_t i = 0; i < 5; i++)
         id = id << 8 | hash[i];
     return id;

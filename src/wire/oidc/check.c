@@ -94,6 +94,8 @@ enum oidc_fault oidc_validate_claims(const struct oidc_claims *c,
     if (w->nonce.len && (!span_equal(c->nonce, w->nonce) ||
                          (c->party.len && !list_contains(w->audiences, c->party))))
         return OIDC_NONCE;
+    if (c->unmet.len)
+        return OIDC_CLAIM;
     return user_is_valid(c) ? OIDC_FINE : OIDC_USER;
 }
 
@@ -117,7 +119,7 @@ const char *oidc_validation_error_name(enum oidc_fault f)
         [OIDC_AUDIENCE] = "audience", [OIDC_EXPIRED] = "expired", [OIDC_EARLY] = "clock",
         [OIDC_NONCE] = "nonce",       [OIDC_USER] = "user",       [OIDC_KIND] = "kind",
         [OIDC_FORM] = "form",         [OIDC_CLIENT] = "client",   [OIDC_SIGNATURE] = "signature",
-        [OIDC_CODE] = "code",         [OIDC_DENIED] = "denied",
+        [OIDC_CODE] = "code",         [OIDC_DENIED] = "denied",   [OIDC_CLAIM] = "claim",
     };
     CHECK(f < OIDC_FAULTS);
     return names[f];
@@ -185,6 +187,10 @@ static void explain_error(struct buf *b, enum oidc_fault f, const struct oidc_cl
         buf_text(b, "its nonce does not match this login");
     else if (f == OIDC_USER)
         explain_user(b, c);
+    else if (f == OIDC_CLAIM)
+        buf_format(b,
+                   "its claim %.*s is missing or does not have a value that this server requires",
+                   oidc_clamp_length(c->unmet, 128), (const char *)c->unmet.data);
     else
         buf_text(b, "its type cannot be used to log in");
 }

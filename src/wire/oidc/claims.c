@@ -1,4 +1,5 @@
 /* Parses the rules that map claims to roles, and extracts the claims of an OIDC token. */
+#include "base/number.h"
 #include "wire/oidc/oidc_int.h"
 
 enum { NAME_MAX_BYTES = 128 };
@@ -17,39 +18,59 @@ bool oidc_split_at_byte(struct span *rest, uint8_t at, bool at_last_occurrence, 
     return true;
 }
 
-/* Splits *rest at its first unescaped comma and stores the part before it in *front. Returns false
- * if there is no such comma. */
-static bool cut_rule(struct span *rest, struct span *front)
+/* Removes and returns the part of *rest before its first unescaped comma, or else all of it. */
+static struct span cut_entry(struct span *rest)
 {
-    for (size_t i = 0; i < rest->len; i++) {
-        if (rest->data[i] != ',' || (i && rest->data[i - 1] == '\\'))
-            continue;
-        *front = span_of(rest->data, i);
-        *rest = span_from(*rest, i + 1);
-        return true;
+    size_t i = 0;
+    while (i < rest->len && (rest->data[i] != ',' || (i && rest->data[i - 1] == '\\')))
+        i++;
+    struct span front = span_of(rest->data, i);
+    *rest = i < rest->len ? span_from(*rest, i + 1) : SPAN_NONE;
+    return front;
+}
+
+/* Splits "claim=value". */
+static bool split_condition(struct span text, struct span *claim, struct span *value)
+{
+    *claim = SPAN_NONE;
+    *value = text;
+    return oidc_split_at_byte(value, '=', false, claim) && claim->len &&
+           claim->len < NAME_MAX_BYTES && value->len;
+}
+
+/* Removes one mapping from the front of *text. */
+static bool cut_rule(struct span *text, struct oidc_rule *r)
+{
+    struct span entry = cut_entry(text), first = entry, last, claim, value;
+    for (; span_starts(*text, SPAN("and,")); entry = cut_entry(text)) {
+        if (!split_condition(entry, &claim, &value))
+            return false;
+        *text = span_from(*text, strlen("and,"));
     }
-    return false;
+    bool single = entry.data == first.data;
+    if (!oidc_split_at_byte(&entry, ':', true, &last) || !split_condition(last, &claim, &value))
+        return false;
+    first = single ? last : first;
+    const uint8_t *end = first.data + first.len;
+    r->also = span_of(end, (size_t)(last.data + last.len - end));
+    r->role = entry;
+    return split_condition(first, &r->claim, &r->value) && r->role.len;
 }
 
 bool oidc_parse_role_mappings(struct span text, struct oidc_rule rules[OIDC_RULES_MAX], size_t *n)
 {
-    *n = 0;
-    while (text.len) {
-        struct span one;
-        if (!cut_rule(&text, &one)) {
-            one = text;
-            text = SPAN_NONE;
-        }
-        if (*n == OIDC_RULES_MAX)
+    for (*n = 0; text.len; ++*n)
+        if (*n == OIDC_RULES_MAX || !cut_rule(&text, &rules[*n]))
             return false;
-        struct oidc_rule *r = &rules[(*n)++];
-        if (!oidc_split_at_byte(&one, '=', false, &r->claim) ||
-            !oidc_split_at_byte(&one, ':', true, &r->value))
+    return true;
+}
+
+bool oidc_requirements_are_valid(struct span text)
+{
+    struct span claim, value;
+    for (size_t n = 0; text.len; n++)
+        if (n == OIDC_RULES_MAX || !split_condition(cut_entry(&text), &claim, &value))
             return false;
-        r->role = one;
-        if (!r->claim.len || r->claim.len >= NAME_MAX_BYTES || !r->value.len || !r->role.len)
-            return false;
-    }
     return true;
 }
 
@@ -101,6 +122,18 @@ static bool claim_matches(const json_t *v, struct span value)
             return true;
     }
     return false;
+}
+
+/* Like claim_matches, but also accepts a boolean or a whole number. A mapping with a single claim
+ * does not, because entries that matched nothing in release 0.3 would begin to grant roles. */
+static bool condition_holds(const json_t *v, struct span value)
+{
+    int64_t number;
+    if (json_is_boolean(v))
+        return span_is(value, json_is_true(v) ? "true" : "false");
+    if (json_is_integer(v))
+        return number_read(value, &number) && number == json_integer_value(v);
+    return claim_matches(v, value);
 }
 
 /* Reads an optional time claim, which may have a fraction. Returns false if it is present but not a
@@ -167,6 +200,27 @@ static void extract_user(const struct sources *s, struct span name, struct arena
     out->lacks = !out->user.len;
 }
 
+/* Matches a rule with several conditions. One claim with another value is enough to decide it. */
+static void match_conditions(const struct sources *s, const struct oidc_rule *rule, size_t i,
+                             struct oidc_claims *out)
+{
+    struct span claim = rule->claim, value = rule->value, rest = span_from(rule->also, 1);
+    bool missing = false, differs = false, all_from_info = true, info_differs = false;
+    do {
+        const json_t *by, *of = find_in_sources(s, claim, &by);
+        bool other = of && !condition_holds(of, value);
+        missing |= !of;
+        differs |= other;
+        all_from_info &= of && by == s->info;
+        info_differs |= other && by == s->info;
+        cut_entry(&rest); /* "and" */
+    } while (split_condition(cut_entry(&rest), &claim, &value));
+    out->there[i] = differs || !missing;
+    out->from_userinfo[i] = all_from_info || info_differs;
+    out->matched[i] = !differs && !missing;
+    out->lacks |= !out->there[i];
+}
+
 static void match_rules(const struct sources *s, const struct oidc_rule *rules, size_t n,
                         struct arena *arena, struct oidc_claims *out)
 {
@@ -175,12 +229,46 @@ static void match_rules(const struct sources *s, const struct oidc_rule *rules, 
     out->from_userinfo = ARENA_ARRAY(arena, bool, n + 1);
     out->there = ARENA_ARRAY(arena, bool, n + 1);
     for (size_t i = 0; i < n; i++) {
+        if (rules[i].also.len) {
+            match_conditions(s, &rules[i], i, out);
+            continue;
+        }
         const json_t *of = find_in_sources(s, rules[i].claim, &by);
         out->there[i] = of != NULL;
         out->from_userinfo[i] = of && by == s->info;
         out->matched[i] = claim_matches(of, rules[i].value);
         out->lacks = out->lacks || !of;
     }
+}
+
+/* True if `actual` has one of the values that the requirements list for `claim`. */
+static bool has_listed_value(struct span requirements, struct span claim, const json_t *actual)
+{
+    struct span name, value;
+    while (split_condition(cut_entry(&requirements), &name, &value))
+        if (span_equal(name, claim) && condition_holds(actual, value))
+            return true;
+    return false;
+}
+
+void oidc_match_requirements(struct span json, struct span info, struct span requirements,
+                             struct oidc_claims *c)
+{
+    if (!requirements.len)
+        return;
+    json_t *token = oidc_parse_json_object(json);
+    json_t *more = info.len ? oidc_parse_json_object(info) : NULL;
+    bool same = c->subject.len && span_equal(jsonr_get_text(more, "sub"), c->subject);
+    struct sources s = { token, same ? more : NULL };
+    struct span rest = requirements, claim, value;
+    while (split_condition(cut_entry(&rest), &claim, &value)) {
+        const json_t *by, *actual = find_in_sources(&s, claim, &by);
+        c->lacks |= !actual;
+        if (!c->unmet.len && !has_listed_value(requirements, claim, actual))
+            c->unmet = claim;
+    }
+    json_decref(token);
+    json_decref(more);
 }
 
 #define LOGOUT_EVENT "http://schemas.openid.net/event/backchannel-logout"

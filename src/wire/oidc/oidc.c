@@ -44,6 +44,7 @@ enum err oidc_discovery_read(struct span text, struct arena *arena, struct oidc_
     out->device_url = oidc_copy_string_field(v, "device_authorization_endpoint", arena);
     const json_t *ways = json_object_get(v, "token_endpoint_auth_methods_supported");
     out->secret_in_head = ways && !lists_text(ways, "client_secret_post");
+    out->is_entra = json_object_get(v, "cloud_instance_name") != NULL;
     json_decref(v);
     return out->issuer.len && out->keys_url.len ? ERR_OK : ERR_BAD_REQUEST;
 }

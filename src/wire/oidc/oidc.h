@@ -23,6 +23,7 @@ struct oidc_discovery {
     /* Or empty. */
     struct span login_url, token_url, info_url, logout_url, device_url;
     bool secret_in_head; /* the client's secret may not stand in the form */
+    bool is_entra;       /* the issuer is Microsoft's Entra ID */
 };
 
 /* ERR_BAD_REQUEST: no JSON object, or without issuer and jwks_uri. Spans are in the arena. */
@@ -69,11 +70,15 @@ enum err oidc_device_read(struct span text, struct arena *arena,
 /* A claim with this value ("*": any), a text or one of a list of texts, gives the role. */
 struct oidc_rule {
     struct span claim, value, role;
+    struct span also; /* further conditions, each ",and,claim=value"; may be empty */
 };
 
 /* "claim=value:role,...", the value up to the last colon; a comma of the value stands as "\\,". The
  * claim may be a member of a member, "realm_access.roles". False: it is not, or there are more than
- * OIDC_RULES_MAX. Spans point into the text. */
+ * OIDC_RULES_MAX. Spans point into the text.
+ *
+ * "a=b,and,c=d:role" needs both claims. A value can hold any other separator, and "and" is not a
+ * valid entry, so this form is not ambiguous. */
 bool oidc_parse_role_mappings(struct span text, struct oidc_rule rules[OIDC_RULES_MAX], size_t *n);
 
 struct oidc_claims {
@@ -89,6 +94,7 @@ struct oidc_claims {
     bool *from_userinfo;   /* for each rule: the claim came from the userinfo endpoint */
     bool lacks;            /* one of these claims is not there: userinfo may have it */
     bool event, logout;    /* it tells that something has happened; that somebody logged out */
+    struct span unmet;     /* a required claim that is missing or has another value, or empty */
 };
 
 /* info: what the userinfo endpoint says, or empty. It adds the claims that the token does not have,
@@ -97,6 +103,14 @@ struct oidc_claims {
 enum err oidc_parse_claims(struct span json, struct span info, struct span user_claim,
                            const struct oidc_rule *rules, size_t n_rules, struct arena *arena,
                            struct oidc_claims *out) MUST_CHECK;
+
+/* Requirements are "claim=value,...". Each listed claim must have one of the values that are listed
+ * for it. */
+bool oidc_requirements_are_valid(struct span requirements);
+/* Sets c->unmet, and c->lacks if a required claim is missing. Call it after oidc_parse_claims, with
+ * the same `json` and `info`. */
+void oidc_match_requirements(struct span json, struct span info, struct span requirements,
+                             struct oidc_claims *c);
 
 struct oidc_expected_claims {
     struct span issuer;    /* may have "{tenantid}" in it, as Azure AD's for many tenants */
@@ -117,6 +131,7 @@ enum oidc_fault {
     OIDC_EARLY,
     OIDC_NONCE,
     OIDC_USER,      /* nobody is named, or too long, or by an unproven address */
+    OIDC_CLAIM,     /* a required claim is missing or has another value */
     OIDC_KIND,      /* of a kind that proves nobody */
     OIDC_FORM,      /* it cannot be read */
     OIDC_SIGNATURE, /* by none of the issuer's keys */

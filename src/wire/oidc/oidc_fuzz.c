@@ -27,6 +27,7 @@ static void read_all(struct span in, struct arena *arena)
     CHECK(told.len <= 300);
     if (oidc_device_read(in, arena, &device) == ERR_OK)
         CHECK(device.code.len && device.interval_s > 0);
+    (void)oidc_requirements_are_valid(in);
     if (oidc_parse_role_mappings(in, rules, &n))
         CHECK(n <= OIDC_RULES_MAX);
     if (!oidc_parse_role_mappings(SPAN("groups=g1:dev,sub=*:all"), rules, &n) ||

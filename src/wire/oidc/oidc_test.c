@@ -122,6 +122,67 @@ TEST(oidc_rules_and_what_they_match)
     EXPECT(bench_close(&b));
 }
 
+TEST(oidc_rules_with_several_claims)
+{
+    static const struct {
+        const char *claims;
+        bool matched, there;
+    } cases[] = {
+        { "{\"sub\":\"r:x\",\"id\":7,\"g\":[\"a,b\"]}", true, true },
+        { "{\"sub\":\"r:x\",\"id\":8,\"g\":[\"a,b\"]}", false, true },
+        { "{\"sub\":\"r:y\",\"id\":7,\"g\":[\"a,b\"]}", false, true },
+        { "{\"sub\":\"r:x\",\"id\":7,\"g\":[\"a\"]}", false, true },
+        { "{\"sub\":\"r:x\",\"id\":7}", false, false },
+        { "{\"id\":8}", false, true },
+    };
+    static const char *const bad[] = { "a=b,and",     "a=b,and,",    "and,a=b:c",
+                                       "a=b,and,c=d", "a,and,c=d:r", "a=b,and,c:r",
+                                       "a=b,c=d:r",   "a=b:r,and",   "a=b,and,and,c=d:r" };
+    struct bench b;
+    struct oidc_claims c;
+    bench_open(&b);
+    EXPECT(oidc_parse_role_mappings(SPAN("sub=r:x,and,id=7,and,g=a\\,b:all,id=7:one,"
+                                         "and=a&b\\,and\\,c=d:old"),
+                                    b.rules, &b.n_rules));
+    EXPECT(b.n_rules == 3 && span_is(b.rules[0].role, "all") && !b.rules[2].also.len);
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        EXPECT(oidc_parse_claims(span_text(cases[i].claims), SPAN_NONE, SPAN("sub"), b.rules, 3,
+                                 &b.arena, &c) == ERR_OK);
+        EXPECT(c.matched[0] == cases[i].matched && c.there[0] == cases[i].there && !c.matched[1]);
+    }
+    for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++)
+        EXPECT(!oidc_parse_role_mappings(span_text(bad[i]), b.rules, &b.n_rules));
+    EXPECT(bench_close(&b));
+}
+
+TEST(oidc_required_claims)
+{
+    static const struct {
+        const char *token, *info, *unmet;
+    } cases[] = {
+        { "{\"org\":\"a\",\"ok\":true}", "", "" },
+        { "{\"org\":[\"x\",\"b\"],\"ok\":\"true\"}", "", "" },
+        { "{\"org\":\"c\",\"ok\":true}", "", "org" },
+        { "{\"org\":\"a\",\"ok\":false}", "", "ok" },
+        { "{\"sub\":\"s\",\"org\":\"a\"}", "{\"sub\":\"s\",\"ok\":true}", "" },
+        { "{\"sub\":\"s\",\"org\":\"a\"}", "{\"sub\":\"t\",\"ok\":true}", "ok" },
+    };
+    struct span required = SPAN("org=a,ok=true,org=b");
+    struct bench b;
+    struct oidc_claims c;
+    bench_open(&b);
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        struct span token = span_text(cases[i].token), info = span_text(cases[i].info);
+        EXPECT(oidc_parse_claims(token, info, SPAN("sub"), NULL, 0, &b.arena, &c) == ERR_OK);
+        oidc_match_requirements(token, info, required, &c);
+        EXPECT(span_is(c.unmet, cases[i].unmet));
+    }
+    EXPECT(oidc_requirements_are_valid(required) && oidc_requirements_are_valid(SPAN_NONE));
+    EXPECT(!oidc_requirements_are_valid(SPAN("a")) && !oidc_requirements_are_valid(SPAN("a=")) &&
+           !oidc_requirements_are_valid(SPAN("a=b,,c=d")));
+    EXPECT(bench_close(&b));
+}
+
 TEST(oidc_claims_within_claims_and_commas)
 {
     struct bench b;
