@@ -23,7 +23,8 @@ struct options {
     const struct cli_verb *verb;         /* the subcommand to run; can be NULL only with --help */
     const char *args[VERB_ARGS_MAX + 1]; /* includes the subcommand's name; ends with NULL */
     int n_args;
-    char **command; /* the NULL-terminated arguments after "--", or NULL */
+    char **command;     /* the NULL-terminated arguments after "--", or NULL */
+    bool empty_command; /* nothing follows the "--" */
     struct option_value values[VERB_OPTIONS_MAX]; /* in the order of verb->options */
 
     /* The global options. The parser sets those given on the command line, and

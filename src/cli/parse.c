@@ -540,6 +540,7 @@ static int add_rest(struct parser *p)
     int status = EXIT_DONE;
     if (p->out->verb && strstr(p->out->verb->usage, "-- COMMAND")) {
         p->out->command = p->left ? p->words : NULL;
+        p->out->empty_command = !p->left;
         p->left = 0;
     }
     while (p->left && status == EXIT_DONE)

@@ -198,6 +198,7 @@ class RunSafetyTest(SecretsCase):
                 (("--file", file + pipe), 2, "name a regular file"),
                 (("--cache-file", pipe), 0, "nothing is cached"),
                 (("--file", file + path, "--cache-file", path), 2, "is also the --cache-file"),
+                (("--file", file + path, "--file", file + path + "2"), 0, "file2 has no effect"),
                 (("--map", file + "A", "--map", file + "B"), 0, "=B has no effect"),
                 (("--file", file + path, "--file", "b=" + path), 0, "is named twice"),
                 (("--on-change", "exec:true", "--reload-timeout", "0"), 2, "between 1 second"),

@@ -142,6 +142,7 @@ class RenderingTest(TemplateCase):
         for text, message in (
                 ("\n{{config.port}}", ".tpl:2: config.port has no value"),
                 ("{{#service.WEB}}{{prot}}{{/service.WEB}}", ".tpl:1: prot has no value"),
+                ("{{config}}", "config needs a name after it"),
                 ("{{#services.a}}{{/services.a}}", "must start with config"),
                 ("{{#service.a.b}}{{/service.a.b}}", "service.[a.b]"),
                 ("{{#secret.PW}}{{/secret.PW}}", "needs --secret"),
@@ -151,6 +152,23 @@ class RenderingTest(TemplateCase):
                 ("x" * (2 ** 20 + 1), "larger than 1 MiB")):
             self.assertIn(message, self.once(self.template(text), status=2))
             self.assertEqual(os.listdir(self.memory), [])
+
+    def test_encodings(self):
+        self.config("host", "h")
+        text = "caf\u00e9 {{config.host}}\r\n"
+        self.assertIn(".tpl:1: this is not UTF-8",
+                      self.once(self.template(text, encoding="cp1252"), status=2))
+        self.once(self.template(text, encoding="utf-16"))
+        self.assertEqual(read_lines(self.out), ["caf\u00e9 h"])
+
+    def test_a_service_without_instances_is_named(self):
+        self.assertIn("service %s has no healthy instance" % self.id_,
+                      self.once(self.template("{{#service.WEB}}{{port}}{{/service.WEB}}")))
+
+    def test_a_key_with_an_equals_sign(self):
+        self.config("a=b", "x")
+        self.once("--file", "%s/a=b=%s" % (self.id_, self.out))
+        self.assertEqual(read_lines(self.out), ["x"])
 
     def test_options_are_checked(self):
         good = self.template("x")
@@ -165,6 +183,8 @@ class RenderingTest(TemplateCase):
                 ((good, "--file-owner", "no-such-user"), "there is no user"),
                 ((good, "--file-owner", ":no-such-group"), "there is no group"),
                 ((good, "--on-change", "exec:true"), "cannot be used with --once"),
+                ((good, good), "is named twice"),
+                ((good, "--"), "wants a program after --"),
                 ((good, "--", "true"), "--once starts no program")):
             self.assertIn(message, self.once(*options, status=2))
         self.assertEqual(self.follow(good, "--on-change", "signal:HUP").wait(60), 2)
@@ -199,16 +219,30 @@ class RenderingTest(TemplateCase):
 
 
 class ModeTest(TemplateCase):
-    def test_one_config_in_files_of_several_modes(self):
+    def test_files_of_several_modes(self):
         other = self.out + "2"
         self.config("host", "h")
-        self.follow("--file", "%s/host=%s" % (self.id_, self.out), "--file",
-                    "%s/host=%s" % (self.id_, other), "--file-mode", other + "=0444",
-                    "--file-mode", "640")
+        self.follow("--file", "%s/host=%s" % (self.id_, self.out), self.template("x", other),
+                    "--file-mode", other + "=0444", "--file-mode", "640")
         self.await_states(("running", False))
         self.assertEqual([os.stat(p).st_mode & 0o777 for p in (self.out, other)], [0o640, 0o444])
         self.call("DELETE", "/v1/config/%s/host" % self.id_)
-        wait_until(lambda: not os.listdir(self.memory), 60, "both files are deleted")
+        wait_until(lambda: not os.path.exists(self.out), 60, "the file is deleted")
+
+    def test_only_a_written_file_is_deleted(self):
+        for mode in ("644", "600"):
+            options = ("--file", "%s/host=%s" % (self.id_, self.out), "--file-mode", mode)
+            with open(self.out, "w", encoding="utf-8") as f:
+                f.write("shipped")
+            os.chmod(self.out, int(mode, 8))
+            os.utime(self.out, (1, 1))
+            self.assertIn("did not write it", self.once(*options))
+            self.assertEqual(read_lines(self.out), ["shipped"])
+            self.config("host", "h")
+            self.once(*options)
+            self.call("DELETE", "/v1/config/%s/host" % self.id_)
+            self.once(*options)
+            self.assertFalse(os.path.exists(self.out))
 
     @as_root
     def test_owner(self):

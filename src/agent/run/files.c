@@ -15,7 +15,7 @@
 #include "io/file/file.h"
 #include "io/process/process.h"
 
-enum { PRIVATE_MODE = 0600 };
+enum { PRIVATE_MODE = 0600, NS_PER_MS = 1000000 };
 #define SAME_USER ((uid_t)(-1))
 #define SAME_GROUP ((gid_t)(-1))
 
@@ -24,8 +24,8 @@ struct output {
     mode_t mode;
     uid_t user;
     gid_t group;
-    bool has_mode; /* --file-mode applies to it */
-    bool warned;   /* of a secret that everybody can read */
+    bool warned;             /* of a secret that everybody can read */
+    struct timespec written; /* the modification time of this process's last write, or 0 */
 };
 
 struct files {
@@ -66,6 +66,13 @@ int files_refuse_disk(const char *path)
                      path);
 }
 
+static struct output plain_output(const char *path)
+{
+    return (struct output){
+        .path = path, .mode = PRIVATE_MODE, .user = SAME_USER, .group = SAME_GROUP
+    };
+}
+
 static struct output *find_output(struct files *files, struct span path)
 {
     for (size_t i = 0; i < files->n; i++)
@@ -89,7 +96,7 @@ static bool is_template(const struct options *o, const struct stat *file, struct
 }
 
 static int add_output(struct files *files, const struct options *o, const char *path,
-                      struct arena *arena)
+                      bool templated, struct arena *arena)
 {
     static const char *const reserved[] = { "cache-file", "cache-key-file" };
     struct stat s;
@@ -97,12 +104,13 @@ static int add_output(struct files *files, const struct options *o, const char *
         if (strcmp(path, option_text_or(o, reserved[i], "")) == 0)
             return cli_error(EXIT_USAGE, "run: %s is also the --%s; name another file", path,
                              reserved[i]);
-    if (find_output(files, span_text(path)))
+    if (templated && find_output(files, span_text(path)))
+        return cli_error(EXIT_USAGE, "run: %s is named twice; give each template its own file",
+                         path);
+    if (find_output(files, span_text(path))) /* earlier releases accept this */
         return cli_error(EXIT_DONE, "run: %s is named twice, and gets only one of the values",
                          path);
-    files->items[files->n++] = (struct output){
-        .path = path, .mode = PRIVATE_MODE, .user = SAME_USER, .group = SAME_GROUP
-    };
+    files->items[files->n++] = plain_output(path);
     if (stat(path, &s) != 0 || S_ISDIR(s.st_mode))
         return EXIT_DONE;
     /* Files are replaced by renaming, which would remove a device or a pipe. */
@@ -132,7 +140,6 @@ static int set_mode(struct output *out, const char *text, struct arena *arena)
             EXIT_USAGE, "run: --file-mode wants an octal mode up to 0777, such as 0640, not \"%s\"",
             text);
     out->mode = (mode_t)mode;
-    out->has_mode = true;
     return EXIT_DONE;
 }
 
@@ -207,7 +214,8 @@ int files_read_options(const struct options *o, struct arena *arena, struct file
         const struct option_list *list = option_list(o, options[i]);
         for (int k = 0; k < list->n && status == EXIT_DONE; k++) {
             const char *path = path_in(options[i], list->items[k]);
-            status = path ? add_output(files, o, path, arena) : EXIT_DONE;
+            if (path)
+                status = add_output(files, o, path, strcmp(options[i], "template") == 0, arena);
         }
     }
     if (status == EXIT_DONE && !o->command && !files->n)
@@ -246,9 +254,37 @@ enum err write_private_file(const char *path, struct span data)
     return e;
 }
 
+/* A written file is marked, so that a later run can tell it from one that came with the program. The
+ * mark is the part of the modification time below a millisecond. Unlike an extended attribute, it
+ * works on every tmpfs, and neither an edited file nor a copy keeps it. */
+static long mark_of(const struct stat *s)
+{
+    return 1 + (long)(s->st_ino % (NS_PER_MS - 1));
+}
+
+static void mark_file(struct output *out, int fd)
+{
+    struct stat s;
+    if (fstat(fd, &s) != 0)
+        return;
+    struct timespec times[] = { s.st_atim, s.st_mtim };
+    times[1].tv_nsec += mark_of(&s) - times[1].tv_nsec % NS_PER_MS;
+    if (futimens(fd, times) != 0 || fstat(fd, &s) == 0)
+        out->written = s.st_mtim;
+}
+
+/* On a file system with coarse times, only this process's own writes are recognized. */
+static bool is_ours(const struct output *out, const struct stat *s)
+{
+    return S_ISREG(s->st_mode) &&
+           (s->st_mtim.tv_nsec % NS_PER_MS == mark_of(s) ||
+            (out->written.tv_sec && s->st_mtim.tv_sec == out->written.tv_sec &&
+             s->st_mtim.tv_nsec == out->written.tv_nsec));
+}
+
 /* The folder may belong to the file's future owner, who must not be able to redirect the writing
  * with a link. So the file is created exclusively, and changed only through its descriptor. */
-static int write_temporary(const struct output *out, const char *temporary, struct span value)
+static int write_temporary(struct output *out, const char *temporary, struct span value)
 {
     unlink(temporary);
     int fd = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, PRIVATE_MODE);
@@ -260,10 +296,12 @@ static int write_temporary(const struct output *out, const char *temporary, stru
         else if (errno != EINTR)
             failed = "write";
     }
+    if (!failed)
+        mark_file(out, fd);
     if (!failed && (out->user != SAME_USER || out->group != SAME_GROUP) &&
         fchown(fd, out->user, out->group) != 0)
         failed = "chown";
-    if (!failed && out->has_mode && fchmod(fd, out->mode) != 0)
+    if (!failed && out->mode != PRIVATE_MODE && fchmod(fd, out->mode) != 0)
         failed = "chmod";
     int status = failed
                      ? cli_error(EXIT_REFUSED, "run: %s %s: %s", failed, temporary, strerror(errno))
@@ -273,15 +311,12 @@ static int write_temporary(const struct output *out, const char *temporary, stru
     return status;
 }
 
-/* Removes the file only if it looks like one of ours. Others, such as a default that came with the
- * program, stay. */
 static void remove_ours(const struct output *out)
 {
     struct stat s;
     if (lstat(out->path, &s) != 0)
         return;
-    if (!S_ISREG(s.st_mode) || s.st_uid != (out->user == SAME_USER ? geteuid() : out->user) ||
-        (s.st_mode & 0777) != out->mode)
+    if (!is_ours(out, &s))
         cli_error(EXIT_DONE, "run: %s is not deleted because confman run did not write it",
                   out->path);
     else if (file_remove(out->path) != ERR_OK)
@@ -345,8 +380,9 @@ static int step_all_files(struct files *files, const struct rendered_output *r,
     for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++)
         while (status == EXIT_DONE && next_file(&lists[i], &f)) {
             struct output *out = find_output(files, span_text(f.path));
-            CHECK(out);
-            status = step_file(step, out, &f, temporary_name(f.path, &arena));
+            /* The options do not show the path of a key that contains "=". */
+            struct output plain = plain_output(f.path);
+            status = step_file(step, out ? out : &plain, &f, temporary_name(f.path, &arena));
         }
     arena_close(&arena);
     return status;

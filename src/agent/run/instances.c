@@ -208,6 +208,10 @@ static int await_service(struct instances *s, struct followed *f, int64_t timeou
     json_object_set_new(s->in_use, f->name, list);
     if (code != CONFMAN_OK)
         cli_error(EXIT_DONE, "run: service %s has its cached instances: %s", f->name, e.text);
+    else if (!json_array_size(list)) /* a misspelled name looks the same */
+        cli_error(EXIT_DONE,
+                  "run: service %s has no healthy instance; if it should, check its name and --ns",
+                  f->name);
     return EXIT_DONE;
 }
 

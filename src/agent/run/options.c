@@ -51,6 +51,9 @@ static int check_program(const struct options *o, const struct on_change *change
         return once ? cli_error(EXIT_USAGE, "run: --once starts no program; to start one and "
                                             "ignore changes, use --on-change none")
                     : EXIT_DONE;
+    if (o->empty_command) /* as from a script's unset variable */
+        return cli_error(EXIT_USAGE,
+                         "run: wants a program after --; to only write files, omit the --");
     if (option_given(o, "service"))
         return cli_error(EXIT_USAGE, "run: --service needs a program after --");
     for (size_t i = 0; i < sizeof(lasting) / sizeof(lasting[0]); i++)
@@ -62,16 +65,17 @@ static int check_program(const struct options *o, const struct on_change *change
     return EXIT_DONE;
 }
 
-static void warn_of_repeated_keys(const struct option_list *list)
+static void warn_of_repeated_keys(const struct options *o, const char *option)
 {
+    const struct option_list *list = option_list(o, option);
     for (int i = 0; i < list->n; i++) {
         size_t len = strcspn(list->items[i], "=") + 1;
         int first = 0;
         while (strncmp(list->items[first], list->items[i], len) != 0)
             first++;
         if (strcmp(list->items[first], list->items[i]) != 0)
-            cli_error(EXIT_DONE, "run: --map %s has no effect, because --map %s comes first",
-                      list->items[i], list->items[first]);
+            cli_error(EXIT_DONE, "run: --%s %s has no effect, because --%s %s comes first", option,
+                      list->items[i], option, list->items[first]);
     }
 }
 
@@ -108,7 +112,9 @@ int run_check_options(const struct options *o, struct on_change *change)
         status = check_secret_options(o, change);
     if (status == EXIT_DONE)
         status = check_reload_timeout(o, change);
-    if (status == EXIT_DONE)
-        warn_of_repeated_keys(option_list(o, "map"));
+    if (status == EXIT_DONE) {
+        warn_of_repeated_keys(o, "map");
+        warn_of_repeated_keys(o, "file");
+    }
     return status;
 }

@@ -210,7 +210,7 @@ static void miss(const struct option_list *options, const struct confman_list *l
         if (!list->count ||
             !bsearch(key, list->configs, list->count, sizeof(*list->configs), by_key)) {
             cli_error(EXIT_DONE, "run: no config is called %s%s", key,
-                      files ? ": its file is not there" : "");
+                      files ? ", so its file is not written" : "");
             if (files)
                 files_add(&r->files, path, KIND_REMOVED, SPAN_NONE);
         }
@@ -305,24 +305,15 @@ struct rendering {
     struct rendered_output *out;
 };
 
-static int add_config_files(const struct rendering *g, const struct confman_config *k)
+static int add_config_file(const struct rendering *g, const struct confman_config *k,
+                           const char *path)
 {
-    const struct option_list *files = option_list(g->o, "file");
-    size_t n = strlen(k->key);
-    int status = EXIT_DONE;
-    for (int i = 0; i < files->n && status == EXIT_DONE; i++) {
-        if (strncmp(files->items[i], k->key, n) != 0 || files->items[i][n] != '=')
-            continue;
-        const char *path = files->items[i] + n + 1;
-        bool secret = k->secret, on_disk = secret && !process_in_memory(path);
-        if (on_disk && !k->template_hash)
-            status = ask_if_secret(g->o, g->client, k->key, &secret);
-        if (on_disk && secret && status == EXIT_DONE)
-            status = files_refuse_disk(path);
-        files_add(&g->out->files, path, secret ? KIND_SECRET : KIND_PLAIN,
-                  span_of(k->value, k->value_size));
-    }
-    return status;
+    bool secret = k->secret, on_disk = secret && !process_in_memory(path);
+    int status =
+        on_disk && !k->template_hash ? ask_if_secret(g->o, g->client, k->key, &secret) : EXIT_DONE;
+    files_add(&g->out->files, path, secret ? KIND_SECRET : KIND_PLAIN,
+              span_of(k->value, k->value_size));
+    return on_disk && secret && status == EXIT_DONE ? files_refuse_disk(path) : status;
 }
 
 static int add_config_input(const struct rendering *g, const struct confman_config *k,
@@ -360,9 +351,10 @@ static int render_config(const struct rendering *g, const struct confman_config 
                                     .value = span_of(k->value, k->value_size),
                                     .json = k->type != CONFMAN_STRING && k->type != CONFMAN_BYTES,
                                     .secret = k->secret };
-    bool filed = given(option_list(g->o, "file"), k->key) != NULL, omitted = name && !name[0];
+    const char *file = given(option_list(g->o, "file"), k->key);
+    bool omitted = name && !name[0];
     bool templated = !omitted && templates_use(g->templates, &input);
-    if (!filed && !templated && (name ? omitted : !g->o->command))
+    if (!file && !templated && (name ? omitted : !g->o->command))
         return EXIT_DONE;
     int status = check_resolved(k, previous, r);
     if (k->secret && !k->unresolved)
@@ -370,15 +362,15 @@ static int render_config(const struct rendering *g, const struct confman_config 
     r->has_secrets |= k->secret;
     r->staged |= k->staged;
     r->configs_hash = hash_config(k, r->configs_hash);
-    if (status == EXIT_DONE)
-        status = add_config_files(g, k);
+    if (status == EXIT_DONE && file)
+        status = add_config_file(g, k, file);
     if (status == EXIT_DONE && templated)
         status = add_config_input(g, k, &input);
     if (status != EXIT_DONE || omitted)
         return status;
     if (name)
         return add_variable(r, name, k->key, input.value);
-    return filed || templated ? EXIT_DONE : add_usual_variable(k, short_key, r);
+    return file || templated ? EXIT_DONE : add_usual_variable(k, short_key, r);
 }
 
 int render_configs(const struct options *o, const struct templates *templates, struct confman *c,

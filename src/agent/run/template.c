@@ -92,6 +92,8 @@ static const char *check_tag(struct templates *t, const struct options *o,
     enum template_root root = root_of(tag);
     if (root == ROOT_COUNT && tag->at_root)
         return "must start with config, secret, env or service";
+    if (root == ROOT_CONFIG && tag->n_parts < 2 && tag->at_root && tag->kind == MUSTACHE_VARIABLE)
+        return "needs a name after it, as in config.port";
     /* Inside a section, the same word may be the name of a field. */
     if (root == ROOT_COUNT || root == ROOT_CONFIG || (tag->n_parts < 2 && !tag->at_root))
         return NULL;
@@ -123,8 +125,10 @@ static int load(struct templates *t, const struct options *o, const char *spec, 
     f->source = arena_text(arena, span_of(spec, (size_t)(equals - spec)));
     f->path = equals + 1;
     int status = read_source(f, arena, &text);
+    if (status != EXIT_DONE)
+        return status;
     t->text_hash = hash_bytes(text, t->text_hash) | 1;
-    if (status == EXIT_DONE && !mustache_parse(text, arena, &f->parsed, &fault))
+    if (!mustache_parse(text, arena, &f->parsed, &fault))
         return report(f, fault.line, fault.name, fault.why);
     for (size_t i = 0; i < f->parsed.n && status == EXIT_DONE; i++) {
         const struct mustache_tag *tag = &f->parsed.tags[i];
