@@ -254,9 +254,9 @@ enum err write_private_file(const char *path, struct span data)
     return e;
 }
 
-/* A written file is marked, so that a later run can tell it from one that came with the program. The
- * mark is the part of the modification time below a millisecond. Unlike an extended attribute, it
- * works on every tmpfs, and neither an edited file nor a copy keeps it. */
+/* A written file is marked, so that a later run can tell it from one that came with the program.
+ * The mark is the part of the modification time below a millisecond. Unlike an extended attribute,
+ * it works on every tmpfs, and neither an edited file nor a copy keeps it. */
 static long mark_of(const struct stat *s)
 {
     return 1 + (long)(s->st_ino % (NS_PER_MS - 1));
