@@ -69,7 +69,7 @@ static bool connect_mysql(struct sql_session *s)
                                sql_text(s->job.user_password), text_or_null(s, url.database),
                                url.port, text_or_null(s, url.socket), CLIENT_MULTI_STATEMENTS))
         return fail(s, true);
-    /* Unless it verifies the certificate, the library goes on without TLS if the server has none. */
+    /* Unless it verifies the certificate, the library falls back to plain text. */
     if (url.tls >= TLS_UNVERIFIED && !my.mysql_get_ssl_cipher(m))
         return sql_fail(s, DATABASE_UNREACHABLE, "the URL asks for TLS, but the database has none");
     return true;

@@ -83,8 +83,8 @@ static bool fail_statement(struct sql_session *s, const PGresult *r)
     const char *state = pq.PQresultErrorField(r, PG_DIAG_SQLSTATE);
     if (!state)
         return sql_fail(s, DATABASE_UNREACHABLE, "%s", pq.PQerrorMessage(s->connection));
-    /* These classes are temporary: the connection, a read-only server, a conflict, resources, locks,
-     * a timeout or shutdown, and system and internal errors. */
+    /* These classes are temporary: the connection, a read-only server, a conflict, resources,
+     * locks, a timeout or shutdown, and system and internal errors. */
     const char class[] = { state[0], state[1], 0 };
     const char *detail = pq.PQresultErrorField(r, PG_DIAG_MESSAGE_DETAIL);
     return sql_fail(

@@ -50,11 +50,11 @@ struct database_result {
     struct span accounts;       /* for DATABASE_LIST_ACCOUNTS: each name is followed by '\n' */
 };
 
-/* Checks a driver's name and a URL without connecting. Returns NULL, or a sentence that says what is
- * wrong. A URL with a user or password is refused. */
+/* Checks a driver's name and a URL without connecting. Returns NULL, or a sentence that says what
+ * is wrong. A URL with a user or password is refused. */
 const char *database_check_url(struct span driver, struct span url);
 
-/* Serializes a job for sql_run_in_child. It ends at deadline_ms, on the clock of loop_lasting_ms. */
+/* Serializes a job for sql_run_in_child. The deadline is a time of loop_lasting_ms. */
 void sql_encode_job(const struct database_job *job, int64_t deadline_ms, struct buf *out);
 /* Runs a serialized job in a child process, and waits for it. `result` points into `output`. */
 void sql_run_in_child(struct span job, int64_t left_ms, const atomic_bool *stop, struct buf *output,
