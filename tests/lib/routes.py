@@ -405,6 +405,8 @@ USERPASS_USER GET,POST,DELETE,LIST auth/userpass/users/u
 USERPASS_PASSWORD POST auth/userpass/users/u/password
 USERPASS_POLICIES POST auth/userpass/users/u/policies
 JWT_LOGIN POST auth/jwt/login any
+OIDC_URL POST auth/oidc/oidc/auth_url any
+OIDC_CALLBACK GET auth/oidc/oidc/callback any
 JWT_CONFIG GET,POST auth/jwt/config
 JWT_ROLE GET,POST,DELETE,LIST auth/jwt/role/r
 KUBERNETES_LOGIN POST auth/kubernetes/login any
@@ -722,7 +724,7 @@ READS_BY_POST = Selection(
           "TRANSIT_(DECRYPT|HMAC|SIGN|VERIFY)",
     consul="SESSION_RENEW", flagd=".*", xds=".*", health=".*", grpc=".*/(Get|List|Watch)",
     mcp="(?!propose_change|publish_draft).*")
-WRITES_BY_GET = Selection(consul=".*_DEREGISTER CHECK_(PASS|WARN|FAIL)")
+WRITES_BY_GET = Selection(consul=".*_DEREGISTER CHECK_(PASS|WARN|FAIL)", vault="OIDC_CALLBACK")
 
 
 def writes(one):

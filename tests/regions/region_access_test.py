@@ -10,10 +10,12 @@ from unittest import mock
 
 import pytest
 
+from lib import vault_oidc
 from lib.cluster import TOKEN
 from lib.issuer import Issuer
 from lib.node import confman_bin
 from lib.regions import PATIENCE, Federation, Region, eventually
+from lib.vault_servers import Client
 from lib.web import curl
 
 pytestmark = [pytest.mark.cluster, pytest.mark.check]
@@ -156,6 +158,19 @@ class Denylists(Regions):
         us.do("POST", "logout", authorization=token)
         self.assertEqual(status(us, token), 401)
         self.assertTrue(eu.cli("get", "confman/revoked/", "--prefix", *AS_ROOT))
+
+    def test_a_vault_login_by_single_sign_on_outside_the_home(self) -> None:
+        issuer = self.enterContext(contextlib.closing(Issuer()))
+        self.enterContext(mock.patch.dict(os.environ, no_proxy="127.0.0.1"))
+        eu, us = self.start("--oidc-issuer", issuer.url, "--oidc-client-id", "confman",
+                            "--oidc-map", "sub=ann:dev")
+        code, answer = vault_oidc.finish(us.vault, vault_oidc.begin(us.vault))
+        self.assertEqual(code, 200, answer)
+        token = Client(us.vault, answer["auth"]["client_token"])
+        self.assertEqual(token.read("auth/token/lookup-self")["policies"], ["dev"])
+        eu.do("POST", "logout/oidc", "logout_token=" + issuer.logout_token(), authorization="")
+        self.all.settle()
+        eventually(lambda: token.status("auth/token/lookup-self") == 403, "the revocation")
 
     def test_a_back_channel_logout_reaches_the_sessions_of_a_cut_off_region(self) -> None:
         issuer = self.enterContext(contextlib.closing(Issuer()))

@@ -13,8 +13,10 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+from lib.issuer import Issuer
 from lib.node import confman_bin, free_port, wait_until
 from lib.vault_servers import VAULT, Client, Confman, Vault
+from lib.web import curl
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 SECONDS = 120
@@ -102,6 +104,31 @@ class CommandTest(Case):
         differ = {line: (theirs, ours) for line, theirs, ours in both if theirs[0] != ours[0]}
         print("%d of %d commands end alike" % (len(lines) - len(differ), len(lines)))
         self.assertEqual(list(differ), ["secrets enable -path=pki pki"], differ)
+
+
+class SingleSignOnTest(Case):
+    def test_login(self):
+        issuer = Issuer()
+        self.addCleanup(issuer.close)
+        issuer.claims = {"groups": ["dev"]}
+        ours = self.start(lambda: Confman(args=[
+            "--oidc-issuer", issuer.url, "--oidc-client-id", "confman",
+            "--oidc-map", "groups=dev:app"]))
+        ours.native("PUT", "roles/app", permissions=[])
+        ours.write("sys/policy/app", policy=POLICY)
+        ours.write("secret/data/app/db", data={"password": "hunter2"})
+        env = dict(HOME=ours.folder, VAULT_ADDR=ours.url)
+        port = free_port()
+        with subprocess.Popen([VAULT, "login", "-method=oidc", "skip_browser=true",
+                               "listenaddress=127.0.0.1", "callbackhost=127.0.0.1",
+                               "port=%d" % port], env=env, text=True,
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as login:
+            url = next(line.strip() for line in login.stdout if issuer.url in line)
+            self.assertEqual(curl(url, "-L").status, 200)
+            self.assertRegex(login.stdout.read(), r"token_meta_username +oidc:ann")
+        self.assertEqual(login.returncode, 0)
+        self.assertEqual(subprocess.check_output(
+            [VAULT, "kv", "get", "-field=password", "secret/app/db"], env=env), b"hunter2")
 
 
 class AgentTest(Case):

@@ -309,6 +309,15 @@ static const char *change_action(struct action *a, const struct rest_call *rest)
     return id;
 }
 
+static const char *vault_login_action(struct action *a, const struct call *call, bool proposed)
+{
+    a->step = proposed && !a->issues_token;
+    a->tail = a->step ? SPAN_NONE : SPAN(" through Vault's API");
+    if (!a->step)
+        return "user.log_in";
+    return call && call->caller.exchanged ? "session.update" : NULL;
+}
+
 /* Returns the action that a route stands for, or NULL if the keys decide. */
 static const char *route_action(struct action *a, const struct call *call, bool proposed)
 {
@@ -318,11 +327,8 @@ static const char *route_action(struct action *a, const struct call *call, bool 
         return project_action(a, rest->project);
     if (rest && rest->secret)
         return secret_action(a, rest->secret, proposed);
-    if (a->vault_login) {
-        a->step = proposed && !a->issues_token;
-        a->tail = a->step ? SPAN_NONE : SPAN(" through Vault's API");
-        return a->step ? NULL : "user.log_in";
-    }
+    if (a->vault_login)
+        return vault_login_action(a, call, proposed);
     static const char *const by_access[] = { [ACCESS_LOGOUT] = "user.log_out",
                                              [ACCESS_ACCOUNT_KEY] = "account_key.create",
                                              [ACCESS_ACCOUNT_DROP] = "account_key.revoke" };

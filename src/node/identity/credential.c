@@ -70,6 +70,15 @@ static struct bearer_origin session_origin(struct call *call, struct span token)
     return o;
 }
 
+struct bearer_origin credential_describe_session(struct call *call, struct span name)
+{
+    struct bearer_origin o = session_origin(call, name);
+    o.kind = BEARER_ORIGIN_SESSION;
+    /* Once the session's record is here, that record alone says when the session ends. */
+    o.ends_ms = o.ends_ms ? 0 : call->caller.session_ms;
+    return o;
+}
+
 static int64_t certificate_end_ms(struct node *n, const struct bearer_origin *o)
 {
     const struct hooks *hooks = n->subsystems.hooks;

@@ -27,6 +27,7 @@ struct oidc_code;
 struct oidc_proof;
 struct revoke_session_filter;
 struct subsystem;
+struct txn;
 struct principal; /* a reference-counted user name */
 struct work_ops;
 
@@ -296,6 +297,8 @@ int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a 
 /* Returns a record of the credential that has just authenticated the call, allocated in the call's
  * arena. token is the string that the caller presented. */
 struct bearer_origin credential_describe_call(struct call *call, struct span token);
+/* Returns a record of the session of oidc_plan_session, which follows the session's renewals. */
+struct bearer_origin credential_describe_session(struct call *call, struct span name);
 struct bearer_origin credential_describe_for_password_login(struct node *n, struct span user,
                                                             struct arena *arena);
 /* Returns the expiry time of the credential that was used to obtain the Vault token t, according to
@@ -393,6 +396,29 @@ struct oidc_login_settings {
     bool device; /* the issuer supports the device flow */
 };
 void oidc_login_settings(const struct node *n, struct oidc_login_settings *out);
+
+/* Suspends the call, at most once, until the issuer's endpoints are known. Returns false if the
+ * call was not suspended. */
+bool oidc_await_discovery(struct call *call);
+
+/* The authorization code that a client brings back from the issuer, and the values that its login
+ * began with. */
+struct oidc_authorization {
+    struct span code, verifier, nonce, url;
+    bool loopback; /* a program on the user's machine has received the code (RFC 8252) */
+};
+/* Returns the address of the issuer's login page. a->code is not used. */
+struct span oidc_build_login_url(const struct node *n, const struct oidc_authorization *a,
+                                 struct span state, struct arena *arena);
+/* Starts exchanging an authorization code for tokens, and suspends the call until it is
+ * authenticated. Fails with ERR_LOGINS_FULL. */
+enum err oidc_start_code_exchange(struct call *call,
+                                  const struct oidc_authorization *authorization) MUST_CHECK;
+/* Adds to `t` the records of the OIDC session that the call has just logged in to, for a login that
+ * gets no login token. `name` is a random text. Fails with ERR_REVOKED_FULL. */
+enum err oidc_plan_session(struct call *call, struct span name, struct txn *t) MUST_CHECK;
+/* Renews that session, and the Vault token stored at `token_key` with it, while the token lasts. */
+void oidc_register_vault_session(struct call *call, struct span name, struct span token_key);
 
 void oidc_start_browser_login(struct call *call); /* GET /v1/login/oidc: redirects to the issuer */
 /* GET /v1/login/callback: exchanges the browser's authorization code for a token. Once the token is

@@ -108,6 +108,12 @@ enum err oidc_start_code_exchange(struct call *call, const struct oidc_authoriza
     return ERR_OK;
 }
 
+bool oidc_await_discovery(struct call *call)
+{
+    call->caller.issuer = 0; /* The request may have carried a token of another issuer. */
+    return oidc_wait_for_issuer_keys(call);
+}
+
 /* Makes the call wait for OIDC discovery. If `known` is set, the issuer endpoint that the call
  * needs is already discovered, and this returns false at once. Otherwise it suspends the call or
  * responds with an error, and returns true. */

@@ -174,17 +174,6 @@ void oidc_append_param(struct buf *out, const char *name,
 
 /* ---- oidc_call.c ---- */
 
-/* The authorization code that a client brings back from the issuer, and the values that its login
- * began with. */
-struct oidc_authorization {
-    struct span code, verifier, nonce, url;
-    bool loopback; /* a program on the user's machine has received the code (RFC 8252) */
-};
-/* Starts exchanging an authorization code for tokens, and suspends the call until it is
- * authenticated. Fails with ERR_LOGINS_FULL. */
-enum err oidc_start_code_exchange(struct call *call,
-                                  const struct oidc_authorization *authorization) MUST_CHECK;
-
 /* Asks the issuer's userinfo endpoint for claims that a bearer token lacks, and suspends the call.
  * Returns false if no request is sent. */
 bool oidc_request_userinfo(struct call *call, struct span token);

@@ -138,31 +138,40 @@ static bool redirect_to_callback_host(struct call *call)
     return true;
 }
 
-static void redirect_to_issuer(struct call *call)
+struct span oidc_build_login_url(const struct node *n, const struct oidc_authorization *a,
+                                 struct span state, struct arena *arena)
 {
     struct oidc_login_settings f;
-    struct arena *arena = &call->arena;
-    struct span state = random_text(arena);
-    struct span nonce = ARENA_JOIN(arena, SPAN(OIDC_WEB_NONCE_PREFIX), random_text(arena));
-    struct span verifier = random_text(arena);
-    struct http_answer a = { .status = 302 };
     struct buf to;
-    oidc_login_settings(call->node, &f);
+    oidc_login_settings(n, &f);
     buf_open(&to, arena->alloc);
     buf_span(&to, f.login_url);
     buf_text(&to, memchr(f.login_url.data, '?', f.login_url.len) ? "&response_type=code"
                                                                  : "?response_type=code");
     oidc_append_param(&to, "client_id", f.client);
-    oidc_append_param(&to, "redirect_uri", redirect_uri(call));
+    oidc_append_param(&to, "redirect_uri", a->url);
     oidc_append_param(&to, "scope", f.scopes);
     oidc_append_param(&to, "state", state);
-    oidc_append_param(&to, "nonce", nonce);
-    oidc_append_param(&to, "code_challenge", code_challenge(verifier, arena));
+    oidc_append_param(&to, "nonce", a->nonce);
+    oidc_append_param(&to, "code_challenge", code_challenge(a->verifier, arena));
     oidc_append_param(&to, "code_challenge_method", SPAN("S256"));
+    return arena_take(arena, &to);
+}
+
+static void redirect_to_issuer(struct call *call)
+{
+    struct arena *arena = &call->arena;
+    struct span state = random_text(arena);
+    struct span nonce = ARENA_JOIN(arena, SPAN(OIDC_WEB_NONCE_PREFIX), random_text(arena));
+    struct span verifier = random_text(arena);
+    struct oidc_authorization login = { .verifier = verifier,
+                                        .nonce = nonce,
+                                        .url = redirect_uri(call) };
+    struct http_answer a = { .status = 302 };
     struct span cookie = ARENA_JOIN(arena, state, SPAN("."), nonce, SPAN("."), verifier);
     cookie_header(call, cookie_name(call, state), cookie, &a);
     delete_oldest_cookies(call, &a);
-    redirect(call, arena_take(arena, &to), &a);
+    redirect(call, oidc_build_login_url(call->node, &login, state, arena), &a);
 }
 
 void oidc_start_browser_login(struct call *call)

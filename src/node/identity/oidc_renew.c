@@ -6,6 +6,7 @@
  * restarts, the session expires at its current deadline and the user logs in again. */
 #include "base/check.h"
 #include "core/config/change/share.h"
+#include "core/txn/txn.h"
 #include "node/identity/oidc_int.h"
 #include "node/identity/revoke.h"
 
@@ -19,6 +20,7 @@ struct oidc_session {
     struct oidc_exchange x; /* must be first, because the exchange is cast to this struct */
     struct node *node;
     struct buf token, refresh, user;
+    struct buf vault_key; /* the store key of the login's Vault token, if it got one */
     /* The session expires at `ends_ms`, and its next renewal is due at `due_ms`. Both are Unix
      * times. */
     int64_t ends_ms, due_ms;
@@ -36,6 +38,7 @@ static void session_free(struct oidc_session *s)
     buf_close_wiped(&s->token);
     buf_close_wiped(&s->refresh);
     buf_close(&s->user);
+    buf_close(&s->vault_key);
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
@@ -63,7 +66,7 @@ static bool share_is_used_up(const struct oidc *o, struct span user)
     return user_has_reached_fair_share(own, o->sessions.n, OIDC_SESSIONS_MAX);
 }
 
-void oidc_register_session_for_renewal(struct call *call, struct span token)
+static void register_session(struct call *call, struct span token, struct span vault_key)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -71,7 +74,8 @@ void oidc_register_session_for_renewal(struct call *call, struct span token)
     struct span user = principal_name(c->who);
     slog(SLOG_INFO, "logged in by the issuer", "user=%s",
          slog_quote(arena_text(&call->arena, user)));
-    if (!c->refresh.len || n->params.oidc_session_ttl || n->state.identity->logins.key ||
+    bool is_signed = n->state.identity->logins.key && !vault_key.len;
+    if (!c->refresh.len || n->params.oidc_session_ttl || is_signed ||
         n->machine.level < MACHINE_LEVEL_ENDS || share_is_used_up(o, user))
         return;
     struct oidc_session *s = mem_zero(&n->alloc, sizeof(*s));
@@ -82,10 +86,46 @@ void oidc_register_session_for_renewal(struct call *call, struct span token)
     buf_open(&s->token, &n->alloc);
     buf_open(&s->refresh, &n->alloc);
     buf_open(&s->user, &n->alloc);
+    buf_open(&s->vault_key, &n->alloc);
+    buf_span(&s->vault_key, vault_key);
     buf_span(&s->token, token);
     buf_span(&s->refresh, c->refresh);
     buf_span(&s->user, user);
     VEC_PUSH(&o->sessions, &n->alloc, s);
+}
+
+void oidc_register_session_for_renewal(struct call *call, struct span token)
+{
+    register_session(call, token, SPAN_NONE);
+}
+
+void oidc_register_vault_session(struct call *call, struct span name, struct span token_key)
+{
+    register_session(call, name, token_key);
+}
+
+/* Proposes that the session's Vault token expires at the session's stored deadline. It must not
+ * expire later, or it could outlive the session's record. Returns false if nothing changes. */
+static bool extend_vault_token(struct oidc_session *s, int64_t stored_ms)
+{
+    struct node *n = s->node;
+    struct span key = buf_all(&s->vault_key);
+    struct txn t = { .arena = &n->turn };
+    struct bearer_token token;
+    struct buf b;
+    if (!key.len || stored_ms <= 0 || client_token_load_if_valid(n, key, &token) != ERR_OK ||
+        token.expires_ms >= bearer_sooner(stored_ms, token.max_ms))
+        return false;
+    token.expires_ms = bearer_sooner(stored_ms, token.max_ms);
+    buf_open(&b, n->turn.alloc);
+    bearer_token_write(&token, &b);
+    txn_require_unchanged(&t, n->machine.kv, key);
+    txn_put(&t, key, &b);
+    enum err e = replica_propose_txn(n, &t);
+    if (e != ERR_OK)
+        slog(SLOG_WARN, "cannot store the renewal of a Vault token; retrying", "error=%s",
+             slog_quote(err_text(e)));
+    return true;
 }
 
 /* Proposes the session's deadline unless it is already stored. The write can be refused or lost, so
@@ -94,7 +134,8 @@ static void store_deadline(struct oidc_session *s)
 {
     struct node *n = s->node;
     int64_t stored_ms = token_revoked_from_ms(n, buf_all(&s->token));
-    s->store_again_ms = 0;
+    s->store_again_ms =
+        extend_vault_token(s, stored_ms) ? loop_wall_ms(n->loop) + STORE_RETRY_MS : 0;
     if (stored_ms <= 0 || stored_ms >= s->ends_ms)
         return;
     s->store_again_ms = loop_wall_ms(n->loop) + STORE_RETRY_MS;
@@ -165,6 +206,9 @@ static bool is_over(struct oidc_session *s, int64_t wall_ms)
     struct span letters;
     uint64_t index;
     uint8_t hash[TOKEN_HASH];
+    struct bearer_token token;
+    if (s->vault_key.len)
+        return client_token_load_if_valid(n, buf_all(&s->vault_key), &token) != ERR_OK;
     if (wall_ms >= s->ends_ms || !token_parse_simple(buf_all(&s->token), &letters, &index) ||
         token_is_revoked(n, buf_all(&s->token)))
         return true;

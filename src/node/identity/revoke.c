@@ -219,14 +219,11 @@ static bool has_room_for(const struct node *n, struct span author)
             kv_count_by_author(n->machine.kv, root, author, FEW_RECORDS) < FEW_RECORDS);
 }
 
-enum err revoke_token_at(struct call *call, struct span token, int64_t from_ms, int64_t expires_ms)
+static enum err plan_revocation(struct call *call, struct txn *t, struct span author,
+                                struct span token, int64_t from_ms, int64_t expires_ms)
 {
     struct node *n = call->node;
-    struct txn t = { .arena = &n->turn };
     struct buf b;
-    struct span user = principal_name(call->caller.who);
-    struct span author =
-        user.len ? ARENA_JOIN(&n->turn, SPAN("server for "), user) : SPAN("server");
     if (!has_room_for(n, author)) {
         n->metrics.revocations_full++;
         return ERR_REVOKED_FULL;
@@ -236,9 +233,28 @@ enum err revoke_token_at(struct call *call, struct span token, int64_t from_ms, 
     if (from_ms)
         buf_format(&b, " %lld", (long long)from_ms);
     struct span key = key_of(n, token);
-    txn_put(&t, key, &b);
+    txn_put(t, key, &b);
     if (from_ms && call->caller.session.len)
-        note_session(call, &t, key, expires_ms);
+        note_session(call, t, key, expires_ms);
+    return ERR_OK;
+}
+
+enum err oidc_plan_session(struct call *call, struct span name, struct txn *t)
+{
+    int64_t ends_ms = call->caller.session_ms;
+    return plan_revocation(call, t, principal_name(call->caller.who), name, ends_ms,
+                           ends_ms + login_token_ttl_ms(call->node) + OIDC_SKEW_S * 1000);
+}
+
+enum err revoke_token_at(struct call *call, struct span token, int64_t from_ms, int64_t expires_ms)
+{
+    struct node *n = call->node;
+    struct txn t = { .arena = &n->turn };
+    struct span user = principal_name(call->caller.who);
+    struct span author =
+        user.len ? ARENA_JOIN(&n->turn, SPAN("server for "), user) : SPAN("server");
+    if (plan_revocation(call, &t, author, token, from_ms, expires_ms) != ERR_OK)
+        return ERR_REVOKED_FULL;
     struct request r = txn_to_request(&t, true);
     r.author = author;
     enum err e = request_check(&r, &n->turn);

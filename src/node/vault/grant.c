@@ -198,6 +198,8 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
         t->origin = l->by_password
                         ? credential_describe_for_password_login(w->node, t->user, w->arena)
                         : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
+        if (l->origin)
+            t->origin = *l->origin;
         t->display = span_text(l->display ? l->display : w->mount.type);
         t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));
     } else {

@@ -126,9 +126,12 @@ static void find_built_in(struct vault_work *w, const char *path, struct vault_m
         !span_is(first, "identity") && !span_starts(first, SPAN("auth:")) &&
         !is_displaced_name(path))
         k = kind_of("kv");
+    bool signs_on = span_starts(span_text(path), SPAN(VAULT_OIDC_MOUNT "/oidc/"));
+    if (signs_on)
+        k = kind_of("oidc");
     *m = (struct vault_mount){ k->engine, arena_text(w->arena, first), .type = k->type };
     m->store = store_of(w, m->path);
-    if (!k->fixed && built_in_is_hidden(w, m->path, m->store))
+    if (!k->fixed && !signs_on && built_in_is_hidden(w, m->path, m->store))
         m->engine = VAULT_ENGINE_NONE;
 }
 

@@ -370,8 +370,9 @@ static void audit_no_op_deletion(struct vault_work *w)
 /* Logins by password are counted in node/identity. */
 static bool is_login_without_password(const struct vault_work *w)
 {
-    return w->route && (w->route->op == VAULT_APPROLE_LOGIN || w->route->op == VAULT_JWT_LOGIN ||
-                        w->route->op == VAULT_KUBERNETES_LOGIN);
+    return w->route &&
+           (w->route->op == VAULT_APPROLE_LOGIN || w->route->op == VAULT_JWT_LOGIN ||
+            w->route->op == VAULT_KUBERNETES_LOGIN || w->route->op == VAULT_OIDC_CALLBACK);
 }
 
 /* Counts a failed pass, and returns the error for the pipeline to refuse the request with. */
@@ -430,6 +431,7 @@ static void begin_pass(struct vault_work *w)
     w->match_steps = 0;
     w->stepped = NULL;
     w->new_token = NULL;
+    w->on_token_stored = NULL;
     conn_mark_sensitive(w->call->conn);
 }
 
@@ -477,6 +479,8 @@ static void complete_token(struct vault_work *w)
     at += strlen(w->new_token);
     w->answer.body = span_text(VAULT_TEXT(w, "%.*s%llu%s", (int)(at - 1 - body), body,
                                           (unsigned long long)w->node->machine.applied_index, at));
+    if (w->on_token_stored)
+        w->on_token_stored(w);
     w->node->metrics.vault_tokens_given++;
     w->node->metrics.logins += is_login_without_password(w) && !w->out.wrap_info;
 }
@@ -538,6 +542,7 @@ static enum err describe(struct call_request *request)
     begin_pass(w);
     if (!choose_action(w))
         return note_failure(w);
+    request->writes |= w->route && w->route->op == VAULT_OIDC_CALLBACK; /* although it is a GET */
     describe_limits(w);
     w->resource.key = audited_key(w);
     return ERR_OK;

@@ -44,6 +44,7 @@ enum {
 enum { ACCESSOR_DIGITS = BEARER_HASH };
 
 #define VAULT_RECORDS "confman/vault/"
+#define VAULT_OIDC_MOUNT "auth/oidc" /* serves single sign-on without being enabled */
 
 /* The worker thread pools. They are separate so that neither a slow remote server nor the
  * generation or backup of RSA keys delays signatures. */
@@ -126,6 +127,7 @@ struct vault_work {
     /* The new token in the response. Its trailing "0" is replaced by the Raft index of its
      * write. */
     const char *new_token;
+    void (*on_token_stored)(struct vault_work *w); /* may be NULL; reset in each pass */
     const char *wrapped_accessor;
     /* Quota of transit encryptions whose reservation is being written to the store. */
     struct vault_reservation {
@@ -390,8 +392,9 @@ struct vault_login {
     const char *display; /* human-readable name, or NULL */
     const char *user;    /* if set, the token gets this user's roles instead of policies */
     json_t *networks;    /* overrides the role's bound CIDRs */
-    bool by_password;    /* the token is revoked when the user's password changes */
-    bool dry_run;        /* the token is only planned, and the caller is not logged in */
+    const struct bearer_origin *origin; /* the session that the user's token ends with, or NULL */
+    bool by_password;                   /* the token is revoked when the user's password changes */
+    bool dry_run; /* the token is only planned, and the caller is not logged in */
 };
 bool vault_login(struct vault_work *w, const struct vault_login *l);
 /* These two fill in the identity and policies of the token that a login would get. The second
