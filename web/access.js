@@ -34,6 +34,7 @@ const RIGHTS = { read: "read", write: "write", readwrite: "read, write" };
 const DRAFT_VERBS = ["write", "propose", "approve", "publish"];
 const PROGRAMS = "service:"; // users that stand for service accounts
 
+const isGroup = (x) => x.name.startsWith("group:oidc"); // a group of single sign-on
 const textOf = (key) => (typeof key === "string" ? key : `base64 ${key.base64}`);
 /**
  * Checks whether a permission is part of a grant, and so needs no entry of its own.
@@ -253,15 +254,39 @@ export function access(view) {
       "No permissions",
     );
   }
+  const setDisabled = (u, verb) =>
+    ask(
+      {
+        title: `${verb} user ${u.name}?`,
+        action: verb,
+        danger: !u.disabled,
+        body: h(
+          "p",
+          {},
+          u.disabled
+            ? "They can sign in again. Their earlier sessions and approvals stay ended."
+            : "Their sessions, tokens and open approvals end at once, and they cannot sign in.",
+        ),
+        submit: () => update(userPath(u.name), { disabled: !u.disabled }),
+      },
+      () => `The user ${u.name} is ${verb.toLowerCase()}d.`,
+    );
+  function disableButton(u) {
+    const verb = u.disabled ? "Enable" : "Disable";
+    return rowButton(`${verb}…`, () => setDisabled(u, verb), `${verb} user ${u.name}`);
+  }
   const userRow = (u) => [
-    h("b", {}, u.name),
+    h("span", { class: "line" }, h("b", {}, u.name), u.disabled && chip("disabled")),
     chips(
       u.roles.map((r) => chip(r)),
       "No role",
     ),
     [
       rowButton("Roles…", () => setRoles(u), `Roles of ${u.name}`),
-      rowButton("Password…", () => setPassword(u), `Password of ${u.name}`),
+      !isGroup(u) && [
+        rowButton("Password…", () => setPassword(u), `Password of ${u.name}`),
+        u.name !== "root" && disableButton(u),
+      ],
       remove(`user ${u.name}`, "Their sessions end at once.", userPath(u.name)),
     ],
   ];

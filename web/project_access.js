@@ -8,6 +8,10 @@ import { labelled, mayManage, projectPath } from "./scope.js";
 /** @typedef {import("./scope.js").Project} Project */
 
 const HOUR_S = "3600";
+const KINDS = [
+  ["", "One person"],
+  ["group:oidc:", "A group of single sign-on"],
+];
 /** @type {Record<string, string>} */
 const ROLES = {
   viewer: "Reads configs, flags, services and history.",
@@ -49,7 +53,8 @@ export function membersCard(project, changed) {
   /** @param {import("./scope.js").Member} [member] */
   async function setRole(member) {
     const user = input(member?.user),
-      userField = field("User", user, "The name of an existing user"),
+      userField = field("User", user, "The name of an existing user, or of a group"),
+      kind = select("", KINDS, ""),
       about = hint(ROLES[member?.role ?? "developer"]);
     const role = select("", Object.keys(ROLES), member?.role ?? "developer", (to) => {
       about.textContent = ROLES[to];
@@ -57,12 +62,13 @@ export function membersCard(project, changed) {
     const done = await dialog({
       title: member ? `Role of ${member.user}` : `New member of ${name}`,
       action: member ? "Save" : "Add",
-      body: [!member && userField, field("Role", role), about],
+      body: [!member && [field("Kind", kind), userField], field("Role", role), about],
       submit() {
         if (!user.value) userField.refuse("Enter the name of a user.");
-        if (!member && members.some((x) => x.user === user.value))
+        const full = kind.value + user.value;
+        if (!member && members.some((x) => x.user === full))
           userField.refuse(`${user.value} is a member already.`);
-        return call("POST", path, { user: user.value, role: role.value });
+        return call("POST", path, { user: full, role: role.value });
       },
     });
     if (done) (note(`${done.user} has the role ${done.role} in ${name}.`), changed());
@@ -79,7 +85,7 @@ export function membersCard(project, changed) {
     h(
       "li",
       {},
-      described(x.user, x === onlyOwner ? "the only owner" : x.role),
+      described(x.user, x === onlyOwner ? "the only owner" : x.role, x.disabled && ", disabled"),
       mayManage(project) &&
         x !== onlyOwner && [
           rowButton("Role…", () => setRole(x), `Role of ${x.user}`),

@@ -8,7 +8,7 @@ import { mayAll, mayBelow, secretKey } from "./rights.js";
  *   approvals: number, services: string[], service_environment: string, strict: boolean,
  *   service_namespaces: Record<string, string>, version: number, role?: string,
  *   members?: Member[], keys?: Key[]}} Project
- * @typedef {{user: string, role: string, environment?: string}} Member
+ * @typedef {{user: string, role: string, environment?: string, disabled?: boolean}} Member
  * @typedef {{name: string, role: string, environment?: string, expires_at_ms?: number}} Key
  */
 

@@ -41,6 +41,10 @@ CASES = {
     **{("project key add", kind): ("project key add team", None) for kind in ("ci", "environment")},
     **{("role " + verb, "kind"): ("role %s r --verbs write --namespace n" % verb, "--kind service")
        for verb in ("grant", "revoke")},
+    **{(verb, "issuer"): (verb + rest + " --group", "--issuer ci")
+       for verb, rest in (("project member add", " team ann --as viewer"),
+                          ("project member remove", " team ann"), ("user grant-role", " ann r"),
+                          ("user revoke-role", " ann r"))},
     ("auth can-i", "namespace"): ("auth can-i ann write k", None),
     **{("role " + verb, option): ("role %s r --verbs write" % verb, None)
        for verb in ("grant", "revoke") for option in ("namespace", "services")},

@@ -181,6 +181,8 @@ user history ann
 user passwd ann --new-password-file password
 user grant-role ann root
 user revoke-role ann r
+user disable ann
+user enable ann
 role add other
 role get r
 role list

@@ -204,6 +204,22 @@ class Denylists(Regions):
         sign_out(us, sub="a")
         self.assertEqual(browse("a3", "me"), 401)
 
+    def test_groups_and_disabled_users_reach_other_regions(self) -> None:
+        issuer = self.enterContext(contextlib.closing(Issuer()))
+        self.enterContext(mock.patch.dict(os.environ, no_proxy="127.0.0.1"))
+        eu, us = self.start("--oidc-issuer", issuer.url, "--oidc-client-id", "confman")
+        token = "Bearer " + issuer.token(sub="bob", groups=["admins"])
+
+        def list_users(region: Region) -> int:
+            return curl(region.door.url + "/v1/users", "-H", "authorization: " + token).status
+
+        for verb, expected in ("grant-role", 200), ("revoke-role", 403), ("grant-role", 200):
+            us.cli("user", verb, "--group", "admins", "root", *AS_ROOT)
+            eventually(lambda: list_users(us) == expected)
+        eventually(lambda: eu.cli("get", "confman/confirmed/groups/oidc:bob", *AS_ROOT))
+        us.cli("user", "disable", "oidc:bob", *AS_ROOT)
+        eventually(lambda: list_users(us) == list_users(eu) == 401)
+
     def test_a_logout_wins_against_a_later_extension_of_the_session(self) -> None:
         eu, us = self.start()
         key, far_ms = "confman/revoked/" + "a" * 64, str(2 ** 43)

@@ -201,6 +201,13 @@ module.exports = {
     await page.hit("Roles of ann");
     await page.hit("shop", "checkbox");
     await page.hit("Save");
+    await page.hit("Disable user ann");
+    await page.hit("Disable");
+    await page.see("The user ann is disabled.");
+    assert.strictEqual((await page.api("users/ann")).disabled, true);
+    await page.hit("Enable user ann");
+    await page.hit("Enable");
+    await page.see("The user ann is enabled.");
     await page.hit("Turn on…");
     await page.enter("New password for root", "secret-root");
     await page.hit("Turn on");

@@ -191,6 +191,10 @@ module.exports = {
     await page.enter("User", "nobody");
     await page.hit("Add");
     await page.locator("dialog .problem", { hasText: "nobody" }).waitFor();
+    await page.choose("Kind", "A group of single sign-on");
+    await page.hit("Add");
+    await page.locator("dialog .problem", { hasText: "group:oidc:nobody" }).waitFor();
+    await page.choose("Kind", "One person");
     await page.enter("User", "developer");
     await page.hit("Add");
     await page.hit("Role of developer");

@@ -187,7 +187,8 @@ bool directory_is_derived(const struct directory_command *r, const struct object
     struct project_role role;
     if (kind == KIND(GUARD))
         return span_starts(name, guards) && is_project(r, span_from(name, guards.len));
-    return kind == KIND(ROLE) && project_role_parse(name, &role) && is_project(r, role.project);
+    return kind == KIND(ROLE) && (auth_is_group(name) ||
+                                  (project_role_parse(name, &role) && is_project(r, role.project)));
 }
 
 bool directory_is_project_data(const struct directory_command *r, const struct object_kind *kind,
@@ -408,6 +409,8 @@ int directory_check_user(struct directory_command *r, const struct planned_chang
     struct span project, user = split_member(c->name, &project);
     const struct jdoc *answer;
     struct buf path;
+    if (auth_is_group(user))
+        return EXIT_DONE;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/users/");
     percent_encode(user, "", &path);

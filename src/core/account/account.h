@@ -57,3 +57,18 @@ bool account_token_split(struct span token, struct span *name, struct span *id,
 /* Whose secret has this hash, as far as it counts at that time; NULL: none. */
 const struct account_key *account_find(const struct account *a, struct span id,
                                        const uint8_t hash[ACCOUNT_HASH], int64_t now_ms);
+
+/* ---- other users (disabled.c) ---- */
+
+struct kv;
+struct kv_version;
+
+/* The record "confman/disabled/USER", which is "disabled MS" or "enabled MS". It outlives the user,
+ * so that a token of single sign-on cannot create a disabled user again. */
+struct disabled_user {
+    const struct kv_version *record; /* NULL if the user was never disabled */
+    bool disabled;
+    int64_t disabled_ms; /* when the user was last disabled */
+};
+struct disabled_user disabled_user_load(const struct kv *kv, struct span user);
+void disabled_user_write(struct disabled_user d, struct buf *out);

@@ -49,6 +49,7 @@ static void free_user(struct tree_node *n, void *context)
     for (size_t i = 0; i < u->roles.n; i++)
         drop(a, u->roles.items[i]);
     VEC_CLOSE(&u->roles, a->alloc);
+    VEC_CLOSE(&u->joined, a->alloc);
     auth_ranges_close(a, u);
     drop(a, u->name);
     drop(a, u->hash);
@@ -143,24 +144,29 @@ static size_t role_size(const struct role *r)
 }
 
 /* Where role stands among the user's, or would. */
-static bool user_role_at(const struct user *u, struct span role, size_t *at)
+static bool role_at(struct auth_names roles, struct span role, size_t *at)
 {
-    size_t low = 0, high = u->roles.n;
+    size_t low = 0, high = roles.n;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        if (span_compare(u->roles.items[middle], role) < 0)
+        if (span_compare(roles.items[middle], role) < 0)
             low = middle + 1;
         else
             high = middle;
     }
     *at = low;
-    return low < u->roles.n && span_equal(u->roles.items[low], role);
+    return low < roles.n && span_equal(roles.items[low], role);
 }
 
-static bool is_root(const struct user *u)
+static bool user_role_at(const struct user *u, struct span role, size_t *at)
+{
+    return role_at((struct auth_names){ u->roles.items, u->roles.n }, role, at);
+}
+
+static bool is_root(const struct auth *a, struct user *u)
 {
     size_t at;
-    return user_role_at(u, AUTH_ROOT, &at);
+    return role_at(auth_all_roles(a, u), AUTH_ROOT, &at);
 }
 
 /* ---- changes ---- */
@@ -172,7 +178,7 @@ enum err auth_enable(struct auth *a)
         return ERR_OK;
     if (!root)
         return ERR_AUTH_ROOT_USER;
-    if (!is_root(root))
+    if (!auth_has_own_role(a, AUTH_ROOT, AUTH_ROOT))
         return ERR_AUTH_ROOT_ROLE;
     a->enabled = true;
     return ERR_OK;
@@ -215,6 +221,7 @@ enum err auth_user_delete(struct auth *a, struct span user)
         return ERR_USER_NOT_FOUND;
     struct tree_node *was = tree_remove(&a->users, &user);
     CHECK(was == &u->node);
+    auth_roles_changed(a, u);
     a->n_users--;
     a->size_bytes -= user_size(u);
     free_user(&u->node, a);
@@ -254,7 +261,7 @@ enum err auth_user_grant(struct auth *a, struct span user, struct span role)
     VEC_PUSH(&u->roles, a->alloc, SPAN_NONE);
     memmove(u->roles.items + at + 1, u->roles.items + at, (u->roles.n - 1 - at) * sizeof(role));
     u->roles.items[at] = keep(a, role);
-    u->ranges_revision = 0;
+    auth_roles_changed(a, u);
     a->size_bytes += AUTH_COST_BYTES + role.len;
     a->revision++;
     return ERR_OK;
@@ -269,7 +276,7 @@ static bool take_role(struct auth *a, struct user *u, struct span role)
     a->size_bytes -= AUTH_COST_BYTES + role.len;
     drop(a, u->roles.items[at]);
     u->roles.n--;
-    u->ranges_revision = 0;
+    auth_roles_changed(a, u);
     memmove(u->roles.items + at, u->roles.items + at + 1, (u->roles.n - at) * sizeof(role));
     return true;
 }
@@ -463,6 +470,12 @@ enum err auth_role_permissions(const struct auth *a, struct span role, struct ar
 
 bool auth_has_role(const struct auth *a, struct span user, struct span role)
 {
+    size_t at;
+    return role_at(auth_roles_of(a, user), role, &at);
+}
+
+bool auth_has_own_role(const struct auth *a, struct span user, struct span role)
+{
     const struct user *u = auth_find_user(a, user);
     size_t at;
     return u && user_role_at(u, role, &at);
@@ -470,8 +483,8 @@ bool auth_has_role(const struct auth *a, struct span user, struct span role)
 
 struct auth_names auth_roles_of(const struct auth *a, struct span user)
 {
-    const struct user *u = auth_find_user(a, user);
-    return u ? (struct auth_names){ u->roles.items, u->roles.n } : (struct auth_names){ NULL, 0 };
+    struct user *u = auth_find_user(a, user);
+    return u ? auth_all_roles(a, u) : (struct auth_names){ NULL, 0 };
 }
 
 bool auth_role_exists(const struct auth *a, struct span role)
@@ -481,11 +494,11 @@ bool auth_role_exists(const struct auth *a, struct span role)
 
 uint64_t auth_permissions_stamp(const struct auth *a, struct span user)
 {
-    const struct user *u = auth_find_user(a, user);
+    struct auth_names roles = auth_roles_of(a, user);
     uint64_t stamp = 0;
-    for (size_t i = 0; u && i < u->roles.n; i++) {
-        const struct role *r = auth_current_role(a, u->roles.items[i]);
-        stamp = hash_bytes(u->roles.items[i], stamp + (r ? r->revision : 0));
+    for (size_t i = 0; i < roles.n; i++) {
+        const struct role *r = auth_current_role(a, roles.items[i]);
+        stamp = hash_bytes(roles.items[i], stamp + (r ? r->revision : 0));
     }
     return stamp | 1;
 }
@@ -518,8 +531,8 @@ enum err auth_may(const struct auth *a, struct span user, uint64_t revision, enu
     struct user *u = auth_find_user(a, user);
     if (!u)
         return ERR_PERMISSION_DENIED;
-    return is_root(u) || auth_ranges_allow(a, u, right, key, range_end) ? ERR_OK
-                                                                        : ERR_PERMISSION_DENIED;
+    return is_root(a, u) || auth_ranges_allow(a, u, right, key, range_end) ? ERR_OK
+                                                                           : ERR_PERMISSION_DENIED;
 }
 
 enum err auth_admin(const struct auth *a, struct span user, uint64_t revision)
@@ -527,17 +540,17 @@ enum err auth_admin(const struct auth *a, struct span user, uint64_t revision)
     CHECK(a->enabled);
     if (revision == 0 || user.len == 0)
         return ERR_USER_EMPTY;
-    const struct user *u = auth_find_user(a, user);
+    struct user *u = auth_find_user(a, user);
     if (!u)
         return ERR_USER_NOT_FOUND;
-    return is_root(u) ? ERR_OK : ERR_PERMISSION_DENIED;
+    return is_root(a, u) ? ERR_OK : ERR_PERMISSION_DENIED;
 }
 
 bool auth_may_write_below(const struct auth *a, struct span user, struct span prefix)
 {
-    const struct user *u = auth_find_user(a, user);
-    for (size_t i = 0; u && i < u->roles.n; i++) {
-        struct auth_permissions held = auth_effective(auth_current_role(a, u->roles.items[i]));
+    struct auth_names roles = auth_roles_of(a, user);
+    for (size_t i = 0; i < roles.n; i++) {
+        struct auth_permissions held = auth_effective(auth_current_role(a, roles.items[i]));
         for (size_t k = 0; k < held.n; k++) {
             const struct auth_permission *p = &held.items[k];
             if (p->right != AUTH_READ && span_starts(p->key, prefix))

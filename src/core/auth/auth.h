@@ -105,6 +105,17 @@ void auth_set_source(struct auth *a, auth_derive_fn *derive, const void *source)
 /* Must be called when derived permissions may have changed. It raises the revision. */
 void auth_source_changed(struct auth *a);
 
+/* ---- groups (groups.c) ---- */
+
+/* A group of single sign-on is a user that nobody logs in as, such as "group:oidc:dev". Its members
+ * hold a role of the same name, and with it all roles of that user. Groups do not nest. They take
+ * effect once auth_set_source has been called, which is at cluster version 32. */
+#define AUTH_GROUP_PREFIX "group:"
+bool auth_is_group(struct span name);
+/* Returns a number that rises when a group changes; 0 if there has been none. Valid only on this
+ * member. */
+uint64_t auth_group_changes(const struct auth *a);
+
 /* ---- looking ---- */
 
 /* Spans are valid until the next change, arrays as long as the arena. */
@@ -115,14 +126,15 @@ struct auth_names {
 
 void auth_users(const struct auth *a, struct arena *arena, struct auth_names *out);
 void auth_roles(const struct auth *a, struct arena *arena, struct auth_names *out);
-/* ERR_USER_NOT_FOUND. */
+/* Lists the user's own roles, without those of its groups. ERR_USER_NOT_FOUND. */
 enum err auth_user_roles(const struct auth *a, struct span user, struct arena *arena,
                          struct auth_names *out) MUST_CHECK;
 /* Of root: everything, whatever it was granted. ERR_ROLE_NOT_FOUND. */
 enum err auth_role_permissions(const struct auth *a, struct span role, struct arena *arena,
                                struct auth_permissions *out) MUST_CHECK;
+bool auth_has_own_role(const struct auth *a, struct span user, struct span role);
+/* The next two include the roles of the user's groups. The list is empty for an unknown user. */
 bool auth_has_role(const struct auth *a, struct span user, struct span role);
-/* Like auth_user_roles, but returns the list itself, which is empty for an unknown user. */
 struct auth_names auth_roles_of(const struct auth *a, struct span user);
 bool auth_role_exists(const struct auth *a, struct span role);
 /* A nonzero hash that changes when the user's roles or their permissions do. Valid only on this

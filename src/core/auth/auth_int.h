@@ -22,7 +22,9 @@ struct user {
     struct span name, hash;
     bool no_password;
     VEC(struct span) roles;
-    uint64_t ranges_revision;           /* that what follows was made at; 0: never */
+    VEC(struct span) joined;  /* its own roles and its groups'; see auth_all_roles */
+    uint64_t joined_at;       /* the auth's group_changes when they were joined; 0: never */
+    uint64_t ranges_revision; /* that what follows was made at; 0: never */
     struct ranges may[AUTH_READ_WRITE]; /* READ, WRITE */
 };
 
@@ -45,7 +47,7 @@ struct auth {
     size_t n_users, n_roles, size_bytes;
     auth_derive_fn *derive;
     const void *source;
-    uint64_t source_changes;
+    uint64_t source_changes, group_changes;
 };
 
 struct user *auth_find_user(const struct auth *a, struct span name);
@@ -54,6 +56,10 @@ struct role *auth_find_role(const struct auth *a, struct span name);
 struct role *auth_current_role(const struct auth *a, struct span name);
 /* Returns the permissions in effect for a role from auth_current_role, which may be NULL. */
 struct auth_permissions auth_effective(const struct role *r);
+/* Returns the user's own roles and those of its groups, sorted. If they have changed, it marks the
+ * user's ranges as stale. */
+struct auth_names auth_all_roles(const struct auth *a, struct user *u);
+void auth_roles_changed(struct auth *a, struct user *u); /* Also call it before u is deleted. */
 bool auth_range_valid(struct span key, struct span range_end);
 
 /* Whether the user may, by its roles as they are now. */

@@ -155,7 +155,7 @@ static enum err plan_user(struct plan *p, const struct user *u)
                       (role.len && span_equal(role, g->role));
         if (!exists)
             return ERR_ROLE_NOT_FOUND;
-        if (span_list_contains(g->roles, i, role) || auth_has_role(p->auth, g->user, role))
+        if (span_list_contains(g->roles, i, role) || auth_has_own_role(p->auth, g->user, role))
             continue;
         p->size_bytes += AUTH_COST_BYTES + role.len;
         add_user_change(p, AUTH_CHANGE_USER_GRANT, role);

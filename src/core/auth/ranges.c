@@ -101,9 +101,10 @@ static size_t join(struct range *list, size_t n)
 static void make(const struct auth *a, struct user *u, enum auth_right right)
 {
     struct ranges *r = &u->may[right];
+    struct auth_names roles = auth_all_roles(a, u);
     r->list.n = 0;
-    for (size_t i = 0; i < u->roles.n; i++) {
-        struct auth_permissions held = auth_effective(auth_current_role(a, u->roles.items[i]));
+    for (size_t i = 0; i < roles.n; i++) {
+        struct auth_permissions held = auth_effective(auth_current_role(a, roles.items[i]));
         for (size_t k = 0; k < held.n; k++) {
             const struct auth_permission *p = &held.items[k];
             if (p->right == (int32_t)right || p->right == AUTH_READ_WRITE)
@@ -118,9 +119,10 @@ static void make(const struct auth *a, struct user *u, enum auth_right right)
 /* A change of other users and roles leaves a user's ranges as they are. */
 static void refresh(const struct auth *a, struct user *u)
 {
+    struct auth_names roles = auth_all_roles(a, u);
     bool stale = u->ranges_revision == 0;
-    for (size_t i = 0; i < u->roles.n && !stale; i++) {
-        const struct role *role = auth_current_role(a, u->roles.items[i]);
+    for (size_t i = 0; i < roles.n && !stale; i++) {
+        const struct role *role = auth_current_role(a, roles.items[i]);
         stale = role && role->revision > u->ranges_revision;
     }
     if (stale)

@@ -482,6 +482,7 @@ static enum err apply_level(struct apply *a)
         m->legacy_revision = kv_revision(m->kv);
         limit_mark_legacy(m->limit);
     }
+    m->began_at_0_4 |= m->level == MACHINE_LEVEL_FIRST && a->request->level >= MACHINE_LEVEL_0_4;
     if (m->level < a->request->level)
         m->level = a->request->level;
     if (m->level >= MACHINE_LEVEL_0_4 && !m->usage_since_ms)
@@ -561,8 +562,10 @@ static enum err apply_region(struct apply *a)
     bool replaced = replaces && done.err == ERR_OK;
     if ((joined || replaced) && !done.began)
         begin(a);
-    if (joined)
+    if (joined) {
         revoke_vault_tokens(a);
+        a->machine->began_at_0_4 = false;
+    }
     if (replaced)
         put_rejoin_key(a);
     if (joined || replaced || done.began)
@@ -641,6 +644,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         if (reply->err == ERR_OK && c.number > COMMAND_TXN)
             journal_add_entries_for_applied_command(m, &c, before, reply->auth_changes, arena);
         machine_follow_projects(m, &c, a.changes, a.n_changes, a.group != 0);
+        machine_follow_groups(m, &c, a.group != 0);
         usage_follow(m->usage, m->kv, a.changes, a.n_changes);
     }
     apply_finish_command(m, index, term, command, reply);

@@ -146,6 +146,8 @@ struct machine {
     /* The store's revision when the cluster version rose from that of release 0.1 or 0.2 straight
      * to MACHINE_LEVEL_0_4 or above, or 0 if it never did. See machine_is_legacy. */
     int64_t legacy_revision;
+    /* True if the cluster has never run an earlier release, and has not joined other regions. */
+    bool began_at_0_4;
     uint8_t level;      /* in force */
     uint32_t digest;    /* rolling over all commands applied and what they answered, and members */
     struct buf members; /* machine_members_now */

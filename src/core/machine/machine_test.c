@@ -557,7 +557,8 @@ static unsigned legacy_writes(const uint8_t *levels, size_t n_levels)
         ok = ok && raise_level(&b, levels[i]) == ERR_OK;
     ok = ok && put(&b, "after", "v", 0) == ERR_OK;
     ok = ok && load_pieces(&c.m, &all, ends, save_all(&b, &all, ends, 12)) == ERR_OK;
-    unsigned legacy = machine_is_legacy(&c.m, 2) * 1u + machine_is_legacy(&c.m, 3) * 2u;
+    unsigned legacy =
+        machine_is_legacy(&c.m, 2) * 1u + machine_is_legacy(&c.m, 3) * 2u + c.m.began_at_0_4 * 4u;
     buf_close(&all);
     return bench_close(&b) && bench_close(&c) && ok ? legacy : ~0u;
 }
@@ -568,7 +569,7 @@ TEST(machine_remembers_which_writes_precede_release_0_3)
     EXPECT(legacy_writes((uint8_t[]){ 9, MACHINE_LEVEL, MACHINE_LEVEL }, 3) == 1);
     EXPECT(legacy_writes((uint8_t[]){ 9 }, 1) == 3);
     EXPECT(legacy_writes((uint8_t[]){ 9, 31, MACHINE_LEVEL }, 3) == 0);
-    EXPECT(legacy_writes((uint8_t[]){ MACHINE_LEVEL }, 1) == 0);
+    EXPECT(legacy_writes((uint8_t[]){ MACHINE_LEVEL }, 1) == 4); /* It began at release 0.4. */
 }
 
 static enum err compact(struct bench *b, int64_t revision, int64_t versions, int64_t days)

@@ -1,4 +1,5 @@
-/* Lets owners manage their project, and keeps a project's roles in step with its record. */
+/* Lets owners manage their project, and keeps a project's roles in step with its record, and
+ * a group's role in step with the group. */
 #include "core/machine/projects.h"
 #include "core/keys/keys.h"
 #include "core/machine/shared.h"
@@ -26,7 +27,7 @@ static bool are_member_roles(const struct span *names, size_t n, struct span pro
 static struct span project_of_member(const struct auth_goal *g)
 {
     struct project_role role;
-    if (!g->user_must_exist || g->deletes_user || !g->n_roles_taken ||
+    if (!(g->user_must_exist || auth_is_group(g->user)) || g->deletes_user || !g->n_roles_taken ||
         !project_role_parse(g->roles_taken[0], &role))
         return SPAN_NONE;
     bool within = are_member_roles(g->roles, g->n_roles, role.project) &&
@@ -65,11 +66,11 @@ static bool takes_last_owner(const struct machine *m, struct span user, struct s
     struct project_role role;
     struct auth_names users;
     if (!project_role_parse(name, &role) || role.kind != PROJECT_OWNER ||
-        !auth_has_role(m->auth, user, name) || !project_exists(m->kv, role.project))
+        !auth_has_own_role(m->auth, user, name) || !project_exists(m->kv, role.project))
         return false;
     auth_users(m->auth, arena, &users);
     for (size_t i = 0; i < users.n; i++)
-        if (auth_has_role(m->auth, users.items[i], name) && !span_equal(users.items[i], user))
+        if (auth_has_own_role(m->auth, users.items[i], name) && !span_equal(users.items[i], user))
             return false;
     return true;
 }
@@ -133,13 +134,55 @@ static void delete_role(struct follower *f, struct span role)
     size_t holders = 0;
     auth_users(auth, &f->arena, &users);
     for (size_t i = 0; i < users.n; i++)
-        if (auth_has_role(auth, users.items[i], role))
+        if (auth_has_own_role(auth, users.items[i], role))
             users.items[holders++] = users.items[i];
     if (auth_role_delete(auth, role) != ERR_OK)
         return;
     for (size_t i = 0; i < holders; i++)
         replicate(f, REGION_USER, users.items[i]);
     replicate(f, REGION_ROLE, role);
+}
+
+/* A group exists, with the role that its members hold, for as long as it has a role to give. */
+static void follow_group(struct follower *f, struct span name)
+{
+    struct auth *auth = f->machine->auth;
+    if (!auth_is_group(name))
+        return;
+    if (auth_roles_of(auth, name).n) {
+        if (auth_role_add(auth, name) == ERR_OK)
+            replicate(f, REGION_ROLE, name);
+        return;
+    }
+    name = arena_copy(&f->arena, name);
+    if (auth_user_delete(auth, name) == ERR_OK)
+        replicate(f, REGION_USER, name);
+    if (auth_role_exists(auth, name))
+        delete_role(f, name);
+}
+
+static void follow_all_groups(struct follower *f)
+{
+    struct auth_names users;
+    auth_users(f->machine->auth, &f->arena, &users);
+    for (size_t i = 0; i < users.n; i++)
+        follow_group(f, users.items[i]);
+}
+
+void machine_follow_groups(struct machine *m, const struct command *c, bool shared)
+{
+    const struct request *r = &c->request;
+    bool of_user = r->type > REQUEST_USER_ADD && r->type <= REQUEST_USER_REVOKE;
+    if (m->level < MACHINE_LEVEL_0_4 || !(r->goal || of_user || r->type == REQUEST_ROLE_DELETE))
+        return;
+    struct region_write_info about = { c->now_ms, r->author, SPAN_NONE };
+    struct follower f = { .machine = m, .about = shared ? &about : NULL };
+    arena_open(&f.arena, m->alloc);
+    if (r->type == REQUEST_ROLE_DELETE)
+        follow_all_groups(&f);
+    else
+        follow_group(&f, r->goal ? r->goal->user : r->auth.user);
+    arena_close(&f.arena);
 }
 
 static struct project_names roles_in(struct span name, const struct kv_version *record,
@@ -167,14 +210,17 @@ void machine_follow_projects(struct machine *m, const struct command *c,
                              const struct kv_change *changes, size_t n, bool shared)
 {
     struct span records = keys_prefix(KEYS_PROJECT);
-    bool projects = false, environments = false;
+    bool projects = false, environments = false, disables = false;
     for (size_t i = 0; i < n; i++) {
         struct span key = kv_key(changes[i].now);
         if (!keys_is_reserved(key))
             continue;
         projects |= span_starts(key, records);
         environments |= span_starts(key, keys_prefix(KEYS_ENV));
+        disables |= span_starts(key, keys_prefix(KEYS_DISABLED));
     }
+    if (disables && m->level >= MACHINE_LEVEL_0_4) /* Sessions are dated by the auth revision. */
+        auth_source_changed(m->auth);
     if (m->level < MACHINE_LEVEL_0_4 ||
         !(projects || (environments && kv_has_keys(m->kv, records, keys_prefix_end(KEYS_PROJECT)))))
         return;
@@ -189,5 +235,7 @@ void machine_follow_projects(struct machine *m, const struct command *c,
             follow_record(&f, &changes[i]);
         arena_reset(&f.arena);
     }
+    if (projects)
+        follow_all_groups(&f);
     arena_close(&f.arena);
 }

@@ -12,3 +12,5 @@ enum err machine_check_projects(const struct machine *m, const struct request *r
  * true if the command's changes were replicated to other regions. */
 void machine_follow_projects(struct machine *m, const struct command *c,
                              const struct kv_change *changes, size_t n, bool shared);
+/* Call it after a command has succeeded. Adds or deletes the role of a group that has changed. */
+void machine_follow_groups(struct machine *m, const struct command *c, bool shared);

@@ -107,6 +107,8 @@ struct machine_save *machine_save_open(struct machine *m, struct alloc *alloc)
         buf_u8(head, m->level);
     if (m->level >= MACHINE_LEVEL_0_4)
         buf_u64(head, (uint64_t)m->legacy_revision);
+    if (m->began_at_0_4)
+        buf_u8(head, 1);
     lease_save(m->lease, begin_piece(s, PIECE_LEASES));
     buf_span(begin_piece(s, PIECE_MEMBERS), machine_members_now(m));
     auth_save(m->auth, begin_piece(s, PIECE_AUTH));
@@ -187,6 +189,8 @@ static enum err load_head(struct machine *m, struct span *s)
     if (l->format > FORMAT_WITHOUT_LEGACY && (!span_u64(s, &legacy) || legacy > revision))
         return ERR_CORRUPT;
     m->legacy_revision = (int64_t)legacy;
+    m->began_at_0_4 = l->format > FORMAT_WITHOUT_LEGACY && span_equal(*s, SPAN("\1"));
+    *s = span_from(*s, m->began_at_0_4);
     return m->level > MACHINE_LEVEL ? ERR_FORMAT : ERR_OK;
 }
 

@@ -31,6 +31,7 @@ enum {
     PROJECT_ENVIRONMENTS_MAX = 16,
     PROJECT_SERVICES_MAX = 64,
     PROJECT_KEYS_MAX = 100,
+    PROJECT_GROUPS_MAX = 100,
     PROJECTS_MAX = 1000,
 };
 
@@ -138,6 +139,9 @@ struct project_names project_roles(const struct project *p, struct arena *arena)
 /* Finds the user's role in the project. Of several, it prefers the member role that allows most. */
 bool project_role_of(const struct auth *auth, struct span user, struct span project,
                      struct project_role *out);
+/* The same, but without the roles that the user has through a group. */
+bool project_own_role_of(const struct auth *auth, struct span user, struct span project,
+                         struct project_role *out);
 /* Returns the name of the service account of one of the project's keys. */
 struct span project_key_account(struct span project, struct span key, struct arena *arena);
 /* True if a user of this name is a project's key when it holds the role. */

@@ -60,20 +60,33 @@ static int rank(enum project_role_kind kind)
     return kind <= PROJECT_OWNER ? (int)kind : -(int)kind;
 }
 
-bool project_role_of(const struct auth *auth, struct span user, struct span project,
-                     struct project_role *out)
+static bool find_role(const struct auth *auth, struct span user, struct span project, bool own,
+                      struct project_role *out)
 {
     struct auth_names held = auth_roles_of(auth, user);
     struct project_role role;
     bool found = false;
     for (size_t i = 0; i < held.n; i++) {
         if (!project_role_parse(held.items[i], &role) || !span_equal(role.project, project) ||
-            (found && rank(role.kind) <= rank(out->kind)))
+            (found && rank(role.kind) <= rank(out->kind)) ||
+            (own && !auth_has_own_role(auth, user, held.items[i])))
             continue;
         *out = role;
         found = true;
     }
     return found;
+}
+
+bool project_role_of(const struct auth *auth, struct span user, struct span project,
+                     struct project_role *out)
+{
+    return find_role(auth, user, project, false, out);
+}
+
+bool project_own_role_of(const struct auth *auth, struct span user, struct span project,
+                         struct project_role *out)
+{
+    return find_role(auth, user, project, true, out);
 }
 
 struct span project_key_account(struct span project, struct span key, struct arena *arena)

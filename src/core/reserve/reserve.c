@@ -351,6 +351,8 @@ static const struct rule {
     { KEYS_DRAFT, ends_rollout, RESERVE_EMERGENCY, true },
     { KEYS_DRAFT, rejects_draft, RESERVE_LOGIN, true },
     { KEYS_REVOKED, always, RESERVE_EMERGENCY, true },
+    { KEYS_DISABLED, always, RESERVE_EMERGENCY, true },
+    { KEYS_CONFIRMED, always, RESERVE_LOGIN, true },
     { KEYS_VAULT, disables_mount, RESERVE_EMERGENCY, true },
     { KEYS_VAULT, revokes_mount_tokens, RESERVE_LOGIN, true },
     { KEYS_ACCOUNT, changes_a_field, RESERVE_EMERGENCY, true },
@@ -646,6 +648,7 @@ static bool might_be_emergency_write(const struct kv *kv, struct span key, struc
     case KEYS_SECRET:
         return withdraws_version(kv_get(kv, key, 0), value, arena);
     case KEYS_ACCOUNT:
+    case KEYS_DISABLED:
     case KEYS_REVOKED:
     case KEYS_MESH_ROOT:
     case KEYS_MESH_CA:

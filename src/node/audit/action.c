@@ -31,7 +31,7 @@ static const struct kind {
     { "environment", KEYS_ENV, PLAIN },        { "guard", KEYS_GUARD, PLAIN },
     { "account", KEYS_ACCOUNT, PLAIN },        { "consul_key", KEYS_KV, PLAIN },
     { "policy", KEYS_POLICY, PLAIN },          { "transit_key", KEYS_TRANSIT, PLAIN },
-    { "directory", KEYS_DIRECTORY, PLAIN },
+    { "directory", KEYS_DIRECTORY, PLAIN },    { "user", KEYS_DISABLED, PLAIN },
 };
 
 /* Keeps in *all the value that all objects have in common, or nothing. */
@@ -152,6 +152,8 @@ static const char *verb_of_keys(const struct action *a, const struct rest_call *
     };
     if (rest && PICK(by_route, rest->route))
         return by_route[rest->route];
+    if (rest && rest->access && rest->access->verb == ACCESS_USER_SET)
+        return rest->access->disabled ? "disable" : "enable";
     if (a->deletions || (rest && rest->deletes))
         return a->deletions && a->deletions < a->n ? "change" : "delete";
     const struct jdoc *ops = rest ? rest->flag_switch : NULL;

@@ -7,7 +7,7 @@
 enum err authorize_request_as_user(void *context, struct span user, struct request *r)
 {
     const struct change_author *a = context;
-    if (account_user_is_disabled(a->node, user))
+    if (user_is_disabled(a->node, user))
         return ERR_PERMISSION_DENIED;
     r->author = user;
     r->auth_revision = auth_revision(a->node->machine.auth);

@@ -27,7 +27,7 @@ static bool is_other_region(void *context, struct span name)
 static bool has_user(struct node *n)
 {
     struct span user = span_text(n->params.dns_user);
-    return user.len && auth_who(n->machine.auth, user) && !account_user_is_disabled(n, user);
+    return user.len && auth_who(n->machine.auth, user) && !user_is_disabled(n, user);
 }
 
 static bool exceeds_rate_limit(struct node *n)

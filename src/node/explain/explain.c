@@ -8,8 +8,19 @@
 static void explain_account(struct can_i_evaluation *x)
 {
     struct span *name = ARENA_NEW(x->arena, struct span);
-    if (!account_user_is_disabled(x->node, x->query->user))
+    if (!user_is_disabled(x->node, x->query->user))
         return;
+    if (!span_starts(x->query->user, SPAN(ACCOUNT_USER_PREFIX))) {
+        *name = x->query->user;
+        x->result = (struct can_i_result){
+            .decided_by = "account",
+            .names = name,
+            .n_names = 1,
+            .reason = "the user is disabled",
+            .remedy = arena_format(x->arena, "as root: confman user enable %.*s", SPAN_ARG(*name)),
+        };
+        return;
+    }
     *name = span_from(x->query->user, sizeof(ACCOUNT_USER_PREFIX) - 1);
     x->result = (struct can_i_result){
         .decided_by = "account",

@@ -181,9 +181,8 @@ void can_i_evaluate_roles(struct can_i_evaluation *evaluation)
 {
     const struct auth *auth = evaluation->machine->auth;
     struct can_i_result *r = &evaluation->result;
-    struct auth_names roles;
-    enum err e = auth_user_roles(auth, evaluation->query->user, evaluation->arena, &roles);
-    CHECK(e == ERR_OK && auth_enabled(auth));
+    struct auth_names roles = auth_roles_of(auth, evaluation->query->user);
+    CHECK(auth_who(auth, evaluation->query->user) && auth_enabled(auth));
     r->allowed = is_allowed(evaluation, evaluation->machine);
     if (!r->allowed) {
         if (!evaluation->only_yes)

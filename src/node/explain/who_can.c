@@ -129,7 +129,7 @@ static void add(struct search *s, enum who_can_type type, struct span name, stru
 static bool is_active(const struct search *s, struct span user)
 {
     struct node *n = s->call->node;
-    return auth_who(n->machine.auth, user) && !account_user_is_disabled(n, user);
+    return auth_who(n->machine.auth, user) && !user_is_disabled(n, user);
 }
 
 static void visit_user(struct search *s, struct span user)
@@ -145,6 +145,7 @@ static void visit_user(struct search *s, struct span user)
     }
     enum who_can_type type = project_key_of(x->machine->auth, user, &key)   ? WHO_CAN_KEY
                              : span_starts(user, SPAN(ACCOUNT_USER_PREFIX)) ? WHO_CAN_ACCOUNT
+                             : auth_is_group(user)                          ? WHO_CAN_GROUP
                                                                             : WHO_CAN_USER;
     add(s, type, user, SPAN_NONE, result);
 }

@@ -18,3 +18,4 @@ int64_t account_key_expiry_ms(struct call *call);
 /* Authenticates the call by a service account key, using this member's applied state, and sets the
  * caller's user. Returns ERR_AUTH_TOKEN if the key is invalid. */
 enum err account_authenticate(struct call *call, struct span token) MUST_CHECK;
+bool account_user_is_disabled(struct node *n, struct span user);

@@ -5,6 +5,7 @@
 #include "io/cipher/cipher.h"
 #include "node/identity/deleted_users.h"
 #include "node/identity/login_int.h"
+#include "node/identity/people/people.h"
 
 enum { SCAN_KEYS = 2000 /* tokens examined per tick */, TOKEN_AHEAD_MS_MAX = 3600 * 1000 };
 
@@ -47,12 +48,16 @@ static bool mount_was_disabled(struct node *n, const struct bearer_token *t, int
 }
 
 /* True if a token that was created at the revision `created` is no longer valid because of its
- * user. There are two cases:
+ * user. There are three cases:
+ * - The user is disabled, or has been since then.
  * - The user is a service account whose tokens have been revoked since then.
  * - Authentication is enabled, and the user does not exist or has been deleted since then. */
 static bool user_was_revoked(struct node *n, struct span user, int64_t created)
 {
     const struct auth *auth = n->machine.auth;
+    struct disabled_user d = disabled_user_of(n, user);
+    if (d.disabled || (d.record && d.record->mod_revision > created))
+        return true;
     if (span_starts(user, SPAN(ACCOUNT_USER_PREFIX)) &&
         is_marked_since(n, SPAN(BEARER_ACCOUNT_MARKERS), user, created))
         return true;

@@ -3,7 +3,19 @@
  * registry. It keeps them from outliving the credential that they were obtained with. */
 #include "node/identity/login_int.h"
 #include "core/account/account.h"
+#include "node/identity/people/people.h"
 #include "wire/oidc/oidc.h"
+
+/* Disabling or enabling a user changes the fingerprint, as a new password does. */
+static void hash_password(const struct node *n, struct span user, struct span stored,
+                          uint8_t out[TOKEN_HASH])
+{
+    struct disabled_user d = disabled_user_of(n, user);
+    uint64_t salt = (2 * (uint64_t)d.disabled_ms + d.disabled) << 1; /* An ID drops the last bit. */
+    token_hash(stored, out);
+    for (size_t i = 0; i < sizeof(salt); i++)
+        out[i] ^= (uint8_t)(salt >> 8 * (sizeof(salt) - 1 - i));
+}
 
 /* Returns a hash of the user's stored password hash, or an empty span if there is none. It changes
  * whenever a password is set, even to the same value, because bcrypt salts its hash. */
@@ -14,7 +26,7 @@ static struct span password_fingerprint(struct node *n, struct span user, struct
     if (!auth_user_secret(n->machine.auth, user, &hash, &no_password) || no_password || !hash.len)
         return SPAN_NONE;
     uint8_t *fingerprint = arena_alloc(arena, TOKEN_HASH);
-    token_hash(hash, fingerprint);
+    hash_password(n, user, hash, fingerprint);
     return span_of(fingerprint, TOKEN_HASH);
 }
 
@@ -27,7 +39,7 @@ uint64_t credential_password_fingerprint(const struct node *n, struct span user)
     if (!auth_user_secret(n->machine.auth, user, &hash, &no_password) || no_password ||
         !span_starts(hash, SPAN("$")))
         return 0;
-    token_hash(hash, digest);
+    hash_password(n, user, hash, digest);
     for (size_t i = 0; i < sizeof(id); i++)
         id = id << 8 | digest[i];
     return id | 1;
@@ -168,6 +180,8 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t)
      * had a password when the token was issued. */
     if ((session || o->kind == BEARER_ORIGIN_PASSWORD || o->password.len) &&
         !span_equal(o->password, password_fingerprint(n, t->user, &n->turn)))
+        return BEARER_ENDED;
+    if (disabled_user_of(n, t->user).disabled)
         return BEARER_ENDED;
     int64_t end_ms = bearer_sooner(o->ends_ms, account_end_ms(n, t));
     if (!session)

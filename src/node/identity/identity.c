@@ -3,6 +3,7 @@
 #include "node/identity/deleted_users.h"
 #include "node/identity/login_int.h"
 #include "node/identity/oidc.h"
+#include "node/identity/people/people.h"
 #include "node/identity/revoke.h"
 
 static bool open(struct node *n)
@@ -60,6 +61,7 @@ static bool begin(struct node *n)
     password_revisions_reset(&n->state.identity->logins.ages, auth_revision(n->machine.auth));
     n->state.identity->logins.disabled_revision = find_disabled_revision(n);
     deleted_users_load_from_journal(n);
+    disabled_users_reload(n);
     replica_set_author_check(n, login_check_forwarded_author);
     return initial_root_load_password_file(n);
 }
@@ -83,12 +85,14 @@ static void close(struct node *n)
 static void authorized(struct node *n, const struct reply *reply)
 {
     deleted_users_on_user_deleted_or_added(n, reply);
+    oidc_follow_groups(n);
     login_on_auth_applied(n, reply);
 }
 
 static void installed(struct node *n)
 {
     deleted_users_load_from_journal(n);
+    disabled_users_reload(n);
     login_clear_caches(n);
     n->state.identity->logins.disabled_revision = find_disabled_revision(n);
 }
@@ -96,6 +100,7 @@ static void installed(struct node *n)
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     revocations_on_keys_changed(n, d->own, d->n_own);
+    disabled_users_on_keys_changed(n, d->own, d->n_own);
     login_on_keys_changed(n, d->own, d->n_own);
 }
 
@@ -113,6 +118,7 @@ static void on_tick(struct node *n)
     login_update_last_caught_up_time(n);
     login_tick(n);
     revocations_tick(n);
+    oidc_expire_roles(n);
     client_tokens_delete_expired(n);
 }
 

@@ -210,8 +210,8 @@ bool login_credential_is_revoked(struct call *call, struct span user);
  * normally ERR_AUTH_TOKEN. If this member lags and may have missed the credential's renewal,
  * returns ERR_UNHEALTHY, so that the client tries again. */
 enum err login_get_error_for_invalid_credential(const struct call *call);
-/* True if the user must be refused even with a valid credential. Either the user is a disabled
- * service account, or this region's copy of the users and roles is too stale to be trusted. */
+/* True if the user must be refused even with a valid credential. Either the user is
+ * disabled, or this region's copy of the users and roles is too stale to be trusted. */
 bool login_user_is_blocked(struct node *n, struct span user);
 /* True if the credential that opened this stream is no longer valid, but the stream has not been
  * ended yet. No data may be sent on such a stream; treat it as if its send queue were full. */
@@ -454,6 +454,8 @@ void oidc_build_logout_url(struct node *n, struct span id_token_hint, struct are
 void oidc_handle_backchannel_logout(struct call *call);
 void oidc_continue_backchannel_logout(struct call *call);
 
-/* True if the user is a disabled service account. Its roles then grant no permissions, not even for
+/* Returns why the group (auth_is_group) cannot be given a role, or NULL. */
+const char *oidc_group_error(const struct node *n, struct span name, struct arena *arena);
+/* True if the user or service account is disabled. Its roles then grant no permissions, not even for
  * work that it scheduled, started or approved earlier. */
-bool account_user_is_disabled(struct node *n, struct span user);
+bool user_is_disabled(struct node *n, struct span user);

@@ -104,6 +104,9 @@ struct identity {
     struct revision_age revision_ages[REVISION_AGES];
     int64_t keep_signouts_ms;  /* see may_forget_signout */
     bool keeps_revocations;    /* see revocations_keep_expired */
+    bool has_disabled_users;   /* Some user is or was disabled. */
+    uint64_t group_changes;    /* see oidc_follow_groups */
+    int64_t expiry_scan_ms;    /* when oidc_expire_roles scans next */
     struct reach *reconciling; /* the stepwise changes of users and roles, newest first */
 };
 

@@ -1,4 +1,5 @@
 /* Verifies and hashes passwords on worker threads, and issues the resulting tokens. */
+#include "node/identity/people/people.h"
 #include "node/identity/login_int.h"
 #include "api/rest/access/access.h"
 #include <stdio.h>
@@ -592,6 +593,8 @@ static void on_password_checked(struct login *l)
     if (e == ERR_AUTH_FAILED)
         l->call->caller.ops->failed(l->call, user_of(l), e);
     record_attempt(l, e);
+    if (e == ERR_OK && !l->given && disabled_user_of(n, user_of(l)).disabled)
+        e = ERR_USER_DISABLED;
     /* The users may not have arrived yet. The attempt counts all the same, because those that are
      * here can log in. */
     if (e == ERR_AUTH_FAILED && cluster_awaits_region(n))

@@ -1,6 +1,7 @@
 /* Verifies the tokens of OIDC issuers and maps their claims to users and roles. */
 #include "node/identity/oidc.h"
 #include "node/identity/oidc_int.h"
+#include "node/identity/people/people.h"
 #include "node/identity/revoke.h"
 
 enum { REFUSALS_MS = 1000, REFUSALS_LOGGED = 3 };
@@ -50,8 +51,7 @@ struct oidc_expected_claims oidc_expected_claims(const struct oidc *o, bool of_l
 
 /* Returns the user name "oidc:NAME". With several tenants it is "oidc:NAME@TENANT", because names
  * are unique only within a tenant. */
-static struct span build_user_name(const struct oidc *o, const struct oidc_claims *c,
-                                   struct arena *arena)
+struct span oidc_user_name(const struct oidc *o, const struct oidc_claims *c, struct arena *arena)
 {
     bool many = strchr(o->is.tenants, ',') != NULL;
     struct buf b;
@@ -99,9 +99,12 @@ static enum err accept_and_cache(struct call *call, struct span user, enum cache
     struct node *n = call->node;
     uint8_t hash[TOKEN_HASH];
     int64_t left = ends_ms - loop_wall_ms(n->loop);
+    if (scope == SCOPE_ALL && left > confirmation_interval_ms(n))
+        left = confirmation_interval_ms(n);
     int64_t until_ms = loop_now_ms(n->loop) + (left < LOGIN_SEEN_MS ? left : LOGIN_SEEN_MS);
-    /* The issuer's keys may have changed while the call waited for a role update. */
-    if (oidc_signing_key_was_removed_by_issuer(n, call->caller.signing_key))
+    /* The issuer's keys or the user may have changed while the call waited for a role update. */
+    if (oidc_signing_key_was_removed_by_issuer(n, call->caller.signing_key) ||
+        disabled_user_of(n, user).disabled)
         return ERR_AUTH_TOKEN;
     call->caller.who = principal_new(&n->alloc, user);
     if (call->caller.by_login) /* A login's ID token has not been checked as a bearer token. */
@@ -116,7 +119,7 @@ static enum err accept_and_cache(struct call *call, struct span user, enum cache
 
 /* A verified OIDC token, held while its user is created and the user's roles are updated. */
 struct oidc_proof {
-    struct oidc_claims claims; /* only the times and the results of the rules */
+    struct oidc_claims claims; /* only the times, the groups and the results of the rules */
     struct auth_goal goal;
     unsigned updates;
 };
@@ -146,6 +149,7 @@ static enum err update_roles(struct call *call, enum err last)
     bool no_quorum = cluster_is_leaderless(n) && !call->caller.by_login;
     int64_t ends_ms = oidc_compute_role_changes_from_claims(
         call, &p->claims, last == ERR_OK && !no_quorum, &call->arena, &p->goal);
+    oidc_plan_groups(call, &p->claims, !p->updates && !no_quorum, &call->arena, &p->goal);
     if (postpones_grants(n) && !call->caller.by_login && only_grants(n, &p->goal))
         return accept_and_cache(call, p->goal.user, SCOPE_GRANTS_POSTPONED, ends_ms);
     enum err e = last;
@@ -171,9 +175,10 @@ static void on_user_reconciled(struct call *call, enum err e)
 static enum err accept_without_update(struct call *call, const struct oidc_claims *c)
 {
     struct node *n = call->node;
-    struct auth_goal goal = { .user = build_user_name(oidc_get_caller_issuer(call), c, &n->turn) };
+    struct auth_goal goal = { .user = oidc_user_name(oidc_get_caller_issuer(call), c, &n->turn) };
     if (!call->caller.was_authenticated) {
         oidc_compute_role_changes_from_claims(call, c, false, &n->turn, &goal);
+        oidc_plan_groups(call, c, false, &n->turn, &goal);
         if (goal.n_roles || !only_grants(n, &goal))
             return ERR_UNHEALTHY;
     }
@@ -194,6 +199,13 @@ static enum err accept_user(struct call *call, const struct oidc_claims *c, stru
 {
     struct node *n = call->node;
     struct caller *caller = &call->caller;
+    const char *why =
+        disabled_user_refusal(n, oidc_user_name(oidc_get_caller_issuer(call), c, &n->turn),
+                              caller->by_login ? 0 : c->issued_s);
+    if (why) {
+        oidc_refused(n, call, OIDC_USER, why);
+        return ERR_AUTH_TOKEN;
+    }
     n->metrics.oidc_tokens++;
     if (!caller->said.len)
         caller->said = arena_copy(&call->arena, token);
@@ -201,12 +213,13 @@ static enum err accept_user(struct call *call, const struct oidc_claims *c, stru
         return accept_without_update(call, c);
     caller->proof = ARENA_NEW(&call->arena, struct oidc_proof);
     *caller->proof = (struct oidc_proof){
-        .claims = { .issued_s = c->issued_s,
+        .claims = { .groups = c->groups,
+                    .issued_s = c->issued_s,
                     .expires_s = c->expires_s,
                     .matched = copy_rule_results(call, c->matched),
                     .there = copy_rule_results(call, c->there),
                     .from_userinfo = copy_rule_results(call, c->from_userinfo) },
-        .goal.user = build_user_name(oidc_get_caller_issuer(call), c, &call->arena),
+        .goal.user = oidc_user_name(oidc_get_caller_issuer(call), c, &call->arena),
     };
     int64_t ttl_ms = n->params.oidc_session_ttl * 1000;
     caller->session_ms =
@@ -235,6 +248,7 @@ static enum err verify_claims(struct call *call, struct span claims, struct span
         return ERR_AUTH_TOKEN;
     }
     oidc_match_requirements(claims, caller->info, span_text(o->is.require), &c);
+    oidc_read_groups(o, claims, caller->info, may_wait ? &call->arena : &n->turn, &c);
     enum oidc_fault fault = oidc_validate_claims(&c, &wanted);
     bool more =
         (fault == OIDC_FINE || fault == OIDC_USER || fault == OIDC_CLAIM) && c.lacks && may_wait;
@@ -262,7 +276,7 @@ bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span 
         return false;
     oidc_match_requirements(parts.claims, info, span_text(o->is.require), &c);
     if (oidc_validate_claims(&c, &wanted) != OIDC_FINE ||
-        !span_equal(build_user_name(o, &c, &n->turn), user))
+        !span_equal(oidc_user_name(o, &c, &n->turn), user))
         return false;
     for (size_t i = 0; i < o->n_rules; i++) {
         bool given = false;
@@ -270,11 +284,12 @@ bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span 
             given = given || (c.matched[k] && span_equal(o->rules[k].role, o->rules[i].role));
         /* The user has a role that the refreshed token no longer grants. The renewal fails, because
          * only a new login can revoke the role. */
-        if (!given && auth_has_role(n->machine.auth, user, o->rules[i].role))
+        if (!given && auth_has_own_role(n->machine.auth, user, o->rules[i].role))
             return false;
     }
     *ends_ms = (c.expires_s + OIDC_SKEW_S) * 1000;
-    return true;
+    oidc_read_groups(o, parts.claims, info, &n->turn, &c);
+    return oidc_confirm_renewal(o, &c, user);
 }
 
 bool oidc_has_valid_signature(struct call *call, struct span token)

@@ -7,6 +7,7 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "node/identity/oidc_int.h"
+#include "node/identity/people/people.h"
 
 void oidc_append_param(struct buf *out, const char *name, struct span value)
 {
@@ -178,6 +179,7 @@ static bool lacks_claims(const struct oidc_exchange *x)
                           o->n_rules, &n->turn, &c) != ERR_OK)
         return false;
     oidc_match_requirements(parts.claims, SPAN_NONE, span_text(o->is.require), &c);
+    oidc_read_groups(o, parts.claims, SPAN_NONE, &n->turn, &c);
     return c.lacks;
 }
 

@@ -30,6 +30,7 @@ struct oidc_job {
 struct oidc_settings {
     const char *name; /* empty for the primary issuer (oidc-issuer) */
     const char *issuer, *audience, *client_id, *user_claim, *map, *tenants, *ca_file, *require;
+    const char *groups_claim;
 };
 
 struct oidc {
@@ -78,6 +79,8 @@ struct oidc {
 
 struct oidc *
 oidc_get_caller_issuer(const struct call *call); /* the issuer selected for the caller's token */
+/* Returns the issuer whose users have names like this one, or NULL. */
+const struct oidc *oidc_issuer_of_user(const struct node *n, struct span user);
 /* Selects the issuer by the token's "iss" claim, which is not yet verified. */
 void oidc_select_issuer(struct call *call, struct span token);
 
@@ -109,6 +112,7 @@ enum oidc_fault oidc_verify_caller_signature(struct call *call, struct span toke
 
 /* ---- oidc.c: tokens ---- */
 
+struct span oidc_user_name(const struct oidc *o, const struct oidc_claims *c, struct arena *arena);
 /* Counts and logs a rejected token. call may be NULL; if it is a login, the reason is saved in it
  * to be shown to the user. */
 void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const char *why);

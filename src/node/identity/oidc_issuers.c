@@ -56,7 +56,7 @@ static const char *add_issuer(struct node *n, size_t place, struct oidc_settings
 {
     struct oidc *o = n->state.identity->issuers[place] = mem_zero(&n->alloc, sizeof(*o));
     const char **texts[] = { &is.name, &is.issuer,  &is.audience, &is.user_claim,
-                             &is.map,  &is.ca_file, &is.require };
+                             &is.map,  &is.ca_file, &is.require,  &is.groups_claim };
     arena_open(&o->texts, &n->alloc);
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
         *texts[i] = arena_text(&o->texts, span_text(*texts[i]));
@@ -85,16 +85,17 @@ static uint8_t issuer_index(const struct node *n, struct span issuer)
 
 static const char *add_entry(struct node *n, size_t place, const char *name, json_t *entry)
 {
-    struct oidc_settings is = { name, "", "", "", "sub", "", "", "", "" };
+    struct oidc_settings is = { name, "", "", "", "sub", "", "", "", "", "groups" };
     if (place == OIDC_ISSUERS_MAX)
         return "the file can have at most 15 issuers";
     if (!bearer_name_good(span_text(name)) || strlen(name) > ISSUER_NAME_MAX)
         return "a name has 1 to 32 letters, digits, dots, hyphens and underscores";
-    if (json_unpack(entry, "{sssss?ss?ss?ss?s!}", "issuer", &is.issuer, "audience", &is.audience,
+    if (json_unpack(entry, "{sssss?ss?ss?ss?ss?s!}", "issuer", &is.issuer, "audience", &is.audience,
                     "user-claim", &is.user_claim, "map", &is.map, "ca-file", &is.ca_file, "require",
-                    &is.require) != 0 ||
+                    &is.require, "groups-claim", &is.groups_claim) != 0 ||
         strlen(is.audience) >= PARAM_TEXT_MAX)
-        return "it needs the strings issuer and audience, and may have user-claim, require, map "
+        return "it needs the strings issuer and audience, and may have user-claim, groups-claim, "
+               "require, map "
                "and ca-file";
     if (issuer_index(n, span_text(is.issuer)) || strcmp(is.issuer, n->params.oidc_issuer) == 0)
         return "its issuer is named twice";
@@ -131,7 +132,7 @@ bool oidc_open(struct node *n, char *why)
     const struct params *p = &n->params;
     struct oidc_settings own = {
         "",          p->oidc_issuer,  p->oidc_audience, p->oidc_client_id, p->oidc_user_claim,
-        p->oidc_map, p->oidc_tenants, p->oidc_ca_file,  p->oidc_require
+        p->oidc_map, p->oidc_tenants, p->oidc_ca_file,  p->oidc_require,   p->oidc_groups_claim
     };
     const char *error = p->oidc_issuer[0] ? add_issuer(n, 0, own) : NULL, *name;
     size_t place = 1;
@@ -191,6 +192,20 @@ void oidc_tick(struct node *n)
     for (size_t i = 0; i < OIDC_ISSUERS_MAX; i++)
         if (all->issuers[i])
             oidc_refresh_keys_if_due(all->issuers[i]);
+}
+
+const struct oidc *oidc_issuer_of_user(const struct node *n, struct span user)
+{
+    struct oidc *const *issuers = n->state.identity->issuers;
+    if (span_starts(user, SPAN(OIDC_USER_PREFIX)))
+        return issuers[0];
+    struct span prefix = span_cut(&user, ':');
+    if (!span_is(span_cut(&prefix, '-'), "oidc"))
+        return NULL;
+    for (size_t i = 1; i < OIDC_ISSUERS_MAX && issuers[i]; i++)
+        if (span_is(prefix, issuers[i]->is.name))
+            return issuers[i];
+    return NULL;
 }
 
 struct oidc *oidc_get_caller_issuer(const struct call *call)

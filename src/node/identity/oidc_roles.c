@@ -68,7 +68,7 @@ static void load_record(const struct oidc *o, struct span user, struct record *r
         /* An earlier release stored only an expiry in this record, and did not store which rules
          * had matched. For such a record, assume that a rule has matched if the user currently has
          * the rule's role. */
-        bool covered = !rest.len && auth_has_role(n->machine.auth, user, o->rules[i].role);
+        bool covered = !rest.len && auth_has_own_role(n->machine.auth, user, o->rules[i].role);
         r->rules[i] = (struct rule_state){ .id = rule_id(n, &o->rules[i]),
                                            .until_s = covered ? r->expires_ms / 1000 : 0 };
     }
@@ -224,7 +224,7 @@ int64_t oidc_compute_role_changes_from_claims(struct call *call, const struct oi
         propose_record(o, &r);
     for (size_t i = 0; i < o->n_rules; i++) {
         struct span role = o->rules[i].role;
-        if (!auth_has_role(n->machine.auth, goal->user, role)) {
+        if (!auth_has_own_role(n->machine.auth, goal->user, role)) {
             if (c->matched[i] && r.rules[i].until_s && role_exists(n, role))
                 grants[goal->n_roles++] = role;
             continue;

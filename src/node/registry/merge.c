@@ -89,7 +89,7 @@ static enum err authorize(void *context, const struct provisional_access *a)
         return ERR_OK;
     if (credential_id_is_revoked(n, a->author, a->credential, a->accepted_wall_ms))
         return ERR_AUTH_TOKEN;
-    if (account_user_is_disabled(n, a->author))
+    if (user_is_disabled(n, a->author))
         return ERR_PERMISSION_DENIED;
     return authorize_user_for_resource(n, a->author, call_acl_resource_for_key(CALL_PUT, a->key));
 }

@@ -213,7 +213,14 @@ static enum err check_user_exists(struct call *call, const char **detail)
     const struct access_request *a = call->rest->access;
     struct auth_names unused;
     *detail = NULL;
-    if (a->verb != ACCESS_USER_SET || !a->must_exist)
+    if (a->verb != ACCESS_USER_SET)
+        return ERR_OK;
+    if (auth_is_group(a->name) && a->goal.n_roles &&
+        (*detail = oidc_group_error(call->node, a->name, &call->arena)))
+        return ERR_BAD_REQUEST;
+    /* A user who was deleted while disabled can still be enabled. */
+    if (!a->must_exist || (!a->keeps_disabled && !a->disabled && !a->goal.n_roles &&
+                           disabled_user_load(call->node->machine.kv, a->name).disabled))
         return ERR_OK;
     return auth_user_roles(call->node->machine.auth, a->name, &call->arena, &unused);
 }
@@ -295,6 +302,8 @@ static void plan_revocation(struct call *call)
 static bool start_change(struct call *call, enum err *e)
 {
     struct access_request *a = call->rest->access;
+    if (users_change_disabled(call))
+        return false;
     if (a->verb == ACCESS_ROLE_REVOKE)
         plan_revocation(call);
     if (a->verb == ACCESS_USER_SET && call->node->machine.level >= MACHINE_LEVEL_AUTH_IF)

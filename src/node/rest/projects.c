@@ -60,11 +60,32 @@ static enum err get_project(struct project_call *c)
     return ERR_OK;
 }
 
+static enum err check_group(struct project_call *c, struct span group)
+{
+    struct auth_names users;
+    struct project_role role;
+    size_t others = 0;
+    if (c->asked->verb == PROJECT_MEMBER_REMOVE)
+        return ERR_OK;
+    const char *why = oidc_group_error(c->request.call->node, group, c->arena);
+    if (why)
+        return fail(c, ERR_PROJECT_INVALID, why);
+    auth_users(c->machine->auth, c->arena, &users);
+    for (size_t i = 0; i < users.n; i++)
+        others += auth_is_group(users.items[i]) && !span_equal(users.items[i], group) &&
+                  project_role_of(c->machine->auth, users.items[i], c->asked->name, &role);
+    return others < PROJECT_GROUPS_MAX ? ERR_OK
+                                       : fail(c, ERR_PROJECT_CONFLICT,
+                                              "a project has at most 100 groups; remove one first");
+}
+
 /* Another project's key cannot be added either. That would change what its application gets, and
  * give a role to whoever can rotate the key. It can be removed if root has given it a role. */
 static enum err check_user(struct project_call *c, struct span user)
 {
     struct project_role role;
+    if (auth_is_group(user))
+        return check_group(c, user);
     if (!auth_who(c->machine->auth, user))
         return fail(c, ERR_USER_NOT_FOUND,
                     arena_format(c->arena,
@@ -92,7 +113,7 @@ static struct auth_goal *member_goal(struct project_call *c, const struct projec
                                 .roles = names,
                                 .n_roles = role != NULL,
                                 .roles_taken = names + 1,
-                                .user_must_exist = true };
+                                .user_must_exist = !auth_is_group(c->asked->user) };
     for (size_t i = 0; i < all.n; i++)
         if (!span_equal(all.items[i], names[0]))
             names[1 + goal->n_roles_taken++] = all.items[i];
@@ -230,7 +251,7 @@ static enum err check_not_mapped(struct project_call *c, const struct auth_goal 
     for (size_t i = 0; i < c->change.n_rules; i++) {
         struct span role = project_role_name(c->change.rules[i].role, c->arena);
         bool wanted = goal->n_roles && span_equal(goal->roles[0], role);
-        if (wanted != auth_has_role(c->machine->auth, goal->user, role))
+        if (wanted != auth_has_own_role(c->machine->auth, goal->user, role))
             return fail(
                 c, ERR_PROJECT_CONFLICT,
                 arena_format(c->arena,
@@ -246,10 +267,14 @@ static enum err change_member(struct project_call *c)
     const struct project_request *asked = c->asked;
     struct project_role held;
     bool removes = asked->verb == PROJECT_MEMBER_REMOVE;
-    if (removes && !project_role_of(c->machine->auth, asked->user, asked->name, &held))
-        return fail(
-            c, ERR_NOT_FOUND,
-            arena_format(c->arena, "%.*s is not a member of the project", SPAN_ARG(asked->user)));
+    if (removes && !project_own_role_of(c->machine->auth, asked->user, asked->name, &held))
+        return fail(c, ERR_NOT_FOUND,
+                    arena_format(c->arena,
+                                 project_role_of(c->machine->auth, asked->user, asked->name, &held)
+                                     ? "%.*s is a member only through a group; remove the group, "
+                                       "or remove the user from it at the issuer"
+                                     : "%.*s is not a member of the project",
+                                 SPAN_ARG(asked->user)));
     struct request r = { .type = REQUEST_AUTH_UPDATE,
                          .goal = member_goal(c, removes ? NULL : &asked->role) };
     enum err e = check_user(c, asked->user);

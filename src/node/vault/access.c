@@ -25,11 +25,11 @@ bool vault_token_has_root_access(struct vault_work *w, const struct bearer_token
 
 json_t *vault_get_token_policies(struct vault_work *w, const struct bearer_token *t)
 {
-    struct auth_names roles;
+    struct auth_names roles = auth_roles_of(auth_of(w), t->user);
     if (!t->chosen && !auth_enabled(auth_of(w)))
         return vault_split_commas(w, AUTH_ROOT);
     json_t *names = vault_autorelease(w, json_array());
-    if (!t->chosen && auth_user_roles(auth_of(w), t->user, w->arena, &roles) == ERR_OK)
+    if (!t->chosen)
         for (size_t i = 0; i < roles.n; i++)
             vault_list_insert_sorted(names, roles.items[i]);
     for (struct span rest = t->policies; rest.len;) {

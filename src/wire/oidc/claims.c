@@ -271,6 +271,27 @@ void oidc_match_requirements(struct span json, struct span info, struct span req
     json_decref(more);
 }
 
+struct oidc_groups oidc_parse_groups(struct span json, struct span info, struct span claim,
+                                     struct arena *arena)
+{
+    json_t *token = oidc_parse_json_object(json);
+    json_t *more = info.len ? oidc_parse_json_object(info) : NULL;
+    struct span subject = jsonr_get_text(token, "sub");
+    bool same = subject.len && span_equal(jsonr_get_text(more, "sub"), subject);
+    struct sources s = { token, same ? more : NULL };
+    const json_t *by, *v = find_in_sources(&s, claim, &by);
+    size_t n = json_is_string(v) ? 1 : json_array_size(v);
+    struct oidc_groups groups = { ARENA_ARRAY(arena, struct span, n + 1), 0, v, v && by != token };
+    for (size_t i = 0; i < n; i++) {
+        struct span name = jsonr_string_to_span(json_is_string(v) ? v : json_array_get(v, i));
+        if (name.len)
+            groups.items[groups.n++] = arena_copy(arena, name);
+    }
+    json_decref(token);
+    json_decref(more);
+    return groups;
+}
+
 #define LOGOUT_EVENT "http://schemas.openid.net/event/backchannel-logout"
 
 enum err oidc_parse_claims(struct span json, struct span info, struct span user_claim,

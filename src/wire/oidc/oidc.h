@@ -81,7 +81,17 @@ struct oidc_rule {
  * valid entry, so this form is not ambiguous. */
 bool oidc_parse_role_mappings(struct span text, struct oidc_rule rules[OIDC_RULES_MAX], size_t *n);
 
+struct oidc_groups {
+    struct span *items;
+    size_t n;
+    bool known, from_userinfo; /* `known` is false if the claim is missing. */
+};
+/* Reads a claim that is a text or a list of texts. `info` is as for oidc_parse_claims. */
+struct oidc_groups oidc_parse_groups(struct span json, struct span info, struct span claim,
+                                     struct arena *arena);
+
 struct oidc_claims {
+    struct oidc_groups groups;                /* oidc_parse_claims leaves them empty. */
     struct span issuer, tenant, nonce, party; /* iss, tid, nonce, azp */
     struct span subject, session;             /* sub, sid */
     struct span *audiences;

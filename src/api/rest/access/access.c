@@ -398,19 +398,17 @@ static enum err read_update(struct reading *r, const json_t *body)
     static const char *const of_role[] = { "create", "add_permissions", "remove_permissions",
                                            NULL };
     bool role = r->route == ROUTE_ROLE;
-    const char *disabled = r->route == ROUTE_ACCOUNT ? "disabled" : NULL;
-    const char *of_user[] = { "create", "roles", "add_roles", "remove_roles", disabled, NULL };
+    const char *of_user[] = { "create", "roles", "add_roles", "remove_roles", "disabled", NULL };
     const json_t *create = json_object_get(body, "create");
     if (!access_has_only_fields(body, role ? of_role : of_user))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            role ? "unknown field; known are create, add_permissions and "
                                   "remove_permissions"
                                 : "unknown field; known are create, roles, add_roles, "
-                                  "remove_roles and, for a service account, disabled");
+                                  "remove_roles and disabled");
     if (create && !json_is_boolean(create))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "create must be true or false");
     r->ask->must_exist = !json_is_true(create);
-    r->ask->keeps_disabled = !json_object_get(body, "disabled");
     return role ? read_permission_changes(r, body) : read_role_changes(r, body);
 }
 
@@ -433,6 +431,8 @@ static enum err read_body(struct reading *r)
         e = read_roles(r, body);
     else if (r->ask->verb != ACCESS_ACCOUNT_KEY)
         e = read_grants(r, body);
+    r->ask->keeps_disabled =
+        (r->ask->partial || r->route == ROUTE_USER) && !json_object_get(body, "disabled");
     if (e == ERR_OK)
         e = account_body(body, r->ask, r->detail);
     if (e == ERR_OK && r->ask->verb == ACCESS_ACCOUNT_SET)
@@ -729,15 +729,17 @@ static void roles_of(struct jsonw *w, const struct auth *auth, struct span user,
     jsonw_array_end(w);
 }
 
-static void user_write(struct jsonw *w, const struct auth *auth, struct span user,
+static void user_write(struct jsonw *w, const struct machine *m, struct span user,
                        struct arena *arena)
 {
+    const struct auth *auth = m->auth;
     struct span hash;
     bool no_password;
     jsonw_object(w);
     jsonw_put_text(w, "name", user);
     if (auth_user_secret(auth, user, &hash, &no_password) && no_password)
         jsonw_put_bool(w, "no_password", true);
+    jsonw_put_bool_if_set(w, "disabled", disabled_user_load(m->kv, user).disabled);
     roles_of(w, auth, user, arena);
     jsonw_object_end(w);
 }
@@ -759,7 +761,7 @@ static void list_write(struct jsonw *w, const struct rest_call *call, const stru
         if (!rest_key_is_within_current_page(window, names.items[i]))
             continue;
         if (users)
-            user_write(w, auth, names.items[i], arena);
+            user_write(w, call->world->machine, names.items[i], arena);
         else
             role_write(w, call->world->machine, names.items[i], false, arena);
     }
@@ -771,8 +773,7 @@ static void list_write(struct jsonw *w, const struct rest_call *call, const stru
 static void me_write(struct jsonw *w, const struct machine *m, const struct access_facts *f,
                      struct arena *arena)
 {
-    struct auth_names roles = { NULL, 0 };
-    bool known = f->author.len && auth_user_roles(f->auth, f->author, arena, &roles) == ERR_OK;
+    struct auth_names roles = auth_roles_of(f->auth, f->author);
     jsonw_object(w);
     jsonw_put_bool(w, "authentication", auth_enabled(f->auth));
     jsonw_name(w, "user");
@@ -783,7 +784,7 @@ static void me_write(struct jsonw *w, const struct machine *m, const struct acce
     jsonw_put_bool(w, "admin",
                    !auth_enabled(f->auth) || auth_has_role(f->auth, f->author, AUTH_ROOT));
     jsonw_put_array(w, "roles");
-    for (size_t i = 0; known && i < roles.n; i++)
+    for (size_t i = 0; i < roles.n; i++)
         role_write(w, m, roles.items[i], true, arena);
     jsonw_array_end(w);
     jsonw_object_end(w);
@@ -898,7 +899,7 @@ void rest_respond_access(const struct rest_call *call, const struct access_facts
         break;
     case ACCESS_USER:
     case ACCESS_USER_SET:
-        user_write(&w, f->auth, a->name, arena);
+        user_write(&w, call->world->machine, a->name, arena);
         break;
     case ACCESS_USER_PASSWORD:
     case ACCESS_USER_OWN_PASSWORD:
@@ -913,7 +914,7 @@ void rest_respond_access(const struct rest_call *call, const struct access_facts
         jsonw_object_end(&w);
         break;
     case ACCESS_ACCOUNT_SET:
-        user_write(&w, f->auth, a->goal.user, arena);
+        user_write(&w, call->world->machine, a->goal.user, arena);
         break;
     case ACCESS_ACCOUNT_DROP:
     case ACCESS_ACCOUNT_DELETE:

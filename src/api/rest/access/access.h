@@ -69,9 +69,9 @@ struct access_request {
     /* The following fields are for service accounts. */
     const struct span *listed_keys; /* the API key IDs in a PUT's "keys" field; NULL if absent */
     size_t n_listed_keys;
-    /* True if a partial update omits "disabled". */
+    /* True if a partial update, or any change of a user, omits "disabled". */
     bool keeps_disabled;
-    bool disabled; /* true to disable the service account */
+    bool disabled; /* true to disable the service account or user */
     bool rotates;  /* true if the account's other API keys expire after grace_s */
     /* True if the Raft proposal that writes a service account's record also updates the account's
      * user. Older cluster versions need a second proposal for the user. */

@@ -25,8 +25,8 @@ static enum err check_fields(const json_t *body, enum access_verb verb, const ch
           { "roles", "disabled", "name", "user", "keys" },
           "unknown field; the body of an account has roles and disabled" },
         { ACCESS_USER_SET,
-          { "roles", "name" },
-          "unknown field; the body of a user has roles. Set a password with POST "
+          { "roles", "disabled", "name" },
+          "unknown field; the body of a user has roles and disabled. Set a password with POST "
           "/v1/users/NAME?action=password" },
         { ACCESS_USER_PASSWORD,
           { "password" },

@@ -70,19 +70,21 @@ void project_answer_list(const struct rest_call *call, const struct project_view
     http_finish_json_response(w, 200, arena, out);
 }
 
-static void write_members(struct jsonw *w, const struct auth *auth, struct span project,
+static void write_members(struct jsonw *w, const struct project_view *view, struct span project,
                           struct arena *arena)
 {
+    const struct auth *auth = view->auth;
     struct auth_names users;
     struct project_role role;
     auth_users(auth, arena, &users);
     jsonw_put_array(w, "members");
     for (const struct span *user = users.items; user < users.items + users.n; user++) {
-        if (!project_role_of(auth, *user, project, &role) || project_is_key_role(*user, &role))
+        if (!project_own_role_of(auth, *user, project, &role) || project_is_key_role(*user, &role))
             continue;
         jsonw_object(w);
         jsonw_put_text(w, "user", *user);
         write_role(w, &role);
+        jsonw_put_bool_if_set(w, "disabled", disabled_user_load(view->kv, *user).disabled);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -119,7 +121,7 @@ void project_answer_one(const struct project_view *view, const struct project *p
     write_project(w, view, p, arena);
     if (view->sees_all ||
         (project_role_of(view->auth, view->caller, p->name, &role) && role.kind != PROJECT_APP)) {
-        write_members(w, view->auth, p->name, arena);
+        write_members(w, view, p->name, arena);
         write_keys(w, view, p->name, arena);
     }
     http_finish_json_response(w, 200, arena, out);

@@ -20,3 +20,7 @@ int auth_rpc_send_and_print(struct auth_rpc *c, const char *grpc_method,
 /* Prints a list of user or role names, as a table or as JSON. `title` is "users" or "roles". */
 void auth_rpc_print_user_or_role_names(const struct auth_rpc *c, const char *title,
                                        const struct span *names, size_t n);
+
+extern const struct cli_option opt_group_issuer;
+/* Returns the name of the user that stands for a group of the issuer that --issuer selects. */
+const char *cli_group_name(const struct options *o, const char *group, struct arena *arena);

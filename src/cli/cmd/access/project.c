@@ -2,6 +2,7 @@
 #include <string.h>
 #include <unistd.h>
 #include "cli/changes.h"
+#include "cli/cmd/access/auth_rpc.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
 #include "cli/request.h"
@@ -221,6 +222,16 @@ static int check_role(const struct options *o, struct cli_request *r)
                                  "approver or owner");
 }
 
+static int run_member(const struct options *o, struct arena *arena)
+{
+    struct options named = *o;
+    if (option_given(o, "issuer") && !option_flag(o, "group"))
+        return cli_error(EXIT_USAGE, "project member: --issuer needs --group");
+    if (option_flag(o, "group"))
+        named.args[3] = cli_group_name(o, o->args[3], arena);
+    return request_run(&named, arena);
+}
+
 static int write_key(const struct options *o, struct cli_request *r)
 {
     struct jsonw w;
@@ -279,6 +290,10 @@ static const struct cli_option opt_as = {
     .text = "a viewer reads; a developer also writes, or proposes where review is needed; an "
             "approver also approves; an owner also manages members and keys"
 };
+static const struct cli_option opt_group = {
+    "group", OPTION_FLAG,
+    .text = "USER is a group of single sign-on, as the issuer's tokens name it"
+};
 static const struct cli_option opt_key_environment = {
     "environment", OPTION_TEXT, "NAME", .text = "a key for the application in this environment",
     .excludes = "ci"
@@ -318,13 +333,16 @@ static const struct cli_verb project_verbs[] = {
     { "delete NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/projects/$1", .says = "OK",
       .text = "delete a project with its roles and its review rule; its data stays",
       .would = "delete project $1 with its roles and its review rule, and keep its data" },
-    { "member add [PROJECT] USER", VERB_WRITES, .method = "POST", .path = "/v1/projects/$2/members",
-      .body = "{user=$3, role=--as}", .names = { NAMES_PROJECT, .arg = 2 }, .prepare = check_role,
-      .says = "OK", .text = "add a member, or change a member's role", .options = { &opt_as },
+    { "member add [PROJECT] USER", VERB_WRITES, run_member, .method = "POST",
+      .path = "/v1/projects/$2/members", .body = "{user=$3, role=--as}",
+      .names = { NAMES_PROJECT, .arg = 2 }, .prepare = check_role, .says = "OK",
+      .text = "add a member, or change a member's role",
+      .options = { &opt_as, &opt_group, &opt_group_issuer },
       .would = "make $3 a member of project $2" },
-    { "member remove [PROJECT] USER", VERB_WRITES, .method = "DELETE",
+    { "member remove [PROJECT] USER", VERB_WRITES, run_member, .method = "DELETE",
       .path = "/v1/projects/$2/members?user=$3", .names = { NAMES_PROJECT, .arg = 2 }, .says = "OK",
-      .text = "remove a member", .would = "remove $3 from project $2" },
+      .text = "remove a member", .options = { &opt_group, &opt_group_issuer },
+      .would = "remove $3 from project $2" },
     { "member list [PROJECT]", VERB_READS, run_list_part, .method = "GET",
       .path = "/v1/projects/$2", .names = { NAMES_PROJECT, .arg = 2 }, .print = print_members,
       .text = "list the members" },

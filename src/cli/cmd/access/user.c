@@ -1,5 +1,6 @@
 /* `confman user` and `passwd`: users and their passwords. */
 #include <string.h>
+#include "base/format.h"
 #include "cli/client.h"
 #include "cli/cmd/access/auth_rpc.h"
 #include "cli/cmd/cmd.h"
@@ -8,6 +9,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/request.h"
 
 /* Gets the new password from the argument NAME:PASSWORD, from a file, or from the terminal.
  * NAME:PASSWORD works as in etcdctl, but other users of the machine can see the password. A name
@@ -144,6 +146,25 @@ static int user_delete(const struct options *o, struct arena *arena)
     return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/UserDelete", "the user is deleted");
 }
 
+/* Names the disabled users on standard error, because the output's layout is released. `name` is
+ * NULL for all users. */
+static void note_disabled(const struct options *o, const char *name)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, name ? "/v1/users/" : "/v1/users");
+    if (name)
+        path_add(&path, name, "");
+    json_t *answer = door_try(o, "GET", &path, SPAN_NONE), *list = json_object_get(answer, "users");
+    for (size_t i = 0; i < (name ? 1 : json_array_size(list)); i++) {
+        const json_t *user = name ? answer : json_array_get(list, i);
+        if (jsonr_get_bool(user, "disabled"))
+            cli_error(EXIT_DONE, "note: the user %s is disabled", jsonr_get_string(user, "name"));
+    }
+    json_decref(answer);
+    buf_close(&path);
+}
+
 static int user_get(const struct options *o, struct arena *arena)
 {
     struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
@@ -156,6 +177,7 @@ static int user_get(const struct options *o, struct arena *arena)
     if (pb_auth_user_get_response_decode(c->answer, c->arena, &r) != ERR_OK)
         return cli_report_malformed_response();
     auth_rpc_print_user_or_role_names(c, "roles", r.roles, r.n_roles);
+    note_disabled(o, o->args[1]);
     return EXIT_DONE;
 }
 
@@ -169,11 +191,55 @@ static int user_list(const struct options *o, struct arena *arena)
     if (pb_auth_user_list_response_decode(c->answer, c->arena, &r) != ERR_OK)
         return cli_report_malformed_response();
     auth_rpc_print_user_or_role_names(c, "users", r.users, r.n_users);
+    note_disabled(o, NULL);
     return EXIT_DONE;
+}
+
+/* ---- roles, also of groups ---- */
+
+const struct cli_option opt_group_issuer = {
+    "issuer", OPTION_TEXT, "NAME",
+    .text = "the group's issuer in the server's --oidc-issuers-file (default: its --oidc-issuer)"
+};
+
+const char *cli_group_name(const struct options *o, const char *group, struct arena *arena)
+{
+    const char *issuer = option_text(o, "issuer");
+    return arena_format(arena, "group:oidc%s%s:%s", issuer ? "-" : "", issuer ? issuer : "", group);
+}
+
+/* Uses the REST API, which creates the group and checks its issuer. */
+static int change_group(const struct options *o, bool grants, struct arena *arena)
+{
+    struct buf path, body;
+    struct jsonw w;
+    json_t *answer = NULL;
+    if (!option_flag(o, "group"))
+        return cli_error(EXIT_USAGE, "user %s: --issuer needs --group", o->args[0]);
+    buf_open(&path, &cli_heap);
+    buf_open(&body, &cli_heap);
+    buf_text(&path, "/v1/users/");
+    path_add(&path, cli_group_name(o, o->args[1], arena), "");
+    path_query(&path, "action", "update");
+    jsonw_open(&w, &body);
+    jsonw_object(&w);
+    jsonw_put_texts(&w, grants ? "add_roles" : "remove_roles",
+                    (struct span[]){ span_text(o->args[2]) }, 1);
+    jsonw_put_bool_if_set(&w, "create", grants);
+    jsonw_object_end(&w);
+    int status = door_ask(o, "POST", &path, buf_all(&body), &answer);
+    if (answer)
+        puts(grants ? "the group has the role" : "the group does not have the role");
+    json_decref(answer);
+    buf_close(&path);
+    buf_close(&body);
+    return status;
 }
 
 static int user_grant(const struct options *o, struct arena *arena)
 {
+    if (option_flag(o, "group") || option_given(o, "issuer"))
+        return change_group(o, true, arena);
     struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_user_grant_role_request m = { .user = c->name, .role = c->second };
     pb_auth_user_grant_role_request_encode(&m, &c->request);
@@ -182,11 +248,20 @@ static int user_grant(const struct options *o, struct arena *arena)
 
 static int user_revoke(const struct options *o, struct arena *arena)
 {
+    if (option_flag(o, "group") || option_given(o, "issuer"))
+        return change_group(o, false, arena);
     struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_user_revoke_role_request m = { .name = c->name, .role = c->second };
     pb_auth_user_revoke_role_request_encode(&m, &c->request);
     return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/UserRevokeRole",
                                    "the user has the role no more");
+}
+
+static int write_disabled(const struct options *o, struct cli_request *r)
+{
+    buf_format(&r->body, "{\"disabled\":%s}",
+               strcmp(o->args[0], "disable") == 0 ? "true" : "false");
+    return EXIT_DONE;
 }
 
 /* ---- changing the caller's own password ---- */
@@ -256,20 +331,33 @@ static const struct cli_option opt_new_password_file = {
     .text = "read the new password from this file; - is standard input"
 };
 
+static const struct cli_option opt_group = {
+    "group", OPTION_FLAG,
+    .text = "NAME is a group of single sign-on, as the issuer's tokens name it"
+};
+
 static const struct cli_verb user_verbs[] = {
     { "add NAME", VERB_WRITES, user_add,
       .text = "create a user; the password comes from NAME:PASSWORD, a file, or a prompt",
       .options = { &opt_no_password, &opt_new_password_file }, .would = "add user @1" },
     { "delete NAME", VERB_DESTROYS, user_delete, .text = "delete a user",
       .would = "delete user $1 with its password and role grants" },
+    { "disable NAME", VERB_WRITES, .method = "POST", .path = "/v1/users/$1?action=update",
+      .prepare = write_disabled, .says = "the user is disabled",
+      .text = "block a user, and end the user's sessions, tokens, streams and approvals",
+      .would = "disable user $1" },
+    { "enable NAME", VERB_WRITES, .method = "POST", .path = "/v1/users/$1?action=update",
+      .prepare = write_disabled, .says = "the user is enabled",
+      .text = "let a disabled user log in again", .would = "enable user $1" },
     { "get NAME", VERB_READS, user_get, .text = "show the user's roles" },
     { "list", VERB_READS, user_list, .text = "list users" },
     { "passwd NAME", VERB_WRITES, user_password, .text = "set a new password",
       .options = { &opt_no_password, &opt_new_password_file },
       .would = "change the password of user @1" },
-    { "grant-role NAME ROLE", VERB_WRITES, user_grant, .text = "grant a role to a user",
-      .would = "grant role $2 to user $1" },
-    { "revoke-role NAME ROLE", VERB_WRITES, user_revoke, .text = "revoke a role from a user",
+    { "grant-role NAME ROLE", VERB_WRITES, user_grant, .text = "grant a role to a user or group",
+      .options = { &opt_group, &opt_group_issuer }, .would = "grant role $2 to user $1" },
+    { "revoke-role NAME ROLE", VERB_WRITES, user_revoke,
+      .text = "revoke a role from a user or group", .options = { &opt_group, &opt_group_issuer },
       .would = "revoke role $2 from user $1" },
     { HISTORY_VERB("[NAME]") },
     { 0 },

@@ -3,6 +3,7 @@
  * clients can write those keys through any API. */
 #include "base/check.h"
 #include "base/format.h"
+#include "core/account/account.h"
 #include "core/config/change/draft_conflicts.h"
 #include "core/config/guard/impact.h"
 #include "core/config/project.h"
@@ -259,6 +260,13 @@ static bool is_author(const struct kv *kv, const struct draft *d, struct span us
            draft_json_array_contains(d->earlier_authors, user);
 }
 
+/* Disabling a user ends the user's approvals for good. */
+static bool was_disabled_since(const struct kv *kv, const struct draft_event *v)
+{
+    const struct kv_version *record = disabled_user_load(kv, v->by).record;
+    return record && draft_key_is_newer(record, v->stands);
+}
+
 size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
                                const struct draft *d, bool include_author,
                                const struct draft_event **out, struct arena *arena)
@@ -272,7 +280,7 @@ size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
     for (size_t i = 0; i < d->n_events && !demands.over; i++) {
         const struct draft_event *v = &d->events[i];
         bool counts = span_is(v->type, "approve") && is_for_current_edit(v, d) && !v->outdated &&
-                      (include_author || !is_author(kv, d, v->by));
+                      (include_author || !is_author(kv, d, v->by)) && !was_disabled_since(kv, v);
         for (size_t k = 0; k < n && counts; k++)
             counts = !span_equal(out[k]->by, v->by);
         if (counts && draft_authorize_review_of_all_keys(&demands.keys, v->by) == ERR_OK)

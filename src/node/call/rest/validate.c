@@ -13,7 +13,7 @@ enum err call_permits(void *context, struct request *r)
 static enum err permits_user(void *context, struct span user, struct request *r)
 {
     struct call *call = context;
-    if (account_user_is_disabled(call->node, user))
+    if (user_is_disabled(call->node, user))
         return ERR_PERMISSION_DENIED;
     return authorize_user_for_kv_request(call->node, user, r);
 }

@@ -1,0 +1,311 @@
+"""Groups that are stored in the cluster, disabled users, and the expiry of mapped roles."""
+import contextlib
+import http.client
+import json
+import os
+import subprocess
+import tempfile
+import time
+import unittest
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from lib.clock import fake_clock
+from lib.http_client import b64
+from lib.issuer import Issuer
+from lib.node import confman_bin, confman_only, free_port, wait_until
+from lib.oidc import ask, start
+from lib.web import curl
+
+ROOT = ("-u", "root:root")
+
+
+class People(unittest.TestCase):
+    def setUp(self) -> None:
+        self.issuer = self.enterContext(contextlib.closing(Issuer()))
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+    def start(self, *options: str) -> None:
+        self.node = start(self.issuer, *options)
+        self.addCleanup(self.node.close)
+        self.cli("user", "add", "ann:pw")
+        self.cli("project", "create", "shop", "--review", "prod", "--owner", "ann")
+
+    def cli(self, *words: str, user: str = "root:root", status: int = 0) -> str:
+        done = subprocess.run([confman_bin(), *words, "--endpoint", self.node.url, "--user", user],
+                              capture_output=True, text=True, check=False)
+        self.assertEqual(done.returncode, status, done)
+        return done.stdout + done.stderr
+
+    def root(self, method: str, path: str, body: Any = None) -> Any:
+        answer = ask(self.node, method, path, body, args=ROOT)
+        self.assertLess(answer.status, 300, answer)
+        return answer.json
+
+    def status(self, token: str, path: str = "me") -> int:
+        return int(ask(self.node, "GET", path, token=token).status)
+
+    def roles(self, token: str) -> list[str]:
+        me = ask(self.node, "GET", "me", token=token, status=200).json
+        return [role["name"] for role in me["roles"]]
+
+    def add_group(self, group: str, role: str, *more: str) -> None:
+        self.cli("project", "member", "add", "shop", "--group", group, "--as", role, *more,
+                 user="ann:pw")
+
+    def browser_login(self, **claims: Any) -> tuple[str, ...]:
+        jar = str(self.folder / claims["sub"])
+        self.issuer.claims = claims
+        curl(self.node.url + "/v1/login/oidc", "-b", jar, "-c", jar, "-L", "--max-redirs", "3")
+        return "-b", jar
+
+    def approved_draft(self, token: str) -> str:
+        change = {"key": "shop/a", "value": 1, "environment": "prod"}
+        path = "drafts/%s" % self.root("POST", "drafts", {"title": "t", "changes": [change]})["id"]
+        self.approve(path, token)
+        self.assertEqual(self.approvals(path), 1)
+        return path
+
+    def approve(self, path: str, token: str) -> None:
+        subprocess.run([confman_bin(), "draft", "approve", path.split("/")[1], "--endpoint",
+                        self.node.url], env={**os.environ, "CONFMAN_TOKEN": token}, check=True,
+                       capture_output=True)
+
+    def approvals(self, path: str) -> int:
+        return len(self.root("GET", path)["approvals"]["given"])
+
+    def stream(self, path: str, authorization: str = "") -> http.client.HTTPResponse:
+        connection = http.client.HTTPConnection(self.node.endpoint, timeout=60)
+        self.addCleanup(connection.close)
+        connection.request("GET", path,
+                           headers={"authorization": authorization} if authorization else {})
+        response = connection.getresponse()
+        self.assertEqual(response.status, 200)
+        return response
+
+
+@confman_only
+class Groups(People):
+    def test_an_owner_adds_changes_and_removes_a_group(self) -> None:
+        self.start()
+        token = self.issuer.token(sub="bob", groups=["team", "other"])
+        self.assertEqual(self.roles(token), [])
+        self.add_group("team", "developer")
+        self.assertEqual(self.roles(token), ["developer@shop", "group:oidc:team"])
+        session = self.browser_login(sub="cyd", groups=["team"])
+        write = ("PUT", "config/shop/a?environment=dev", {"value": 1})
+        ask(self.node, *write, status=201, args=session)
+        self.assertEqual(self.cli("project", "member", "list", "shop").split(),
+                         ["ann", "owner", "group:oidc:team", "developer"])
+        subjects = self.root("GET", "who-can?verb=read&resource=shop/a&environment=dev")["subjects"]
+        self.assertLessEqual({("group", "group:oidc:team"), ("user", "oidc:cyd")},
+                             {(s["type"], s["name"]) for s in subjects})
+        self.assertIn("developer@shop", self.cli("auth", "can-i", "oidc:cyd", "write", "shop/a",
+                                                 "-e", "dev"))
+        self.assertIn("only through a group",
+                      self.cli("project", "member", "remove", "shop", "oidc:cyd", status=1))
+        self.add_group("team", "viewer")
+        ask(self.node, *write, status=403, args=session)
+
+        self.cli("project", "member", "add", "shop", "oidc:cyd", "--as", "viewer")
+        stream = self.stream("/v1/watch?prefix=shop/&environment=dev", "Bearer " + token)
+        self.cli("project", "member", "remove", "shop", "--group", "team", user="ann:pw")
+        self.assertIn(b"event: denied", stream.read())
+        self.assertEqual(self.roles(token), [])
+        self.assertEqual(self.root("GET", "users/oidc:cyd")["roles"], ["viewer@shop"])
+        self.assertNotIn("group:", self.cli("user", "list") + self.cli("role", "list"))
+
+    def test_the_newest_token_with_the_claim_decides(self) -> None:
+        self.start()
+        self.add_group("team", "viewer")
+        now = int(time.time())
+        for age, groups, member in ((9, ["team"], True), (8, None, True), (5, [], False),
+                                    (7, ["team"], False), (3, "team", True)):
+            token = self.issuer.token(sub="bob", groups=groups, iat=now - age)
+            self.assertEqual("viewer@shop" in self.roles(token), member, age)
+        self.browser_login(sub="bob")
+        self.assertEqual(self.root("GET", "users/oidc:bob")["roles"], [])
+
+    def test_groups_stay_within_their_project_and_issuer(self) -> None:
+        other = self.enterContext(contextlib.closing(Issuer()))
+        issuers = self.folder / "issuers"
+        issuers.write_text(json.dumps(
+            {"ci": {"issuer": other.url, "audience": "confman", "groups-claim": "teams"}}))
+        self.start("--oidc-issuers-file", str(issuers))
+        self.add_group("team", "owner")
+        self.assertEqual(self.roles(other.token(teams=["team"], groups=["team"])), [])
+        self.add_group("team", "viewer", "--issuer", "ci")
+        self.assertEqual(self.roles(other.token(teams=["team"])),
+                         ["group:oidc-ci:team", "viewer@shop"])
+        self.assertIn("no issuer", self.cli("project", "member", "add", "shop", "--group", "team",
+                                            "--issuer", "cd", "--as", "viewer", status=1))
+        self.cli("user", "grant-role", "--group", "team", "root", user="ann:pw", status=1)
+        self.cli("project", "create", "pay")
+        token = self.issuer.token(groups=["team"])
+        member = {"user": "group:oidc:mine", "role": "viewer"}
+        ask(self.node, "POST", "projects/pay/members", member, token, 403)
+        ask(self.node, "POST", "projects/shop/members", member, token, 200)
+
+        self.cli("user", "grant-role", "--group", "team", "root")
+        self.assertEqual(self.status(token, "users"), 200)
+        self.cli("user", "revoke-role", "--group", "team", "root")
+        self.assertEqual(self.status(token, "users"), 403)
+        self.cli("project", "delete", "shop", "--yes")
+        self.cli("project", "create", "shop")
+        self.assertEqual(self.roles(token), [])
+
+    def test_a_directory_manages_groups(self) -> None:
+        self.start()
+        self.add_group("team", "viewer")
+        tree = self.folder / "tree"
+        self.cli("export", "--dir", str(tree))
+        file, = (f for f in tree.rglob("*.yaml") if "group:oidc:team" in f.read_text())
+        self.cli("plan", str(tree))
+        file.write_text(file.read_text().replace("group:oidc:team", "group:oidc:crew"))
+        self.cli("apply", str(tree), "--yes")
+        self.assertEqual(self.roles(self.issuer.token(groups=["team", "crew"])),
+                         ["group:oidc:crew", "viewer@shop"])
+
+    def test_a_project_has_a_limited_number_of_groups(self) -> None:
+        self.start()
+        connection = self.enterContext(
+            contextlib.closing(http.client.HTTPConnection(self.node.endpoint, timeout=60)))
+        for i in range(101):
+            connection.request(
+                "POST", "/v1/projects/shop/members",
+                json.dumps({"user": f"group:oidc:{i}", "role": "viewer"}),
+                {"authorization": "Basic " + b64("ann:pw"), "content-type": "application/json"})
+            with connection.getresponse() as response:
+                self.assertEqual(response.status, 200 if i < 100 else 409, response.read())
+
+
+@confman_only
+class Disabled(People):
+    def vault_token(self, token: str) -> str:
+        made = curl(f"http://{self.vault}/v1/auth/token/create", "-H", "x-vault-token: " + token,
+                    body=b"{}")
+        return str(made.json["auth"]["client_token"])
+
+    def check_credentials_end(self, *options: str) -> None:
+        self.vault = f"127.0.0.1:{free_port()}"
+        self.start("--vault-listen", self.vault, *options)
+        self.cli("user", "grant-role", "ann", "ops")
+        login = ("POST", "login", {"user": "ann", "password": "pw"})
+        session = ask(self.node, *login, status=200).json["token"]
+        tokens = [session, self.vault_token(session)]
+        flags = curl(self.node.url + "/ofrep/v1/evaluate/flags", "-u", "ann:pw", "-H",
+                     "content-type: application/json", body=b'{"context": {}}').json
+        ticket = flags["eventStreams"][0]["endpoint"]["requestUri"]
+        streams = [self.stream(ticket), self.stream("/v1/watch?prefix=a", "Basic " + b64("ann:pw")),
+                   *(self.stream("/v1/watch?prefix=a", "Bearer " + token) for token in tokens)]
+
+        self.cli("user", "disable", "ann")
+        for stream in streams:
+            stream.read()  # It returns when the server ends the stream.
+        self.assertEqual(ask(self.node, *login, status=403).json["code"], "user_disabled")
+        ask(self.node, "GET", "me", status=403, args=("-u", "ann:pw"))
+        self.assertIn("ann is disabled", self.cli("user", "list"))
+        self.assertIn("disabled", self.cli("auth", "can-i", "ann", "read", "a", status=1))
+        self.assertEqual([self.status(token) for token in tokens], [401, 401])
+
+        self.cli("user", "enable", "ann")
+        for _ in "before a restart", "after it":
+            self.assertEqual([self.status(token) for token in tokens], [401, 401])
+            self.assertEqual(curl(self.node.url + ticket).status, 401)
+            fresh = ask(self.node, *login, status=200).json["token"]
+            self.assertEqual(self.status(self.vault_token(fresh)), 200)
+            self.node.stop()
+            self.node.start()
+
+    def test_credentials_end_for_good(self) -> None:
+        self.check_credentials_end()
+
+    @pytest.mark.check
+    def test_signed_tokens_end_for_good(self) -> None:
+        key = self.folder / "key"
+        key.write_text("k" * 64)
+        self.check_credentials_end("--auth-token", f"jwt,priv-key={key},sign-method=HS256")
+
+    def test_the_issuer_cannot_bring_a_user_back(self) -> None:
+        self.start()
+        self.add_group("team", "approver")
+        claims = {"sub": "bob", "groups": ["team"]}
+        token = self.issuer.token(**claims)
+        draft = self.approved_draft(token)
+        session = self.browser_login(**claims)
+        stream = self.stream("/v1/watch?prefix=shop/&environment=dev", "Bearer " + token)
+        self.cli("user", "disable", "oidc:bob")
+        stream.read()
+        later = self.issuer.token(**claims, iat=int(time.time()) + 30)
+        self.assertEqual((self.status(token), self.status(later)), (401, 401))
+        self.assertEqual(self.approvals(draft), 0)
+        self.assertIs(self.root("GET", "users/oidc:bob")["disabled"], True)
+
+        self.cli("user", "delete", "oidc:bob", "--yes")
+        self.assertEqual(self.status(later), 401)
+        ask(self.node, "GET", "users/oidc:bob", status=404, args=ROOT)
+        self.cli("user", "enable", "oidc:bob")
+        self.assertEqual((self.status(token), self.status(later)), (401, 200))
+        ask(self.node, "GET", "me", status=401, args=session)
+        self.assertEqual(self.approvals(draft), 0)
+        self.approve(draft, later)
+        self.assertEqual(self.approvals(draft), 1)
+
+    def test_what_is_refused(self) -> None:
+        self.start()
+        self.assertIn("root cannot be disabled", self.cli("user", "disable", "root", status=1))
+        self.cli("user", "disable", "nobody", status=1)
+        self.cli("user", "disable", "ann", user="ann:pw", status=1)
+        self.cli("user", "disable", "ann", "--dry-run")
+        self.assertNotIn("disabled", self.root("GET", "users/ann"))
+        user = self.root("PUT", "users/new", {"roles": ["dev"], "disabled": True})
+        self.assertEqual(user, {"name": "new", "roles": ["dev"], "disabled": True})
+        self.assertEqual(self.root("PUT", "users/new", {"roles": ["dev"]}), user)
+
+
+@confman_only
+class Expiry(People):
+    def own_roles(self) -> Any:
+        return self.root("GET", "users/oidc:bob")["roles"]
+
+    @pytest.mark.check
+    def test_unconfirmed_roles_expire_and_return(self) -> None:
+        self.start("--oidc-role-ttl", "1s")
+        self.add_group("team", "approver")
+        token = self.issuer.token(sub="bob", groups=["team", "g-dev"])
+        roles = self.roles(token)
+        self.cli("user", "grant-role", "oidc:bob", "viewer@shop")
+        wait_until(lambda: self.own_roles() == ["viewer@shop"], 60, "the mapped roles expire")
+        self.assertGreaterEqual(int(self.node.rest.metric("confman_oidc_roles_expired_total")), 2)
+        wait_until(lambda: self.roles(token) == [*roles, "viewer@shop"], 60, "the roles return")
+
+    def test_a_new_cluster_expires_roles_after_a_week(self) -> None:
+        set_clock = self.enterContext(fake_clock(self.folder))
+        self.start()
+        self.add_group("team", "approver")
+        claims = {"groups": ["team", "g-dev"], "exp": int(time.time()) + 30 * 86400}
+        draft = self.approved_draft(self.issuer.token(sub="bob", **claims))
+        active = self.issuer.token(sub="cyd", **claims)
+        self.roles(active)
+        set_clock(5)
+        active = self.issuer.token(sub="cyd", n=1, **claims)
+        roles = self.roles(active)
+        self.root("PUT", "config/barrier", {"value": 1})
+        self.node.stop()
+        set_clock(8)
+        self.node.start()
+        wait_until(lambda: self.own_roles() == [], 120, "the mapped roles expire")
+        self.assertEqual(self.approvals(draft), 0)
+        self.assertEqual(self.root("GET", "users/oidc:cyd")["roles"], roles[1:])
+
+    def test_requests_write_nothing(self) -> None:
+        self.start()
+        self.add_group("team", "viewer")
+        now = int(time.time())
+        revisions = []
+        for n in range(3):
+            self.roles(self.issuer.token(groups=["team", "g-dev"], iat=now, exp=now + 300, n=n))
+            revisions.append(self.root("PUT", "config/barrier", {"value": n})["revision"] - n)
+        self.assertEqual(revisions[1], revisions[2])
