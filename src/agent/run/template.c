@@ -85,6 +85,20 @@ static bool names_secret(const struct options *o, struct span variable)
     return false;
 }
 
+static const char *add_service(struct templates *t, const struct mustache_tag *tag,
+                               struct arena *arena)
+{
+    if (tag->n_parts > 2 && (tag->parts[2].data[0] < '0' || tag->parts[2].data[0] > '9'))
+        return "is not in a list of instances; write a name with dots as service.[a.b]";
+    for (size_t i = 0; i < t->n_services; i++)
+        if (span_is(tag->parts[1], t->services[i]))
+            return NULL;
+    if (t->n_services == SERVICES_MAX)
+        return "is one too many: templates can use 256 services";
+    t->services[t->n_services++] = arena_text(arena, tag->parts[1]);
+    return NULL;
+}
+
 /* Notes the service that a tag names. Returns NULL, or what is wrong with the tag. */
 static const char *check_tag(struct templates *t, const struct options *o,
                              const struct mustache_tag *tag, struct arena *arena)
@@ -101,17 +115,7 @@ static const char *check_tag(struct templates *t, const struct options *o,
         return "needs a name after it, as in service.web or env.HOME";
     if (root == ROOT_SECRET && tag->at_root && !names_secret(o, tag->parts[1]))
         return "is not defined; secret.VARIABLE needs --secret PATH#NAME=VARIABLE";
-    if (root != ROOT_SERVICE)
-        return NULL;
-    if (tag->n_parts > 2 && (tag->parts[2].data[0] < '0' || tag->parts[2].data[0] > '9'))
-        return "is not in a list of instances; write a name with dots as service.[a.b]";
-    for (size_t i = 0; i < t->n_services; i++)
-        if (span_is(tag->parts[1], t->services[i]))
-            return NULL;
-    if (t->n_services == SERVICES_MAX)
-        return "is one too many: templates can use 256 services";
-    t->services[t->n_services++] = arena_text(arena, tag->parts[1]);
-    return NULL;
+    return root == ROOT_SERVICE ? add_service(t, tag, arena) : NULL;
 }
 
 static int load(struct templates *t, const struct options *o, const char *spec, struct arena *arena)
