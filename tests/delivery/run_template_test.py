@@ -230,7 +230,7 @@ class ModeTest(TemplateCase):
         wait_until(lambda: not os.path.exists(self.out), 60, "the file is deleted")
 
     def test_only_a_written_file_is_deleted(self):
-        for mode in ("644", "600"):
+        for mode in ("644", "640"):
             options = ("--file", "%s/host=%s" % (self.id_, self.out), "--file-mode", mode)
             with open(self.out, "w", encoding="utf-8") as f:
                 f.write("shipped")

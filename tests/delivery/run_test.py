@@ -210,7 +210,7 @@ class RunTest(ServerTest):
         self.assertIn(b"--map app/ld-preload=LD_PRELOAD", errors)
 
     def test_file_of_a_deleted_config(self):
-        """It goes; a file that is not ours stays."""
+        """It goes, at a change and at a start; a file that is not ours stays."""
         file, theirs = os.path.join(self.folder, "limit"), os.path.join(self.folder, "theirs")
         with open(theirs, "w", encoding="utf-8") as f:
             f.write("a default")
@@ -221,6 +221,7 @@ class RunTest(ServerTest):
         curl(config, "-X", "DELETE")
         self.see("hup one none none ")
         self.assertFalse(os.path.exists(file))
+        os.close(os.open(file, os.O_CREAT | os.O_WRONLY, 0o600))
         process = self.run_it(*words, command=["true"])
         _, errors = process.communicate(timeout=60)
         self.assertIn(b"no config is called app/limit", errors)

@@ -273,11 +273,13 @@ static void mark_file(struct output *out, int fd)
         out->written = s.st_mtim;
 }
 
-/* On a file system with coarse times, only this process's own writes are recognized. */
+/* A private file of our own user needs no mark, because earlier releases wrote none. Of the others,
+ * on a file system with coarse times, only this process's own writes are recognized. */
 static bool is_ours(const struct output *out, const struct stat *s)
 {
     return S_ISREG(s->st_mode) &&
-           (s->st_mtim.tv_nsec % NS_PER_MS == mark_of(s) ||
+           ((s->st_uid == geteuid() && (s->st_mode & 0777) == PRIVATE_MODE) ||
+            s->st_mtim.tv_nsec % NS_PER_MS == mark_of(s) ||
             (out->written.tv_sec && s->st_mtim.tv_sec == out->written.tv_sec &&
              s->st_mtim.tv_nsec == out->written.tv_nsec));
 }
