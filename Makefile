@@ -311,6 +311,7 @@ soak: all
 	@s=$$(date +%s); for seed in $$s $$((s + 1)); do tests/sanitized.sh asan tests/py \
 		tests/pipeline/route_fuzz.py --seed $$seed --seconds $(or $(SECONDS),600) || exit 1; done
 	@tests/sink/peers.sh && tests/py tests/sink/chaos.py
+	@SDK_TOKEN_RUN_SECONDS=120 tests/sdk/run.sh -k tokens_are_renewed
 	+@$(MAKE) --no-print-directory fuzz SECONDS=60
 bench: all
 	@tools/deps.sh bench

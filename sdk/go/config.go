@@ -147,10 +147,11 @@ func (l *loader[T]) onView(m *message) error {
 	for _, key := range sortedKeys(l.server) {
 		items = append(items, l.server[key])
 	}
-	if l.stream.renewed && reflect.DeepEqual(items, l.offered) {
+	label := l.stream.client.environmentLabel() // a key can be replaced, or come from a callback
+	if l.stream.renewed && label == l.cache.environment && reflect.DeepEqual(items, l.offered) {
 		return l.repeatAck(m.Revision)
 	}
-	l.cache.environment = l.stream.client.environmentLabel() // a callback gives its key late
+	l.cache.environment = label
 	ack := map[string]any{"type": "ack", "revision": m.Revision}
 	l.offered, l.ack = items, ack
 	refusal := l.apply(items, m.Revision)

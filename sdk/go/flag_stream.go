@@ -102,6 +102,7 @@ func (f *Flags) replace(set *flagSet) {
 	if isFirst {
 		names = sortedKeys(set.flags)
 	} else if len(names) == 0 && set.Remote == old.Remote {
+		f.save() // a new connection may have another key
 		return
 	}
 	f.save()

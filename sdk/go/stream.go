@@ -72,6 +72,7 @@ type stream struct {
 	subject   string // what is subscribed to, for error messages
 	cacheFile string
 	giveUp    time.Time // if set, the start ends by then even if endpoints are untried
+	skipsWait bool      // the start uses fallback at once
 	query     func() url.Values
 	handle    func(*message) error    // must call settle; an error ends the connection
 	fallback  func(cause error) error // starts without a server, or returns why it cannot
@@ -87,6 +88,7 @@ type stream struct {
 	lostAt   atomic.Pointer[time.Time] // nil while a server delivers
 	moving   chan struct{}             // a lock, held during the move to a renewed token, and by close
 	renewed  bool                      // the move has yet to deliver its first message
+	waiting  atomic.Bool               // no server has delivered since the start without one
 	stopped  atomic.Bool
 	closing  sync.Once
 	ready    chan struct{} // closed by settle
@@ -108,6 +110,7 @@ func (s *stream) start() error {
 	slots := map[int]bool{}
 	for other := range s.client.streams {
 		slots[other.slot] = true
+		s.skipsWait = s.skipsWait || (s.kind == "flags" && other.waiting.Load())
 		if s.cacheFile != "" && other.cacheFile == s.cacheFile {
 			return fmt.Errorf("cache file %s is in use; set another Spec.CacheFile", s.cacheFile)
 		}
@@ -234,6 +237,10 @@ func (s *stream) run() {
 	defer close(s.done)
 	defer s.settle(ErrClosed)
 	c := s.client
+	if s.skipsWait {
+		s.reported = "outage"
+		s.settle(s.fallback(fmt.Errorf("%w: the configs have found no server", ErrUnavailable)))
+	}
 	deadline := time.Now().Add(c.options.Timeout)
 	for index := int(c.preferred.Load()); !s.stopped.Load(); index++ {
 		e := c.endpoints[index%len(c.endpoints)]
@@ -305,7 +312,9 @@ func (s *stream) failedToStart(wait, retryAfter, left time.Duration) time.Durati
 		return 0
 	case left <= 0 || left < retryAfter:
 		s.reported = "outage"
-		s.settle(s.fallback(s.outage()))
+		err := s.fallback(s.outage())
+		s.waiting.Store(err == nil)
+		s.settle(err)
 	case left < wait:
 		return left
 	}
@@ -432,6 +441,7 @@ func (s *stream) receive(e *endpoint, dog *watchdog) error {
 				s.client.prefer(e) // so that flags also leave a member that is cut off
 			}
 			s.lostAt.Store(nil)
+			s.waiting.Store(false)
 			if err := s.handle(m); err != nil {
 				return err
 			}

@@ -9,7 +9,7 @@ export interface TestRegistration extends Omit<RegisterOptions, "background"> {
 }
 
 /**
- * A setter changes the state at once. It resolves when the client has validated the change and
+ * A setter, like a write of the client, resolves when the client has validated the change and
  * called its listeners. A refused change is an `error` event, as it is with a server.
  */
 export interface TestDouble {
@@ -21,7 +21,7 @@ export interface TestDouble {
   setFlag(name: string, value: FlagValue | undefined): Promise<void>;
   /** The service also has the instances that the client registers. */
   setInstances(service: string, instances: readonly TestInstance[]): Promise<void>;
-  /** Resolves when the client's own writes and registrations have reached its listeners. */
+  /** Resolves when the client's own registrations have reached its listeners. */
   settled(): Promise<void>;
   /** The instances that the client has registered and not closed. */
   readonly registrations: TestRegistration[];

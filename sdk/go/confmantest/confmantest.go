@@ -74,7 +74,6 @@ func (s *Server) Change(changes ...confman.Change) error {
 	if err := s.client.Transact(context.Background(), "", changes...); err != nil {
 		s.t.Fatal(err)
 	}
-	s.Wait()
 	return s.takeRefusal()
 }
 
@@ -122,8 +121,8 @@ func (s *Server) Errors() []error {
 	return append([]error(nil), s.errors...)
 }
 
-// Wait returns when the application has handled all changes. Call it after the Client's own writes
-// and registrations, which do not wait for listeners, as with a real server.
+// Wait returns when the application has handled all changes. The setters and the Client's writes do
+// that by themselves; call it after the Client has registered an instance.
 func (s *Server) Wait() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

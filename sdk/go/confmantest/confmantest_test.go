@@ -39,7 +39,6 @@ func TestChangesAreHandledBeforeTheSetterReturns(t *testing.T) {
 	equal(t, refusal != nil && strings.Contains(refusal.Error(), "app/timeout"), true)
 	equal(t, []any{config.Get().Timeout, len(server.Errors())}, []any{2 * time.Second, 1})
 	equal(t, client.Put(ctx, "app/timeout", "3s"), nil)
-	server.Wait()
 	equal(t, config.Get().Timeout, 3*time.Second)
 }
 

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"runtime/debug"
 	"sort"
 	"strings"
 
@@ -63,9 +64,18 @@ func (s transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	var answer any
 	resp.StatusCode, answer = s.answer(req.Method, req.URL.Path, in)
+	for req.URL.Path == "/v1/txn" && s.isBusy() && !inListener() {
+		s.changed.Wait()
+	}
 	data, err := json.Marshal(answer)
 	resp.Body = io.NopCloser(bytes.NewReader(data))
 	return resp, err
+}
+
+// inListener reports whether the caller runs on a subscription's goroutine. A write would then wait
+// for itself, so its change is handled after the listener has returned.
+func inListener() bool {
+	return bytes.Contains(debug.Stack(), []byte("confman.(*stream).run("))
 }
 
 func problem(status int, code, detail string) (int, any) {

@@ -307,6 +307,12 @@ class Cluster {
     }
   }
 
+  /** Runs the handler of a subscription's message. The test double overrides it.
+   * @param {() => Promise<void>} handle */
+  deliver(handle) {
+    return handle();
+  }
+
   close() {
     this.tokens?.close();
     for (const { agent } of this.endpoints) agent.destroy();

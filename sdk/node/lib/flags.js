@@ -237,7 +237,7 @@ class Flags extends EventEmitter {
       shared: Object.fromEntries(parts.flatMap(({ shared = {} }) => Object.entries(shared))),
       flags: parts.flatMap(({ flags }) => flags),
     });
-    if (changed.length || !wasUsable) await this.#save();
+    if (changed.length || parts[0].full) await this.#save(); // the key may be another one
     this.#stream.settle();
     const names = wasUsable ? changed : [...this.#set?.flags.keys() ?? []];
     if (!names.length) return;

@@ -155,6 +155,13 @@ class Stream {
   async run() {
     const { endpoints, preferred, settings } = this.cluster;
     const deadline = performance.now() + settings.timeoutMs;
+    if (this.subscriber.kind === "flags" &&
+      [...this.streams].some((other) => other.slot && other.isUnavailable)) {
+      this.outage.reported = "unavailable";
+      this.lostAt = performance.now();
+      const cause = new ConfmanError("unavailable", "the configs have found no server");
+      this.settle(await this.subscriber.fallback(cause));
+    }
     for (let index = preferred; !this.closing || this.isMoving;) {
       const endpoint = endpoints[index % endpoints.length];
       const wait = await this.connect(endpoint).catch((e) => this.failed(endpoint, e, deadline));
@@ -308,7 +315,7 @@ class Stream {
       }
       const isFirst = !this.started;
       this.lostAt = Infinity;
-      await subscriber.handle(message);
+      await this.cluster.deliver(() => subscriber.handle(message));
       this.isFirstMessage = false;
       this.isMoving &&= this.connection.signal.aborted;
       // Lets the application add its listeners before the next message is handled.

@@ -1,11 +1,15 @@
 // A real client whose requests are answered from memory. testing.d.ts documents it.
 "use strict";
+const { AsyncLocalStorage } = require("node:async_hooks");
 const { setImmediate } = require("node:timers/promises");
 const { Client } = require("./client");
 const { Cluster, replay } = require("./cluster");
 const { invalid, refuseUnknown, resolveOptions } = require("./options");
 const { encodeValue } = require("./store");
 const { parseJson, stringifyJson } = require("./values");
+
+/** Has the cluster whose message the running code handles. */
+const delivering = new AsyncLocalStorage();
 
 /** @param {number} status @param {object} body */
 const answer = (status, body) => replay({ status, headers: {}, body: stringifyJson(body) });
@@ -86,6 +90,11 @@ class MemoryCluster extends Cluster {
     this.feeds = new Set();
   }
 
+  /** @type {Cluster["deliver"]} */
+  deliver(handle) {
+    return delivering.run(this, handle);
+  }
+
   /** @type {Cluster["sendOnce"]} */
   async sendOnce(_, { method, path, body }, signal) {
     const { pathname, searchParams } = new URL(path, "http://memory");
@@ -98,8 +107,12 @@ class MemoryCluster extends Cluster {
         const item = this.configs.get(decodeURIComponent(rest));
         return answer(item ? 200 : 404, item ?? { code: "config_not_found", detail: "no config" });
       }
-      case "POST /v1/txn":
-        return this.transact(input.changes);
+      case "POST /v1/txn": {
+        const response = this.transact(input.changes);
+        // A listener's write would wait for that listener.
+        if (delivering.getStore() !== this) await this.settled();
+        return response;
+      }
       case "POST /v1/register": {
         const id = `${input.service}/${input.id ?? `${input.host}:${input.port}`}`;
         const { weights, ...fields } = input;

@@ -24,13 +24,13 @@ test("a config passes validation and listeners before its setter resolves", asyn
 });
 
 test("writes have conditions, and are atomic", async () => {
-  const { client, settled } = createTestDouble();
+  const { client } = createTestDouble();
   const config = await client.load("");
   await client.transact([{ key: "a", value: Buffer.of(255), ifVersion: 0 },
     { key: "b", value: 2n ** 60n }]);
+  assert.equal(config.current.b, 2n ** 60n);
   const stale = [{ key: "b", delete: true }, { key: "a", value: 2, ifVersion: 0 }];
   await assert.rejects(client.transact(stale), ConflictError);
-  await settled();
   assert.deepEqual(config.current, { a: Buffer.of(255), b: 2n ** 60n });
   assert.deepEqual([await client.delete("a"), await client.delete("a"), await client.get("a")],
     [true, false, undefined]);

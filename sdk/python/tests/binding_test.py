@@ -73,7 +73,7 @@ class DescribeTest(unittest.TestCase):
 class CacheTest(unittest.TestCase):
     def setUp(self):
         self.path = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()), "cache")
-        self.cache = CacheFile(self.path, "prod", "app/")
+        self.cache = CacheFile(self.path, lambda: "prod", "app/")
 
     def test_round_trip_without_secrets(self):
         self.assertIsNone(self.cache.read(load_configs))
@@ -81,7 +81,7 @@ class CacheTest(unittest.TestCase):
         self.assertEqual(self.cache.read(load_configs), (7, items({"app/a": 1}), ["app/b"]))
         self.assertEqual(os.listdir(self.path.parent), ["cache"])
         with self.assertRaisesRegex(confman.CacheError, "another environment"):
-            CacheFile(self.path, "test", "app/").read(load_configs)
+            CacheFile(self.path, lambda: "test", "app/").read(load_configs)
 
     def test_checksum(self):
         self.cache.write(dump_configs(7, items({"app/a": "right"})))

@@ -6,6 +6,7 @@ import os
 import threading
 import time
 
+from lib.sdk import poll
 from lib.sdk_scenarios import TOKEN_WORDS, sdk_scenario
 
 TOKEN_SECONDS = 20
@@ -65,3 +66,38 @@ def revoked_key_is_replaced_from_its_file(app):
     driver.expect("config", timeout=app.write_timeout())
     app.fails_to_start("missing-token", CONFMAN_TOKEN=None,
                        CONFMAN_TOKEN_FILE=str(app.folder / "missing-token"))
+
+
+@sdk_scenario
+def project_key_is_replaced_by_one_of_another_name(app):
+    project = "renamed-" + app.language
+    app.call("PUT", "/v1/projects/" + project, {})
+    keys = "/v1/projects/%s/keys" % project
+    old, new = [app.call("POST", keys, dict(environment="prod", name=name))["key"]
+                for name in ("first", "second")]
+    app.write({("prod", project + "/timeout"): 1})
+    app.call("PUT", "/v1/flags/%s.on?environment=prod" % project, dict(enabled=True))
+    path, cache, cases = (app.folder / ("renamed" + end) for end in (".key", "", ".cases"))
+    path.write_text(old)
+    cases.write_text("".join('{"flag": "%s.%s", "context": {}}\n' % (project, name)
+                             for name in ("on", "missing")))
+    variables = dict(CONFMAN_TOKEN=None, CONFMAN_TOKEN_FILE=str(path), CONFMAN_ENVIRONMENT=None,
+                     DRIVER_PREFIX=project + "/", CONFMAN_CACHE_FILE=str(cache))
+
+    def start(**more):
+        driver = app.start(**more)
+        driver.expect("config", timeout=1)
+        assert driver.ask("evaluated", "evaluate", cases)["results"][0]["value"] is True
+        driver.expect_message("error", "does not exist in prod,", start=0)
+        return driver
+    driver = start(**variables)
+    driver.send("put", project + "/timeout", 2)
+    driver.expect_message("error", "403")
+    path.write_text(new)
+    app.call("DELETE", keys + "?key=first")
+    for file in cache, cache.with_suffix(".flags"):
+        poll(file.read_text, lambda text: "--second" in text, file.name + " names the new key")
+    assert driver.finish() == 0, driver.output()
+    # The flags do not wait for the timeout again.
+    start(**app.unreachable(**variables)).expect_message(
+        "error", "the configs have found no server", start=0)

@@ -138,6 +138,13 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
         long start = Stopwatch.GetTimestamp();
         try
         {
+            if (kind == "flags" && client.Parts<Subscription>()
+                .Any(other => other is { Slot: > 0, _reported: "outage", Outage: not null }))
+            {
+                _reported = "outage";
+                StartOffline(new ConfmanUnavailableException("the configs have found no server"));
+                MarkStarted();
+            }
             for (int index = transport.Preferred; !_isClosing && !Started.IsFaulted;)
             {
                 var (failure, delay) = await ConnectAsync(index);

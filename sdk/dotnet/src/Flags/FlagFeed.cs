@@ -87,6 +87,7 @@ internal sealed class FlagFeed : Subscription
         _ = _cacheFailure.Value; // Its kept results are still good for the flags that are the same.
         var (old, wasLocal) = (_latest, _set is not null);
         var next = _latest = Merge(old, _parts);
+        _isUnsaved |= _parts[0].IsTrue("full"); // A new connection may have another key.
         _parts.Clear();
         Environment = message.Text("environment") ?? Environment;
         bool areAllChanged = old is null || !next.HasSharedRulesOf(old);
@@ -186,6 +187,7 @@ internal sealed class FlagFeed : Subscription
                 return null;
             }
             _latest = content.IsTrue("full") ? Merge(null, [content]) : null;
+            Environment = content.Text("name") ?? Environment;
             foreach (var kept in content.Items("kept"))
             {
                 Kept.Keep(new(kept.Text("flag") ?? "", kept.Text("digest") ?? "",
@@ -218,6 +220,7 @@ internal sealed class FlagFeed : Subscription
                 _cache?.Write(new()
                 {
                     ["full"] = set is not null,
+                    ["name"] = Environment,
                     ["shared"] = set?.SharedSources,
                     ["flags"] = set?.Flags.Values.Select(flag => flag.Source),
                     ["kept"] = Kept.ToArray(),

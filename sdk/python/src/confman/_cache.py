@@ -32,16 +32,18 @@ def _parse(data: bytes) -> Any:
 
 
 class CacheFile:
-    def __init__(self, path: Path, environment: str, prefix: str | None = None) -> None:
+    def __init__(self, path: Path, environment: Callable[[], str],
+                 prefix: str | None = None) -> None:
         """Without a prefix, it is the file of the flags."""
         self.path = os.path.abspath(path)
         self._subject = "flags" if prefix is None else "configs"
-        # Earlier releases wrote "default" for an account whose name looks like a project's key.
-        self._accepts_default = prefix is not None and environment.startswith("key:")
-        self._head = {"format": _FORMAT, "environment": environment, "prefix": prefix}
+        self._environment, self._prefix = environment, prefix
+
+    def _head(self) -> dict[str, Any]:
+        return {"format": _FORMAT, "environment": self._environment(), "prefix": self._prefix}
 
     def write(self, content: Mapping[str, Any]) -> None:
-        rest = json.dumps({**self._head, **content}).encode()[1:]
+        rest = json.dumps({**self._head(), **content}).encode()[1:]
         folder, name = os.path.split(self.path)
         temporary = None
         try:
@@ -62,9 +64,12 @@ class CacheFile:
         try:
             with open(self.path, "rb") as file:
                 content = _parse(file.read())
-            if content["environment"] == "default" and self._accepts_default:
-                content["environment"] = self._head["environment"]
-            if any(content[name] != value for name, value in self._head.items()):
+            head = self._head()
+            # Earlier releases wrote "default" for an account whose name looks like a project's key.
+            if (content["environment"] == "default" and self._prefix is not None
+                    and head["environment"].startswith("key:")):
+                content["environment"] = head["environment"]
+            if any(content[name] != value for name, value in head.items()):
                 raise CacheError(f"the cache file {self.path} is of another environment, prefix or "
                                  "format; give each its own file")
             return convert(content)

@@ -79,8 +79,7 @@ class BaseClient:
                               credentials, timeout)
         named = environment or variable("ENVIRONMENT")
         # Without a name, the server chooses: the environment of a project's key, or else default.
-        session = Session(transport, named or credentials.unnamed_environment(),
-                          {"environment": named} if named else {}, strict_reads)
+        session = Session(transport, {"environment": named} if named else {}, strict_reads)
         self._open(session, name or variable("CLIENT") or os.path.basename(sys.argv[0]) or "python",
                    instance or variable("INSTANCE"),
                    {**_options.parse_labels(variable("LABELS") or ""), **(labels or {})})
@@ -133,7 +132,7 @@ class BaseClient:
         prefix = normalize_prefix(prefix)
         bind = make_binder(prefix, schema)
         path = self._cache_path(cache_file)
-        cache = CacheFile(path, self.environment, prefix) if path else None
+        cache = CacheFile(path, lambda: self.environment, prefix) if path else None
         with self._lock:
             # The child of a fork may load the configs of its parent again.
             others = [config for config in self._configs() if not config._is_inherited]
@@ -154,13 +153,14 @@ class BaseClient:
                 on_error is None and cache_file is None):
             return flags
         path = self._cache_path(cache_file, ".flags")
-        cache = CacheFile(path, self.environment) if path else None
+        cache = CacheFile(path, lambda: self.environment) if path else None
         with self._lock:
             # The flags are closed in a child that was forked while they were being loaded.
             if not self._shared_flags or (self._shared_flags._subscription._closed
                                           and not self._closed):
+                waits = not any(config._awaits_server for config in self._configs())
                 self._shared_flags = self._flags_class(
-                    self._add(FlagSubscription(self._session, cache, on_error)))
+                    self._add(FlagSubscription(self._session, cache, on_error, waits)))
             subscription = self._shared_flags._subscription
             in_use = subscription.cache and subscription.cache.path
             if cache_file is not None and in_use != (cache and cache.path):

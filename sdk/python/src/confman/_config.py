@@ -38,6 +38,7 @@ class Config(Subscription, Generic[T]):
         self._running: dict[str, str] = {}  # the values behind `value`, for comparison
         self._refusal: ConfmanError | None = None
         self._server_knows_restart = False
+        self._awaits_server = False         # none has answered since the start from the cache file
         self._is_inherited = False          # from the parent of a fork
 
     @property
@@ -99,6 +100,7 @@ class Config(Subscription, Generic[T]):
         """Returns the further fields of the acknowledgement."""
         with self._lock:
             self._errors.clear()
+            self._awaits_server = False
             self._refusal = self._apply(revision, self._served)
             if self._refusal:
                 if self._loaded:
@@ -162,6 +164,7 @@ class Config(Subscription, Generic[T]):
         if refusal := self._apply(revision, items):
             raise ConfigError(f"{cause}; the cache file {self._cache.path} cannot be used: "
                               f"{refusal}{note}")
+        self._awaits_server = not self._refusal
         if secrets:
             self.revision = 0   # Without its secrets, the application does not run that revision.
         report(self._on_error, type(cause)(f"started from {self._cache.path}: {cause}{note}"))

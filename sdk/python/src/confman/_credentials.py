@@ -59,6 +59,10 @@ class TokenCache:
         self.due_at = 0.0       # when to ask the source again
         self.lock = threading.Lock()
 
+    @property
+    def last(self) -> str:
+        return self._token
+
     def get(self, refused: str = "") -> str:
         """`refused` is a token that a server has just refused."""
         def is_due() -> bool:
@@ -130,8 +134,9 @@ class Credentials:
 
     def unnamed_environment(self) -> str:
         with contextlib.suppress(AuthError):    # The first request reports it.
-            if self._token_file:
-                return _options.unnamed_environment(_read_token(self._token_file))
+            if self._token_file and self.tokens:
+                token = self.tokens.last or _read_token(self._token_file)
+                return _options.unnamed_environment(token)
         return _options.unnamed_environment(self._token)
 
     def authorization(self, refused: str = "") -> str:

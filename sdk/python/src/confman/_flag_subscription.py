@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from ._cache import CacheFile
-from ._errors import CacheError, ConfmanError
+from ._errors import CacheError, ConfmanError, UnavailableError
 from ._evaluation import Evaluation, from_result
 from ._listeners import ErrorListener, report
 from ._remote import Remote
@@ -43,10 +43,11 @@ def _is_same(a: object, b: object) -> bool:
 
 class FlagSubscription(Subscription):
     def __init__(self, session: Session, cache: CacheFile | None,
-                 on_error: ErrorListener | None) -> None:
+                 on_error: ErrorListener | None, waits: bool) -> None:
         self.remote = Remote(session, self.report)
         super().__init__(session, f"the flags of environment {session.environment}", {}, on_error)
-        self.cache = cache
+        self.cache, self._waits = cache, waits
+        self.environment = session.environment      # until the server or the cache file names it
         self.local: Local | None = None     # None if a server has to evaluate all flags
         self.ready = False                  # a server or the cache file has said which of the two
         self.member_answers = False         # it sends no flags, but can evaluate them
@@ -94,7 +95,7 @@ class FlagSubscription(Subscription):
                 return
             damage = self._read_cache()
             self._connect()
-            self._answered.wait(self._transport.timeout)
+            self._answered.wait(self._transport.timeout if self._waits else 0)
             with self._lock:
                 error = None if self.ready else self._start_offline(damage)
                 self._loaded, self._stored = True, None
@@ -107,6 +108,8 @@ class FlagSubscription(Subscription):
         except ConfmanError as e:   # With refused credentials, the cache file must not be used.
             self.remote.drop(None)
             return type(e)(f"cannot load {self._subject}: {e}")
+        if not self._waits:
+            cause = UnavailableError("the configs have found no server")
         if not self.cache or not self._has_file:
             return type(cause)(f"cannot load {self._subject}, so their defaults apply: {cause}"
                                + (f"; {damage}" if damage else ""))
@@ -118,6 +121,7 @@ class FlagSubscription(Subscription):
             if content["flags"] is not None:
                 self._stored = _compile(content["flags"], content["shared"], None)
             self.remote.load(content["kept"])
+            self.environment = content.get("name", self.environment)
             return True
         try:
             self._has_file = bool(self.cache and self.cache.read(parse))
@@ -196,9 +200,11 @@ class FlagSubscription(Subscription):
                 flags[flag["name"]] = flag
         changed = {name for name in flags.keys() | known if flags.get(name) is not known.get(name)}
         is_first = self.local is None
+        self.environment = parts[0].get("environment", self.environment)
         self.local, self.ready = _compile(list(flags.values()), shared, old), True
         if changed or not old:
             self.remote.drop(changed if old else None)
+        if changed or parts[0].get("full"):     # A new connection may have another key.
             self._save()
         return tuple(sorted(changed.union(flags) if is_first else changed))
 
@@ -209,7 +215,7 @@ class FlagSubscription(Subscription):
                     rules = self.local.rules if self.local else None
                     self.cache.write({"flags": list(rules.flags.values()) if rules else None,
                                       "shared": rules.shared if rules else {},
-                                      "kept": self.remote.dump()})
+                                      "name": self.environment, "kept": self.remote.dump()})
         except CacheError as e:
             self.report(e)
 

@@ -87,7 +87,7 @@ class BaseFlags:
         return result
 
     def _missing(self, name: str) -> Evaluation:
-        message = (f"flag {name} does not exist in {self._subscription._session.environment}, "
+        message = (f"flag {name} does not exist in {self._subscription.environment}, "
                    "or may not be read")
         self._warn_once(message, message)
         return failure(name, "FLAG_NOT_FOUND", message)

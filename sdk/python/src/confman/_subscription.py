@@ -19,11 +19,15 @@ _CHILD_LISTENS_AFTER_S = 1.0
 class Session:
     """What the parts of one client share."""
     transport: Transport
-    environment: str                # for messages and cache files
-    selection: dict[str, str]       # the query that names it; empty if the server chooses
+    selection: dict[str, str]       # the query that names the environment, unless the server does
     strict_reads: bool = False
     new_stream: Callable[[Transport, Subscriber], Stream] = Stream
     saw_secret: bool = False
+
+    @property
+    def environment(self) -> str:
+        """For messages and cache files. It changes if a project's key is replaced."""
+        return self.selection.get("environment") or self.transport.credentials.unnamed_environment()
 
 
 class Subscription(ABC):

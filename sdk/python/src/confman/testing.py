@@ -200,7 +200,7 @@ class _BaseFakeServer:
                 self._state.instances_of(namespace, service)) if "service" in fields)
 
     def _client(self, kind: type[C]) -> C:
-        session = Session(_Transport(self._state), "default", {}, new_stream=(
+        session = Session(_Transport(self._state), {}, new_stream=(
             lambda transport, subscriber: _Stream(transport, subscriber, self._state)))
         client = kind.__new__(kind)     # The constructor would read the CONFMAN_ variables.
         client._open(session, "test", None, {}, reads_variables=False)

@@ -21,6 +21,7 @@ public final class ConfigFeed implements AutoCloseable {
     private static final int ACK_ERROR_MAX = 500; // characters; a message has up to 4,096 bytes
     private static final int CAUSES_MAX = 32; // causes may form a cycle
 
+    private final Transport transport;
     private final Options options;
     private final String environment;
     private final boolean strict;
@@ -57,6 +58,7 @@ public final class ConfigFeed implements AutoCloseable {
 
     ConfigFeed(Transport transport, Options options, Identity identity, View empty,
             CacheFile cache, Set<ConfigFeed> feeds) {
+        this.transport = transport;
         this.options = options;
         environment = transport.environmentName();
         strict = options.isTrue("strict-reads");
@@ -76,6 +78,16 @@ public final class ConfigFeed implements AutoCloseable {
 
     private String subject() {
         return "the prefix \"" + running.prefix() + "\" in the environment " + environment;
+    }
+
+    /** A project's key may have been replaced by one of another name. */
+    private CacheFile currentCache() {
+        return new CacheFile(cache.path(), transport.environmentName(), cache.prefix());
+    }
+
+    /** Returns whether no server has answered since the start from the cache file. */
+    boolean awaitsServer() {
+        return fromCache && verdict == null;
     }
 
     public Status status() {
@@ -138,7 +150,7 @@ public final class ConfigFeed implements AutoCloseable {
             throw error;
         }
         try {
-            running = cache.read();
+            running = currentCache().read();
             fromCache = true;
             return running;
         } catch (ConfmanException e) {
@@ -186,6 +198,9 @@ public final class ConfigFeed implements AutoCloseable {
             boolean runsIt = running == received;
             received = received.apply(message);
             running = runsIt ? received : running;
+            if (runsIt) {
+                writeCache(); // the file names the key
+            }
             send(verdict);
             return;
         }
@@ -264,7 +279,7 @@ public final class ConfigFeed implements AutoCloseable {
     private void writeCache() {
         try {
             if (cache != null) {
-                cache.write(running);
+                currentCache().write(running);
             }
         } catch (ConfmanException e) {
             options.report(e);

@@ -50,10 +50,13 @@ final class FlagFeed {
     }
 
     /** Waits for the first set. Later, {@code listener} gets the names of the changed flags. */
-    void start(Consumer<Set<String>> listener) {
+    void start(Consumer<Set<String>> listener, boolean waits) {
         environment = transport.environmentName();
         String fallback = load();
         try {
+            if (!waits) {
+                throw new ConfmanException(Kind.UNAVAILABLE, "the configs have found no server");
+            }
             receive(subscription.first(), listener);
         } catch (ConfmanException e) {
             if (!fallsBackToServer(e)) {
@@ -82,6 +85,7 @@ final class FlagFeed {
                 throw cache.error("is damaged");
             }
             kept.addAll(file.get("kept"));
+            environment = file.path("name").asText(environment);
             known = file.has("flags") ? new State(FlagSet.EMPTY.apply(file, counts::of), false)
                     : new State(null, true);
             return "starting from the cache file " + cache.path();
@@ -111,7 +115,8 @@ final class FlagFeed {
                 kept.clear();
             }
             kept.drop(changed);
-            boolean differs = known.set() == null || !changed.isEmpty();
+            // A new connection may have another key.
+            boolean differs = message.path("full").asBoolean() || !changed.isEmpty();
             known = new State(next, false);
             state = known;
             unsaved = unsaved || differs;
@@ -251,7 +256,7 @@ final class FlagFeed {
         synchronized (kept) {
             unsaved = false;
             content = known.set() != null ? known.set().toJson() : Json.object();
-            content.set("kept", kept.toJson());
+            content.put("name", environment).set("kept", kept.toJson());
         }
         try {
             cache.replace(content);
