@@ -272,14 +272,16 @@ class Expiry(People):
 
     @pytest.mark.check
     def test_unconfirmed_roles_expire_and_return(self) -> None:
-        self.start("--oidc-role-ttl", "1s")
+        self.start("--oidc-role-ttl", "1s", "--audit-log", str(self.folder / "audit"))
         self.add_group("team", "approver")
         token = self.issuer.token(sub="bob", groups=["team", "g-dev"])
-        roles = self.roles(token)
+        self.assertEqual(self.status(token), 200)
         self.cli("user", "grant-role", "oidc:bob", "viewer@shop")
         wait_until(lambda: self.own_roles() == ["viewer@shop"], 60, "the mapped roles expire")
         self.assertGreaterEqual(int(self.node.rest.metric("confman_oidc_roles_expired_total")), 2)
-        wait_until(lambda: self.roles(token) == [*roles, "viewer@shop"], 60, "the roles return")
+        wait_until(lambda: '"door":"expiry"' in self.cli("audit"), 60, "the audit log has a record")
+        roles = ["approver@shop", "dev", "group:oidc:team", "viewer@shop"]
+        wait_until(lambda: self.roles(token) == roles, 60, "the roles return")
 
     def test_a_new_cluster_expires_roles_after_a_week(self) -> None:
         set_clock = self.enterContext(fake_clock(self.folder))

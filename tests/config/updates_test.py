@@ -82,7 +82,7 @@ class PartialUpdates(CommandTest):
 
     def test_a_user_with_an_unsupported_field_is_refused(self):
         before = self.state()
-        for field in ({"password": "pw"}, {"disabled": True}):
+        for field in ({"password": "pw"}, {"locked": True}):
             answer = self.http("PUT", "/v1/users/bo", {"roles": [], **field})
             self.assertEqual(answer.status, 400)
             self.assertIn("action=password", answer.json["detail"])

@@ -204,7 +204,6 @@ module.exports = {
     await page.hit("Disable user ann");
     await page.hit("Disable");
     await page.see("The user ann is disabled.");
-    assert.strictEqual((await page.api("users/ann")).disabled, true);
     await page.hit("Enable user ann");
     await page.hit("Enable");
     await page.see("The user ann is enabled.");

@@ -220,7 +220,7 @@ module.exports = {
     await page.hit("Rotate");
     const second = await shownKey();
     await becomes(() => Promise.all([first, second].map(keyStatus)), [401, 200]);
-    assert.ok(!(await page.content()).includes(second));
+    await becomes(async () => (await page.content()).includes(second), false);
     await page.hit("Remove the key staging");
     await page.hit("Remove");
     await page.see("No keys yet");

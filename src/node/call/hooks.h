@@ -69,6 +69,8 @@ struct http_api {
 };
 
 struct hooks {
+    /* See audit_log_internal_write. */
+    void (*audit_write)(struct node *n, const struct request *r, const char *api_name);
     const struct rest_handler *const *rest; /* indexed by enum rest_route */
     const struct http_api *apis;            /* tried in order; ends with an empty entry */
     const struct regional_hooks *regions;

@@ -25,8 +25,8 @@ enum err account_add_key(struct node *n, struct access_request *request,
 void account_commit(struct call_request *request, const struct access_request *write_request,
                     const struct account *a, int64_t revision, const struct auth_goal *goal);
 
-/* Returns false if the validated request neither disables nor enables a user. Otherwise it makes the
- * whole change, and answers the call. */
+/* Returns false if the validated request neither disables nor enables a user. Otherwise it makes
+ * the whole change, and answers the call. */
 bool users_change_disabled(struct call *call);
 
 /* Applies the per-prefix rate limits to the planned changes of a batch, as one request. */

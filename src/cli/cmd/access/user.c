@@ -226,6 +226,8 @@ static int change_group(const struct options *o, bool grants, struct arena *aren
     jsonw_put_texts(&w, grants ? "add_roles" : "remove_roles",
                     (struct span[]){ span_text(o->args[2]) }, 1);
     jsonw_put_bool_if_set(&w, "create", grants);
+    /* A server without groups refuses this field. It would otherwise create an ordinary user. */
+    jsonw_put_bool(&w, "disabled", false);
     jsonw_object_end(&w);
     int status = door_ask(o, "POST", &path, buf_all(&body), &answer);
     if (answer)

@@ -108,6 +108,7 @@ static void revoke(struct node *n, struct span user, struct auth_names roles)
                          .auth_revision = REQUEST_BY_NODE };
     if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return;
+    n->subsystems.hooks->audit_write(n, &r, "expiry");
     n->metrics.oidc_roles_expired += goal.n_roles_taken;
     slog(SLOG_INFO, "revoking roles that the issuer has not confirmed for oidc-role-ttl", "user=%s",
          slog_quote(arena_text(&n->turn, user)));
