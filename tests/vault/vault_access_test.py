@@ -678,21 +678,6 @@ class ImportTest(Case):
         self.assertIn(path + ": it differs in confman", run())
         self.assertEqual(target.read(path)["policy"], "# first")
 
-    def test_a_policy_with_the_name_of_a_role_is_reported(self):
-        source, target = Confman(), Confman()
-        self.addCleanup(source.close)
-        self.addCleanup(target.close)
-        target.native("PUT", "roles/ops", grants=[])
-        for name in "ops", "web":
-            source.write("sys/policies/acl/" + name, policy="# " + name)
-        done = subprocess.run(
-            [confman_bin(), "secret", "import", "--from-vault", source.url, "--endpoint",
-             target.node.endpoint, "--user", "root:pw"], check=False, text=True,
-            env=dict(VAULT_TOKEN=source.token), capture_output=True)
-        self.assertEqual(done.stderr.count("has the name of a role"), 1, done)
-        self.assertIn("the policy ops has", done.stderr)
-        self.assertEqual(target.read("sys/policies/acl/ops")["policy"], "# ops")
-
     def test_repeated_import(self):
         """From another confman, which speaks Vault's API."""
         target = Confman()

@@ -11,9 +11,11 @@
 #include "cli/dry_run.h"
 #include "cli/import/import.h"
 #include "cli/import/import_int.h"
+#include "cli/import/vault_int.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "core/bearer/bearer.h"
 #include "core/policy/policy.h"
 #include "io/fetch/fetch.h"
 
@@ -24,28 +26,6 @@ enum {
     FETCH_TRIES = 5,
     PATH_BYTES_MAX = 1200,
 };
-
-struct import {
-    /* A copy of the options with `quiet` set, because errors go into the final report instead of
-     * stderr. */
-    struct options options;
-    const char *url; /* base URL of the source Vault's API */
-    struct arena *arena;
-    struct client *client;
-    struct fetch source;
-    struct buf answer;
-    /* Error of the last request that returned NULL; "" if the path was not found. */
-    const char *why;
-    int status; /* anything but EXIT_DONE aborts the import, e.g. if a server is unreachable */
-    json_t *counts, *left;
-    /* Paths of the items that were updated because they still had confman's default values. */
-    json_t *replaced_defaults;
-    const char *mount; /* the mount being copied, with its trailing slash */
-    json_t *batch;
-    size_t batch_bytes;
-};
-
-#define TEXT(im, ...) arena_format((im)->arena, __VA_ARGS__)
 
 /* ---- requests to Vault and confman ---- */
 
@@ -79,7 +59,7 @@ static const char *escaped(struct import *im, const char *before, const char *pa
     return out;
 }
 
-static json_t *request_vault(struct import *im, const char *path, const char *query)
+json_t *import_ask_vault(struct import *im, const char *path, const char *query)
 {
     struct fetch *f = &im->source;
     enum err e = ERR_IO;
@@ -102,9 +82,10 @@ static json_t *request_vault(struct import *im, const char *path, const char *qu
     return data;
 }
 
-/* Sends a PUT to confman's Vault API, or a GET if body is NULL. */
-static json_t *request_confman(struct import *im, const char *path, const json_t *body)
+json_t *import_ask_confman(struct import *im, const char *method, const char *path,
+                           const json_t *body)
 {
+    bool lists = !strcmp(method, "LIST");
     struct span answer = SPAN_NONE;
     struct buf b;
     if (im->status != EXIT_DONE)
@@ -112,7 +93,8 @@ static json_t *request_confman(struct import *im, const char *path, const json_t
     buf_open(&b, &cli_heap);
     if (body)
         jsonr_write_lossless(body, &b);
-    int status = client_http(im->client, body ? "PUT" : "GET", escaped(im, "/v1/vault/", path, ""),
+    int status = client_http(im->client, lists ? "GET" : method,
+                             escaped(im, "/v1/vault/", path, lists ? "?list=true" : ""),
                              buf_all(&b), &answer);
     buf_close(&b);
     if (status != EXIT_DONE && !answer.len)
@@ -126,11 +108,15 @@ static json_t *request_confman(struct import *im, const char *path, const json_t
 
 /* ---- the report ---- */
 
-static void report_skipped(struct import *im, const char *what, const char *why)
+void import_skip(struct import *im, const char *what, const char *why)
 {
-    if (im->status == EXIT_DONE)
-        json_object_set_new_nocheck(
-            im->left, what, json_string_nocheck(why[0] ? why : "it was deleted during the import"));
+    if (im->status != EXIT_DONE)
+        return;
+    if (!json_object_get(im->left_by_mount, im->mount))
+        json_object_set_new_nocheck(im->left_by_mount, im->mount, json_object());
+    json_t *reason = json_string_nocheck(why[0] ? why : "it was deleted during the import");
+    json_object_set_nocheck(json_object_get(im->left_by_mount, im->mount), what, reason);
+    json_object_set_new_nocheck(im->left, what, reason);
 }
 
 static void count(struct import *im, const char *kind, const char *outcome)
@@ -142,13 +128,30 @@ static void count(struct import *im, const char *kind, const char *outcome)
     json_integer_set(n, json_integer_value(n) + 1);
 }
 
+static void print_reasons(struct import *im, json_t *reasons)
+{
+    const char *name;
+    json_t *why;
+    json_object_foreach(reasons, name, why)
+    {
+        print_name(span_text(TEXT(im, "  %s: %s", name, json_string_value(why))));
+    }
+}
+
 static void report(struct import *im)
 {
     const char *name;
     json_t *value;
+    /* Identities are read before the auth methods, but their place in the report is last. */
+    json_object_foreach(json_object_get(im->left_by_mount, "identity/"), name, value)
+    {
+        json_object_del(im->left, name);
+        json_object_set_nocheck(im->left, name, value);
+    }
     if (im->options.json) {
-        value = json_pack("{sbsOsO}", "dry_run", option_flag(&im->options, "dry-run"), "imported",
-                          im->counts, "left_behind", im->left);
+        value = json_pack("{sbsOsOsO}", "dry_run", option_flag(&im->options, "dry-run"), "imported",
+                          im->counts, "left_behind", im->left, "left_behind_by_mount",
+                          im->left_by_mount);
         door_print(value, false);
         json_decref(value);
         return;
@@ -164,12 +167,16 @@ static void report(struct import *im)
                                   json_string_value(json_array_get(im->replaced_defaults, i)))));
     if (json_object_size(im->left))
         printf("Left behind (%zu):\n", json_object_size(im->left));
-    json_object_foreach(im->left, name, value)
-    {
-        print_name(span_text(TEXT(im, "  %s: %s", name, json_string_value(value))));
+    if (!option_flag(&im->options, "dry-run")) {
+        print_reasons(im, im->left);
+        return;
     }
-    if (option_flag(&im->options, "dry-run"))
-        puts("This was a dry run: nothing was written.");
+    json_object_foreach(im->left_by_mount, name, value)
+    {
+        print_name(span_text(TEXT(im, "In %s (%zu):", name, json_object_size(value))));
+        print_reasons(im, value);
+    }
+    puts("This was a dry run: nothing was written.");
 }
 
 /* ---- settings, policies and roles ---- */
@@ -178,26 +185,25 @@ static void report(struct import *im)
  * added to the report. */
 static bool store(struct import *im, const char *kind, const char *path, json_t *body, bool is_new)
 {
-    json_t *answer =
-        option_flag(&im->options, "dry-run") ? json_object() : request_confman(im, path, body);
+    json_t *answer = option_flag(&im->options, "dry-run")
+                         ? json_object()
+                         : import_ask_confman(im, "PUT", path, body);
     bool done = answer != NULL;
     if (done)
         count(im, kind, is_new ? "created" : "updated");
     else
-        report_skipped(im, path, im->why);
+        import_skip(im, path, im->why);
     json_decref(answer);
     json_decref(body);
     return done;
 }
 
-/* Sets *here to confman's copy of an item, or to NULL if there is none. Returns false if the read
- * failed; the failure is added to the report. */
-static bool read_target(struct import *im, const char *path, json_t **here)
+bool import_read_target(struct import *im, const char *path, json_t **here)
 {
-    *here = request_confman(im, path, NULL);
+    *here = import_ask_confman(im, "GET", path, NULL);
     if (*here || (im->status == EXIT_DONE && client_http_status(im->client) == 404))
         return true;
-    report_skipped(im, path, TEXT(im, "cannot read it in confman: %s", im->why));
+    import_skip(im, path, TEXT(im, "cannot read it in confman: %s", im->why));
     return false;
 }
 
@@ -209,70 +215,87 @@ static bool is_unset(const json_t *v)
                    !json_object_size(v);
 }
 
-/* Copies the Vault settings in the JSON object `there` to confman, and releases that object. If
- * confman already has different settings, they are left unchanged unless --overwrite is given. */
-static void sync_settings(struct import *im, const char *kind, const char *path, json_t *there)
+bool import_settings_differ(json_t *here, json_t *there)
 {
-    json_t *here, *value;
-    if (!read_target(im, path, &here)) {
-        json_decref(there);
-        return;
-    }
-    bool is_new = !here, differs = false, untouched = true;
     const char *name;
+    json_t *wanted;
+    json_object_foreach(there, name, wanted)
+    {
+        const json_t *held = json_object_get(here, name);
+        /* Vault repeats some token_ fields under their former names. */
+        char current[64];
+        snprintf(current, sizeof(current), "token_%s", name);
+        if (!json_object_get(there, current) && strcmp(name, "name") != 0 &&
+            !json_equal(held, wanted) && !(is_unset(held) && is_unset(wanted)))
+            return true;
+    }
+    return false;
+}
+
+bool import_sync(struct import *im, const char *kind, const char *path, json_t *here, json_t *there)
+{
+    bool untouched = true;
+    const char *name;
+    json_t *value;
     json_object_foreach(here, name, value)
     {
-        const json_t *other = json_object_get(there, name);
-        bool both_unset = is_unset(value) && is_unset(other);
-        differs = differs || (other && !both_unset && !json_equal(value, other) &&
-                              strcmp(name, "period") != 0 && strcmp(name, "explicit_max_ttl") != 0);
         untouched = untouched && (is_unset(value) || !strcmp(name, "name"));
     }
-    json_object_del(there, "name");
-    if (!is_new && !differs)
+    if (here && !import_settings_differ(here, there)) {
         count(im, kind, "unchanged");
-    else if (!untouched && !option_flag(&im->options, "overwrite"))
-        report_skipped(im, path, "it differs in confman; --overwrite replaces it");
-    else if (store(im, kind, path, json_incref(there), is_new) && untouched && !is_new)
+        return true;
+    }
+    if (!untouched && !option_flag(&im->options, "overwrite")) {
+        import_skip(im, path, "it differs in confman; --overwrite replaces it");
+        return false;
+    }
+    bool done = store(im, kind, path, json_incref(there), !here);
+    if (done && untouched && here)
         json_array_append_new(im->replaced_defaults, json_string_nocheck(path));
+    return done;
+}
+
+/* Copies the settings in `there` to confman, and releases that object. */
+static void sync_settings(struct import *im, const char *kind, const char *path, json_t *there)
+{
+    json_t *here;
+    if (import_read_target(im, path, &here))
+        import_sync(im, kind, path, here, there);
     json_decref(here);
     json_decref(there);
 }
 
-static json_t *read_or_skip(struct import *im, const char *path)
+json_t *import_read_or_skip(struct import *im, const char *path)
 {
-    json_t *data = request_vault(im, path, "");
+    json_t *data = import_ask_vault(im, path, "");
     if (!data)
-        report_skipped(im, path, im->why);
+        import_skip(im, path, im->why);
     return data;
 }
 
-/* Reads a path that may be missing in Vault. Any failure other than "not found" is added to the
- * report. */
-static json_t *read_optional(struct import *im, const char *path, const char *query)
+json_t *import_read_optional(struct import *im, const char *path, const char *query)
 {
-    json_t *data = request_vault(im, path, query);
+    json_t *data = import_ask_vault(im, path, query);
     if (!data && im->source.status != 404)
-        report_skipped(im, path, im->why);
+        import_skip(im, path, im->why);
     return data;
 }
 
-/* Lists a Vault folder and calls `each` with the path of every entry. */
-static void each_in(struct import *im, const char *folder,
+void import_each_in(struct import *im, const char *folder,
                     void (*each)(struct import *im, const char *path))
 {
-    json_t *listed = request_vault(im, folder, "?list=true"),
+    json_t *listed = import_ask_vault(im, folder, "?list=true"),
            *names = json_object_get(listed, "keys");
     if (!listed && im->why[0])
-        report_skipped(im, folder, im->why);
+        import_skip(im, folder, im->why);
     for (size_t i = 0; i < json_array_size(names) && im->status == EXIT_DONE; i++) {
         struct arena scratch, *outer = im->arena;
         const char *name = json_string_value(json_array_get(names, i));
         arena_open(im->arena = &scratch, &cli_heap);
         struct span whole = jsonr_string_to_span(json_array_get(names, i));
         if (name && strlen(name) != whole.len)
-            report_skipped(im, TEXT(im, "%s%s", folder, import_printable_name(im->arena, whole)),
-                           "its name has a zero byte");
+            import_skip(im, TEXT(im, "%s%s", folder, import_printable_name(im->arena, whole)),
+                        "its name has a zero byte");
         else if (name && name[0])
             each(im, TEXT(im, "%s%s", folder, name));
         arena_close(&scratch);
@@ -282,71 +305,23 @@ static void each_in(struct import *im, const char *folder,
     json_decref(listed);
 }
 
-/* A policy applies to the users of the role of its name, and that role to the tokens that have the
- * policy. Skipping the policy would not undo the latter, and would lose its "deny" rules. */
-static void warn_if_role_exists(struct import *im, const char *name)
-{
-    struct span answer = SPAN_NONE;
-    if (im->status == EXIT_DONE &&
-        client_http(im->client, "GET", escaped(im, "/v1/roles/", name, ""), SPAN_NONE, &answer) ==
-            EXIT_DONE)
-        cli_error(EXIT_DONE,
-                  "warning: the policy %s has the name of a role: the role's users get the "
-                  "policy's access, and tokens with the policy get the role's; rename one of them "
-                  "if that is not intended",
-                  import_printable_name(im->arena, span_text(name)));
-}
-
-static void copy_policy(struct import *im, const char *path)
+static void copy_password_policy(struct import *im, const char *path)
 {
     char why[POLICY_WHY_MAX];
-    bool acl = strncmp(path, "sys/policies/acl/", strlen("sys/policies/acl/")) == 0;
-    json_t *there = strcmp(path, "sys/policies/acl/root") ? read_or_skip(im, path) : NULL;
-    json_t *rules = (acl ? policy_parse_acl
-                         : policy_parse_password_policy)(jsonr_get_text(there, "policy"), why);
-    if (there && rules && acl)
-        warn_if_role_exists(im, path + strlen("sys/policies/acl/"));
+    json_t *there = import_read_or_skip(im, path);
+    json_t *rules = policy_parse_password_policy(jsonr_get_text(there, "policy"), why);
     if (there && rules)
         sync_settings(im, "policies", path,
-                      json_pack("{ss%}", "policy", jsonr_get_string(there, "policy"),
-                                jsonr_get_text(there, "policy").len));
+                      json_pack("{sO}", "policy", json_object_get(there, "policy")));
     else if (there)
-        report_skipped(im, path, why);
+        import_skip(im, path, why);
     json_decref(rules);
     json_decref(there);
 }
 
-static void copy_role(struct import *im, const char *path)
-{
-    json_t *there = read_or_skip(im, path);
-    if (!strcmp(jsonr_get_string(there, "role_type"), "oidc") ||
-        jsonr_get_string(there, "groups_claim")[0] ||
-        jsonr_get_string(there, "bound_service_account_namespace_selector")[0])
-        report_skipped(im, path,
-                       "browser logins, groups and namespace selectors are not supported");
-    else if (there)
-        sync_settings(im, "roles", path, json_incref(there));
-    json_decref(there);
-}
-
-static void copy_approle(struct import *im, const char *path)
-{
-    json_t *there = read_or_skip(im, path), *id = read_or_skip(im, TEXT(im, "%s/role-id", path));
-    json_t *secret_ids = read_optional(im, TEXT(im, "%s/secret-id", path), "?list=true");
-    if (json_object_update(there, id) == 0)
-        sync_settings(im, "roles", path, json_incref(there));
-    if (secret_ids)
-        report_skipped(im, TEXT(im, "%s/secret-id", path),
-                       "Vault does not give out secret IDs; register "
-                       "those in use at custom-secret-id, or make new ones");
-    json_decref(secret_ids);
-    json_decref(there);
-    json_decref(id);
-}
-
 static void skip_user(struct import *im, const char *path)
 {
-    report_skipped(im, path, "Vault does not give out passwords");
+    import_skip(im, path, "Vault does not give out passwords");
 }
 
 static void report_certificate_chains(struct import *im, const char *path, json_t *key)
@@ -356,28 +331,54 @@ static void report_certificate_chains(struct import *im, const char *path, json_
     json_object_foreach(json_object_get(key, "keys"), number, version)
     {
         if (jsonr_get_string(version, "certificate_chain")[0])
-            report_skipped(im, TEXT(im, "%s: certificate chain of version %s", path, number),
-                           "confman does not store certificate chains");
+            import_skip(im, TEXT(im, "%s: certificate chain of version %s", path, number),
+                        "confman does not store certificate chains");
     }
+}
+
+static void mark_copied(struct import *im, const char *path)
+{
+    json_object_set_new_nocheck(im->copied, path, json_true());
+}
+
+/* A version of a transit key is described by its public key, or else by its time of creation. */
+static bool is_same_key(json_t *here, json_t *there)
+{
+    const char *number;
+    json_t *version;
+    json_object_foreach(json_object_get(here, "keys"), number, version)
+    {
+        json_t *other = json_object_get(json_object_get(there, "keys"), number);
+        if (json_is_object(version) ? !json_equal(json_object_get(version, "public_key"),
+                                                  json_object_get(other, "public_key"))
+                                    : !json_equal(version, other))
+            return false;
+    }
+    return jsonr_get_bool(here, "allow_plaintext_backup") &&
+           jsonr_get_bool(there, "allow_plaintext_backup");
 }
 
 static void copy_key(struct import *im, const char *path)
 {
     const char *name = strrchr(path, '/') + 1;
-    json_t *here, *there = read_target(im, path, &here) ? read_or_skip(im, path) : NULL;
+    json_t *here,
+        *there = import_read_target(im, path, &here) ? import_read_or_skip(im, path) : NULL;
     if (there && here && !option_flag(&im->options, "overwrite")) {
-        report_skipped(im, path, "confman has a key of this name; --overwrite replaces it");
+        import_skip(im, path, "confman has a key of this name; --overwrite replaces it");
+        if (is_same_key(here, there))
+            mark_copied(im, path);
     } else if (jsonr_get_bool(there, "exportable") &&
                jsonr_get_bool(there, "allow_plaintext_backup")) {
         json_t *backup = option_flag(&im->options, "dry-run")
                              ? json_object()
-                             : read_or_skip(im, TEXT(im, "%sbackup/%s", im->mount, name));
-        if (json_object_set_new(backup, "force", json_boolean(here)) == 0)
-            store(im, "transit keys", TEXT(im, "%srestore/%s", im->mount, name), backup, !here);
+                             : import_read_or_skip(im, TEXT(im, "%sbackup/%s", im->mount, name));
+        if (json_object_set_new(backup, "force", json_boolean(here)) == 0 &&
+            store(im, "transit keys", TEXT(im, "%srestore/%s", im->mount, name), backup, !here))
+            mark_copied(im, path);
         report_certificate_chains(im, path, there);
     } else if (there) {
-        report_skipped(
-            im, path, "Vault gives out a key only if it has exportable and allow_plaintext_backup");
+        import_skip(im, path,
+                    "Vault gives out a key only if it has exportable and allow_plaintext_backup");
     }
     json_decref(there);
     json_decref(here);
@@ -394,16 +395,19 @@ static void send_batch(struct import *im)
     json_t *body =
         json_pack("{sOsbsb}", "secrets", im->batch, "dry_run", option_flag(&im->options, "dry-run"),
                   "overwrite", option_flag(&im->options, "overwrite"));
-    json_t *outcomes = request_confman(im, TEXT(im, "sys/import/%s", im->mount), body);
+    json_t *outcomes = import_ask_confman(im, "PUT", TEXT(im, "sys/import/%s", im->mount), body);
     if (!outcomes && im->status == EXIT_DONE)
         im->status =
             cli_error(EXIT_REFUSED, "confman takes no secrets for %s: %s", im->mount, im->why);
     json_object_foreach(outcomes, path, value)
     {
-        if (strchr(jsonr_get_string(outcomes, path), ' '))
-            report_skipped(im, TEXT(im, "%s%s", im->mount, path), jsonr_get_string(outcomes, path));
-        else
-            count(im, "secrets", jsonr_get_string(outcomes, path));
+        const char *outcome = jsonr_get_string(outcomes, path);
+        if (strchr(outcome, ' ')) {
+            import_skip(im, TEXT(im, "%s%s", im->mount, path), outcome);
+        } else {
+            count(im, "secrets", outcome);
+            mark_copied(im, TEXT(im, "%s%s", im->mount, path));
+        }
     }
     json_decref(outcomes);
     json_decref(body);
@@ -415,8 +419,8 @@ static void add_secret(struct import *im, const char *name, json_t *secret)
 {
     size_t bytes = json_dumpb(secret, NULL, 0, JSON_COMPACT);
     if (bytes > SECRET_BYTES_MAX) {
-        report_skipped(im, TEXT(im, "%s%s", im->mount, name),
-                       "its versions have more than 1 MiB together");
+        import_skip(im, TEXT(im, "%s%s", im->mount, name),
+                    "its versions have more than 1 MiB together");
         return;
     }
     json_object_set(im->batch, name, secret);
@@ -430,15 +434,15 @@ static bool descend(struct import *im, const char *path,
 {
     size_t len = strlen(path);
     if (path[len - 1] == '/' && len > PATH_BYTES_MAX)
-        report_skipped(im, path, "the path is too long");
+        import_skip(im, path, "the path is too long");
     else if (path[len - 1] == '/')
-        each_in(im, path, each);
+        import_each_in(im, path, each);
     return path[len - 1] == '/';
 }
 
 static void copy_unversioned(struct import *im, const char *path)
 {
-    json_t *data = descend(im, path, copy_unversioned) ? NULL : read_or_skip(im, path);
+    json_t *data = descend(im, path, copy_unversioned) ? NULL : import_read_or_skip(im, path);
     json_t *secret =
         data ? json_pack("{sis{s{so}}}", "current_version", 1, "versions", "1", "data", data)
              : NULL;
@@ -450,19 +454,20 @@ static void copy_unversioned(struct import *im, const char *path)
 static void copy_versioned(struct import *im, const char *path)
 {
     const char *name = path + strlen(im->mount) + strlen("metadata/"), *number;
-    json_t *secret = descend(im, path, copy_versioned) ? NULL : read_or_skip(im, path), *version;
+    json_t *secret = descend(im, path, copy_versioned) ? NULL : import_read_or_skip(im, path),
+           *version;
     bool whole = secret != NULL;
     json_object_foreach(json_object_get(secret, "versions"), number, version)
     {
         if (!whole || jsonr_get_bool(version, "destroyed"))
             continue;
-        json_t *read = request_vault(im, TEXT(im, "%sdata/%s", im->mount, name),
-                                     escaped(im, "?version=", number, ""));
+        json_t *read = import_ask_vault(im, TEXT(im, "%sdata/%s", im->mount, name),
+                                        escaped(im, "?version=", number, ""));
         whole = read || !im->why[0];
         if (!whole)
-            report_skipped(im, TEXT(im, "%s%s", im->mount, name), im->why);
+            import_skip(im, TEXT(im, "%s%s", im->mount, name), im->why);
         else if (!read)
-            report_skipped(
+            import_skip(
                 im, TEXT(im, "%s%s, version %s", im->mount, name, number),
                 "it is deleted, so Vault does not give out its data; it arrives as destroyed");
         json_object_set(version, "data", json_object_get(read, "data"));
@@ -475,7 +480,7 @@ static void copy_versioned(struct import *im, const char *path)
 
 /* ---- mounts ---- */
 
-static const char *kind_of(const json_t *mount)
+const char *import_kind_of_mount(const json_t *mount)
 {
     const char *type = jsonr_get_string(mount, "type");
     if (strcmp(type, "kv") != 0 && strcmp(type, "generic") != 0)
@@ -509,8 +514,31 @@ static void sync_tuning(struct import *im, const char *path, const json_t *there
     else if (untouched || option_flag(&im->options, "overwrite"))
         store(im, "mounts", path, json_incref(changes), false);
     else
-        report_skipped(im, path, "it differs in confman; --overwrite replaces it");
+        import_skip(im, path, "it differs in confman; --overwrite replaces it");
+    if (json_object_get(im->left, path))
+        import_block_logins(im, im->mount, TEXT(im, "the limits in %s were left behind", path));
     json_decref(changes);
+}
+
+/* An auth method without TTLs of its own has those of Vault's server. Puts them into the method's
+ * config wherever confman would otherwise allow more. */
+static void inherit_server_ttls(struct import *im, json_t *there, const json_t *here)
+{
+    static const char *const names[] = { "max_lease_ttl", "default_lease_ttl" };
+    const char *path = TEXT(im, "sys/mounts/%stune", im->mount);
+    json_t *effective = import_ask_vault(im, path, ""), *config = json_object_get(there, "config");
+    int64_t max_s = jsonr_get_integer(effective, names[0]);
+    if (!effective && im->source.status != 404)
+        import_block_logins(im, im->mount,
+                            TEXT(im, "VAULT_TOKEN cannot read its TTLs at %s", path));
+    for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++) {
+        int64_t wanted = jsonr_get_integer(effective, names[i]);
+        int64_t held = jsonr_get_integer(json_object_get(here, "config"), names[i]);
+        if (wanted && !jsonr_get_integer(config, names[i]) &&
+            wanted < (held ? held : BEARER_TTL_DEFAULT_S))
+            json_object_set_new(config, names[i], json_integer(bearer_sooner(wanted, max_s)));
+    }
+    json_decref(effective);
 }
 
 /* Creates a mount if needed, and returns true if its content can be copied. The built-in secret/
@@ -519,10 +547,10 @@ static bool copy_mount(struct import *im, const char *path, const json_t *there,
 {
     json_t *config = json_pack("{snsnsnsn}", "default_lease_ttl", "max_lease_ttl", "token_type",
                                "listing_visibility");
-    json_t *body = json_pack("{ssss%so}", "type", kind_of(there), "description",
+    json_t *body = json_pack("{ssss%so}", "type", import_kind_of_mount(there), "description",
                              jsonr_get_string(there, "description"),
                              jsonr_get_text(there, "description").len, "config", config);
-    bool same = !strcmp(kind_of(here), kind_of(there));
+    bool same = !strcmp(import_kind_of_mount(here), import_kind_of_mount(there));
     json_object_update_existing(config, json_object_get(there, "config"));
     if (!here || (!same && !strcmp(path, "sys/mounts/secret/")))
         return store(im, "mounts", path, body, true);
@@ -530,20 +558,40 @@ static bool copy_mount(struct import *im, const char *path, const json_t *there,
     if (same)
         sync_tuning(im, TEXT(im, "%stune", path), there, here);
     else
-        report_skipped(im, im->mount,
-                       TEXT(im, "confman has a mount of type %s there", kind_of(here)));
+        import_skip(im, im->mount,
+                    TEXT(im, "confman has a mount of type %s there", import_kind_of_mount(here)));
     return same;
+}
+
+/* A role admits whoever the issuer of its mount vouches for, so that must be Vault's issuer. */
+static void compare_issuers(struct import *im, const char *path)
+{
+    static const char *const names[] = { "oidc_discovery_url", "jwks_url", "bound_issuer",
+                                         "jwt_validation_pubkeys", "kubernetes_host" };
+    json_t *here = import_ask_confman(im, "GET", path, NULL);
+    bool same = here || client_http_status(im->client) == 404;
+    json_t *there = here ? import_ask_vault(im, path, "") : NULL;
+    for (size_t i = 0; here && i < sizeof(names) / sizeof(*names); i++) {
+        json_t *held = json_object_get(here, names[i]), *wanted = json_object_get(there, names[i]);
+        same = same && (json_equal(held, wanted) || (is_unset(held) && is_unset(wanted)));
+    }
+    if (!same)
+        import_block_logins(im, im->mount,
+                            TEXT(im, "%s does not name Vault's issuer in confman", path));
+    json_decref(here);
+    json_decref(there);
 }
 
 static void copy_config(struct import *im, bool is_auth)
 {
     const char *path = TEXT(im, "%sconfig", im->mount);
-    json_t *there = is_auth ? NULL : read_or_skip(im, path);
+    json_t *there = is_auth ? NULL : import_read_or_skip(im, path);
     if (there)
         sync_settings(im, "settings", path, there);
-    if (is_auth)
-        report_skipped(im, path,
-                       "write it again: it may hold credentials that Vault does not give out");
+    if (!is_auth)
+        return;
+    import_skip(im, path, "write it again: it may hold credentials that Vault does not give out");
+    compare_issuers(im, path);
 }
 
 static const struct engine {
@@ -556,12 +604,12 @@ static const struct engine {
     { "kv-v2", "metadata/", copy_versioned, false, true },
     { "kv-v1", "", copy_unversioned, false, false },
     { "transit", "keys/", copy_key, false, false },
-    { "token", "roles/", copy_role, true, false },
-    { "approle", "role/", copy_approle, true, false },
+    { "token", "roles/", import_role, true, false },
+    { "approle", "role/", import_approle, true, false },
     { "userpass", "users/", skip_user, true, false },
-    { "jwt", "role/", copy_role, true, true },
-    { "oidc", "role/", copy_role, true, true },
-    { "kubernetes", "role/", copy_role, true, true },
+    { "jwt", "role/", import_role, true, true },
+    { "oidc", "role/", import_role, true, true },
+    { "kubernetes", "role/", import_role, true, true },
     { .kind = "system" },
     { .kind = "cubbyhole" },
     { .kind = "identity" },
@@ -569,33 +617,39 @@ static const struct engine {
     { .kind = NULL },
 };
 
-static void copy_engine(struct import *im, bool auth, const char *name, const json_t *there,
+static void copy_engine(struct import *im, bool auth, const char *name, json_t *there,
                         const json_t *here)
 {
     const struct engine *e = engines;
-    while (e->kind && (strcmp(e->kind, kind_of(there)) != 0 || e->auth != auth))
+    while (e->kind && (strcmp(e->kind, import_kind_of_mount(there)) != 0 || e->auth != auth))
         e++;
     im->mount = TEXT(im, "%s%s", auth ? "auth/" : "", name);
     if (!e->kind)
-        report_skipped(im, im->mount,
-                       TEXT(im, "confman has no %s of type %s",
-                            auth ? "auth method" : "secrets engine", kind_of(there)));
+        import_skip(im, im->mount,
+                    TEXT(im, "confman has no %s of type %s",
+                         auth ? "auth method" : "secrets engine", import_kind_of_mount(there)));
+    if (!e->kind || !strcmp(e->kind, "agent_registry"))
+        json_object_set_new_nocheck(im->unserved, im->mount, json_true());
+    if (e->folder && auth)
+        inherit_server_ttls(im, there, here);
     if (!e->folder ||
         !copy_mount(im, TEXT(im, "sys/%s/%s", auth ? "auth" : "mounts", name), there, here))
         return;
+    mark_copied(im, im->mount);
     if (e->config)
         copy_config(im, auth);
-    each_in(im, TEXT(im, "%s%s", im->mount, e->folder), e->each);
+    import_each_in(im, TEXT(im, "%s%s", im->mount, e->folder), e->each);
     send_batch(im);
 }
 
 static void copy_engines(struct import *im, bool auth)
 {
     const char *table = auth ? "sys/auth" : "sys/mounts", *name;
-    json_t *here = request_confman(im, table, NULL),
-           *there = here ? request_vault(im, table, "") : NULL, *mount;
+    im->mount = "sys/";
+    json_t *here = import_ask_confman(im, "GET", table, NULL),
+           *there = here ? import_ask_vault(im, table, "") : NULL, *mount;
     if (!there && auth)
-        report_skipped(im, table, im->why);
+        import_skip(im, table, im->why);
     else if (!there && im->status == EXIT_DONE)
         im->status = cli_error(EXIT_REFUSED, "cannot list the mounts of %s: %s",
                                here ? "Vault" : "confman", im->why);
@@ -605,33 +659,6 @@ static void copy_engines(struct import *im, bool auth)
     }
     json_decref(here);
     json_decref(there);
-}
-
-/* ---- identities ---- */
-
-/* Reports a Vault identity entity as not imported, but only if it affects access. Vault creates an
- * entity for every login name, so listing all of them would flood the report. */
-static void report_entity(struct import *im, const char *path)
-{
-    json_t *entity = read_optional(im, path, "");
-    if (jsonr_get_bool(entity, "disabled"))
-        report_skipped(im, path, "it is disabled in Vault, but confman does not block its logins");
-    else if (json_array_size(json_object_get(entity, "policies")))
-        report_skipped(im, path, "an entity's policies are not imported; give them to its roles");
-    json_decref(entity);
-}
-
-static void report_identities(struct import *im)
-{
-    json_t *groups = read_optional(im, "identity/group/name", "?list=true");
-    json_t *entities = read_optional(im, "identity/entity/id/", "?list=true");
-    if (groups)
-        report_skipped(im, "identity/group",
-                       "confman has no identity groups; give their policies to roles");
-    if (entities)
-        each_in(im, "identity/entity/id/", report_entity);
-    json_decref(groups);
-    json_decref(entities);
 }
 
 /* ---- the command ---- */
@@ -683,7 +710,7 @@ static int confirm_overwrite(const struct options *o)
 static void catch_up_with_home_region(struct import *im)
 {
     json_t *body = json_pack("{s{}sb}", "secrets", "dry_run", true);
-    json_decref(request_confman(im, "sys/import/secret/", body));
+    json_decref(import_ask_confman(im, "PUT", "sys/import/secret/", body));
     json_decref(body);
     int http = client_http_status(im->client);
     /* Ignore the error "Vault is sealed". This request only serves to make the server catch up with
@@ -706,19 +733,27 @@ int cli_run_secret_import_command(const struct options *o, struct arena *arena)
         return status != EXIT_DONE ? status : EXIT_UNREACHABLE;
     cli_heap.wipes = true;
     buf_open(&im.answer, &cli_heap);
-    json_t *all = json_pack("[oooo]", im.counts = json_object(), im.left = json_object(),
-                            im.replaced_defaults = json_array(), im.batch = json_object());
+    json_t *all =
+        json_pack("[oooooooooo]", im.counts = json_object(), im.left = json_object(),
+                  im.left_by_mount = json_object(), im.replaced_defaults = json_array(),
+                  im.batch = json_object(), im.copied = json_object(),
+                  im.unserved = json_pack("{sb}", "identity/", true), im.policies = json_object(),
+                  im.blocked = json_object(), im.entity_rules = json_object());
     catch_up_with_home_region(&im);
     copy_engines(&im, false);
-    each_in(&im, "sys/policies/acl/", copy_policy);
-    each_in(&im, "sys/policies/password/", copy_policy);
+    im.mount = "sys/";
+    import_acl_policies(&im);
+    import_each_in(&im, "sys/policies/password/", copy_password_policy);
+    im.mount = "identity/";
+    import_find_login_restrictions(&im);
     copy_engines(&im, true);
-    report_identities(&im);
     report(&im);
     status = im.status != EXIT_DONE      ? im.status
              : json_object_size(im.left) ? EXIT_REFUSED
                                          : EXIT_DONE;
     json_decref(all);
+    json_decref(im.role_names);
+    json_decref(im.foreign);
     fetch_close(&im.source);
     buf_close(&im.answer);
     client_close(im.client);

@@ -362,8 +362,8 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
  * value, and a rule that uses capitals in a case-insensitive name. A broader rule could then match
  * instead, and grant more access. So if any rule was skipped, the policies are matched a second
  * time with such rules included, and the rules from both passes are returned. */
-static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
-                                                const char *path, bool folder)
+static struct vault_match *match_spelling(struct vault_work *w, const struct bearer_token *t,
+                                          const char *path, bool folder)
 {
     struct vault_match *first = match_live_and_lost(w, t, path, folder, false), *last = first;
     bool skipped = first->rule.skipped;
@@ -373,6 +373,42 @@ static const struct vault_match *match_policies(struct vault_work *w, const stru
     }
     if (skipped)
         last->next = match_live_and_lost(w, t, path, folder, true);
+    return first;
+}
+
+/* Returns the path with its AppRole's name as stored, or NULL if that changes nothing. */
+static const char *respell_approle(struct vault_work *w, const char *path)
+{
+    struct vault_mount mount;
+    const char *below = strncmp(path, "auth/", 5) ? NULL : vault_mount_find(w, path, &mount);
+    if (!below || mount.engine != VAULT_ENGINE_APPROLE || strncmp(below, "role/", 5) != 0)
+        return NULL;
+    const char *at = below + strlen("role/");
+    const char *name = arena_text(w->arena, span_of(at, strcspn(at, "/")));
+    const char *stored = vault_approle_stored_name(w, &mount, name);
+    return stored == name
+               ? NULL
+               : VAULT_TEXT(w, "%.*s%s%s", (int)(at - path), path, stored, at + strlen(name));
+}
+
+/* As in Vault, a rule grants access to an AppRole only in the spelling of the request. Another
+ * spelling must not evade the rules for the stored name, so these restrict the request too. A rule
+ * for exactly the requested path yields only to a "deny". */
+static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
+                                                const char *path, bool folder)
+{
+    struct vault_match *first = match_spelling(w, t, path, folder), *last = first;
+    const char *stored = respell_approle(w, path);
+    bool exact = policy_best_match_has_no_wildcard(&first->rule);
+    while (last->next)
+        last = last->next;
+    for (struct vault_match *m = stored ? match_spelling(w, t, stored, folder) : NULL; m;
+         m = m->next)
+        if (m->rule.rules && (!exact || m->rule.capabilities == POLICY_DENY)) {
+            last = last->next = ARENA_NEW(w->arena, struct vault_match);
+            *last = *m;
+            last->next = NULL;
+        }
     return first;
 }
 

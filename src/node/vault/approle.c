@@ -90,6 +90,51 @@ static struct role load_role(struct vault_work *w, const char *name)
     return r;
 }
 
+struct spelling_search {
+    struct span prefix;
+    bool has_prefix;
+};
+
+static bool visit_first(void *context, struct span key, const struct kv_version *v)
+{
+    struct spelling_search *s = context;
+    bool inside = span_starts(key, s->prefix);
+    s->has_prefix = inside && v;
+    return inside && !v;
+}
+
+/* Counts the stored keys that equal `key` if case is ignored from the offset `at` on, and sets
+ * *found to one of them. It follows only the prefixes that exist, so it scans no other roles. */
+static size_t count_spellings(struct vault_work *w, char *key, size_t at, const char **found)
+{
+    struct spelling_search s = { span_of(key, at), false };
+    kv_scan(w->node->machine.kv, s.prefix, 0, visit_first, &s);
+    while (key[at] && ((key[at] | 0x20) < 'a' || (key[at] | 0x20) > 'z'))
+        at++;
+    if (!s.has_prefix || (!key[at] && !vault_store_get(w, key)))
+        return 0;
+    if (!key[at]) {
+        *found = VAULT_TEXT(w, "%s", key);
+        return 1;
+    }
+    size_t n = count_spellings(w, key, at + 1, found);
+    key[at] ^= 0x20;
+    return n > 1 ? n : n + count_spellings(w, key, at + 1, found);
+}
+
+const char *vault_approle_stored_name(struct vault_work *w, const struct vault_mount *m,
+                                      const char *name)
+{
+    const char *prefix = vault_mount_store_key_prefix(w, m), *found = NULL;
+    char *key = VAULT_TEXT(w, "%s%s", prefix, name);
+    /* An AppRole can stand for the user of its name, and users' names are case-sensitive. */
+    if (w->node->machine.level < MACHINE_LEVEL_0_4 || !name[0] || strlen(name) > BEARER_NAME_MAX ||
+        vault_store_get(w, key) ||
+        (!strcmp(prefix, BEARER_ROLES) && auth_who(w->node->machine.auth, span_text(name))))
+        return name;
+    return count_spellings(w, key, strlen(prefix), &found) == 1 ? found + strlen(prefix) : name;
+}
+
 static bool load_named(struct vault_work *w, struct role *out)
 {
     *out = load_role(w, w->names.name);

@@ -145,6 +145,8 @@ enum err vault_find_route(struct vault_work *w)
         return e;
     if (w->route->access & VAULT_FOLDS)
         vault_lowercase(w->request.path + (below - w->request.path));
+    if (w->mount.engine == VAULT_ENGINE_APPROLE)
+        w->names.name = vault_approle_stored_name(w, &w->mount, w->names.name);
     w->key = vault_store_key_for_acl_check(w, &w->mount, w->route, w->names.name);
     return ERR_OK;
 }

@@ -412,6 +412,10 @@ bool vault_validate_role_token_settings(struct vault_work *w,
 /* ---- other files ---- */
 
 bool vault_wrap_response(struct vault_work *w); /* replaces w->answer with a wrapping token */
+/* Returns the name of the AppRole that `name` refers to: the one spelled so, or else the only one
+ * that differs in case. Returns `name` itself if there is none. */
+const char *vault_approle_stored_name(struct vault_work *w, const struct vault_mount *m,
+                                      const char *name);
 void vault_expire_secret_ids(struct node *n);
 /* Call this on a complete transaction that deletes all secret IDs below `prefix`. If it is too
  * large to replicate, it is replaced by a deletion of secret IDs, and the handler runs again. */

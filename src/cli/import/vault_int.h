@@ -1,0 +1,96 @@
+/* vault_int: what the files of `confman secret import` share.
+ *
+ * secret_import.c copies mounts and data. vault_logins.c copies ACL policies and the roles of auth
+ * methods, and leaves a role behind if it could do more here than in Vault. vault_rules.c compares
+ * policy rules for it, without I/O. */
+#pragma once
+#include "base/format.h"
+#include "cli/client.h"
+#include "cli/options.h"
+#include "io/fetch/fetch.h"
+#include "wire/json/json.h"
+
+struct import {
+    /* A copy of the options with `quiet` set, because errors go into the final report instead of
+     * stderr. */
+    struct options options;
+    const char *url; /* base URL of the source Vault's API */
+    struct arena *arena;
+    struct client *client;
+    struct fetch source;
+    struct buf answer;
+    /* Error of the last request that returned NULL; "" if the path was not found. */
+    const char *why;
+    int status; /* anything but EXIT_DONE aborts the import, e.g. if a server is unreachable */
+    json_t *counts, *left, *left_by_mount;
+    /* Paths of the items that were updated because they still had confman's default values. */
+    json_t *replaced_defaults;
+    const char *mount; /* the mount being copied, with its trailing slash */
+    json_t *batch;
+    size_t batch_bytes;
+
+    /* The mounts, secrets and transit keys that are copies of Vault's, by path. */
+    json_t *copied;
+    json_t *unserved;   /* paths of Vault's mounts that confman has no engine for */
+    json_t *role_names; /* confman's roles by their lower-case names; NULL if unreadable */
+    /* Maps a policy's name to its rules, or to the reason why no role may have it. */
+    json_t *policies;
+    /* What confman has that did not come from Vault, as {MOUNT: {NAME: [PATH, ...]}}. Each PATH is
+     * a request that reaches the item. NULL until a role needs it. */
+    json_t *foreign;
+    /* Both have the keys "auth/" (every login), MOUNT, and MOUNT followed by a role ID. `blocked`
+     * holds the reason why these logins cannot move. `entity_rules` holds the rules that Vault's
+     * entities and groups add to them. */
+    json_t *blocked, *entity_rules;
+};
+
+#define TEXT(im, ...) arena_format((im)->arena, __VA_ARGS__)
+
+/* ---- secret_import.c ---- */
+
+/* Both return the "data" of the response, which the caller must json_decref. On failure, they
+ * return NULL with the reason in im->why. */
+json_t *import_ask_vault(struct import *im, const char *path, const char *query);
+json_t *import_ask_confman(struct import *im, const char *method, const char *path,
+                           const json_t *body);
+void import_skip(struct import *im, const char *what, const char *why);
+json_t *import_read_or_skip(struct import *im, const char *path);
+/* Reads a path that may be missing in Vault. Any other failure is added to the report. */
+json_t *import_read_optional(struct import *im, const char *path, const char *query);
+/* Sets *here to confman's copy of an item, or to NULL if there is none. Returns false if the read
+ * failed; the failure is added to the report. */
+bool import_read_target(struct import *im, const char *path, json_t **here);
+/* Lists a Vault folder and calls `each` with the path of every entry. */
+void import_each_in(struct import *im, const char *folder,
+                    void (*each)(struct import *im, const char *path));
+bool import_settings_differ(json_t *here, json_t *there);
+/* Writes `there` to confman, unless `here` has other settings and --overwrite is not given. Returns
+ * true if confman then has Vault's settings. */
+bool import_sync(struct import *im, const char *kind, const char *path, json_t *here,
+                 json_t *there);
+const char *import_kind_of_mount(const json_t *mount);
+
+/* ---- vault_logins.c ---- */
+
+void import_acl_policies(struct import *im);
+/* Finds the logins that Vault restricts by other means than their roles. */
+void import_find_login_restrictions(struct import *im);
+/* Leaves behind the roles that `logins`, a key of im->blocked, stands for. */
+void import_block_logins(struct import *im, const char *logins, const char *why);
+void import_role(struct import *im, const char *path);
+void import_approle(struct import *im, const char *path);
+
+/* ---- vault_rules.c: `rules` is a result of policy_parse_acl ---- */
+
+/* Returns why confman would allow a request that these rules refuse in Vault, or NULL. */
+const char *import_rules_widen(struct import *im, json_t *rules);
+/* Adds to `out` the rules with a template that has another value, or none, in confman. */
+void import_rules_with_templates(struct import *im, json_t *rules, json_t *out);
+/* Returns the pattern of a rule in `dropped` that may restrict one of `kept`, or NULL. */
+const char *import_rules_find_override(struct import *im, json_t *dropped, json_t *kept);
+/* Returns the capabilities that the rules grant on the path. */
+unsigned import_rules_grant(json_t *rules, const char *path);
+/* Returns the name of an item in im->foreign that the rules give access to, or NULL. */
+const char *import_rules_find_foreign(struct import *im, json_t *rules);
+/* True if the rules let their holder change policies, mounts or roles, and so gain any access. */
+bool import_rules_administer(json_t *rules);
