@@ -9,10 +9,15 @@ import random
 import subprocess
 import unittest
 
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
 from lib.node import confman_bin
 from lib.vault_servers import Client, Confman, Vault
 
 ROLE = "auth/approle/role/"
+PUBLIC_KEY = ec.generate_private_key(ec.SECP256R1()).public_key().public_bytes(
+    serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo).decode()
 NAMES = ["a/x", "a/y", "a/r1", "b/x", "b/ann"]
 OWN = "secret/data/c/own"  # exists only in confman
 POLICIES = ["p%d" % i for i in range(16)]
@@ -91,6 +96,13 @@ def fill_confman(ours):
         ours.write("sys/policy/" + name, policy='path "*" { capabilities = ["read", "update"] }')
 
 
+def run_import(theirs, ours):
+    return json.loads(subprocess.run(
+        [confman_bin(), "secret", "import", "--from-vault", theirs.url, "--output", "json",
+         "--endpoint", ours.node.endpoint, "--user", "root:pw"],
+        env=dict(VAULT_TOKEN=theirs.token), capture_output=True, text=True, check=False).stdout)
+
+
 def log_in(server, role):
     status, answer = Client(server.port).ask("PUT", "auth/approle/login", role)
     return Client(server.port, answer["auth"]["client_token"]) if status == 200 else None
@@ -108,11 +120,7 @@ class ImportDifferentialTest(unittest.TestCase):
         self.addCleanup(ours.close)
         roles = fill_vault(random.Random(seed), theirs)
         fill_confman(ours)
-        done = subprocess.run(
-            [confman_bin(), "secret", "import", "--from-vault", theirs.url, "--output", "json",
-             "--endpoint", ours.node.endpoint, "--user", "root:pw"],
-            env=dict(VAULT_TOKEN=theirs.token), capture_output=True, text=True, check=False)
-        left = json.loads(done.stdout)["left_behind"]
+        left = run_import(theirs, ours)["left_behind"]
         requests = REQUESTS + [("GET", OWN, None), ("GET", "shop/data/prod/db", None)]
         # These also need their AppRole to have arrived.
         absent = {i for i, (_, path, _) in enumerate(requests)
@@ -146,3 +154,35 @@ class ImportDifferentialTest(unittest.TestCase):
         print(dict(totals))
         self.assertGreater(totals["imported"], totals["identities"] / 10)
         self.assertGreater(totals["kept"], totals["permitted in Vault"] * 0.8)
+
+    def test_restrictions_of_other_logins_arrive(self):
+        theirs = Vault()
+        self.addCleanup(theirs.close)
+        ours = Confman()
+        self.addCleanup(ours.close)
+        limits = dict(token_bound_cidrs=["10.0.0.0/8"], token_num_uses=3, token_explicit_max_ttl=90)
+        roles = {
+            "auth/jwt/role/ci": dict(limits, role_type="jwt", user_claim="sub", token_max_ttl=60,
+                                     bound_audiences=["a"], bound_claims=dict(ref=["main", "v*"]),
+                                     bound_claims_type="glob"),
+            "auth/kubernetes/role/web": dict(limits, bound_service_account_names=["web"],
+                                             bound_service_account_namespaces=["a"], audience="b"),
+            "auth/token/roles/jobs": dict(limits, disallowed_policies=["admin"], renewable=False)}
+        for kind in "jwt", "kubernetes", "approle":
+            theirs.write("sys/auth/" + kind, type=kind)
+        for path, fields in roles.items():
+            theirs.write(path, **fields)
+        theirs.write("auth/token/roles/alias", allowed_entity_aliases=["ann"])
+        theirs.approle("guarded")
+        method = theirs.write("identity/mfa/method/totp", issuer="test")["method_id"]
+        theirs.write("identity/mfa/login-enforcement/all", mfa_method_ids=[method],
+                     auth_method_types=["approle"])
+        left = run_import(theirs, ours)["left_behind"]
+        self.assertIn("MFA", left[ROLE + "guarded"])
+        self.assertIn("allowed_entity_aliases", left["auth/token/roles/alias"])
+        for path, fields in roles.items():
+            self.assertEqual({name: ours.read(path)[name] for name in fields}, fields)
+        self.assertEqual(run_import(theirs, ours)["imported"]["roles"],
+                         dict(created=0, updated=0, unchanged=3))
+        ours.write("auth/jwt/config", jwt_validation_pubkeys=[PUBLIC_KEY], bound_issuer="other")
+        self.assertIn("issuer", run_import(theirs, ours)["left_behind"]["auth/jwt/role/ci"])
