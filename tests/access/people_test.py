@@ -257,6 +257,8 @@ class Disabled(People):
         self.start()
         self.assertIn("root cannot be disabled", self.cli("user", "disable", "root", status=1))
         self.cli("user", "disable", "nobody", status=1)
+        self.cli("service-account", "set", "ci", "--disabled")
+        self.assertIn("service account", self.cli("user", "enable", "service:ci", status=1))
         self.cli("user", "disable", "ann", user="ann:pw", status=1)
         self.cli("user", "disable", "ann", "--dry-run")
         self.assertNotIn("disabled", self.root("GET", "users/ann"))
@@ -301,6 +303,15 @@ class Expiry(People):
         wait_until(lambda: self.own_roles() == [], 120, "the mapped roles expire")
         self.assertEqual(self.approvals(draft), 0)
         self.assertEqual(self.root("GET", "users/oidc:cyd")["roles"], roles[1:])
+
+    @pytest.mark.check
+    def test_a_renewal_confirms_the_groups(self) -> None:
+        self.start("--oidc-role-ttl", "20s")
+        self.add_group("team", "viewer")
+        self.browser_login(sub="bob", groups=["team"], ttl=0)  # It is renewed every second.
+        key = "confman/confirmed/groups/oidc:bob"
+        before = self.cli("get", key)
+        wait_until(lambda: self.cli("get", key) not in (before, ""), 60, "a renewal is recorded")
 
     def test_requests_write_nothing(self) -> None:
         self.start()

@@ -532,7 +532,7 @@ TEST(machine_level_only_rises)
     EXPECT(raise_level(&b, MACHINE_LEVEL_TOLD) == ERR_OK && b.m.level == MACHINE_LEVEL);
     buf_reset(&all);
     save_all(&b, &all, ends, 9);
-    uint8_t *level = &all.data[ends[0] - 9];
+    uint8_t *level = &all.data[ends[0] - 10];
     struct span head = span_of(all.data, ends[0]);
     EXPECT(all.data[1] == 11 && *level == MACHINE_LEVEL && machine_load_check(head) == ERR_OK);
     *level = MACHINE_LEVEL + 1;

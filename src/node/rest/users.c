@@ -9,7 +9,7 @@ static const char *why_not(const struct access_request *a)
     if (span_equal(a->name, AUTH_ROOT))
         return "the user root cannot be disabled; change its password instead";
     if (span_starts(a->name, SPAN(ACCOUNT_USER_PREFIX)))
-        return "this is a service account; disable it with confman service-account set --disabled";
+        return "this is a service account; use confman service-account set --disabled instead";
     return auth_is_group(a->name) ? "a group cannot be disabled; revoke its roles instead" : NULL;
 }
 
@@ -54,7 +54,9 @@ bool users_change_disabled(struct call *call)
     static const struct call_ops ops = { .run = run, .committed = committed };
     static const struct call_resource admin = { .verb = CALL_ADMIN };
     const struct access_request *a = call->rest->access;
-    if (a->verb != ACCESS_USER_SET || a->keeps_disabled ||
+    if (a->verb != ACCESS_USER_SET || a->keeps_disabled)
+        return false;
+    if (!span_starts(a->name, SPAN(ACCOUNT_USER_PREFIX)) &&
         a->disabled == disabled_user_load(call->node->machine.kv, a->name).disabled)
         return false;
     if (why_not(a)) {

@@ -347,9 +347,10 @@ static bool collect_shared_key(void *context, struct span key, const struct kv_v
     struct purge *p = context;
     if (!span_starts(key, p->prefix) || p->n == PURGE_MAX)
         return false;
-    /* Keep service accounts and logout records. Otherwise a disabled account or a logged-out token
+    /* Keep service accounts, disabled users and logout records. Otherwise a disabled user or a logged-out token
      * would work again. */
     if (p->keeps_revocations && (span_starts(key, keys_prefix(KEYS_ACCOUNT)) ||
+                                 span_starts(key, keys_prefix(KEYS_DISABLED)) ||
                                  span_starts(key, keys_prefix(KEYS_REVOKED))))
         return true;
     if (v->stamped || !keys_is_reserved(key) ||
