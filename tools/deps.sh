@@ -19,7 +19,7 @@ test="protobuf-compiler curl openssl ca-certificates iproute2 etcd-server etcd-c
       python3-pytest python3-pytest-xdist python3-pytest-timeout
       python3-etcd3 python3-grpcio python3-protobuf python3-websockets python3-aiohttp
       python3-cryptography python3-jwt python3-hvac python3-yaml python3-consul python3-dnspython
-      python3-psycopg2 python3-redis python3-confluent-kafka"
+      python3-psycopg2 python3-redis python3-confluent-kafka python3-botocore"
 check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy eslint
        node-typescript postgresql-15 redis-server softhsm2 unbound dnsmasq-base haproxy nginx-light
        dnsperf chromium-headless-shell fonts-dejavu-core fonts-inter libfaketime g++ pkg-config

@@ -81,10 +81,13 @@ async function unsealWithoutShares() {
   }
 }
 
+const recovery = (s) => (s.has_recovery_key ? "with a recovery key" : "without a recovery key");
 const KINDS = {
   none: () => "none yet: no secret can be stored",
   static: () => "a key in a file, the same on all members",
   shamir: (s) => `${count(s.shares)} shares, of which any ${count(s.threshold)} unseal it`,
+  kms: (s) => `a KMS, ${recovery(s)}`,
+  transit: (s) => `a transit server, ${recovery(s)}`,
 };
 const words = (s) => (KINDS[s.type] ? KINDS[s.type](s) : s.type);
 

@@ -53,8 +53,7 @@ class KmsTest(unittest.TestCase):
             seal_becomes(node)
             self.assertIn(MARKER, cli(node, "secret", "get", "a"))
 
-    @pytest.mark.check
-    def test_pkcs11(self):
+    def node_with_softhsm(self):
         node = Node()
         settings = private_file(node.folder, "hsm", "directories.tokendir = " + node.folder + "/t")
         os.mkdir(node.folder + "/t")
@@ -70,6 +69,28 @@ class KmsTest(unittest.TestCase):
         node.args = ["--seal-pkcs11-module", "/usr/lib/softhsm/libsofthsm2.so",
                      "--seal-pkcs11-pin-file", private_file(node.folder, "pin", "1234"),
                      "--seal-pkcs11-token", "t", "--seal-pkcs11-key", "01"]
+        return node
+
+    @pytest.mark.check
+    def test_pkcs11_module_that_generates_the_nonce(self):
+        node = self.node_with_softhsm()
+        node.args[1] = node.folder + "/shim.so"
+        source = os.path.join(os.path.dirname(__file__), "hsm_shim.c")
+        subprocess.run(["gcc", "-shared", "-fPIC", "-o", node.args[1], source], check=True)
+        with node:
+            seal_becomes(node)
+            cli(node, "secret", "put", "a", "v=" + MARKER)
+            node.stop()
+            with mock.patch.dict(os.environ, SHIM_KEEPS_ZEROS=node.folder + "/zeros"):
+                seal_becomes(node.start())
+            self.assertIn("nor generates one", cli(node, "seal", "rewrap", status=1))
+            with open(node.folder + "/zeros") as f:
+                self.assertEqual(len(f.readlines()), 1, "only the probe was encrypted")
+            self.assertIn(MARKER, cli(node, "secret", "get", "a"))
+
+    @pytest.mark.check
+    def test_pkcs11(self):
+        node = self.node_with_softhsm()
         with node:
             seal_becomes(node)
             cli(node, "secret", "put", "a", "v=" + MARKER)

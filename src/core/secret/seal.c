@@ -9,7 +9,8 @@ void secret_seal_write(const struct secret_seal *s, struct buf *out)
     CHECK(s->shares >= 0 && s->threshold >= 0);
     buf_u8(out, SEAL_FORMAT);
     buf_u8(out, (uint8_t)s->type);
-    buf_u8(out, (uint8_t)s->shares);
+    /* Other seals count their recovery key as a share, which earlier releases can read. */
+    buf_u8(out, (uint8_t)(s->type == SECRET_SEAL_SHAMIR ? s->shares : s->has_recovery_key));
     buf_u8(out, (uint8_t)s->threshold);
     buf_put(out, s->id, SECRET_ID_BYTES);
     buf_span(out, s->sealed);
@@ -29,11 +30,15 @@ enum err secret_seal_read(struct span in, struct secret_seal *out)
         type > SECRET_SEAL_KMS || shares > SECRET_SHARES_MAX || threshold > shares ||
         in.len > SECRET_SEALED_MAX)
         return ERR_CORRUPT;
-    if (type == SECRET_SEAL_SHAMIR ? !threshold || in.len : !in.len)
+    if (type == SECRET_SEAL_SHAMIR ? !threshold || in.len : !in.len || threshold || shares > 1)
         return ERR_CORRUPT;
     *out = (struct secret_seal){
         .type = (enum secret_seal_type)type, .shares = shares, .threshold = threshold, .sealed = in
     };
+    if (type != SECRET_SEAL_SHAMIR) {
+        out->has_recovery_key = shares != 0;
+        out->shares = 0;
+    }
     memcpy(out->id, id.data, SECRET_ID_BYTES);
     return ERR_OK;
 }

@@ -64,6 +64,12 @@ TEST(secret_seal_round)
     secret_seal_write(&s, &b);
     EXPECT(secret_seal_read(buf_all(&b), &again) == ERR_OK &&
            span_is(again.sealed, "vault:v1:abc"));
+    EXPECT(!again.has_recovery_key);
+    buf_reset(&b);
+    s.has_recovery_key = true;
+    secret_seal_write(&s, &b);
+    EXPECT(secret_seal_read(buf_all(&b), &again) == ERR_OK);
+    EXPECT(again.has_recovery_key && !again.shares);
     buf_close(&b);
     EXPECT(heap.used == 0);
 }

@@ -130,6 +130,7 @@ struct secret_seal {
     int64_t shares, threshold;   /* SHAMIR: so many of so many open it */
     uint8_t id[SECRET_ID_BYTES]; /* of the seal's key */
     struct span sealed;          /* TRANSIT: the seal's key, as the other server has sealed it */
+    bool has_recovery_key;       /* TRANSIT, KMS: an operator was given a copy of the seal key */
 };
 void secret_seal_write(const struct secret_seal *s, struct buf *out);
 enum err secret_seal_read(struct span bytes, struct secret_seal *out) MUST_CHECK;
@@ -210,6 +211,7 @@ struct secret_ask {
     int64_t shares, threshold; /* INIT */
     bool renew;                /* INIT */
     bool to_file, to_kms;      /* MIGRATE; else to the transit */
+    bool recovery_key;         /* MIGRATE to a transit server or KMS: return the new seal key */
     bool reset; /* UNSEAL: forget shares that came before. data: the share, as text */
 };
 /* Returns the request that reads a secret for a reference in a config. */
@@ -237,6 +239,7 @@ struct secret_answer {
     int64_t key;              /* ROTATE: number of the new one */
     bool sealed, initialized; /* of STATUS, UNSEAL, SEAL_UP; INIT: names are the shares */
     const char *seal_type;
+    bool has_recovery_key; /* MIGRATE: names is the recovery key, if one was asked for */
     int64_t shares, threshold, progress; /* progress: shares that have come */
     int64_t root_keys;                   /* that are kept; the last one seals */
     int64_t transit_key;    /* the version of its key that seals; 0: it is no transit's seal */

@@ -194,6 +194,13 @@ static void set_up(CURL *c, struct fetch *f, char *error)
     }
     if (f->form || f->json)
         lib.curl_easy_setopt(c, CURLOPT_POSTFIELDS, f->json ? f->json : f->form);
+    if (f->method)
+        lib.curl_easy_setopt(c, CURLOPT_CUSTOMREQUEST, f->method);
+    if (f->aws.scope) {
+        lib.curl_easy_setopt(c, CURLOPT_AWS_SIGV4, f->aws.scope);
+        lib.curl_easy_setopt(c, CURLOPT_USERNAME, f->aws.key_id);
+        lib.curl_easy_setopt(c, CURLOPT_PASSWORD, f->aws.secret);
+    }
     lib.curl_easy_setopt(c, CURLOPT_SSL_CTX_FUNCTION, on_tls);
     if (strncasecmp(f->url, "http:", 5) == 0)
         lib.curl_easy_setopt(c, CURLOPT_PROXY, ""); /* what goes to this machine stays on it */

@@ -18,6 +18,11 @@ struct fetch {
     const char *json; /* ... posted as application/json */
     const char *headers[FETCH_HEADERS_MAX]; /* "Name: value", more than the usual */
     size_t n_headers;
+    const char *method; /* replaces GET or POST; may be NULL */
+    /* Signs the request with AWS Signature Version 4, if scope is "aws:amz:REGION:SERVICE". */
+    struct {
+        const char *scope, *key_id, *secret;
+    } aws;
     bool essential;          /* is sent even after fetch_disable */
     bool plain_anywhere;     /* plain HTTP is allowed to other machines, too */
     const atomic_bool *stop; /* true: gives up within a second; NULL: never */

@@ -361,6 +361,7 @@ static void add_ca_and_root_key(struct doctor_cluster *c, struct node *n)
     c->region_removed = regions_local_region_removal_reason(n->machine.regions) != 0;
     c->needs_ca = n->params.managed_tls_dir[0] && (c->region_removed || !joins);
     c->missing_key = joins || c->region_removed ? SPAN_NONE : find_missing_key(n);
+    c->seal_without_recovery = seal_type_without_recovery_key(n);
     for (struct doctor_member *m = c->members; m < c->members + c->n_members; m++)
         m->managed_end_s = enroll_member_cert_expiry_s(n, m->id);
     c->ca_rotating = c->has_ca && ca.previous.len;

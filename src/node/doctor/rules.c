@@ -487,6 +487,12 @@ static void check_seal(struct doctor_report *r, const struct doctor_member *m)
             ->action =
             "The secrets or CA keys that need it cannot be decrypted. Restore the key before "
             "the next compaction; see docs/runbooks/sealed.md.";
+    if (m == r->cluster->self && r->cluster->seal_without_recovery)
+        add(r, DOCTOR_SEAL, DOCTOR_ADVICE, NULL, "The seal has no recovery key")->action =
+            arena_format(r->arena,
+                         "If the key service is down or loses its key, no backup can be opened. "
+                         "Create a recovery key: confman seal migrate %s --recovery-key",
+                         r->cluster->seal_without_recovery);
     if (m->bad_seal_file)
         add(r, DOCTOR_SEAL, DOCTOR_ERROR, m, "%s has an unreadable or wrong seal key file", m->name)
             ->action =

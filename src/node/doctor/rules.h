@@ -92,7 +92,8 @@ struct doctor_cluster {
     /* The store key of an encryption key that is missing although stored data needs it; empty if
      * none. */
     struct span missing_key;
-    int64_t managed_ttl_s; /* lifetime of automatically renewed certificates, or 0 */
+    const char *seal_without_recovery; /* the seal's type, if it lacks a recovery key; or NULL */
+    int64_t managed_ttl_s;             /* lifetime of automatically renewed certificates, or 0 */
     unsigned version;
     int64_t revision;
     /* Expiry times of the current and the former cluster CA, or 0. These times also serve to

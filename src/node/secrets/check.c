@@ -21,7 +21,7 @@ struct span seal_encode_for_join(struct node *n)
 static const char *try_key_service(struct node *n, const struct secret_seal *config)
 {
     if (!seal_type_is_configured(&n->params, config->type))
-        return config->type == SECRET_SEAL_KMS ? "it needs seal-command or the seal-pkcs11 settings"
+        return config->type == SECRET_SEAL_KMS ? "it needs " KMS_SETTINGS
                                                : "it needs the seal-transit settings";
     struct seal_job *j = transit_decrypt_and_wait(n, config);
     bool matches = key_has_id(j->key, config->id);
@@ -56,6 +56,15 @@ bool seal_is_waiting_for_transit_or_kms(struct node *n)
     struct secret_seal config;
     return !seal_is_unsealed(n) && seal_read_config(n, &config) == ERR_OK &&
            seal_type_is_configured(&n->params, config.type);
+}
+
+const char *seal_type_without_recovery_key(struct node *n)
+{
+    struct secret_seal config;
+    if (seal_read_config(n, &config) != ERR_OK || config.type == SECRET_SEAL_SHAMIR ||
+        config.has_recovery_key)
+        return NULL;
+    return config.type == SECRET_SEAL_KMS ? "kms" : "transit";
 }
 
 /* Returns the first key with the prefix at or after `from`, or NULL. */

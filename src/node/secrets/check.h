@@ -13,6 +13,8 @@ struct span seal_encode_for_join(struct node *n);
 const char *seal_test_unseal_before_joining_cluster(struct node *n, struct span seal_info);
 /* True if the node is sealed, and is trying to get the key from a transit server or a KMS. */
 bool seal_is_waiting_for_transit_or_kms(struct node *n);
+/* Returns "kms" or "transit" if only that service can open the seal, or else NULL. */
+const char *seal_type_without_recovery_key(struct node *n);
 
 /* True if the namespace has encrypted secrets, but its encryption keys are missing. */
 bool secrets_namespace_lacks_keyring(struct node *n, struct span name);

@@ -307,7 +307,7 @@ void key_archive_add_old_seal_key(struct node *n, struct txn *t, const uint8_t *
                                   const uint8_t by[CIPHER_KEY])
 {
     const uint8_t *old = find_seal_key(n, old_id);
-    if (old && keeps_keys(n))
+    if (old && keeps_keys(n) && !key_has_id(by, old_id))
         keep_seal_key(n, t, old, by);
 }
 

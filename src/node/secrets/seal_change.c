@@ -1,6 +1,7 @@
 /* Migrates between seal types and rewraps the seal key. Each change is one conditional transaction
  * that replaces both the seal configuration and the root keys it protects, so the two always match,
  * even after a crash. */
+#include "base/text.h"
 #include "node/secrets/secret_int.h"
 #include "api/rest/secret/secret.h"
 
@@ -49,9 +50,10 @@ enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t mad
     if (a->to_file)
         return migrate_to_file(call, detail);
     enum secret_seal_type type = a->to_kms ? SECRET_SEAL_KMS : SECRET_SEAL_TRANSIT;
-    unsigned level = a->to_kms ? MACHINE_LEVEL_KMS : MACHINE_LEVEL_TRANSIT;
+    unsigned level =
+        a->recovery_key ? MACHINE_LEVEL_0_4 : seal_type_cluster_version(&call->node->params, type);
     if (!seal_type_is_configured(&call->node->params, type)) {
-        *detail = a->to_kms ? "start the members with seal-command or seal-pkcs11-module first"
+        *detail = a->to_kms ? "start the members with " KMS_SETTINGS " first"
                             : "start the members with seal-transit-address, seal-transit-key and "
                               "seal-transit-token-file first";
         return ERR_SEAL_KIND;
@@ -76,22 +78,26 @@ enum err seal_rewrap(struct call *call, const char **detail)
         return ERR_SEAL_KIND;
     }
     if (e == ERR_OK && !seal_type_is_configured(&n->params, config.type)) {
-        *detail = config.type == SECRET_SEAL_KMS
-                      ? "start this member with seal-command or seal-pkcs11-module"
-                      : "start this member with seal-transit-address";
+        *detail = config.type == SECRET_SEAL_KMS ? "start this member with " KMS_SETTINGS
+                                                 : "start this member with seal-transit-address";
         return ERR_SEAL_KIND;
     }
     if (e == ERR_OK)
         e = seal_authorize_change(call);
+    if (e == ERR_OK && n->machine.level < seal_type_cluster_version(&n->params, config.type))
+        e = ERR_LEVEL;
     for (size_t i = 0; e == ERR_OK && i < s->n_keys; i++)
         if (memcmp(s->ids[i], config.id, CIPHER_ID) == 0)
             return transit_encrypt_seal_key(call, config.type, s->keys[i]);
     return e != ERR_OK ? e : ERR_SEALED;
 }
 
-static void put_config(struct node *n, struct txn *t, const struct seal_job *j)
+static void put_config(struct node *n, struct txn *t, const struct seal_job *j,
+                       bool has_recovery_key)
 {
-    struct secret_seal config = { .type = j->type, .sealed = span_text(j->sealed) };
+    struct secret_seal config = { .type = j->type,
+                                  .has_recovery_key = has_recovery_key,
+                                  .sealed = span_text(j->sealed) };
     cipher_id(j->key, config.id);
     seal_put_config(n, t, &config);
 }
@@ -102,7 +108,7 @@ static enum err put_seal(struct call *call, const struct seal_job *j)
 {
     struct node *n = call->node;
     struct txn t = { .arena = &n->turn };
-    struct secret_seal config;
+    struct secret_seal config = { .has_recovery_key = call->rest->secret->recovery_key };
     uint8_t id[CIPHER_ID];
     enum err e = seal_authorize_change(call); /* again, after the wait for the external server */
     if (e != ERR_OK)
@@ -119,7 +125,7 @@ static enum err put_seal(struct call *call, const struct seal_job *j)
             memcmp(config.id, id, CIPHER_ID) != 0)
             return ERR_SEAL_MOVED;
     }
-    put_config(n, &t, j);
+    put_config(n, &t, j, config.has_recovery_key);
     seal_commit_change(call, &t);
     return ERR_OK;
 }
@@ -135,12 +141,25 @@ void seal_on_key_encrypted(struct call *call, struct seal_job *j)
         secrets_refuse(call, e, e == ERR_TRANSIT ? j->why : NULL);
 }
 
-/* Switches this node to the new seal key. The other members obtain the key on their own. */
-void seal_on_migrated(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY])
+/* Switches this node to the new seal key. The other members obtain the key on their own.
+ *
+ * A recovery key is a copy of the seal key, so it works wherever a key file does. Like shares, it
+ * is revealed only when the key is created: no request can obtain the key of an existing seal. */
+void seal_on_migrated(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY],
+                      struct secret_answer *out)
 {
     seal_wipe_keys(n);
     if (a->to_file ? !seal_load_key_file(n) : seal_install_key(n, made) != ERR_OK)
         slog(SLOG_WARN, "another seal was made at once", "to=%s", a->to_file ? "file" : "transit");
+    seal_get_status(n, out);
+    if (a->recovery_key) {
+        struct span *text = ARENA_ARRAY(&n->turn, struct span, 1);
+        char *hex = arena_alloc(&n->turn, (size_t)2 * CIPHER_KEY);
+        hex_encode(span_of(made, CIPHER_KEY), hex);
+        *text = span_of(hex, (size_t)2 * CIPHER_KEY);
+        out->names = text;
+        out->n_names = 1;
+    }
     cipher_wipe(made, CIPHER_KEY);
 }
 
@@ -151,7 +170,7 @@ void seal_create_first(struct node *n, const struct seal_job *j)
         return;
     enum err e = seal_put_root_keys(n, &t, j->key);
     if (e == ERR_OK) {
-        put_config(n, &t, j);
+        put_config(n, &t, j, false);
         e = replica_propose_txn(n, &t);
     }
     if (e == ERR_OK)

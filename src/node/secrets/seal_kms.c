@@ -1,6 +1,7 @@
-/* Wraps and unwraps the seal key with a KMS, by running the operator's command or the built-in
- * PKCS#11 command. seal_transit.c schedules these jobs and retries them. */
+/* Wraps and unwraps the seal key with a KMS: a cloud service, the operator's command or the
+ * built-in PKCS#11 command. seal_transit.c schedules these jobs and retries them. */
 #include <stdio.h>
+#include "io/kms/kms.h"
 #include "io/pkcs11/pkcs11.h"
 #include "io/process/process.h"
 #include "node/secrets/secret_int.h"
@@ -8,19 +9,36 @@
 
 enum { KMS_TIMEOUT_MS = 30000 };
 
+static bool is_cloud(const struct params *p)
+{
+    return p->seal_aws_kms_key[0] || p->seal_azure_key[0];
+}
+
+unsigned seal_type_cluster_version(const struct params *p, enum secret_seal_type type)
+{
+    if (type != SECRET_SEAL_KMS)
+        return MACHINE_LEVEL_TRANSIT;
+    return is_cloud(p) ? MACHINE_LEVEL_0_4 : MACHINE_LEVEL_KMS;
+}
+
 bool seal_type_is_configured(const struct params *p, enum secret_seal_type type)
 {
     if (type == SECRET_SEAL_KMS)
-        return p->seal_command[0] || p->seal_pkcs11_module[0];
+        return is_cloud(p) || p->seal_command[0] || p->seal_pkcs11_module[0];
     return type == SECRET_SEAL_TRANSIT && p->seal_transit_address[0];
 }
 
-const char *kms_validate_params(const struct params *p)
+const char *kms_validate_params(const struct params *p, struct arena *arena)
 {
     int given = !!p->seal_pkcs11_module[0] + !!p->seal_pkcs11_token[0] + !!p->seal_pkcs11_key[0] +
                 !!p->seal_pkcs11_pin_file[0];
     if (given && p->seal_command[0])
         return "give either seal-command or seal-pkcs11-module";
+    if (!!p->seal_aws_kms_key[0] + !!p->seal_azure_key[0] + (given || p->seal_command[0]) > 1)
+        return "give only one of " KMS_SETTINGS;
+    struct kms cloud = { .aws_key = p->seal_aws_kms_key, .azure_key = p->seal_azure_key };
+    if (is_cloud(p) && !kms_validate(&cloud))
+        return arena_text(arena, span_text(cloud.why));
     return given % 4 ? "seal-pkcs11-module, -token, -key and -pin-file go together" : NULL;
 }
 
@@ -77,8 +95,25 @@ static enum err run_command(struct seal_job *j, const char *verb, struct buf *te
     return e == ERR_OK ? e : fail(j, verb, f.why);
 }
 
+/* Wraps or unwraps `in` with the cloud service, and appends the result to `out`. */
+static enum err call_cloud(struct seal_job *j, bool wraps, struct span in, struct buf *out)
+{
+    const struct params *p = &j->node->params;
+    const char *verb = wraps ? "wrap" : "unwrap";
+    struct kms cloud = { .aws_key = p->seal_aws_kms_key,
+                         .azure_key = p->seal_azure_key,
+                         .stop = &seal_of(j->node)->transit->stop };
+    if (!(wraps ? kms_wrap : kms_unwrap)(&cloud, in, out))
+        return fail(j, verb, cloud.why);
+    if (wraps ? out->len > SECRET_SEALED_MAX : out->len != CIPHER_KEY)
+        return fail(j, verb, "the KMS returned a value of the wrong length");
+    return ERR_OK;
+}
+
 static enum err unwrap(struct seal_job *j, struct buf *text, struct buf *key)
 {
+    if (is_cloud(&j->node->params))
+        return call_cloud(j, false, span_text(j->sealed), key);
     buf_reset(text);
     buf_text(text, j->sealed);
     enum err e = run_command(j, "unwrap", text);
@@ -91,8 +126,13 @@ static enum err unwrap(struct seal_job *j, struct buf *text, struct buf *key)
 static enum err wrap(struct seal_job *j, struct buf *text, struct buf *scratch)
 {
     base64_encode(span_of(j->key, CIPHER_KEY), false, scratch);
-    buf_span(text, buf_all(scratch));
-    enum err e = run_command(j, "wrap", text);
+    enum err e;
+    if (is_cloud(&j->node->params)) {
+        e = call_cloud(j, true, span_of(j->key, CIPHER_KEY), text);
+    } else {
+        buf_span(text, buf_all(scratch));
+        e = run_command(j, "wrap", text);
+    }
     if (e != ERR_OK)
         return e;
     bool is_text = text->len > 0;

@@ -377,7 +377,8 @@ static bool choose_task(struct node *n, enum seal_task *task)
     if (e == ERR_NOT_FOUND && !secrets_store_get(n, SPAN(SECRET_SEAL)) &&
         !n->params.seal_key_file[0] && replica_is_home_region_leader(n) &&
         cluster_can_serve_reads(n) &&
-        (t->own.type != SECRET_SEAL_KMS || n->machine.level >= MACHINE_LEVEL_KMS)) {
+        (t->own.type != SECRET_SEAL_KMS ||
+         n->machine.level >= seal_type_cluster_version(&n->params, SECRET_SEAL_KMS))) {
         cipher_random(t->own.key, CIPHER_KEY);
         return true;
     }
@@ -497,7 +498,7 @@ static bool read_env_token(struct transit *t)
 bool transit_open(struct node *n)
 {
     const struct params *p = &n->params;
-    const char *fault = kms_validate_params(p);
+    const char *fault = kms_validate_params(p, &n->turn);
     struct transit *t = NULL;
     if (fault) {
         slog(SLOG_ERROR, "the KMS that seals", "error=%s", slog_quote(fault));

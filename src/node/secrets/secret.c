@@ -638,13 +638,11 @@ static void on_written(struct call *call, struct secret_work *w)
     if (ask->verb == SECRET_IMPORT)
         seal_forget_replaced_keys(n);
     if (ask->verb == SECRET_MIGRATE)
-        seal_on_migrated(n, ask, w->made);
-    if (ask->verb == SECRET_ROTATE_ROOT || ask->verb == SECRET_MIGRATE ||
-        ask->verb == SECRET_REWRAP || ask->verb == SECRET_IMPORT)
+        seal_on_migrated(n, ask, w->made, &a);
+    if (ask->verb == SECRET_ROTATE_ROOT || ask->verb == SECRET_REWRAP || ask->verb == SECRET_IMPORT)
         seal_get_status(n, &a);
-    bool init = ask->verb == SECRET_INIT;
     respond(w, &a);
-    for (size_t i = 0; init && i < a.n_names; i++)
+    for (size_t i = 0; i < a.n_names; i++)
         cipher_wipe((void *)(uintptr_t)a.names[i].data, a.names[i].len);
 }
 

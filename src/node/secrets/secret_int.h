@@ -249,7 +249,11 @@ enum err transit_encrypt_seal_key(struct call *call, enum secret_seal_type type,
 
 /* ---- seal_kms.c: KMS jobs, which also use struct transit ---- */
 bool seal_type_is_configured(const struct params *p, enum secret_seal_type type);
-const char *kms_validate_params(const struct params *p); /* an error message, or NULL if valid */
+/* Returns the cluster version that a transit or KMS seal with these settings needs. */
+unsigned seal_type_cluster_version(const struct params *p, enum secret_seal_type type);
+#define KMS_SETTINGS "seal-aws-kms-key, seal-azure-key, seal-command or seal-pkcs11-module"
+/* Returns an error message, or NULL if the settings are valid. */
+const char *kms_validate_params(const struct params *p, struct arena *arena);
 void kms_run_seal_job(struct job *job);
 bool kms_pin_was_rejected(const struct seal_job *j);
 
@@ -261,7 +265,8 @@ enum err seal_authorize_change(struct call *call) MUST_CHECK;
  * new_key for seal_on_migrated. */
 enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t new_key[CIPHER_KEY],
                       const char **detail) MUST_CHECK;
-void seal_on_migrated(struct node *n, const struct secret_ask *a, uint8_t new_key[CIPHER_KEY]);
+void seal_on_migrated(struct node *n, const struct secret_ask *a, uint8_t new_key[CIPHER_KEY],
+                      struct secret_answer *out);
 /* Re-encrypts the seal key with the newest key of the transit server or KMS. */
 enum err seal_rewrap(struct call *call, const char **detail) MUST_CHECK;
 /* Continues the call when its transit or KMS job has finished. call is NULL if it has ended. */

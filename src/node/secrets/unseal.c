@@ -242,7 +242,7 @@ void seal_describe_why_sealed(struct node *n, struct buf *out)
         buf_format(out, "%lld of %lld shares: confman seal unseal",
                    (long long)config.threshold - (long long)s->n_shares, (long long)config.shares);
     else if (config.type == SECRET_SEAL_KMS && !seal_type_is_configured(&n->params, config.type))
-        buf_text(out, "the KMS: start this member with seal-command or seal-pkcs11-module");
+        buf_text(out, "the KMS: start this member with " KMS_SETTINGS);
     else if (config.type == SECRET_SEAL_KMS)
         buf_format(out, "the KMS: %s", s->transit->why[0] ? s->transit->why : "it is being asked");
     else if (!n->params.seal_transit_address[0])
@@ -310,6 +310,7 @@ void seal_get_status(struct node *n, struct secret_answer *out)
         out->seal_type = type_names[config.type];
         out->shares = config.shares;
         out->threshold = config.threshold;
+        out->has_recovery_key = config.has_recovery_key;
         if (config.type == SECRET_SEAL_TRANSIT && transit_ciphertext_good(config.sealed))
             out->transit_key = transit_version(config.sealed);
     }

@@ -36,9 +36,18 @@ static enum err unseal_with_shares(struct node *n, const struct secret_seal *con
 static enum err unseal_externally(struct node *n, const struct secret_seal *config, char *why)
 {
     if (!seal_type_is_configured(&n->params, config->type)) {
-        snprintf(why, SECRETS_WHY_MAX, "its seal needs the server's %s",
-                 config->type == SECRET_SEAL_KMS ? "--seal-command or --seal-pkcs11 options"
-                                                 : "--seal-transit options");
+        if (config->has_recovery_key && seal_of(n)->n_keys) {
+            snprintf(why, SECRETS_WHY_MAX,
+                     "--seal-key-file is not its recovery key; use the one that was current when "
+                     "the backup was made");
+            return ERR_SHARE;
+        }
+        snprintf(
+            why, SECRETS_WHY_MAX, "its seal needs the server's %s%s",
+            config->type == SECRET_SEAL_KMS
+                ? "--seal-aws-kms-key, --seal-azure-key, --seal-command or --seal-pkcs11 options"
+                : "--seal-transit options",
+            config->has_recovery_key ? ", or its recovery key as --seal-key-file" : "");
         return ERR_SEALED;
     }
     struct seal_job *j = transit_decrypt_and_wait(n, config);

@@ -198,6 +198,10 @@ static enum err take_kind(struct reading *r, const json_t *body)
         return http_refuse(r->detail, ERR_BAD_REQUEST, "type is kms, transit, static or shamir");
     a->renew = a->verb == SECRET_INIT;
     a->to_file = !a->renew && strcmp(type, "static") == 0;
+    a->recovery_key = jsonr_get_bool(body, "recovery_key");
+    if (a->recovery_key && (a->renew || a->to_file))
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "only a kms or transit seal can have a recovery key");
     return ERR_OK;
 }
 
@@ -237,20 +241,22 @@ static enum err check_seal_fields(struct reading *r, const json_t *body)
                    { SECRET_MIGRATE, "shares", false }, { SECRET_MIGRATE, "threshold", false },
                    { SECRET_MIGRATE, "renew", true },   { SECRET_MIGRATE, "type", false },
                    { SECRET_UNSEAL, "share", false },   { SECRET_UNSEAL, "reset", true },
-                   { SECRET_IMPORT, "config", false } };
+                   { SECRET_IMPORT, "config", false },  { SECRET_MIGRATE, "recovery_key", true } };
     size_t known = 0;
     for (size_t i = 0; i < sizeof(fields) / sizeof(fields[0]); i++) {
         const json_t *value = json_object_get(body, fields[i].name);
         if (!value || fields[i].verb != r->ask->verb)
             continue;
         if (fields[i].boolean && !json_is_boolean(value))
-            return http_refuse(r->detail, ERR_BAD_REQUEST, "renew and reset are true or false");
+            return http_refuse(r->detail, ERR_BAD_REQUEST,
+                               "renew, reset and recovery_key are true or false");
         known++;
     }
     if (known != json_object_size(body))
-        return http_refuse(r->detail, ERR_BAD_REQUEST,
-                           "unknown field; init takes shares, threshold and renew, migrate also "
-                           "type, unseal share and reset, import config, and the others none");
+        return http_refuse(
+            r->detail, ERR_BAD_REQUEST,
+            "unknown field; init takes shares, threshold and renew, migrate also "
+            "type and recovery_key, unseal share and reset, import config, and the others none");
     if (r->ask->verb == SECRET_INIT && json_object_get(body, "type") &&
         !span_is(jsonr_get_text(body, "type"), "shamir"))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
@@ -610,6 +616,9 @@ static void write_status(struct jsonw *w, const struct secret_answer *a)
     jsonw_put_text_if_set(w, "waits_for", a->waits_for);
     jsonw_put_text_if_set(w, "rewrapping", a->working_on);
     jsonw_put_number(w, "rewrapped", (int64_t)a->rewrapped);
+    jsonw_put_bool_if_set(w, "has_recovery_key", a->has_recovery_key);
+    if (a->ask->recovery_key)
+        jsonw_put_text(w, "recovery_key", a->names[0]);
     if (a->ask->verb != SECRET_INIT)
         return;
     jsonw_put_texts(w, "keys", a->names, a->n_names);

@@ -23,6 +23,8 @@ static void print_status(const json_t *a)
     if (json_object_get(a, "transit_key_version"))
         printf("transit      sealed by version %lld of its key\n",
                jsonr_get_integer(a, "transit_key_version"));
+    if (jsonr_get_bool(a, "has_recovery_key"))
+        puts("recovery     a recovery key was created");
     if (json_object_get(a, "waits_for"))
         printf("waits for    %s\n", json_string_value(json_object_get(a, "waits_for")));
     if (json_integer_value(waiting))
@@ -42,10 +44,20 @@ static void print_shares(const json_t *a)
          "with them, too.");
 }
 
+/* Standard output has only the key, so that it can be saved as a key file. */
+static void print_recovery_key(const json_t *a)
+{
+    puts(jsonr_get_string(a, "recovery_key"));
+    fputs("The recovery key is shown only once. Keep it apart from the members and the backups.\n",
+          stderr);
+}
+
 static void print_seal(const json_t *a)
 {
     if (json_object_get(a, "keys"))
         print_shares(a);
+    else if (json_object_get(a, "recovery_key"))
+        print_recovery_key(a);
     else
         print_status(a);
 }
@@ -142,6 +154,19 @@ static int run_without_quorum(const struct options *o, struct arena *arena)
     return request_run(&caller, arena);
 }
 
+/* An earlier release would ignore --recovery-key, and replace the seal all the same. */
+static int run_migrate(const struct options *o, struct arena *arena)
+{
+    json_t *status = NULL;
+    int result = request_ask(o, arena, &status);
+    if (result == EXIT_DONE && status && option_flag(o, "recovery-key") &&
+        !json_object_get(status, "recovery_key"))
+        result = cli_error(EXIT_REFUSED, "seal migrate: the seal was migrated, but this server is "
+                                         "too old to create a recovery key; upgrade it");
+    json_decref(status);
+    return result;
+}
+
 static int check_kind(const struct options *o, struct cli_request *r)
 {
     (void)r;
@@ -200,6 +225,10 @@ static const struct cli_option opt_threshold = { "threshold", OPTION_NUMBER, "N"
                                                          "(default: 3)" };
 static const struct cli_option opt_renew = { "renew", OPTION_FLAG,
                                              .text = "replace the existing seal" };
+static const struct cli_option opt_recovery_key = {
+    "recovery-key", OPTION_FLAG,
+    .text = "for kms and transit: print a key that opens backups without the key service"
+};
 static const struct cli_option opt_share_file = {
     "share-file", OPTION_TEXT, "FILE", .text = "read the share from this file; - is standard input"
 };
@@ -227,11 +256,11 @@ static const struct cli_verb seal_verbs[] = {
     { "rewrap", VERB_WRITES, .method = "POST", .path = "/v1/seal/rewrap", .print = print_seal,
       .text = "encrypt the seal key with the newest transit or KMS key", .ignores = "renew",
       .would = "encrypt the seal key with the newest external key", .per_member = true },
-    { "migrate KIND", VERB_DESTROYS, .method = "POST", .path = "/v1/seal/migrate",
-      .body = "{type=$1, shares|5, threshold|3, renew|false}", .prepare = check_kind,
+    { "migrate KIND", VERB_DESTROYS, run_migrate, .method = "POST", .path = "/v1/seal/migrate",
+      .body = "{type=$1, shares|5, threshold|3, renew|false, recovery_key}", .prepare = check_kind,
       .print = print_seal,
       .text = "change the kind of seal: kms, transit, static (a key file), shamir (shares)",
-      .options = { &opt_shares, &opt_threshold, &opt_renew },
+      .options = { &opt_shares, &opt_threshold, &opt_renew, &opt_recovery_key },
       .would = "migrate to a seal of kind $1; earlier keys and shares will not open the "
                "secrets",
       .per_member = true },
