@@ -34,6 +34,7 @@ const RIGHTS = { read: "read", write: "write", readwrite: "read, write" };
 const DRAFT_VERBS = ["write", "propose", "approve", "publish"];
 const PROGRAMS = "service:"; // users that stand for service accounts
 
+/** @param {{name: string}} x */
 const isGroup = (x) => x.name.startsWith("group:oidc"); // a group of single sign-on
 const textOf = (key) => (typeof key === "string" ? key : `base64 ${key.base64}`);
 /**
@@ -254,6 +255,7 @@ export function access(view) {
       "No permissions",
     );
   }
+  /** @param {{name: string, disabled?: boolean}} u @param {string} verb */
   const setDisabled = (u, verb) =>
     ask(
       {
@@ -271,6 +273,7 @@ export function access(view) {
       },
       () => `The user ${u.name} is ${verb.toLowerCase()}d.`,
     );
+  /** @param {{name: string, disabled?: boolean}} u */
   function disableButton(u) {
     const verb = u.disabled ? "Enable" : "Disable";
     return rowButton(`${verb}…`, () => setDisabled(u, verb), `${verb} user ${u.name}`);

@@ -8,6 +8,7 @@ import { labelled, mayManage, projectPath } from "./scope.js";
 /** @typedef {import("./scope.js").Project} Project */
 
 const HOUR_S = "3600";
+/** @type {[string, string][]} */
 const KINDS = [
   ["", "One person"],
   ["group:oidc:", "A group of single sign-on"],

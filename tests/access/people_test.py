@@ -121,8 +121,9 @@ class Groups(People):
         self.start()
         self.add_group("team", "viewer")
         now = int(time.time())
-        for age, groups, member in ((9, ["team"], True), (8, None, True), (5, [], False),
-                                    (7, ["team"], False), (3, "team", True)):
+        steps: list[tuple[int, Any, bool]] = [(9, ["team"], True), (8, None, True), (5, [], False),
+                                              (7, ["team"], False), (3, "team", True)]
+        for age, groups, member in steps:
             token = self.issuer.token(sub="bob", groups=groups, iat=now - age)
             self.assertEqual("viewer@shop" in self.roles(token), member, age)
         self.browser_login(sub="bob")
@@ -257,7 +258,7 @@ class Disabled(People):
         self.start()
         self.assertIn("root cannot be disabled", self.cli("user", "disable", "root", status=1))
         self.cli("user", "disable", "nobody", status=1)
-        self.cli("service-account", "set", "ci", "--disabled")
+        self.root("PUT", "service-accounts/ci", {"roles": [], "disabled": True})
         self.assertIn("service account", self.cli("user", "enable", "service:ci", status=1))
         self.cli("user", "disable", "ann", user="ann:pw", status=1)
         self.cli("user", "disable", "ann", "--dry-run")

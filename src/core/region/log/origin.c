@@ -347,8 +347,8 @@ static bool collect_shared_key(void *context, struct span key, const struct kv_v
     struct purge *p = context;
     if (!span_starts(key, p->prefix) || p->n == PURGE_MAX)
         return false;
-    /* Keep service accounts, disabled users and logout records. Otherwise a disabled user or a logged-out token
-     * would work again. */
+    /* Keep service accounts, disabled users and logout records. Otherwise a disabled user or a
+     * logged-out token would work again. */
     if (p->keeps_revocations && (span_starts(key, keys_prefix(KEYS_ACCOUNT)) ||
                                  span_starts(key, keys_prefix(KEYS_DISABLED)) ||
                                  span_starts(key, keys_prefix(KEYS_REVOKED))))
