@@ -74,6 +74,7 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
 {
     return (s->features.cascading_deletes && span_is(key, KEYS_DISABLED_STORE)) ||
            (s->features.vault_conflicts && mount_key_is_internal(key)) ||
+           span_starts(key, keys_prefix(KEYS_CONFIRMED)) ||
            (s->features.erases_destroyed_secrets && span_starts(key, keys_prefix(KEYS_RESOLVED)));
 }
 
@@ -92,8 +93,6 @@ static bool takes_effect(const struct region_state *s, const struct region_entry
         return false;
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
-    if (lost->space == REGION_KEY && span_starts(lost->key, keys_prefix(KEYS_CONFIRMED)))
-        return true; /* The user's next token confirms the roles again. */
     if (s->features.denylists && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
         return !denylist_is_stricter(lost->value, won->value, 0);
     if (secret_loser_only_revokes(s, lost, won))
