@@ -231,6 +231,20 @@ groups:
         annotations:
           runbook: docs/runbooks/alerts.md#confmansinkdown
           summary: "a sink is failing or stopped; confman sink list says why"
+      - alert: ConfmanRotationWaiting
+        expr: max by (job, rotation, client, reason) (confman_rotation_waiting{job="confman"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/runbooks/alerts.md#confmanrotationwaiting
+          summary: "{{ $labels.rotation }} keeps its old password: {{ $labels.client }} {{ $labels.reason }}"
+      - alert: ConfmanRotationStalled
+        expr: max by (job, rotation) (confman_rotation_stalled{job="confman"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/runbooks/alerts.md#confmanrotationstalled
+          summary: "the rotation of {{ $labels.rotation }} is failing or paused; confman doctor says why"
       - alert: ConfmanErrors
         expr: >
           sum by (job, instance) (rate(grpc_server_handled_total{job="confman",

@@ -314,6 +314,7 @@ func (c *Client) sendOnce(ctx context.Context, e *endpoint, r request, authoriza
 	}
 	if r.identity != "" {
 		req.Header.Set("X-Confman-Client", r.identity)
+		req.Header.Set("X-Confman-Acks", "applied")
 	}
 	if authorization != "" {
 		req.Header.Set("Authorization", authorization)

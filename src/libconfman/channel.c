@@ -395,7 +395,7 @@ static struct h2_stream *ask_http(struct channel *k, struct rpc *call)
     buf_open(&bearer, &c->alloc);
     buf_text(&bearer, "Bearer ");
     buf_span(&bearer, buf_all(&c->token));
-    struct http_header headers[12] = {
+    struct http_header headers[13] = {
         { SPAN(":method"), buf_all(&call->method) },
         { SPAN(":scheme"), k->tls ? SPAN("https") : SPAN("http") },
         { SPAN(":authority"), span_text(k->authority) },
@@ -411,6 +411,8 @@ static struct h2_stream *ask_http(struct channel *k, struct rpc *call)
     if (call->body.len)
         headers[n++] = (struct http_header){ SPAN("content-type"), SPAN("application/json") };
     headers[n++] = (struct http_header){ SPAN("x-confman-client"), buf_all(&c->labels) };
+    if (call->stream)
+        headers[n++] = (struct http_header){ SPAN("x-confman-acks"), SPAN("applied") };
     if (call->id.len)
         headers[n++] = (struct http_header){ SPAN("idempotency-key"), buf_all(&call->id) };
     if (call->policy)

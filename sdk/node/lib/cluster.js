@@ -148,6 +148,7 @@ class Cluster {
     const headers = {};
     if (body) headers["content-type"] = "application/json";
     if (identity) headers["x-confman-client"] = identity;
+    if (identity) headers["x-confman-acks"] = "applied";
     request.authorization = this.authorization;
     if (this.authorization) headers.authorization = this.authorization;
     const { environment } = this.settings;

@@ -16,7 +16,8 @@ bool rest_route_accesses_home_region_data(const struct rest_call *c)
         ROUTE_EXPORT,          ROUTE_WATCH,        ROUTE_ACCOUNTS,     ROUTE_ACCOUNT,
         ROUTE_USERS,           ROUTE_USER,         ROUTE_ROLES,        ROUTE_ROLE,
         ROUTE_SPRING,          ROUTE_DOCUMENT,     ROUTE_PROJECTS,     ROUTE_PROJECT,
-        ROUTE_PROJECT_MEMBERS, ROUTE_PROJECT_KEYS, ROUTE_DIRECTORY,
+        ROUTE_PROJECT_MEMBERS, ROUTE_PROJECT_KEYS, ROUTE_DIRECTORY,    ROUTE_DATABASES,
+        ROUTE_DATABASE,        ROUTE_ROTATIONS,    ROUTE_ROTATION,
     };
     /* Secret requests go to the home region, except that each region seals and unseals itself. */
     if (c->secret)

@@ -61,6 +61,7 @@ struct rest_call {
         struct audit_query *audit;
         struct batch_request *batch;
         struct can_i_query *can_i;
+        struct database_request *database;
         struct delivery_query *deliveries;
         struct diff_call *diff;
         struct directory_request *directory;

@@ -36,7 +36,7 @@ struct database_record {
     struct span driver;         /* "postgres" or "mysql" */
     struct span url;            /* without credentials */
     struct span user, password; /* the administrative login */
-    struct span allowed;        /* "PROJECT=ACCOUNT\n" for each account that a project may rotate */
+    struct span allowed;        /* "FOLDER=ACCOUNT\n" for each account that secrets may rotate */
     struct span extra;          /* settings of Vault's API, which the engine does not read */
     int64_t resumed_ms;         /* A restore after this time pauses all work on the database. */
 };
@@ -95,7 +95,116 @@ struct span rotation_name_for_admin(struct span database, struct arena *arena);
 bool rotation_get_secret(const struct rotation *r, struct span *name_space, struct span *path);
 bool rotation_is_for_admin(const struct rotation *r);
 bool rotation_has_two_accounts(const struct rotation *r);
-bool database_allows(const struct database_record *d, struct span project, struct span account);
+const char *rotation_phase_name(enum rotation_phase phase);
+bool database_is_account(struct span name);
+bool database_allows(const struct database_record *d, struct span folder, struct span account);
 /* Each returns what is wrong with the settings, or NULL. */
 const char *database_record_error(const struct database_record *d);
 const char *rotation_settings_error(const struct rotation *r);
+
+/* ---- steps.c ---- */
+
+enum {
+    ROTATION_VERIFY_MS = 5 * 60 * 1000, /* between checks that the published password works */
+    ROTATION_RETRY_MAX_MS = 30000,
+};
+
+enum rotation_action {
+    ROTATION_NOTHING,
+    ROTATION_SET,     /* set passwords[slot] on accounts[slot] */
+    ROTATION_LOGIN,   /* log in with them */
+    ROTATION_STORE,   /* store `next` */
+    ROTATION_CREATE,  /* store `next` with a new password in passwords[slot] */
+    ROTATION_PUBLISH, /* store `next`, and publish its active password in the same transaction */
+};
+
+struct rotation_step {
+    enum rotation_action action;
+    int slot;
+    struct rotation next;
+};
+
+struct rotation_facts {
+    int64_t now_ms, wall_ms; /* monotonic, and since 1970 */
+    bool clock_is_trusted;
+    bool proven;        /* every subscribed instance runs the published version */
+    int64_t resumed_ms; /* of the database */
+};
+
+enum rotation_outcome { ROTATION_OK, ROTATION_FAILED, ROTATION_LOGIN_REFUSED, ROTATION_UNKNOWN };
+
+/* What one leader knows beyond the record. It may be lost at any time. Times are monotonic. */
+struct rotation_memory {
+    int64_t settle_ms; /* how long after its start a job can take effect */
+    int64_t quiet_ms;  /* until then, a job of unknown outcome may still take effect */
+    int64_t retry_ms, backoff_ms, verify_ms;
+    uint64_t stamp;    /* identifies the phase and password that `progress` is about */
+    int progress;      /* 1 once the idle password is set, and 2 once it has logged in */
+    int repair;        /* 1 once the active password was refused, and 2 once it is set again */
+    bool active_works; /* as of the last check */
+    enum rotation_action job;
+    bool job_verifies;
+};
+
+/* `inherited` is true if an earlier leader may have started jobs for the rotation. */
+struct rotation_memory rotation_memory_make(int64_t now_ms, int64_t settle_ms, bool inherited);
+/* Decides on the next step. After a job, call rotation_on_outcome before calling this again. */
+struct rotation_step rotation_next_step(const struct rotation *r, const struct rotation_facts *f,
+                                        struct rotation_memory *m);
+/* Takes the outcome of the last step; a write reports only a failure. Returns true if the outcome
+ * replaces the record's error. */
+bool rotation_on_outcome(const struct rotation *r, struct rotation_memory *m,
+                         enum rotation_outcome outcome, int64_t now_ms);
+
+/* ---- report.c: which instances keep the old password in use ---- */
+
+/* Each region reports below its own name, with one key for each rotation of a secret. */
+#define ROTATION_REPORTS "confman/database-seen/"
+
+enum { ROTATION_REPORT_MAX = 64 << 10, ROTATION_ANSWER_MAX = 2 << 20 /* bytes */ };
+
+/* Stored, and sent between members: append only. States from HOLDER_BEHIND on delay the
+ * retirement. */
+enum holder_state {
+    HOLDER_LEFT, /* it has shut down */
+    HOLDER_RUNS,
+    HOLDER_BEHIND,
+    HOLDER_SILENT,
+    HOLDER_NEEDS_RESTART,
+    HOLDER_FAILED,
+    HOLDER_OLD_SDK,
+    HOLDER_GONE,
+    /* These name a member or a region, whose instances are not known. */
+    HOLDER_NO_ANSWER,
+    HOLDER_STARTING,
+    HOLDER_TOO_MANY,
+    HOLDER_STATES
+};
+
+/* An instance that uses the secret. */
+struct holder {
+    struct span name, user; /* the name is CLIENT/INSTANCE */
+    enum holder_state state;
+    int64_t seen_ms; /* when its connection ended; INT64_MAX while it is connected */
+};
+
+struct holders {
+    struct holder *items;
+    size_t n;
+};
+
+struct span rotation_report_key(struct span region, struct span rotation, struct arena *arena);
+void holder_write(const struct holder *h, struct buf *out);
+bool holders_read(struct span bytes, struct arena *arena, struct holders *out);
+/* Returns the words that follow the name, such as "is behind". */
+const char *holder_state_text(enum holder_state state);
+
+/* Merges the members' answers into a report about the password of published_ms. If `forgetful`, a
+ * member may have lost its list, so an instance of the `previous` report that no answer has is not
+ * forgotten. */
+void rotation_report_write(int64_t published_ms, struct holders answers, struct span previous,
+                           bool forgetful, struct arena *arena, struct buf *out);
+/* Lists the holders that delay the retirement. Returns false if the report is about another
+ * password. */
+bool rotation_report_read(struct span report, int64_t published_ms, struct arena *arena,
+                          struct holders *out);

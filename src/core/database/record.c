@@ -119,15 +119,15 @@ bool rotation_has_two_accounts(const struct rotation *r)
     return !span_equal(r->accounts[0], r->accounts[1]);
 }
 
-bool database_allows(const struct database_record *d, struct span project, struct span account)
+bool database_allows(const struct database_record *d, struct span folder, struct span account)
 {
     for (struct span rest = d->allowed; rest.len;) {
         const uint8_t *end = memchr(rest.data, '\n', rest.len);
         if (!end)
             break;
         struct span line = span_of(rest.data, (size_t)(end - rest.data));
-        if (line.len == project.len + 1 + account.len && span_starts(line, project) &&
-            line.data[project.len] == '=' && span_equal(span_from(line, project.len + 1), account))
+        if (line.len == folder.len + 1 + account.len && span_starts(line, folder) &&
+            line.data[folder.len] == '=' && span_equal(span_from(line, folder.len + 1), account))
             return true;
         rest = span_from(rest, line.len + 1);
     }
@@ -140,6 +140,18 @@ static bool is_printable(struct span text, size_t max)
         if (text.data[i] < ' ' || text.data[i] == 0x7f)
             return false;
     return text.len && text.len <= max;
+}
+
+bool database_is_account(struct span name)
+{
+    return is_printable(name, DATABASE_ACCOUNT_MAX);
+}
+
+const char *rotation_phase_name(enum rotation_phase phase)
+{
+    static const char *const names[ROTATION_PHASES] = { "idle", "preparing", "waiting",
+                                                        "retiring" };
+    return names[phase];
 }
 
 const char *database_record_error(const struct database_record *d)
@@ -157,8 +169,7 @@ const char *database_record_error(const struct database_record *d)
 
 const char *rotation_settings_error(const struct rotation *r)
 {
-    if (!is_printable(r->accounts[0], DATABASE_ACCOUNT_MAX) ||
-        !is_printable(r->accounts[1], DATABASE_ACCOUNT_MAX))
+    if (!database_is_account(r->accounts[0]) || !database_is_account(r->accounts[1]))
         return "an account's name has 1 to 63 bytes, without control characters";
     if (r->period_ms && r->period_ms < ROTATION_PERIOD_MIN_MS)
         return "the period of a rotation is at least 5 seconds";

@@ -176,6 +176,7 @@ static void drop_sub(struct delivery_table *t, struct delivery_sub *sub)
     if (sub->reads)
         delivery_scope_drop(t, sub->reads);
     forget(t->alloc, &sub->memory);
+    forget(t->alloc, &sub->named_secrets);
     mem_free(t->alloc, sub, sizeof(*sub));
 }
 
@@ -473,6 +474,17 @@ void delivery_secret_due(struct delivery_sub *sub, int64_t revision)
     sub->secret_due = revision;
 }
 
+void delivery_uses_secrets(struct delivery_table *t, struct delivery_sub *sub, struct span named,
+                           bool acks_applied)
+{
+    CHECK(!sub->named_secrets.size);
+    sub->acks_applied = acks_applied;
+    if (!named.len)
+        return;
+    sub->named_secrets = get(t->alloc, named.len);
+    memcpy(sub->named_secrets.data, named.data, named.len);
+}
+
 bool delivery_runs_old_secret(const struct delivery_sub *sub)
 {
     return sub->revision && sub->revision < sub->secret_due;
@@ -495,25 +507,28 @@ bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *curso
         *cursor = (struct delivery_cursor){ c->client, c->instance };
         for (const struct delivery_sub *s = c->subs; s; s = s->next) {
             struct span text = span_of(s->memory.data, s->memory.size);
-            visit(context,
-                  &(struct delivery_row){ .client = c->client,
-                                          .instance = c->instance,
-                                          .user = c->user,
-                                          .waves = span_of(c->waves.data, c->waves.size),
-                                          .error = s->restart ? SPAN_NONE : text,
-                                          .first = s == c->subs,
-                                          .connected = c->owner != NULL,
-                                          .left = c->left,
-                                          .acks = s->acks,
-                                          .resolves = s->resolves,
-                                          .since_ms = c->since_ms,
-                                          .poll_due_ms = poll_due_ms(s),
-                                          .scope = s->scope,
-                                          .reads = s->reads,
-                                          .revision = s->revision,
-                                          .failed = s->restart ? 0 : s->failed,
-                                          .restart = s->restart ? text : SPAN_NONE,
-                                          .restart_revision = s->restart ? s->failed : 0 });
+            visit(context, &(struct delivery_row){ .client = c->client,
+                                                   .instance = c->instance,
+                                                   .user = c->user,
+                                                   .waves = span_of(c->waves.data, c->waves.size),
+                                                   .error = s->restart ? SPAN_NONE : text,
+                                                   .first = s == c->subs,
+                                                   .connected = c->owner != NULL,
+                                                   .left = c->left,
+                                                   .acks = s->acks,
+                                                   .resolves = s->resolves,
+                                                   .since_ms = c->since_ms,
+                                                   .poll_due_ms = poll_due_ms(s),
+                                                   .scope = s->scope,
+                                                   .reads = s->reads,
+                                                   .revision = s->revision,
+                                                   .failed = s->restart ? 0 : s->failed,
+                                                   .restart = s->restart ? text : SPAN_NONE,
+                                                   .restart_revision = s->restart ? s->failed : 0,
+                                                   .named_secrets = span_of(s->named_secrets.data,
+                                                                            s->named_secrets.size),
+                                                   .acks_applied = s->acks_applied,
+                                                   .secret_due = s->secret_due });
         }
     }
     return path.n > 0;

@@ -160,6 +160,10 @@ bool delivery_is_connected(const struct delivery_table *t, struct span client, s
 
 /* This revision changed a secret that the subscriber uses. */
 void delivery_secret_due(struct delivery_sub *sub, int64_t revision);
+/* `named` lists the secrets that the client reads itself, and is copied. With `acks_applied`, the
+ * client acknowledges a revision only once the application uses it. */
+void delivery_uses_secrets(struct delivery_table *t, struct delivery_sub *sub, struct span named,
+                           bool acks_applied);
 bool delivery_runs_old_secret(const struct delivery_sub *sub);
 
 struct delivery_row { /* one subscription */
@@ -175,6 +179,10 @@ struct delivery_row { /* one subscription */
     /* See delivery_needs_restart. With these, `error` is empty and `failed` is 0. */
     struct span restart;
     int64_t restart_revision;
+    /* See delivery_uses_secrets and delivery_secret_due. */
+    struct span named_secrets;
+    bool acks_applied;
+    int64_t secret_due;
 };
 struct delivery_cursor {
     struct span client, instance; /* the last one visited; empty: none yet */

@@ -14,6 +14,8 @@ struct delivery_sub {
     int64_t failed;                /* revision of the error */
     struct delivery_memory memory; /* the error */
     int64_t first_poll_ms, last_poll_ms, longest_gap_ms; /* see delivery_poll */
+    struct delivery_memory named_secrets;
+    bool acks_applied;
     bool restart;  /* `failed` and `memory` describe a needed restart, not a failure. */
     bool acks;     /* the client has promised acknowledgements */
     bool resolves; /* the client also uses what the scope's configs refer to */

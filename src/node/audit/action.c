@@ -3,6 +3,7 @@
 #include "node/audit/action.h"
 #include "api/rest/access/project.h"
 #include "api/rest/change/rollout.h"
+#include "api/rest/secret/database.h"
 #include "base/format.h"
 #include "base/number.h"
 #include "base/text.h"
@@ -296,6 +297,28 @@ static const char *project_action(struct action *a, const struct project_request
     return PICK(by_verb, p->verb);
 }
 
+static const char *database_action(struct action *a, const struct database_request *q,
+                                   bool proposed)
+{
+    static const char *const by_verb[][2] = {
+        [DATABASE_ASK_PUT] = { "database.set", "rotation.set" },
+        [DATABASE_ASK_DELETE] = { "database.delete", "rotation.stop" },
+        [DATABASE_ASK_ROTATE] = { "database.rotate", "rotation.run" },
+        [DATABASE_ASK_RESUME] = { "database.resume", NULL },
+        [DATABASE_ASK_CONFIRM] = { NULL, "rotation.confirm" },
+    };
+    /* The first write is preceded by that of an encryption key. */
+    a->step = proposed && !span_starts(a->other, keys_prefix(KEYS_DATABASE));
+    if (a->step)
+        return NULL;
+    a->n = 0;
+    if (q->of_rotation)
+        action_add_key(a, secret_store_key(q->name_space, q->path, a->arena), SPAN_NONE, false);
+    else
+        add_object(a, "database", q->database.name, SPAN_NONE, SPAN_NONE);
+    return by_verb[q->verb][q->of_rotation];
+}
+
 static const char *change_action(struct action *a, const struct rest_call *rest)
 {
     const struct change_set *c = rest ? rest->change : NULL;
@@ -327,6 +350,8 @@ static const char *route_action(struct action *a, const struct call *call, bool 
     int route = rest ? rest->route : -1;
     if (route >= ROUTE_PROJECT && route <= ROUTE_PROJECT_KEYS && rest->project)
         return project_action(a, rest->project);
+    if (route >= ROUTE_DATABASES && route <= ROUTE_ROTATION && rest->database)
+        return database_action(a, rest->database, proposed);
     if (rest && rest->secret)
         return secret_action(a, rest->secret, proposed);
     if (a->vault_login)

@@ -9,6 +9,13 @@
 
 struct call;
 struct node;
+struct subsystem;
+
+extern const struct subsystem rotations_subsystem;
+
+void databases_handle_rest(struct call *call); /* /v1/databases and /v1/rotations */
+/* Returns what an operator should know about the rotation, as the rest of a sentence, or NULL. */
+const char *rotation_find_problem(struct node *n, const struct rotation *r, const char **action);
 
 /* ---- store.c ---- */
 

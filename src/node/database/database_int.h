@@ -2,11 +2,13 @@
 #pragma once
 #include "base/check.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "io/cipher/cipher.h"
 #include "node/database/database.h"
 #include "node/host/host.h"
 #include "node/replica/replica.h"
 #include "node/secrets/secrets.h"
+#include "wire/json/json.h"
 
 /* ---- plan.c ---- */
 
@@ -16,3 +18,18 @@ void rotation_txn_put(struct node *n, struct txn *t, const struct rotation *r);
 /* Makes a password, and returns it encrypted. */
 enum err database_encrypt_new_password(struct node *n, struct span database,
                                        struct span *out) MUST_CHECK;
+
+/* ---- proof.c ---- */
+
+struct proofs *proofs_open(struct node *n);
+void proofs_close(struct node *n, struct proofs *p);
+void proofs_tick(struct node *n, struct proofs *p);
+bool proofs_handle_frame(struct node *n, struct proofs *p, uint64_t from,
+                         const struct peer_frame *f);
+/* Lists what keeps the old password of a waiting rotation valid, in the per-iteration arena. */
+struct holders rotation_list_holders(struct node *n, const struct rotation *r);
+
+/* ---- status.c ---- */
+
+void rotation_write_json(struct node *n, const struct rotation *r, struct jsonw *w);
+void rotations_write_series(struct node *n, struct buf *out);

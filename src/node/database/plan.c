@@ -32,7 +32,7 @@ void rotation_txn_put(struct node *n, struct txn *t, const struct rotation *r)
 static const char *no_database(struct node *n, struct span name)
 {
     return TEXT(n,
-                "there is no database %.*s; an administrator adds it with `confman database add`",
+                "there is no database %.*s; an administrator adds it with `confman database set`",
                 SPAN_ARG(name));
 }
 

@@ -1,5 +1,6 @@
 /* Serves GET /v1/doctor. It requests status data (facts) from the other members, adds data from the
  * replicated state, and responds with the problems found. */
+#include "node/database/database.h"
 #include "node/doctor/doctor.h"
 #include <string.h>
 #include "api/http/http.h"
@@ -276,6 +277,29 @@ static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena 
         c->open_guards = guard_list_allowing_raw(n->machine.kv, arena, &c->n_open_guards);
 }
 
+/* The rotation of a secret is shown to its readers, and any other to root. */
+static void add_rotations(struct survey *s, struct node *n)
+{
+    struct kv_range_result all = database_list_keys(n, SPAN(DATABASE_ROTATIONS));
+    struct doctor_rotation *found = ARENA_ARRAY(&n->turn, struct doctor_rotation, all.n + 1);
+    size_t count = 0;
+    for (size_t i = 0; i < all.n; i++) {
+        struct call_resource needed = { .verb = CALL_ADMIN };
+        struct span name_space, path;
+        struct rotation r;
+        if (!rotation_read(kv_value(all.items[i]), &r))
+            continue;
+        if (rotation_get_secret(&r, &name_space, &path))
+            needed =
+                call_acl_resource_for_key(CALL_READ, secret_store_key(name_space, path, &n->turn));
+        found[count].name = r.name;
+        found[count].problem = rotation_find_problem(n, &r, &found[count].action);
+        count += found[count].problem && call_may_access_list_item(&s->request, needed);
+    }
+    s->cluster.rotations = found;
+    s->cluster.n_rotations = count;
+}
+
 /* Returns an environment whose chain of parents has a cycle or is too long, or an empty span if
  * there is none.
  *
@@ -396,6 +420,7 @@ static void respond(struct survey *s)
     c->forced = n->params.force_new_cluster;
     c->alarms = &n->machine.alarms;
     add_sinks_and_guards(s, n, &n->turn);
+    add_rotations(s, n);
     add_regions(s, n, &n->turn);
     add_ca_and_root_key(c, n);
     doctor_run_diagnostics(c, &n->turn, &report);

@@ -604,7 +604,17 @@ static void check_backups(struct doctor_report *r)
                       : "only the leader knows of them, and it has not reported");
 }
 
-/* ---- sinks, regions and guards ---- */
+/* ---- rotations, sinks, regions and guards ---- */
+
+static void check_rotations(struct doctor_report *r)
+{
+    for (size_t i = 0; i < r->cluster->n_rotations; i++) {
+        const struct doctor_rotation *x = &r->cluster->rotations[i];
+        add(r, DOCTOR_ROTATIONS, DOCTOR_WARNING, NULL, "The rotation of %.*s %s", SPAN_ARG(x->name),
+            x->problem)
+            ->action = x->action;
+    }
+}
 
 static void check_sinks(struct doctor_report *r)
 {
@@ -761,6 +771,7 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
     if (!c->copy) {
         check_backups(out);
         check_sinks(out);
+        check_rotations(out);
         check_regions(out);
         check_environments(out);
     }

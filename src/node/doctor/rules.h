@@ -26,6 +26,7 @@ enum doctor_check {
     DOCTOR_SINKS,
     DOCTOR_REGIONS,
     DOCTOR_GUARDS,
+    DOCTOR_ROTATIONS,
     DOCTOR_CHECKS
 };
 
@@ -69,6 +70,11 @@ struct doctor_member {
 struct doctor_sink {
     struct span name, state;
     int64_t lag_ms;
+};
+
+struct doctor_rotation {
+    struct span name;
+    const char *problem, *action;
 };
 
 struct doctor_region {
@@ -120,11 +126,12 @@ struct doctor_cluster {
     /* names of the guards that raw key-value writes can bypass, because "refuse_raw" is not set */
     const struct span *open_guards;
     const struct doctor_region *regions;
+    const struct doctor_rotation *rotations; /* those with a problem that the caller may read */
     /* An environment whose chain of parents has a cycle or is too long. */
     struct span broken_ancestry;
     /* The region alarms that any member has reported. */
     const struct peer_region_alarm *region_alarms;
-    size_t n_sinks, n_open_guards, n_regions, n_region_alarms;
+    size_t n_sinks, n_open_guards, n_regions, n_region_alarms, n_rotations;
 };
 
 struct doctor_finding {

@@ -146,13 +146,13 @@ TEST(doctor_passes_only_what_it_checked)
     silence(z, DOCTOR_UNKNOWN, 11);
     EXPECT(says("z supports cluster version 11") && says("too old to report"));
     EXPECT(says("\"passed\":[\"quorum\",\"integrity\",\"backups\",\"authentication\",\"sinks\","
-                "\"regions\",\"guards\"]"));
+                "\"regions\",\"guards\",\"rotations\"]"));
     reset();
     silence(z, DOCTOR_DOWN, 0);
     EXPECT(says("\"passed\":[\"quorum\",\"backups\","));
     reset();
     c.sinks_hidden = c.guards_hidden = true;
-    EXPECT(says(INCOMPLETE) && says("\"authentication\",\"regions\"]"));
+    EXPECT(says(INCOMPLETE) && says("\"authentication\",\"regions\",\"rotations\"]"));
     reset();
     z->facts.loading = true;
     EXPECT(says(INCOMPLETE));

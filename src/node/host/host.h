@@ -183,6 +183,7 @@ struct states {
     struct larges *larges;
     struct looks *looks;
     struct rollouts *rollouts;
+    struct rotations *rotations;
     struct figures *figures;
     struct flag_counting *flag_counting;
     struct replication *region;

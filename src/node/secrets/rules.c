@@ -14,14 +14,16 @@ static bool load_strict_project(struct call *call, struct project *out)
            out->strict;
 }
 
-const char *secrets_folder_error(struct call *call)
+const char *secrets_path_error(struct node *n, struct span name_space, struct span path,
+                               struct arena *arena)
 {
     struct project p;
     struct buf b;
-    struct span rest = call->rest->secret->path, folder = span_cut(&rest, '/');
-    if (!load_strict_project(call, &p) || (rest.len && project_has(p.environments, folder)))
+    struct span rest = path, folder = span_cut(&rest, '/');
+    if (!project_load(n->machine.kv, name_space, &n->turn, &p) || !p.strict ||
+        (rest.len && project_has(p.environments, folder)))
         return NULL;
-    buf_open(&b, &call->node->alloc);
+    buf_open(&b, &n->alloc);
     buf_format(&b, "a secret of project %.*s belongs to an environment: start its path with ",
                SPAN_ARG(p.name));
     for (size_t i = 0; i < p.environments.n; i++)
@@ -30,7 +32,13 @@ const char *secrets_folder_error(struct call *call)
                    : i + 1 < p.environments.n ? ", "
                                               : " or ",
                    SPAN_ARG(p.environments.items[i]));
-    return arena_take_text(&call->arena, &b);
+    return arena_take_text(arena, &b);
+}
+
+const char *secrets_folder_error(struct call *call)
+{
+    const struct secret_ask *a = call->rest->secret;
+    return secrets_path_error(call->node, a->name_space, a->path, &call->arena);
 }
 
 /* Vault's API has no way to force a write, and its tokens may have no access to configs. So its
@@ -73,7 +81,8 @@ static bool check_loss(struct call *call, const struct secret_loss *loss)
 bool secrets_check_deletion(struct call *call)
 {
     const struct secret_ask *a = call->rest->secret;
-    return check_loss(call, &(struct secret_loss){ .name_space = a->name_space, .path = a->path });
+    return secrets_check_rotation(call, SPAN_NONE) &&
+           check_loss(call, &(struct secret_loss){ .name_space = a->name_space, .path = a->path });
 }
 
 static size_t count_dropped(const struct jdoc *before, const struct jdoc *after)

@@ -262,11 +262,33 @@ static enum err add_version(struct node *n, const struct secret_ask *a, struct s
                                 .created_ms = now_ms,
                                 .deleted_ms =
                                     secret_deleted_then(&w->secret, &w->settings, now_ms) };
+    if (secrets_is_rotated(n, a))
+        v.deleted_ms = 0; /* The password in use must not expire. */
     enum err e = secrets_encrypt_version(n, a, data, &v);
     if (e != ERR_OK)
         return e;
     w->added = v;
     return secret_add(&w->secret, &w->settings, &v);
+}
+
+enum err secrets_plan_version(struct node *n, struct txn *t, const struct secret_ask *a,
+                              struct span data, int64_t *number)
+{
+    struct secret_work *w = ARENA_NEW(&n->turn, struct secret_work);
+    struct span key = secret_store_key(a->name_space, a->path, t->arena);
+    const struct kv_version *v = secrets_store_get(n, key);
+    struct buf b;
+    enum err e = settings_of(n, a->name_space, &w->settings);
+    if (e != ERR_OK || (v && (e = secret_read(kv_value(v), &w->secret)) != ERR_OK) ||
+        (e = add_version(n, a, data, w)) != ERR_OK)
+        return e;
+    *number = w->added.number;
+    buf_open(&b, &n->alloc);
+    secret_write(&w->secret, &b);
+    txn_require_unchanged(t, n->machine.kv, key);
+    txn_require_unchanged(t, n->machine.kv, secret_seal_key(a->name_space, t->arena));
+    txn_put(t, key, &b);
+    return ERR_OK;
 }
 
 /* Writes the secret. A new version is conditional on the namespace's keys being unchanged, because
@@ -346,7 +368,8 @@ static void put_secret(struct call *call, struct secret_work *w)
     if (e == ERR_OK)
         e = check_compatibility(n, data);
     bool merged = data.data != a->data.data;
-    bool refused = e == ERR_OK && !secrets_check_fields(call, data);
+    bool refused =
+        e == ERR_OK && !(secrets_check_rotation(call, data) && secrets_check_fields(call, data));
     if (e == ERR_OK && !refused)
         e = add_version(n, a, data, w);
     if (merged)

@@ -101,6 +101,16 @@ const char *secrets_folder_error(struct call *call);
 bool secrets_check_deletion(struct call *call);
 bool secrets_check_fields(struct call *call, struct span data); /* for a new version */
 
+/* ---- rotated.c ---- */
+
+bool secrets_is_rotated(struct node *n, const struct secret_ask *a);
+/* Refuses the call and returns false if it would change or delete the login in a rotated secret.
+ * `data` is the new version, or empty for a deletion. */
+bool secrets_check_rotation(struct call *call, struct span data);
+/* Adds the write of a new version to `t`. Defined in secret.c. */
+enum err secrets_plan_version(struct node *n, struct txn *t, const struct secret_ask *a,
+                              struct span data, int64_t *number) MUST_CHECK;
+
 /* ---- keyring.c ---- */
 
 bool secrets_cluster_is_federated(const struct node *n);

@@ -46,6 +46,19 @@ void secrets_handle_rest(struct call *call); /* starts a request of /v1/secrets 
 /* Receives the store's reply to a list, a status request or an unseal request. */
 void secrets_on_rest_reply(struct call *call, const struct reply *reply);
 
+/* Returns why no secret can be created at this path, or NULL. */
+const char *secrets_path_error(struct node *n, struct span name_space, struct span path,
+                               struct arena *arena);
+
+/* ---- rotated.c: secrets that hold the login of a database ---- */
+
+/* Gets the field "username", if any. Returns false if the secret has a password but no username. */
+bool secrets_peek_username(struct node *n, struct span name_space, struct span path,
+                           struct span *out);
+/* Adds to `t` a new version with this login and the other fields of the newest version. */
+enum err secrets_plan_login(struct node *n, struct txn *t, struct span name_space, struct span path,
+                            struct span user, struct span password, int64_t *version) MUST_CHECK;
+
 /* ---- lockbox.c: encrypts the private keys of the mesh CA and the cluster CA ---- */
 
 enum seal_source {

@@ -14,6 +14,7 @@
 #include "node/consul/consul.h"
 #include "node/registry/registry.h"
 #include "node/database/job.h"
+#include "node/database/database.h"
 #include "node/dns/dns.h"
 #include "node/doctor/doctor.h"
 #include "node/enroll/enroll.h"
@@ -115,6 +116,7 @@ static const struct subsystem *const subsystems[] = {
     &database_jobs_subsystem,
     &streams_subsystem,
     &rollouts_subsystem,
+    &rotations_subsystem,
     &services_subsystem,
     &mesh_subsystem,
     &consul_subsystem,

@@ -354,3 +354,42 @@ void secret_rotation_notify_resumed_watch(const struct secret_watch *w)
     secret_rotation_queue_event(&r, w);
     close_after_resume(&r);
 }
+
+/* ---- listing the subscribers of one secret ---- */
+
+struct subscriber_search {
+    struct secret_rotation r;
+    const struct kv_version *secret;
+    void (*visit)(void *context, const struct delivery_row *row);
+    void *context;
+};
+
+static void visit_if_user_of_secret(void *context, const struct delivery_row *row)
+{
+    struct subscriber_search *x = context;
+    const struct delivery_scope *scope = row->scope;
+    struct subscriber_secret_usage u = { .levels = scope->levels,
+                                         .n_levels = scope->n_levels,
+                                         .text = row->reads ? row->reads->text : scope->text,
+                                         .exact = scope->kind == DELIVERY_KEY,
+                                         .named = row->named_secrets,
+                                         .since = x->secret->mod_revision - 1,
+                                         .only = kv_key(x->secret) };
+    x->r.user = row->user;
+    if (scope->kind != DELIVERY_FLAGS && search(&x->r, u, row->waves)->revision)
+        x->visit(x->context, row);
+}
+
+void secret_visit_subscribers(struct node *n, const struct kv_version *secret,
+                              void (*visit)(void *context, const struct delivery_row *row),
+                              void *context)
+{
+    struct subscriber_search x = { .secret = secret, .visit = visit, .context = context };
+    struct delivery_cursor cursor = { 0 };
+    rotation_open(&x.r, n);
+    x.r.referenced = x.r.referenced || secret_is_referenced_by_any_config(
+                                           x.r.callbacks.links, kv_key(secret), &x.r.arena);
+    delivery_rows(subscription_get_delivery_table(n), &cursor, SIZE_MAX, visit_if_user_of_secret,
+                  &x);
+    rotation_close(&x.r);
+}

@@ -11,6 +11,7 @@
 #include <stdint.h>
 #include "base/err.h"
 #include "base/span.h"
+#include "core/delivery/delivery.h"
 
 struct call;
 struct node;
@@ -67,6 +68,11 @@ void polling_clients_record_config_read(struct call *call, const struct http_ans
 struct delivery_table *subscription_get_poller_table(const struct node *n);
 /* Returns the table of this member's clients and the revisions that they have acknowledged. */
 struct delivery_table *subscription_get_delivery_table(const struct node *n);
+struct kv_version;
+/* Visits the subscriptions on this member that use a secret, also those of disconnected clients. */
+void secret_visit_subscribers(struct node *n, const struct kv_version *secret,
+                              void (*visit)(void *context, const struct delivery_row *row),
+                              void *context);
 /* Returns the number of watch-stream watchers on a key. */
 int64_t streams_count_key_watchers(const struct node *n, struct span key);
 /* True if some watchers are lagging because their connection's queue is full. */

@@ -463,6 +463,8 @@ static void subscribe_to_keys(struct push_stream *s, const struct push_message *
     p->n_subscriptions++;
     if (s->client && m->topic == PUSH_OF_CONFIGS)
         u->known = delivery_subscribe(p->table, s->client, u->view->scope);
+    if (u->known)
+        delivery_uses_secrets(p->table, u->known, u->named_secrets, s->acks_applied);
     if (m->resolve)
         resolved_views_subscribe(u, m);
     else
@@ -740,6 +742,7 @@ static void start_stream(struct call *call)
     const struct push_message *asked = call->rest->push;
     s->call = call;
     s->labels = call->rest->labels;
+    s->acks_applied = asked->acks_applied;
     s->progress =
         (struct delayed_progress){ .call = call, .send = send_due_progress, .context = s };
     call_push_work_item(call, &s->work, &subscription_work);

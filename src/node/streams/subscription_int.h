@@ -26,6 +26,7 @@ struct push_stream {
     struct span labels; /* rollout labels, in the call's arena; empty if none */
     bool named;         /* the client has identified itself, by a hello message or its labels */
     bool subscribed;    /* the stream has had a subscription */
+    bool acks_applied;  /* see struct push_message */
     bool left;          /* the client has announced an orderly shutdown */
     uint32_t process;   /* see rollout_compute_client_process_id */
     uint64_t number;    /* identifies an SSE stream; 0 for a WebSocket */

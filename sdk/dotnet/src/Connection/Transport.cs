@@ -217,6 +217,7 @@ internal sealed class Transport(Settings settings, HttpMessageHandler? handler) 
         if (request.Slot > 0)
         {
             message.Headers.Add("X-Confman-Client", settings.Identity(request.Slot));
+            message.Headers.Add("X-Confman-Acks", "applied");
         }
         return message;
     }

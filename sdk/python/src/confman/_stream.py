@@ -144,8 +144,9 @@ class Stream:
             sock = connection.sock
             path = "/v1/subscribe?" + urlencode(self._subscriber._query(), quote_via=quote)
             with self._interruptible(sock) as ended:
+                headers = {**self._subscriber._headers, "X-Confman-Acks": "applied"}
                 response = self._transport.send(endpoint, connection, "GET", path, None,
-                                                self._subscriber._headers, authorization)
+                                                headers, authorization)
                 if isinstance(response, Response):
                     return response
                 with response:

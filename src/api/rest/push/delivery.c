@@ -119,6 +119,7 @@ static enum err subscribe_call(struct asking *a)
     struct span seen;
     a->call->form = REST_SSE;
     a->call->push = a->push;
+    a->push->acks_applied = http_header_lists(a->http, "x-confman-acks", "applied");
     a->call->request.type = REQUEST_STATUS; /* what is subscribed to is asked for each */
     enum err e = take_query(a, take_subscribe);
     if (e == ERR_OK)

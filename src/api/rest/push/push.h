@@ -46,7 +46,9 @@ struct push_message {
     struct span client;      /* the application's name, from the hello message */
     struct span instance;    /* identifies one process of the application, from the hello message */
     struct span labels;      /* the client's labels as a JSON object, from the hello message */
-    bool waves;              /* true if the client takes part in the waves of rollouts */
+    /* True if the request that opened the stream has "X-Confman-Acks: applied". */
+    bool acks_applied;
+    bool waves; /* true if the client takes part in the waves of rollouts */
     /* True if the client's labels have not changed since it read its configs at `revision`. Labels
      * decide which values a client gets during a rollout. With unchanged labels the client already
      * has the right values, so they are not sent again. */
@@ -185,6 +187,9 @@ struct subscriber_secret_usage {
      * strings. */
     struct span named;
     int64_t since; /* report the secrets that changed after this revision; must be above 0 */
+    /* If set, the search only finds out whether the subscriber uses the secret with this store key,
+     * whose last write must be after `since`. */
+    struct span only;
     int64_t now_ms;
     /* Rules out the configs that cannot depend on a changed secret. All subscribers that are
      * checked for the same changes share one filter. filter->secrets_since must equal `since`. */

@@ -71,6 +71,10 @@ static void examine_secret(void *context, struct span name_space, struct span pa
     const struct kv_version *now = kv_get(u->kv, *key, 0);
     if ((now && now->mod_revision <= u->since) || !config_caller_may_read(u->callbacks, *key))
         return;
+    if (u->only.len) {
+        x->revision += span_equal(*key, u->only);
+        return;
+    }
     /* Compare the secret's current ciphertext with the one at revision u->since. If that revision
      * is compacted, the old ciphertext is unknown, and any later write counts as a change. */
     int64_t version = 0, earlier;

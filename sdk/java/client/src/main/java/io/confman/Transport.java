@@ -349,6 +349,7 @@ final class Transport {
         }
         if (request.identity() != null) {
             builder.header(Identity.HEADER, request.identity().header());
+            builder.header("X-Confman-Acks", "applied");
         }
         if (header != null) {
             builder.header("Authorization", header);

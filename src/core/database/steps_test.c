@@ -1,0 +1,218 @@
+/* Runs rotations against a model database, with crashes, lost writes and late jobs. */
+#include "base/prng.h"
+#include "base/test.h"
+#include "core/database/database.h"
+
+enum { SETTLE_MS = 3000, GRACE_MS = 500, LATE_MAX = 64, PASSWORDS = 1 << 16, STEPS = 3000 };
+
+struct world {
+    struct prng prng;
+    struct rotation r;
+    struct rotation_memory m;
+    struct rotation_facts f;
+    uint32_t names[PASSWORDS], made; /* Password i is the bytes of names[i], which is i. */
+    uint32_t database[2];            /* the password of each account */
+    struct login {
+        int account;
+        uint32_t password;
+    } published, in_use;
+    struct late_job {
+        int64_t at_ms;
+        struct login set;
+    } late[LATE_MAX];
+    int faults; /* percent of the steps */
+};
+
+static struct world w;
+
+static struct span make_password(void)
+{
+    w.made++;
+    w.names[w.made] = w.made;
+    return span_of(&w.names[w.made], sizeof(uint32_t));
+}
+
+static struct login login_of(const struct rotation *r, int slot)
+{
+    struct login l = { rotation_has_two_accounts(r) ? slot : 0, 0 };
+    if (r->passwords[slot].len)
+        memcpy(&l.password, r->passwords[slot].data, sizeof(l.password));
+    return l;
+}
+
+static bool works(struct login l)
+{
+    return w.database[l.account] == l.password;
+}
+
+static bool chance(int percent)
+{
+    return prng_below(&w.prng, 100) < (uint64_t)percent;
+}
+
+static void begin(uint64_t seed, const char *name, bool two)
+{
+    w = (struct world){ .prng = { seed }, .f = { 1, 1, true, false, 0 } };
+    w.r = (struct rotation){ .name = span_text(name),
+                             .accounts = { SPAN("a"), two ? SPAN("b") : SPAN("a") },
+                             .period_ms = 1000,
+                             .grace_ms = GRACE_MS,
+                             .phase = ROTATION_PREPARING,
+                             .active = 1 };
+    w.r.passwords[0] = make_password();
+    w.published = w.in_use = login_of(&w.r, 1);
+    w.m = rotation_memory_make(w.f.now_ms, SETTLE_MS, false);
+}
+
+static void crash(void)
+{
+    w.m = rotation_memory_make(w.f.now_ms, SETTLE_MS, true);
+}
+
+/* A job that fails may still take effect at any time within SETTLE_MS. */
+static enum rotation_outcome run_job(const struct rotation_step *s, bool faulty)
+{
+    struct login l = login_of(&w.r, s->slot);
+    bool sets = s->action == ROTATION_SET, admin = rotation_is_for_admin(&w.r);
+    if (sets && admin && !works(w.published))
+        return ROTATION_LOGIN_REFUSED;
+    for (int i = 0; faulty && sets && i < LATE_MAX; i++)
+        if (!w.late[i].at_ms) {
+            w.late[i] =
+                (struct late_job){ w.f.now_ms + (int64_t)prng_below(&w.prng, SETTLE_MS), l };
+            break;
+        }
+    if (faulty)
+        return ROTATION_UNKNOWN;
+    if (sets)
+        w.database[l.account] = l.password;
+    return works(l) ? ROTATION_OK : ROTATION_LOGIN_REFUSED;
+}
+
+static void step(void)
+{
+    w.f.now_ms = w.f.wall_ms += 100;
+    for (struct late_job *j = w.late; j < w.late + LATE_MAX; j++)
+        if (j->at_ms && j->at_ms <= w.f.now_ms) {
+            w.database[j->set.account] = j->set.password;
+            j->at_ms = 0;
+        }
+    if (chance(20))
+        w.in_use = w.published;
+    w.f.proven = w.in_use.password == w.published.password;
+    struct rotation_step s = rotation_next_step(&w.r, &w.f, &w.m);
+    bool faulty = s.action != ROTATION_NOTHING && chance(w.faults), crashes = faulty && chance(50);
+    if (s.action == ROTATION_SET || s.action == ROTATION_LOGIN) {
+        enum rotation_outcome outcome = run_job(&s, faulty);
+        if (rotation_on_outcome(&w.r, &w.m, outcome, w.f.now_ms))
+            w.r.error = outcome == ROTATION_OK ? SPAN_NONE : SPAN("failed");
+    } else if (s.action != ROTATION_NOTHING && (!faulty || chance(50))) {
+        if (s.action == ROTATION_CREATE)
+            s.next.passwords[s.slot] = make_password();
+        if (s.action == ROTATION_PUBLISH)
+            w.published = login_of(&s.next, s.next.active);
+        w.r = s.next;
+    }
+    if (crashes)
+        crash();
+}
+
+TEST(rotation_keeps_the_passwords_in_use_through_any_crash)
+{
+    for (uint64_t seed = 1; seed <= 100; seed++) {
+        begin(seed, "secret/n/p", true);
+        w.faults = 30;
+        for (int i = 0; i < STEPS; i++) {
+            struct login old = login_of(&w.r, !w.r.active);
+            bool in_grace = w.r.count && w.f.wall_ms + 100 - w.r.published_ms < GRACE_MS;
+            step();
+            EXPECT(works(w.published) && works(w.in_use) && (!in_grace || works(old)));
+        }
+        EXPECT(w.r.count > 10);
+    }
+}
+
+TEST(rotation_retires_the_old_password_only_with_proof_or_confirmation)
+{
+    begin(1, "secret/n/p", true);
+    while (w.r.phase != ROTATION_WAITING)
+        step();
+    w.f.proven = false;
+    w.f.wall_ms += 1000000;
+    w.r.requested = true;
+    w.m.verify_ms = INT64_MAX;
+    EXPECT(rotation_next_step(&w.r, &w.f, &w.m).action == ROTATION_NOTHING);
+    w.r.confirmed = true;
+    while (w.r.phase != ROTATION_IDLE)
+        step();
+    EXPECT(!works((struct login){ 1, 0 }) && !w.r.confirmed);
+}
+
+TEST(rotation_of_one_account_always_has_the_password_in_its_record)
+{
+    for (uint64_t seed = 1; seed <= 200; seed++) {
+        bool admin = seed % 2;
+        begin(seed, admin ? "admin/d" : "vault/d/r", false);
+        w.faults = 30;
+        for (int i = 0; i < STEPS && !(admin && w.r.count); i++) {
+            step();
+            EXPECT(works(w.published) ||
+                   (w.r.phase == ROTATION_PREPARING && works(login_of(&w.r, !w.r.active))));
+        }
+        EXPECT(w.r.count >= (admin ? 1 : 10));
+    }
+}
+
+/* A job can outlive its deadline, and a failover or a restore can bring back an older record. */
+TEST(rotation_repairs_the_published_password)
+{
+    for (int restored = 0; restored <= 1; restored++) {
+        begin(1, "secret/n/p", true);
+        w.r.period_ms = 0;
+        while (w.r.phase != ROTATION_IDLE)
+            step();
+        w.database[0] = w.database[1] = PASSWORDS;
+        w.f.resumed_ms = restored;
+        if (restored)
+            crash();
+        for (int i = 0; i < (restored ? 10 : ROTATION_VERIFY_MS / 100 + 10); i++)
+            step();
+        EXPECT(works(w.published) && w.r.count == 1);
+        for (int i = 0; i < STEPS; i++)
+            step();
+        EXPECT(works(w.published) && w.r.count == 1 + restored);
+    }
+}
+
+static size_t count_awaited(struct buf *report, struct holders answers, int64_t published_ms,
+                            bool forgetful, struct arena *arena)
+{
+    struct span previous = arena_copy(arena, buf_all(report));
+    struct holders awaited = { 0 };
+    buf_reset(report);
+    rotation_report_write(published_ms, answers, previous, forgetful, arena, report);
+    return rotation_report_read(buf_all(report), published_ms, arena, &awaited) ? awaited.n
+                                                                                : SIZE_MAX;
+}
+
+TEST(rotation_report_follows_moved_instances_and_remembers_lost_ones)
+{
+    struct holder moved[] = { { SPAN("a"), SPAN("u"), HOLDER_GONE, 5 },
+                              { SPAN("a"), SPAN("u"), HOLDER_RUNS, INT64_MAX },
+                              { SPAN("a"), SPAN("u"), HOLDER_BEHIND, INT64_MAX } };
+    struct holders none = { 0 };
+    struct alloc heap;
+    struct arena arena;
+    struct buf report;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    buf_open(&report, &heap);
+    EXPECT(count_awaited(&report, (struct holders){ moved, 3 }, 1, false, &arena) == 1);
+    EXPECT(count_awaited(&report, (struct holders){ moved, 2 }, 1, false, &arena) == 0);
+    EXPECT(!rotation_report_read(buf_all(&report), 2, &arena, &none));
+    EXPECT(count_awaited(&report, none, 1, true, &arena) == 0);
+    EXPECT(count_awaited(&report, none, 2, true, &arena) == 1);
+    EXPECT(count_awaited(&report, none, 2, false, &arena) == 0);
+    buf_close(&report);
+    arena_close(&arena);
+}

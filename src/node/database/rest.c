@@ -1,0 +1,433 @@
+/* Executes the REST calls about databases and the rotations of secrets. */
+#include "api/rest/secret/database.h"
+#include "base/text.h"
+#include "node/call/pipeline.h"
+#include "node/database/database_int.h"
+#include "node/database/job.h"
+
+enum {
+    GRACE_DEFAULT_MS = 3600 * 1000,
+    POLL_MS = 50,
+    PUBLISH_WAIT_MS = DATABASE_JOB_TIMEOUT_MS + 5000 /* how long a request waits for the engine */
+};
+
+/* A job of a request. It can outlive the call. */
+struct probe {
+    struct database_call *call;
+};
+
+struct database_call {
+    struct call_request request;
+    struct call_resource resources[2];
+    struct database_request *asked;
+    struct node *node;
+    struct arena *arena; /* the call's */
+    const char *detail;  /* of a refusal */
+    struct probe *probe;
+    bool probed;
+    const char *probe_error;
+    struct span accounts;  /* that the probe has listed */
+    bool writing, written; /* the requested change, as opposed to a missing key */
+    int64_t awaited_count, deadline_ms;
+};
+
+#define FAIL(c, e, ...) ((c)->detail = arena_format((c)->arena, __VA_ARGS__), e)
+
+static enum err commit(struct database_call *c, const struct txn *t, const char *refusal)
+{
+    struct request r = txn_to_request(t, true);
+    if (refusal)
+        return FAIL(c, ERR_DATABASE_CONFLICT, "%s", refusal);
+    c->writing = true;
+    call_commit(&c->request, &r);
+    return ERR_OK;
+}
+
+static enum err finish(struct database_call *c, struct jsonw *w)
+{
+    struct http_answer a = { 0 };
+    http_finish_json_response(w, 200, c->arena, &a);
+    call_answer_http(c->request.call, &a);
+    return ERR_OK;
+}
+
+static enum err answer_deleted(struct database_call *c)
+{
+    struct jsonw *w = http_begin_json_response(c->arena);
+    jsonw_put_bool(w, "deleted", true);
+    return finish(c, w);
+}
+
+/* Suspends the request for a moment. Returns false once it has waited long enough. */
+static bool await_engine(struct database_call *c)
+{
+    if (loop_now_ms(c->node->loop) >= c->deadline_ms)
+        return false;
+    call_suspend(&c->request, POLL_MS);
+    return true;
+}
+
+/* ---- databases ---- */
+
+static void on_probed(struct node *n, void *context, const struct database_result *result)
+{
+    struct probe *p = context;
+    struct database_call *c = p->call;
+    mem_free(&n->alloc, p, sizeof(*p));
+    if (!c)
+        return;
+    c->probe = NULL;
+    c->probed = true;
+    c->accounts = arena_copy(c->arena, result->accounts);
+    if (result->outcome != DATABASE_OK)
+        c->probe_error = arena_text(c->arena, span_text(result->why));
+    call_resume(&c->request);
+}
+
+/* Returns true once the administrative login has worked. Otherwise sets *e, or waits. */
+static bool probe(struct database_call *c, const struct database_record *d,
+                  enum database_action action, enum err *e)
+{
+    struct database_job job = {
+        .driver = d->driver, .url = d->url, .user = d->user, .action = action
+    };
+    *e = ERR_OK;
+    if (c->probe_error)
+        *e = FAIL(c, ERR_DATABASE_FAILED, "cannot log in to database %.*s as %.*s: %s",
+                  SPAN_ARG(d->name), SPAN_ARG(d->user), c->probe_error);
+    if (c->probed)
+        return !c->probe_error;
+    if (node_is_copy(c->node))
+        *e = FAIL(c, ERR_DATABASE_CONFLICT, "%s", database_why_inactive(c->node, d));
+    if (*e || (*e = database_decrypt(c->node, d->name, d->password, &job.user_password)))
+        return false;
+    if (!c->probe) {
+        c->probe = mem_alloc(&c->node->alloc, sizeof(*c->probe));
+        c->probe->call = c;
+        database_job_start(c->node, &job, on_probed, c->probe);
+    }
+    cipher_wipe((void *)(uintptr_t)job.user_password.data, job.user_password.len);
+    call_suspend(&c->request, 0);
+    return false;
+}
+
+static enum err put_database(struct database_call *c, struct database_record d)
+{
+    const struct database_record *given = &c->asked->database;
+    struct txn t = { .arena = &c->node->turn };
+    enum err e;
+    d.name = given->name;
+    d.url = given->url.len ? given->url : d.url;
+    d.user = given->user.len ? given->user : d.user;
+    d.allowed = given->allowed.data ? given->allowed : d.allowed;
+    d.driver = span_starts(d.url, SPAN("mysql:")) ? SPAN("mysql") : SPAN("postgres");
+    if (!d.url.len || !d.user.len || (!given->password.len && !d.password.len))
+        return FAIL(c, ERR_BAD_REQUEST,
+                    "a new database needs a URL, and the user and password of "
+                    "an account that may change passwords");
+    if ((c->detail = database_record_error(&d)) ||
+        (c->detail = database_check_url(d.driver, d.url)))
+        return ERR_BAD_REQUEST;
+    if (database_ensure_key(c->request.call, &e) || e != ERR_OK ||
+        (given->password.len &&
+         (e = database_encrypt(c->node, d.name, given->password, &d.password))))
+        return e;
+    if (!probe(c, &d, DATABASE_LOGIN, &e))
+        return e;
+    return commit(c, &t, database_plan_put(c->node, &t, &d));
+}
+
+static enum err resume_database(struct database_call *c, struct database_record d)
+{
+    struct txn t = { .arena = &c->node->turn };
+    enum err e;
+    if (!probe(c, &d, DATABASE_LIST_ACCOUNTS, &e))
+        return e;
+    if (d.resumed_ms < c->node->machine.restored_ms)
+        d.resumed_ms = c->node->machine.restored_ms;
+    else if (database_is_paused(c->node, &d))
+        return FAIL(c, ERR_UNHEALTHY, "the cluster has not recorded its restore yet; try again");
+    database_txn_put(c->node, &t, &d);
+    return commit(c, &t, NULL);
+}
+
+static enum err answer_database(struct database_call *c, const struct database_record *d)
+{
+    struct node *n = c->node;
+    struct rotation r;
+    if (c->asked->verb == DATABASE_ASK_ROTATE &&
+        rotation_load(n, rotation_name_for_admin(d->name, &n->turn), &r)) {
+        if (!r.error.len && await_engine(c))
+            return ERR_OK;
+        return FAIL(c, ERR_DATABASE_FAILED,
+                    "the password of %.*s has not changed yet, and the server keeps trying%s%.*s",
+                    SPAN_ARG(d->user), r.error.len ? ": " : "", SPAN_ARG(r.error));
+    }
+    struct jsonw *w = http_begin_json_response(c->arena);
+    rest_write_database(d, database_is_paused(n, d), w);
+    if (c->asked->verb != DATABASE_ASK_RESUME)
+        return finish(c, w);
+    jsonw_put_array(w, "unknown_accounts");
+    for (struct span rest = c->accounts; rest.len;) {
+        struct span account = span_cut(&rest, '\n');
+        if (!span_equal(account, d->user) &&
+            !kv_get(n->machine.kv, database_account_key(d->name, account, &n->turn), 0))
+            jsonw_text(w, account);
+    }
+    jsonw_array_end(w);
+    return finish(c, w);
+}
+
+static enum err list_databases(struct database_call *c)
+{
+    struct kv_range_result found = database_list_keys(c->node, SPAN(DATABASE_RECORDS));
+    struct jsonw *w = http_begin_json_response(c->arena);
+    struct database_record d;
+    jsonw_put_array(w, "databases");
+    for (size_t i = 0; i < found.n; i++)
+        if (database_record_read(kv_value(found.items[i]), &d)) {
+            jsonw_object(w);
+            rest_write_database(&d, database_is_paused(c->node, &d), w);
+            jsonw_object_end(w);
+        }
+    jsonw_array_end(w);
+    return finish(c, w);
+}
+
+static enum err run_database(struct database_call *c)
+{
+    struct node *n = c->node;
+    enum database_verb verb = c->asked->verb;
+    struct span name = c->asked->database.name;
+    struct txn t = { .arena = &n->turn };
+    struct database_record d = { 0 };
+    bool exists = database_load(n, name, &d);
+    if (verb == DATABASE_ASK_PUT && !c->written)
+        return put_database(c, d);
+    if (!exists)
+        return FAIL(c, ERR_NOT_FOUND, "there is no database %.*s; see confman database list",
+                    SPAN_ARG(name));
+    if (verb == DATABASE_ASK_GET || c->written)
+        return answer_database(c, &d);
+    if (verb == DATABASE_ASK_RESUME)
+        return resume_database(c, d);
+    return commit(c, &t,
+                  verb == DATABASE_ASK_DELETE ? database_plan_delete(n, &t, name)
+                                              : database_plan_admin_rotation(n, &t, name));
+}
+
+/* ---- rotations ---- */
+
+static bool may(const struct database_call *c, struct call_resource resource)
+{
+    return call_may_access_list_item(&c->request, resource);
+}
+
+/* The caller must be able to write the whole folder that the administrator has named. Otherwise a
+ * developer could publish the passwords of production in a secret for tests. */
+static bool may_rotate(const struct database_call *c, const struct database_record *d,
+                       struct span account)
+{
+    struct span key = c->resources[0].key, name = span_from(key, strlen(SECRET_ROOT));
+    if (may(c, (struct call_resource){ .verb = CALL_ADMIN }) || database_allows(d, name, account))
+        return true;
+    for (size_t i = 0; i < name.len; i++)
+        if (name.data[i] == '/' && database_allows(d, span_of(name.data, i), account) &&
+            may(c, call_acl_resource_for_prefix(
+                       CALL_DELETE, span_of(key.data, strlen(SECRET_ROOT) + i + 1), c->arena)))
+            return true;
+    return false;
+}
+
+/* The first password goes to accounts[0], so that must not be the account in use. */
+static enum err check_first_use(struct database_call *c, struct rotation *r)
+{
+    const struct database_request *q = c->asked;
+    struct span user, first = r->accounts[0];
+    if ((c->detail = secrets_path_error(c->node, q->name_space, q->path, c->arena)))
+        return ERR_BAD_REQUEST;
+    if (!secrets_peek_username(c->node, q->name_space, q->path, &user))
+        return FAIL(c, ERR_DATABASE_CONFLICT,
+                    "the secret has no field username, so it is not known which account is in use; "
+                    "add it with confman secret patch");
+    if (span_equal(user, first)) {
+        r->accounts[0] = r->accounts[1];
+        r->accounts[1] = first;
+    }
+    return ERR_OK;
+}
+
+static enum err put_rotation(struct database_call *c, const struct rotation *stored)
+{
+    struct node *n = c->node;
+    struct rotation r = c->asked->rotation;
+    struct txn t = { .arena = &n->turn };
+    struct key_ring ring = ring_of_namespace(n, c->asked->name_space);
+    struct database_record d;
+    enum err e;
+    if (r.period_ms < 0)
+        r.period_ms = stored ? stored->period_ms : 0;
+    if (r.grace_ms < 0)
+        r.grace_ms = stored                                              ? stored->grace_ms
+                     : r.period_ms && r.period_ms / 2 < GRACE_DEFAULT_MS ? r.period_ms / 2000 * 1000
+                                                                         : GRACE_DEFAULT_MS;
+    if (stored && !r.database.len)
+        r.database = stored->database;
+    if (stored && !r.accounts[0].len)
+        memcpy(r.accounts, stored->accounts, sizeof(r.accounts));
+    if (!r.database.len || !r.accounts[0].len)
+        return FAIL(c, ERR_BAD_REQUEST, "a new rotation needs a database and its accounts");
+    if ((c->detail = rotation_settings_error(&r)))
+        return ERR_BAD_REQUEST;
+    bool known = database_load(n, r.database, &d);
+    for (int i = 0; known && i < 2; i++)
+        if (!may_rotate(c, &d, r.accounts[i]))
+            return FAIL(c, ERR_PERMISSION_DENIED,
+                        "you may not rotate account %.*s into this secret; an administrator allows "
+                        "it with confman database set %.*s --allow",
+                        SPAN_ARG(r.accounts[i]), SPAN_ARG(d.name));
+    if (!seal_is_unsealed(n))
+        return ERR_SEALED;
+    if (!stored && (e = check_first_use(c, &r)) != ERR_OK)
+        return e;
+    const char *refusal = rotation_plan_put(n, &t, &r);
+    if (!refusal && !secrets_store_get(n, ring.at))
+        return ring_add_key(c->request.call, &ring, true, SPAN_NONE);
+    txn_require_unchanged(&t, n->machine.kv, c->resources[0].key);
+    c->awaited_count = !stored;
+    return commit(c, &t, refusal);
+}
+
+static enum err list_rotations(struct database_call *c)
+{
+    struct node *n = c->node;
+    struct span only = c->asked->name_space, name_space, path;
+    struct kv_range_result found = database_list_keys(n, SPAN(DATABASE_ROTATIONS));
+    struct jsonw *w = http_begin_json_response(c->arena);
+    struct rotation r;
+    jsonw_put_array(w, "rotations");
+    for (size_t i = 0; i < found.n; i++)
+        if (rotation_read(kv_value(found.items[i]), &r) &&
+            rotation_get_secret(&r, &name_space, &path) &&
+            (!only.len || span_equal(only, name_space)) &&
+            may(c, call_acl_resource_for_key(CALL_READ,
+                                             secret_store_key(name_space, path, &n->turn)))) {
+            jsonw_object(w);
+            rotation_write_json(n, &r, w);
+            jsonw_object_end(w);
+        }
+    jsonw_array_end(w);
+    return finish(c, w);
+}
+
+static enum err run_rotation(struct database_call *c)
+{
+    struct node *n = c->node;
+    enum database_verb verb = c->asked->verb;
+    struct txn t = { .arena = &n->turn };
+    struct rotation r;
+    bool exists = rotation_load(n, c->asked->rotation.name, &r);
+    if (verb == DATABASE_ASK_PUT && !c->written)
+        return put_rotation(c, exists ? &r : NULL);
+    if (!exists)
+        return FAIL(c, ERR_NOT_FOUND, "this secret is not rotated; see confman rotation list");
+    if (verb == DATABASE_ASK_GET || c->written) {
+        if (r.count < c->awaited_count && !r.error.len && r.phase != ROTATION_WAITING &&
+            await_engine(c))
+            return ERR_OK;
+        struct jsonw *w = http_begin_json_response(c->arena);
+        rotation_write_json(n, &r, w);
+        return finish(c, w);
+    }
+    if (verb == DATABASE_ASK_ROTATE) {
+        c->awaited_count = r.count + 1;
+        return commit(c, &t, rotation_plan_request(n, &t, &r));
+    }
+    if (verb == DATABASE_ASK_DELETE) {
+        rotation_plan_delete(n, &t, &r);
+        /* The next password of a single account may be set already, and only the record has it. */
+        bool loses =
+            r.phase == ROTATION_PREPARING && !rotation_has_two_accounts(&r) && !r.error.len;
+        return commit(c, &t, loses ? "the password is being changed; try again" : NULL);
+    }
+    r.confirmed = true;
+    rotation_txn_put(n, &t, &r);
+    return commit(c, &t,
+                  r.phase == ROTATION_WAITING ? NULL : "no old password waits to be retired");
+}
+
+/* ---- the pipeline ---- */
+
+static void run(struct call_request *request)
+{
+    struct database_call *c = request->context;
+    const struct database_request *q = c->asked;
+    enum err e;
+    c->detail = NULL;
+    c->writing = false;
+    if (q->verb == DATABASE_ASK_LIST)
+        e = q->of_rotation ? list_rotations(c) : list_databases(c);
+    else if (request->writes && c->node->machine.level < MACHINE_LEVEL_0_4)
+        e = ERR_LEVEL;
+    else if (q->verb == DATABASE_ASK_DELETE && c->written)
+        e = answer_deleted(c);
+    else
+        e = q->of_rotation ? run_rotation(c) : run_database(c);
+    if (e != ERR_OK)
+        call_refuse(request, e);
+}
+
+static void committed(struct call_request *request, const struct reply *reply)
+{
+    struct database_call *c = request->context;
+    (void)reply;
+    c->written = c->writing;
+    c->deadline_ms = loop_now_ms(c->node->loop) + PUBLISH_WAIT_MS;
+    if (c->written)
+        run(request);
+    else
+        call_resume(request);
+}
+
+static void refused(struct call_request *request, enum err e)
+{
+    call_refuse_http(request->call, e, ((struct database_call *)request->context)->detail);
+}
+
+static void gone(struct call_request *request)
+{
+    struct database_call *c = request->context;
+    struct span password = c->asked->database.password;
+    cipher_wipe((void *)(uintptr_t)password.data, password.len);
+    if (c->probe)
+        c->probe->call = NULL;
+    c->probe = NULL;
+}
+
+void databases_handle_rest(struct call *call)
+{
+    static const struct call_ops ops = {
+        .run = run, .committed = committed, .refused = refused, .gone = gone
+    };
+    struct database_call *c = ARENA_NEW(&call->arena, struct database_call);
+    struct database_request *q = c->asked = call->rest->database;
+    bool writes = q->verb >= DATABASE_ASK_PUT;
+    struct span key = q->of_rotation ? secret_store_key(q->name_space, q->path, &call->arena)
+                                     : database_record_key(q->database.name, &call->arena);
+    c->node = call->node;
+    c->arena = &call->arena;
+    c->resources[0] = call_acl_resource_for_key(!q->of_rotation                ? CALL_ADMIN
+                                                : q->verb == DATABASE_ASK_LIST ? CALL_USER
+                                                                               : CALL_READ,
+                                                key);
+    c->resources[1] = call_acl_resource_for_key(CALL_PUT, key);
+    c->request = (struct call_request){ .ops = &ops,
+                                        .context = c,
+                                        .resources = c->resources,
+                                        .n_resources = q->of_rotation && writes ? 2 : 1,
+                                        .consistency = CALL_STRICT,
+                                        .writes = writes };
+    if (q->database.password.len)
+        conn_mark_sensitive(call->conn);
+    call_submit(call, &c->request);
+}
