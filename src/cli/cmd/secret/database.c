@@ -195,8 +195,6 @@ static int run_publishing(const struct options *o, struct arena *arena)
     return status;
 }
 
-static const struct cli_option opt_namespace = { "namespace", OPTION_TEXT, "NAME",
-                                                 .text = "the namespace of the secret" };
 static const struct cli_option opt_folder = { "environment", OPTION_TEXT, "NAME",
                                               .text =
                                                   "in a project: the environment of the secret" };

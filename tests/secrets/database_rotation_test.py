@@ -1,0 +1,242 @@
+"""Passwords rotate in a real PostgreSQL, and the old one is retired only with proof."""
+import json
+import secrets
+import shutil
+import unittest
+
+import pytest
+
+from lib.cluster import Cluster
+from lib.databases import ADMIN, ADMIN_PASSWORD, Postgres
+from lib.events import Events
+from lib.node import confman_only, wait_until
+from lib.seal import make_key, sealed_node
+
+
+class Instance:
+    """A subscriber that uses the secret db, and acknowledges only when it is told to."""
+
+    def __init__(self, node, name, query="&uses_secrets=secret/db", proves=True):
+        self.rest = node.rest
+        self.events = Events(
+            node.port, f"/v1/subscribe?prefix=app/&secrets=true&client=shop&instance={name}{query}",
+            {"X-Confman-Acks": "applied"} if proves else {})
+        self.stream = self.next("welcome")["stream"]
+        self.say(type="ack", revision=self.next("subscribed")["revision"])
+
+    def next(self, kind):
+        while (event := self.events.next()).get("event") != kind:
+            pass
+        return json.loads(event["data"])
+
+    def say(self, **message):
+        self.rest.must("POST", "/v1/subscribe/" + self.stream, message)
+
+    def apply(self, **more):
+        self.say(type="ack", revision=self.next("secrets")["revision"], **more)
+
+
+@confman_only
+@pytest.mark.check
+class RotationCase(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.database = cls.enterClassContext(Postgres())
+
+    def setUp(self):
+        self.a, self.b = ("app_" + secrets.token_hex(4) for _ in range(2))
+        for name in self.a, self.b:
+            self.database.add_account(name, "first")
+        self.node = self.start()
+        self.node.cli.run("database", "set", "main", "--url", self.database.url, "--admin", ADMIN,
+                          "--admin-password-file", "-", stdin=ADMIN_PASSWORD).check_returncode()
+        self.node.rest.must("PUT", "/v1/secrets/db",
+                            dict(data=dict(username=self.a, password="first", host="h")))
+
+    def start(self):
+        node = sealed_node()
+        node.args += ["--audit-log", node.folder + "/audit.log"]
+        return self.enterContext(node)
+
+    def instance(self, *args, node=None, **options):
+        made = Instance(node or self.node, *args, **options)
+        self.addCleanup(made.events.close)
+        return made
+
+    def begin(self, *more, accounts=None):
+        return self.node.cli.run("rotation", "set", "db", "--database", "main", "--accounts",
+                                 accounts or f"{self.a},{self.b}", "--grace", "0s", *more)
+
+    def status(self):
+        return self.node.rest.must("GET", "/v1/rotations/db")
+
+    def await_status(self, **wanted):
+        wait_until(lambda: wanted.items() <= self.status().items(), 120, f"the status has {wanted}")
+
+    def login(self):
+        data = self.node.rest.must("GET", "/v1/secrets/db")["data"]
+        return data["username"], data["password"]
+
+    def works(self, login):
+        return self.database.logs_in(*login)
+
+
+class RotationTest(RotationCase):
+    def test_the_old_password_is_retired_after_every_instance_runs_the_new_one(self):
+        self.node.rest.set_config("app/url", "${secret:secret/db#password}")
+        fast, slow = self.instance("fast"), self.instance("slow", query="")
+        self.addCleanup(Events(self.node.port, "/v1/subscribe?prefix=other/&client=other").close)
+        self.assertIn(f"account {self.b} in version 2", self.begin().stdout)
+        self.assertEqual(self.node.rest.must("GET", "/v1/secrets/db")["data"]["host"], "h")
+        second = self.login()
+        fast.apply()
+        self.await_status(waiting_for=["shop/slow is behind"])
+        self.assertIn("is requested", self.node.cli.run("rotation", "run", "db").stdout)
+        self.assertTrue(self.works((self.a, "first")) and self.works(second))
+        slow.apply()
+        self.await_status(rotations=2, account=self.a, state="waiting")
+        self.assertEqual([self.works(x) for x in ((self.a, "first"), second, self.login())],
+                         [False, True, True])
+        fast.apply()
+        slow.say(type="leave")
+        self.await_status(state="idle")
+        self.assertFalse(self.works(second))
+        with open(self.node.folder + "/audit.log", encoding="utf-8") as f:
+            log = f.read()
+        for action in "database.set", "rotation.set", "rotation.run", '"retiring"':
+            self.assertIn(action, log)
+        for password in second[1], ADMIN_PASSWORD:
+            self.assertNotIn(password, log + self.node.log_tail())
+
+    def test_an_operator_confirms_what_instances_cannot_prove(self):
+        old, stuck, broken, gone = (self.instance(name, proves=name != "old")
+                                    for name in ("old", "stuck", "broken", "gone"))
+        self.begin().check_returncode()
+        old.apply()
+        stuck.apply(restart="the pool")
+        broken.apply(error="no")
+        gone.events.close()
+        self.await_status(waiting_for=[
+            "shop/broken has failed", "shop/gone is disconnected",
+            "shop/old uses an SDK before 0.4, whose acknowledgements prove nothing",
+            "shop/stuck needs a restart"])
+        self.assertIn("shop/old uses an SDK before 0.4", self.node.cli.run("doctor").stdout)
+        self.assertIn('confman_rotation_waiting{rotation="secret/secret/db",client="shop/stuck"',
+                      self.node.rest.ask("GET", "/metrics").text)
+        self.assertTrue(self.works((self.a, "first")))
+        self.node.cli.run("rotation", "confirm", "db").check_returncode()
+        self.await_status(state="idle")
+        self.assertFalse(self.works((self.a, "first")))
+
+    def test_the_grace_period_and_the_schedule(self):
+        self.node.cli.run("rotation", "set", "db", "--database", "main", "--accounts",
+                          f"{self.a},{self.b}", "--every", "30d").check_returncode()
+        self.await_status(state="waiting", waiting_for=[], grace_seconds=3600)
+        self.assertTrue(self.works((self.a, "first")))
+        self.node.cli.run("rotation", "set", "db", "--every", "5s", "--grace", "0s")
+        wait_until(lambda: self.status()["rotations"] >= 2, 120, "the period has passed")
+
+    def test_the_login_cannot_be_changed_by_hand(self):
+        self.begin(accounts=self.a).check_returncode()
+        login = self.login()
+        self.assertEqual((self.works(login), self.works((self.a, "first"))), (True, False))
+        for words in ("put db password=x", "patch db username=x", "delete db", "remove db",
+                      "destroy db --versions 2"):
+            self.assertIn("a rotation manages", self.node.cli.run("secret", *words.split()).stderr)
+        self.node.cli.run("secret", "patch", "db", "host=other").check_returncode()
+        self.assertIn("still used by", self.node.cli.run("database", "delete", "main").stderr)
+        for words in "rotation stop db", "database delete main":
+            self.node.cli.run(*words.split()).check_returncode()
+        self.assertEqual(self.login(), login)
+        self.node.cli.run("secret", "delete", "db").check_returncode()
+
+    def test_a_failing_step_is_reported_and_repeated(self):
+        done = self.begin(accounts=f"{self.a},{self.b}_late")
+        self.assertEqual(done.returncode, 1)
+        self.assertIn(f"cannot set the password of {self.b}_late", done.stdout)
+        self.assertIn("is failing", self.node.cli.run("doctor").stdout)
+        self.assertEqual(self.login(), (self.a, "first"))
+        self.database.add_account(self.b + "_late", "first")
+        self.await_status(state="idle", account=self.b + "_late")
+        self.assertTrue(self.works(self.login()))
+
+    def test_the_administrative_password(self):
+        admin = self.a + "_admin"
+        self.database.sql(f"CREATE ROLE {admin} LOGIN CREATEROLE PASSWORD 'known'")
+        self.node.rest.expect(424, "PUT", "/v1/databases/main", dict(user=admin, password="wrong"))
+        self.node.rest.must("PUT", "/v1/databases/main", dict(user=admin, password="known"))
+        self.node.cli.run("database", "rotate", "main").check_returncode()
+        self.assertFalse(self.works((admin, "known")))
+        self.assertIn("administrative account", self.begin(accounts=admin).stderr)
+        self.begin().check_returncode()
+
+    def test_who_may_rotate_which_accounts(self):
+        cli = self.node.cli
+        for words in ("user add root:p", "user grant-role root root", "user add owner:p",
+                      "user add dev:p", "project create shop",
+                      "project member add shop owner --as owner",
+                      "project member add shop dev --as developer",
+                      f"database set main --allow shop={self.a},{self.b}", "auth enable"):
+            done = cli.run(*words.split())
+            self.assertEqual(done.returncode, 0, done)
+        owner, dev = (self.node.rest.using(user=name + ":p") for name in ("owner", "dev"))
+        body = dict(database="main", accounts=[self.a, self.b])
+        for method, query in (("GET", ""), ("PUT", ""), ("DELETE", ""), ("POST", "?action=rotate")):
+            owner.expect(403, method, "/v1/databases/main" + query, {} if method == "PUT" else None)
+        dev.expect(403, "PUT", "/v1/rotations/dev/db?namespace=shop", body)
+        path = "/v1/rotations/prod/db?namespace=shop"
+        owner.expect(403, "PUT", path, dict(body, accounts=["postgres"]))
+        done = cli.run("rotation", "set", "db", "--project", "shop", "-e", "prod", "--database",
+                       "main", "--accounts", f"{self.a},{self.b}", user="owner:p")
+        self.assertIn(f"shop/prod/db: waiting, database main, account {self.a}", done.stdout, done)
+        owner.expect(409, "PUT", "/v1/rotations/dev/db?namespace=shop", body)
+        for method, query in ("GET", ""), ("DELETE", ""), ("POST", "&action=confirm"):
+            dev.expect(403, method, path + query)
+        self.assertEqual([len(who.must("GET", "/v1/rotations")["rotations"])
+                          for who in (owner, dev)], [1, 0])
+
+    def test_a_restored_cluster_pauses_until_it_is_resumed(self):
+        self.begin().check_returncode()
+        self.await_status(state="idle")
+        saved, backup = self.login(), self.node.folder + "/backup"
+        self.node.cli.run("snapshot", "save", backup).check_returncode()
+        self.node.cli.run("rotation", "run", "db").check_returncode()
+        self.await_status(state="idle", rotations=2)
+        self.node.stop()
+        shutil.rmtree(self.node.data)
+        self.node.cli.run("snapshot", "restore", backup, "--data-dir",
+                          self.node.data).check_returncode()
+        self.node.start()
+        self.await_status(state="paused")
+        self.assertIn("is paused", self.node.cli.run("rotation", "run", "db").stderr)
+        self.assertFalse(self.works(saved))
+        self.database.add_account("stranger", "x")
+        wait_until(lambda: self.node.cli.run("database", "resume", "main").returncode == 0, 60,
+                   "the database is resumed")
+        unknown = self.node.rest.must("POST", "/v1/databases/main?action=resume")["unknown_accounts"]
+        self.assertEqual({"stranger", self.a, ADMIN} & set(unknown), {"stranger"})
+        wait_until(lambda: self.works(saved), 60, "the restored password works")
+        self.await_status(state="waiting", requested=True)
+
+
+class ClusterTest(RotationCase):
+    def start(self):
+        self.cluster = Cluster(3)
+        key = make_key(self.cluster.members[0].folder)
+        for member in self.cluster.members:
+            member.args += ["--seal-key-file", key]
+        self.enterContext(self.cluster)
+        return self.cluster.followers()[0]
+
+    def test_a_lost_member_and_its_instances_keep_the_old_password_valid(self):
+        leader = self.cluster.leader()
+        self.instance("paused", node=leader)
+        here = self.instance("here")
+        self.begin().check_returncode()
+        self.await_status(waiting_for=["shop/here is behind", "shop/paused is behind"])
+        leader.kill()
+        here.apply()
+        self.cluster.leader()
+        self.await_status(waiting_for=[f"member {leader.name} has not reported its instances",
+                                       "shop/paused is disconnected"])
+        self.assertTrue(self.works((self.a, "first")) and self.works(self.login()))
