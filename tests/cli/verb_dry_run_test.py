@@ -12,7 +12,7 @@ import pytest
 
 from lib.node import Node, confman_only
 from lib.seal import sealed_node
-from lib.verbs import FAILURES, FLAG, Fixture, verbs
+from lib.verbs import FAILURES, FLAG, NEED_A_DATABASE, Fixture, verbs
 from lib.web import curl
 
 # These run until they are stopped, or work on a server's files.
@@ -22,9 +22,12 @@ REFUSE = {"lock", "elect", "lease keep-alive", "service sidecar", "service certi
 # These need another system. The file named tests their dry run.
 ELSEWHERE = {"secret import": "vault_access_test.py", "snapshot restore": "backup_test.py",
              "import etcd": "backup_test.py",
+             **{name: "database_rotation_test.py" for name in NEED_A_DATABASE
+                if not name.endswith(" get")},
              **{"import " + kind: "sources_test.py"
                 for kind in ("postgres", "redis", "consul", "apollo", "nacos")}}
-DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "secret remove",
+DESTROY = {"database rotate", "database delete", "rotation confirm",
+           "del", "compact", "lease revoke", "draft delete", "secret destroy", "secret remove",
            "mesh remove", "mesh revoke", "user delete", "role delete", "service-account delete",
            "service-account key revoke", "service-account key rotate", "approle delete",
            "member remove", "region remove", "region discard", "region discard-all", "seal init",

@@ -12,7 +12,7 @@ import pytest
 from lib.node import ROOT, confman_only
 from lib.recorder import Recorder
 from lib.seal import sealed_node
-from lib.verbs import VALUES, Fixture, verbs
+from lib.verbs import NEED_A_DATABASE, VALUES, Fixture, verbs
 
 # Where the sample or the value above does not fit: (verb, option): (both runs, the second only).
 CASES = {
@@ -53,7 +53,7 @@ CASES = {
 # appear in another test.
 ELSEWHERE = {"run", "agent", "watch", "lock", "elect", "lease keep-alive", "service watch",
              "service sidecar", "service certificate", "sink run", "mirror", "cluster up",
-             "init", "join", "reset-root", "sink verify",
+             "init", "join", "reset-root", "sink verify", *NEED_A_DATABASE,
              "snapshot status", "snapshot verify", "snapshot restore", "secret import",
              *("import " + kind for kind in "etcd postgres redis consul apollo nacos".split())}
 # These matter only in a state that the fixture does not have.

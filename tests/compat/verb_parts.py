@@ -46,6 +46,16 @@ cluster up --nodes none
 init --uses none
 join --token-file none --dir joined
 reset-root --dir none
+database get none
+database set none
+database rotate none
+database resume none
+database delete none
+rotation get none
+rotation set none
+rotation run none
+rotation confirm none
+rotation stop none
 """
 ENDLESS = ("watch", "elect", "service watch")   # They are stopped after their first output.
 CONCURRENT = ("run", "lock", "elect")   # The order of their later requests varies.

@@ -29,7 +29,8 @@ LISTS = dict(
     ROLES=("roles?", "roles"), SERVICES=("services?counts=true", None),
     SERVICE=("services/web?", None), SERVICE_EXPLAIN=("services/web:explain?", None))
 EMPTY = dict(CONFLICTS="conflicts", DELIVERIES="deliveries", SINKS="sinks",
-             ROLLOUT_CLIENTS="rollouts/{id}/clients", JOIN_TOKENS="cluster/tokens")
+             ROLLOUT_CLIENTS="rollouts/{id}/clients", JOIN_TOKENS="cluster/tokens",
+             DATABASES="databases", ROTATIONS="rotations")
 SECONDS = 60
 LIST = "/v1/config?environment=prod&prefix=shop/&resolve=true"
 MANY = 1100

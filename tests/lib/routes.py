@@ -209,6 +209,8 @@ REST = [
     *of_rest("SECRET", "POST", "/v1/secrets/{t}?namespace=team&action=patch",
              dict(data=dict(b="{n}")), WRITE, SECRET),
     *of_rest("SECRET", "DELETE", "/v1/secrets/{t}?namespace=team", None, WRITE, SECRET),
+    *of_rest("DATABASES", "GET HEAD", "/v1/databases", None, ROOT_ONLY),
+    *of_rest("ROTATIONS", "GET HEAD", "/v1/rotations", None, KNOWN),
     *of_rest("CAN_I", "GET HEAD", "/v1/can-i?verb=read&resource=a", None, KNOWN),
     *of_rest("CAN_I", "GET", "/v1/can-i?user=root&verb=read&resource=a", None, ROOT_ONLY),
     *of_rest("WHO_CAN", "GET HEAD", "/v1/who-can?verb=read&resource=a", None, ROOT_ONLY),
@@ -778,7 +780,8 @@ STATELESS = Selection(health=".*", etcd="/maintenance/status", rest="STATUS")
 # everything but secrets, users and Consul's keys, which are served from the member's own state.
 WITHOUT_QUORUM = Selection(
     rest="REGISTER HEARTBEAT DEREGISTER MAINTENANCE SD_PROMETHEUS SAY OFREP_.* FLAG_.* LOGOUT "
-         "MESH_CERTIFICATE SCHEMA:POST (?!CAN_I|WHO_CAN|SECRET|USER|ROLE|ACCOUNT|SINK).*:GET "
+         "MESH_CERTIFICATE SCHEMA:POST (?!CAN_I|WHO_CAN|SECRET|USER|ROLE|ACCOUNT|SINK|DATABASE|"
+         "ROTATION).*:GET "
          "REGION.* CONFLICT",   # refused at once, since the cluster is not a region
     etcd="/watch /maintenance/(status|snapshot|defragment|hash|hashkv|downgrade) "
          "/cluster/member/list",

@@ -146,6 +146,8 @@ secret destroy s --versions 1
 secret configure s max_versions=5
 secret rotate
 secret remove s
+database list
+rotation list
 service register web 127.0.0.1:2
 service list web
 service explain web
@@ -292,6 +294,9 @@ passwd --user root:p --new-password-file password
 login --user root:p
 logout
 """
+# tests/secrets/database_rotation_test.py runs these.
+NEED_A_DATABASE = {*("database " + verb for verb in "get set rotate resume delete".split()),
+                   *("rotation " + verb for verb in "get set run confirm stop".split())}
 # Writes that fail after SETUP.
 FAILURES = """
 put k v --lease 1

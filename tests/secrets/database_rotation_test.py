@@ -2,6 +2,7 @@
 import json
 import secrets
 import shutil
+import socket
 import unittest
 
 import pytest
@@ -16,12 +17,13 @@ from lib.seal import make_key, sealed_node
 class Instance:
     """A subscriber that uses the secret db, and acknowledges only when it is told to."""
 
-    def __init__(self, node, name, query="&uses_secrets=secret/db", proves=True):
+    def __init__(self, node, name, uses=("secret/db",), proves=True, prefix="app/"):
         self.rest = node.rest
-        self.events = Events(
-            node.port, f"/v1/subscribe?prefix=app/&secrets=true&client=shop&instance={name}{query}",
-            {"X-Confman-Acks": "applied"} if proves else {})
+        self.events = Events(node.port, "/v1/subscribe?client=shop&instance=" + name,
+                             {"X-Confman-Acks": "applied"} if proves else {})
+        assert self.events.answer.status == 200
         self.stream = self.next("welcome")["stream"]
+        self.say(type="subscribe", id=1, prefix=prefix, secrets=True, uses_secrets=uses)
         self.say(type="ack", revision=self.next("subscribed")["revision"])
 
     def next(self, kind):
@@ -63,15 +65,18 @@ class RotationCase(unittest.TestCase):
         self.addCleanup(made.events.close)
         return made
 
-    def begin(self, *more, accounts=None):
+    def begin(self, *more, accounts=None, grace="0s"):
         return self.node.cli.run("rotation", "set", "db", "--database", "main", "--accounts",
-                                 accounts or f"{self.a},{self.b}", "--grace", "0s", *more)
+                                 accounts or f"{self.a},{self.b}", "--grace", grace, *more)
 
     def status(self):
         return self.node.rest.must("GET", "/v1/rotations/db")
 
     def await_status(self, **wanted):
-        wait_until(lambda: wanted.items() <= self.status().items(), 120, f"the status has {wanted}")
+        try:
+            wait_until(lambda: wanted.items() <= self.status().items(), 120, f"it has {wanted}")
+        except AssertionError as e:
+            self.fail(f"{e}, but {self.status()}")
 
     def login(self):
         data = self.node.rest.must("GET", "/v1/secrets/db")["data"]
@@ -84,8 +89,8 @@ class RotationCase(unittest.TestCase):
 class RotationTest(RotationCase):
     def test_the_old_password_is_retired_after_every_instance_runs_the_new_one(self):
         self.node.rest.set_config("app/url", "${secret:secret/db#password}")
-        fast, slow = self.instance("fast"), self.instance("slow", query="")
-        self.addCleanup(Events(self.node.port, "/v1/subscribe?prefix=other/&client=other").close)
+        fast, slow = self.instance("fast"), self.instance("slow", uses=())
+        self.instance("unrelated", uses=(), prefix="other/")
         self.assertIn(f"account {self.b} in version 2", self.begin().stdout)
         self.assertEqual(self.node.rest.must("GET", "/v1/secrets/db")["data"]["host"], "h")
         second = self.login()
@@ -115,7 +120,7 @@ class RotationTest(RotationCase):
         old.apply()
         stuck.apply(restart="the pool")
         broken.apply(error="no")
-        gone.events.close()
+        gone.events.socket.shutdown(socket.SHUT_RDWR)
         self.await_status(waiting_for=[
             "shop/broken has failed", "shop/gone is disconnected",
             "shop/old uses an SDK before 0.4, whose acknowledgements prove nothing",
@@ -170,10 +175,26 @@ class RotationTest(RotationCase):
         self.assertIn("administrative account", self.begin(accounts=admin).stderr)
         self.begin().check_returncode()
 
+    def test_dry_runs_change_nothing(self):
+        def state():
+            return self.status(), self.node.cli.run("database", "get", "main").stdout
+        self.begin("--dry-run").check_returncode()
+        self.node.rest.expect(404, "GET", "/v1/rotations/db")
+        self.begin("--namespace", "secret", grace="1h").check_returncode()
+        self.await_status(waiting_for=[])
+        before = state()
+        for words in ("database set main --allow a=b", "database rotate main", "rotation run db",
+                      "database resume main", "rotation confirm db", "rotation stop db"):
+            self.assertIn("would", self.node.cli.run(*words.split(), "--dry-run").stdout)
+        self.assertEqual(self.node.cli.run("database", "delete", "main", "--dry-run").returncode, 1)
+        self.assertEqual(state(), before)
+        self.assertIn("waiting", self.node.cli.run("rotation", "get", "db").stdout)
+        self.assertTrue(self.works((ADMIN, ADMIN_PASSWORD)))
+
     def test_who_may_rotate_which_accounts(self):
         cli = self.node.cli
         for words in ("user add root:p", "user grant-role root root", "user add owner:p",
-                      "user add dev:p", "project create shop",
+                      "user add dev:p", "project create shop --review prod",
                       "project member add shop owner --as owner",
                       "project member add shop dev --as developer",
                       f"database set main --allow shop={self.a},{self.b}", "auth enable"):
@@ -186,8 +207,9 @@ class RotationTest(RotationCase):
         dev.expect(403, "PUT", "/v1/rotations/dev/db?namespace=shop", body)
         path = "/v1/rotations/prod/db?namespace=shop"
         owner.expect(403, "PUT", path, dict(body, accounts=["postgres"]))
-        done = cli.run("rotation", "set", "db", "--project", "shop", "-e", "prod", "--database",
-                       "main", "--accounts", f"{self.a},{self.b}", user="owner:p")
+        done = cli.run("rotation", "set", "db", "--project", "shop", "--environment", "prod",
+                       "--database", "main", "--accounts", f"{self.a},{self.b}",
+                       user="owner:p")
         self.assertIn(f"shop/prod/db: waiting, database main, account {self.a}", done.stdout, done)
         owner.expect(409, "PUT", "/v1/rotations/dev/db?namespace=shop", body)
         for method, query in ("GET", ""), ("DELETE", ""), ("POST", "&action=confirm"):
@@ -213,8 +235,8 @@ class RotationTest(RotationCase):
         self.database.add_account("stranger", "x")
         wait_until(lambda: self.node.cli.run("database", "resume", "main").returncode == 0, 60,
                    "the database is resumed")
-        unknown = self.node.rest.must("POST", "/v1/databases/main?action=resume")["unknown_accounts"]
-        self.assertEqual({"stranger", self.a, ADMIN} & set(unknown), {"stranger"})
+        resumed = self.node.rest.must("POST", "/v1/databases/main?action=resume")
+        self.assertEqual({"stranger", self.a, ADMIN} & {*resumed["unknown_accounts"]}, {"stranger"})
         wait_until(lambda: self.works(saved), 60, "the restored password works")
         self.await_status(state="waiting", requested=True)
 
@@ -222,8 +244,8 @@ class RotationTest(RotationCase):
 class ClusterTest(RotationCase):
     def start(self):
         self.cluster = Cluster(3)
-        key = make_key(self.cluster.members[0].folder)
-        for member in self.cluster.members:
+        key = make_key(self.cluster.members[1].folder)
+        for member in self.cluster.members.values():
             member.args += ["--seal-key-file", key]
         self.enterContext(self.cluster)
         return self.cluster.followers()[0]

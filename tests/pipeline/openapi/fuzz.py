@@ -16,13 +16,14 @@ CHECKS = [checks.status_code_conformance, checks.content_type_conformance,
           checks.response_headers_conformance, checks.response_schema_conformance]
 
 # These never end, would make the server connect to other hosts, or would seal it.
-LEFT_OUT = {"watchConfigs", "subscribe", "ofrepWatchFlags", "addRegion", "seal", "migrateSeal"}
+LEFT_OUT = {"watchConfigs", "subscribe", "ofrepWatchFlags", "addRegion", "seal", "migrateSeal",
+            "putDatabase"}
 # These fields name addresses that the server would connect to, or make it wait.
 REMOVED = {"checks", "webhook", "wait_ms"}
 # The 5xx errors that a healthy server returns on purpose.
 EXPECTED = {("getRegionHealth", "unhealthy")}
-# Their examples need what the samples lack: regions, TLS, an issuer, clients, a real proof, or
-# another state of the seal or of a rollout.
+# Their examples need what the samples lack: regions, TLS, an issuer, clients, a real proof, a
+# database, or another state of the seal or of a rollout.
 MAY_BE_REFUSED = set("""
     sendToStream deleteSink resumeBatch startOidcLogin finishOidcLogin startOidcLogout logIn
     backChannelLogout initSeal importSeal initMesh issueCertificate cancelMemberChange
@@ -31,6 +32,7 @@ MAY_BE_REFUSED = set("""
     repairRegion rejoinRegion withdrawRegionChange acceptRegionClock restampRegion getConflict
     restoreConflict discardConflict getClusterTrust getClusterCa finishClusterCaRotation unseal
     rewrapSeal exportSeal renewMeshIssuer startRollout pauseRollout resumeRollout approveRollout
+    getDatabase actOnDatabase deleteDatabase getRotation putRotation actOnRotation stopRotation
     advanceRollout""".split())
 
 
