@@ -249,6 +249,16 @@ class HelmTest(Deployment):
                 get = self.container[kind]["httpGet"]
                 c.wait(lambda c=c, get=get: c.probe(ports[get["port"]], get["path"]), kind)
 
+    def test_workload_identity(self):
+        installed = self.helm("serviceAccountName=kms", "podLabels.team=shop",
+                              r"podLabels.app\.kubernetes\.io/name=other")
+        self.assertEqual(installed.returncode, 0, installed.stderr)
+        members = self.plane.ask("/apis/apps/v1/namespaces/confman/statefulsets/confman")
+        pod = members["spec"]["template"]
+        labels = pod["metadata"]["labels"]
+        self.assertEqual(pod["spec"]["serviceAccountName"], "kms")
+        self.assertEqual((labels["team"], labels["app.kubernetes.io/name"]), ("shop", "confman"))
+
     def test_chart(self):
         self.client_options = ("--cert", "/etc/confman/tls/tls.crt",
                                "--key", "/etc/confman/tls/tls.key")

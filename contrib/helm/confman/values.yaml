@@ -44,6 +44,9 @@ oneMemberPerNode: true
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}
+podLabels: {}
+# An existing ServiceAccount, such as one with a workload identity for a KMS seal.
+serviceAccountName: ""
 priorityClassName: ""
 # For example, a volume for backup-dir.
 extraVolumes: []

@@ -24,9 +24,12 @@ spec:
     matchLabels: {{- include "confman.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "confman.labels" . | nindent 8 }}
+      labels: {{- merge (include "confman.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
     spec:
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 60
