@@ -1,5 +1,6 @@
 """Seals in AWS KMS and Azure Key Vault, and recovery keys. All endpoints are on loopback."""
 import os
+import subprocess
 import tempfile
 import unittest
 from unittest import mock
@@ -10,7 +11,7 @@ from lib.backups import attempt, save
 from lib.cloud_kms import (ACCESS_KEY, ARN, BEARER, CLIENT_SECRET, IDENTITY, KEY_ID, ROLE, SECRET,
                            SESSION, Aws, Azure)
 from lib.machines import Site
-from lib.node import Node, confman_only, wait_until
+from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.sink_targets import SECONDS, ask, cli, files_with, private_file
 
 AWS_KEYS = dict(AWS_ACCESS_KEY_ID=KEY_ID, AWS_SECRET_ACCESS_KEY=ACCESS_KEY + "\n",
@@ -118,6 +119,12 @@ class AwsTest(CloudCase):
         self.assertIn("migrate kms --recovery-key", self.node.cli.run("doctor").output)
         self.assertIn("only a kms", cli(self.node, "seal", "migrate", "shamir", "--recovery-key",
                                         status=1))
+        with open("/dev/full", "w") as full:
+            lost = subprocess.run([confman_bin(), "seal", "migrate", "kms", "--recovery-key",
+                                   "--endpoint", self.node.endpoint], stdin=subprocess.DEVNULL,
+                                  stdout=full, stderr=subprocess.PIPE, text=True, check=False)
+        self.assertEqual(lost.returncode, 1)
+        self.assertIn("run the command again", lost.stderr)
         revoked, key = create_key("revoked"), create_key("key")
         cli(self.node, "seal", "rewrap")
         cli(self.node, "seal", "rotate")
@@ -133,7 +140,8 @@ class AwsTest(CloudCase):
         self.assertIn("not its recovery key", verify(5, "--seal-key", revoked))
         verify(0, "--seal-key", key)
         self.cloud.keys[ARN] = os.urandom(32)
-        self.opens_with(None, *self.KEY, "--seal-key-file", key)
+        self.restart(*self.KEY, "--seal-key-file", key)
+        self.read()
         cli(self.node, "seal", "migrate", "kms")
         self.assertIn("no recovery key", self.node.cli.run("doctor").output)
         self.opens_with("instance", *self.KEY)

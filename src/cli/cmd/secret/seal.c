@@ -159,10 +159,13 @@ static int run_migrate(const struct options *o, struct arena *arena)
 {
     json_t *status = NULL;
     int result = request_ask(o, arena, &status);
-    if (result == EXIT_DONE && status && option_flag(o, "recovery-key") &&
-        !json_object_get(status, "recovery_key"))
+    bool wants_key = result == EXIT_DONE && status && option_flag(o, "recovery-key");
+    if (wants_key && !json_object_get(status, "recovery_key"))
         result = cli_error(EXIT_REFUSED, "seal migrate: the seal was migrated, but this server is "
                                          "too old to create a recovery key; upgrade it");
+    else if (wants_key && (fflush(stdout) != 0 || ferror(stdout)))
+        result = cli_error(EXIT_REFUSED, "seal migrate: the recovery key could not be saved, and "
+                                         "any earlier one is revoked; run the command again");
     json_decref(status);
     return result;
 }
