@@ -26,7 +26,7 @@ ELSEWHERE = {"secret import": "vault_access_test.py", "snapshot restore": "backu
                 if not name.endswith(" get")},
              **{"import " + kind: "sources_test.py"
                 for kind in ("postgres", "redis", "consul", "apollo", "nacos")}}
-DESTROY = {"database rotate", "database delete", "rotation confirm",
+DESTROY = {"database rotate", "database delete", "database resume", "rotation confirm",
            "del", "compact", "lease revoke", "draft delete", "secret destroy", "secret remove",
            "mesh remove", "mesh revoke", "user delete", "role delete", "service-account delete",
            "service-account key revoke", "service-account key rotate", "approle delete",

@@ -131,7 +131,7 @@ static bool on_verified(const struct rotation *r, struct rotation_memory *m,
         m->backoff_ms = 0;
         return r->phase == ROTATION_IDLE || r->phase == ROTATION_WAITING;
     }
-    /* Other steps get their turn first, because a rotation may be what replaces a broken account. */
+    /* Other steps get their turn first, because a rotation may replace a broken account. */
     back_off(m, now_ms);
     m->verify_ms = m->retry_ms + m->backoff_ms;
     return true;

@@ -257,6 +257,21 @@ static enum err check_first_use(struct database_call *c, struct rotation *r)
     return ERR_OK;
 }
 
+static void fill_omitted_settings(struct rotation *r, const struct rotation *stored)
+{
+    if (r->period_ms < 0)
+        r->period_ms = stored ? stored->period_ms : 0;
+    if (r->grace_ms < 0)
+        r->grace_ms = stored ? stored->grace_ms
+                      : r->period_ms && r->period_ms / 2 < GRACE_DEFAULT_MS
+                          ? r->period_ms / 2000 * 1000
+                          : GRACE_DEFAULT_MS;
+    if (stored && !r->database.len)
+        r->database = stored->database;
+    if (stored && !r->accounts[0].len)
+        memcpy(r->accounts, stored->accounts, sizeof(r->accounts));
+}
+
 static enum err put_rotation(struct database_call *c, const struct rotation *stored)
 {
     struct node *n = c->node;
@@ -265,16 +280,7 @@ static enum err put_rotation(struct database_call *c, const struct rotation *sto
     struct key_ring ring = ring_of_namespace(n, c->asked->name_space);
     struct database_record d;
     enum err e;
-    if (r.period_ms < 0)
-        r.period_ms = stored ? stored->period_ms : 0;
-    if (r.grace_ms < 0)
-        r.grace_ms = stored                                              ? stored->grace_ms
-                     : r.period_ms && r.period_ms / 2 < GRACE_DEFAULT_MS ? r.period_ms / 2000 * 1000
-                                                                         : GRACE_DEFAULT_MS;
-    if (stored && !r.database.len)
-        r.database = stored->database;
-    if (stored && !r.accounts[0].len)
-        memcpy(r.accounts, stored->accounts, sizeof(r.accounts));
+    fill_omitted_settings(&r, stored);
     if (!r.database.len || !r.accounts[0].len)
         return FAIL(c, ERR_BAD_REQUEST, "a new rotation needs a database and its accounts");
     if ((c->detail = rotation_settings_error(&r)))
