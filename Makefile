@@ -312,6 +312,7 @@ soak: all
 		tests/pipeline/route_fuzz.py --seed $$seed --seconds $(or $(SECONDS),600) || exit 1; done
 	@tests/sink/peers.sh && tests/py tests/sink/chaos.py
 	@SDK_TOKEN_RUN_SECONDS=120 tests/sdk/run.sh -k tokens_are_renewed
+	@tools/clients.sh && tests/py tests/secrets/rotation_load.py
 	+@$(MAKE) --no-print-directory fuzz SECONDS=60
 bench: all
 	@tools/deps.sh bench

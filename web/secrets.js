@@ -39,6 +39,7 @@ import {
   update,
 } from "./parts.js";
 import { may, mayAllBelow, mayBelow, secretKey } from "./rights.js";
+import { followRotations } from "./rotations.js";
 import { labelled, mayAskWhoCan, secretEnvironments, titleIn } from "./scope.js";
 import { sealBanner, sealStatus } from "./seal.js";
 import { TYPING_MS, searchServer } from "./search.js";
@@ -196,7 +197,7 @@ async function reveal(namespace, path, version, place) {
   setTimeout(() => shown.remove(), SHOWN_MS);
 }
 
-function drawSecret(view, namespace, path, secret, usersOf, changed) {
+function drawSecret(view, namespace, path, secret, usersOf, rotation, changed) {
   const shown = h("div", { class: "group" }),
     writes = may("write", secretKey(namespace, path));
   const versions = secret.versions.toSorted((a, b) => b.version - a.version),
@@ -297,6 +298,7 @@ function drawSecret(view, namespace, path, secret, usersOf, changed) {
     summary: `in namespace ${namespace}, version ${secret.current_version}`,
     body: [
       shown,
+      rotation,
       group("Used by", usersOf(`${namespace}/${path}`)),
       group("Versions", h("ul", { class: "card rows" }, versions.map(row))),
       writes && hint("A deleted version can be restored. A destroyed one cannot."),
@@ -360,6 +362,8 @@ export function secrets(view) {
     size: 12,
     onchange: () => view.set({ namespace: space.value, path: "" }),
   });
+  const changed = () => (read(), open());
+  const rotations = followRotations(view, namespace, () => list.rebuild(), changed);
   const list = new List(
     view,
     "Secrets",
@@ -374,6 +378,9 @@ export function secrets(view) {
         cell: (x) => ageCell(byPath.get(x)),
       },
       { title: "Author", minor: true, cell: (x) => cut(byPath.get(x).updated_by || "–", "hint") },
+      ...(rotations.exist()
+        ? [{ title: "Rotation", width: "3fr", minor: true, cell: rotations.cell }]
+        : []),
     ],
     (path) => view.go({ path }),
   );
@@ -386,7 +393,7 @@ export function secrets(view) {
     head(
       titleIn(view, "Secrets"),
       summary,
-      button("Refresh", () => (read(), open())),
+      button("Refresh", changed),
       menu("More", [
         ["Seal…", () => sealStatus(read).catch(complain)],
         mayBelow("write", "confman/seal/") && ["New encryption key…", rekey],
@@ -478,6 +485,7 @@ export function secrets(view) {
     try {
       await seal.read();
       maker.hidden = !seal.hidden || !mayBelow("write", secretKey(namespace(), ""));
+      if (seal.hidden) rotations.read();
       if (view.get("do")) (view.set({ do: "" }), create());
       const query = { kind: "secret", namespace: namespace(), q: view.get("find").trim() };
       const found = await searchServer(query, LIST_MAX);
@@ -496,7 +504,7 @@ export function secrets(view) {
     try {
       const secret = await get(urlOf(path, { namespace: namespace(), metadata: true }));
       if (mine === opening)
-        drawSecret(view, namespace(), path, secret, usersOf, () => (read(), open()));
+        drawSecret(view, namespace(), path, secret, usersOf, rotations.panel(), changed);
     } catch (e) {
       if (mine !== opening) return;
       view.drawer({

@@ -19,6 +19,7 @@ from lib.npm import install
 from lib.projects import Team, enable_auth
 from lib.seal import sealed_node
 from web.demo import shop
+from web.rotating import rotating
 from web.three_regions import three_regions
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -58,6 +59,8 @@ def test_web_ui():
                 for place in ("staging", "prod"):
                     team.publish(dict(key=name + "/workers", environment=place, value=4))
             environment["PAGE_TEAMS"] = json.dumps({"url": teams.url, "binary": confman_bin()})
+        if wanted("rotation_"):
+            environment["PAGE_ROTATION"] = servers.enter_context(rotating())
         if wanted("regions_"):
             environment["PAGE_REGIONS"] = servers.enter_context(three_regions())
         if wanted("joining_"):

@@ -10,6 +10,7 @@ const tests = {
   ...require("./publish_test.js"),
   ...require("./flags_test.js"),
   ...require("./secrets_test.js"),
+  ...require("./rotations_test.js"),
   ...require("./shapes_test.js"),
   ...require("./keyboard_test.js"),
   ...require("./lists_test.js"),
