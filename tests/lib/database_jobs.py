@@ -6,7 +6,7 @@ import unittest
 from typing import Any
 
 from lib.databases import ADMIN, ADMIN_PASSWORD
-from lib.node import confman_bin, free_port
+from lib.node import confman_bin, free_port, wait_until
 
 LOGIN, SET_PASSWORD, CREATE, RENEW, DROP, LIST = range(6)
 OUTCOMES = ("ok", "refused", "login refused", "unreachable")
@@ -42,6 +42,18 @@ class DriverCase(unittest.TestCase):
         got = run(encode(self.database.driver, url or self.database.url, *words, **options))
         self.assertEqual(got[0], outcome, got)
         return got[2] if outcome == "ok" else got[1]
+
+    def rotate_through(self, node):
+        """Has the server rotate two accounts, until the first one's password is retired."""
+        for account in ("blue", "green"):
+            self.database.add_account(account, "initial")
+        node.rest.put("secrets/db", dict(data=dict(username="blue", password="initial")))
+        node.rest.put("databases/main",
+                      dict(url=self.database.url, user=ADMIN, password=ADMIN_PASSWORD))
+        node.rest.put("rotations/db", dict(database="main", accounts=["blue", "green"], grace="0s"))
+        wait_until(lambda: not self.database.logs_in("blue", "initial"), 120, "it is retired")
+        login = node.rest.get("secrets/db")["data"]
+        self.assertTrue(self.database.logs_in("green", login["password"]))
 
     def test_login(self):
         self.expect("ok")

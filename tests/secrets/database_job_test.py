@@ -4,6 +4,7 @@ import signal
 import socket
 import subprocess
 import sys
+from unittest import mock
 
 import psycopg2
 import pytest
@@ -12,6 +13,7 @@ from lib import database_jobs as jobs
 from lib.database_jobs import CREATE, DROP, RENEW, SET_PASSWORD
 from lib.databases import ADMIN, Postgres
 from lib.node import confman_bin, confman_only
+from lib.seal import sealed_node
 
 pytestmark = pytest.mark.check
 
@@ -34,6 +36,13 @@ class PostgresTest(jobs.DriverCase):
         self.assertIn('"none" does not exist', self.expect("refused", url=start + "dbname=none"))
         self.assertIn("colour", self.expect("refused", url=self.database.url + "&colour=red"))
         self.assertIn("sslmode", self.expect("refused", url=start + "sslmode=some"))
+
+    def test_the_server_passes_on_no_variables_and_loads_no_library(self):
+        with mock.patch.dict(os.environ, PGOPTIONS="-c no_such=1"):
+            node = self.enterContext(sealed_node())
+        self.rotate_through(node)
+        with open("/proc/%d/maps" % node.process.pid) as f:
+            self.assertNotIn("libpq", f.read())
 
     def test_passwords_stay_out_of_the_log(self):
         self.expect("ok", CREATE, "quiet", "unlogged-1", self.CREATION)

@@ -4,6 +4,7 @@ import subprocess
 from lib import database_jobs as jobs
 from lib.database_jobs import DROP, SET_PASSWORD
 from lib.databases import MariaDB
+from lib.seal import sealed_node
 
 
 class MariaDBTest(jobs.DriverCase):
@@ -14,6 +15,9 @@ class MariaDBTest(jobs.DriverCase):
     @classmethod
     def setUpClass(cls):
         cls.database = cls.enterClassContext(MariaDB())
+
+    def test_rotation(self):
+        self.rotate_through(self.enterContext(sealed_node()))
 
     def test_forms_of_the_url(self):
         url = self.database.url
