@@ -79,7 +79,7 @@ class Shop:
         self.key = Team(root, "shop", review=[]).tokens["prod"]
         self.token = root.login("root")
         root.put("databases/main", dict(url=database.url, user=ADMIN, password=ADMIN_PASSWORD,
-                                        allow=dict(shop=["blue", "green"])))
+                                        allow={"shop/prod": ["blue", "green"]}))
         root.put(ROTATION, dict(database="main", accounts=["blue", "green"], every="30d",
                                 grace="0s"))
         self.wait("idle", 1)
