@@ -2,8 +2,8 @@
  *
  * A report also lists the instances that are up to date. A member forgets its clients when it
  * restarts, and an instance that does not connect again would otherwise go unnoticed. */
-#include <stdlib.h>
 #include "base/format.h"
+#include "base/sort.h"
 #include "core/database/database.h"
 
 struct span rotation_report_key(struct span region, struct span rotation, struct arena *arena)
@@ -94,13 +94,17 @@ void rotation_report_write(int64_t published_ms, struct holders answers, struct 
         if (h.state < HOLDER_NO_ANSWER)
             all[n++] = (struct holder){ h.name, h.user, ran ? HOLDER_RUNS : HOLDER_GONE, 0 };
     }
-    qsort(all, n, sizeof(*all), compare);
+    struct sort_entry *order = ARENA_ARRAY(arena, struct sort_entry, 2 * n + 1);
+    for (size_t i = 0; i < n; i++)
+        order[i].item = &all[i];
+    sort_by_rank(order, n, compare, order + n);
     buf_whole(out, published_ms);
     /* Those that delay the retirement come first, so that a full report still has some. */
     for (int runs = 0; runs <= 1; runs++)
         for (size_t i = 0; i < n && out->len < ROTATION_REPORT_MAX; i++) {
-            struct holder h = { all[i].name, all[i].user, all[i].state, 0 };
-            if ((!i || compare_names(&all[i - 1], &h)) && h.state != HOLDER_LEFT &&
+            struct holder h = *(const struct holder *)order[i].item;
+            h.seen_ms = 0;
+            if ((!i || compare_names(order[i - 1].item, &h)) && h.state != HOLDER_LEFT &&
                 runs == (h.state == HOLDER_RUNS))
                 holder_write(&h, out);
         }
