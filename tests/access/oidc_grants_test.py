@@ -37,12 +37,12 @@ class Entra(Issuer):
 
 
 class Logins(unittest.TestCase):
-    def start(self, issuer, *more):
+    def start(self, issuer, *more, encoding="ascii", newline="\n"):
         self.issuer = issuer
         self.addCleanup(issuer.close)
         self.folder = self.enterContext(tempfile.TemporaryDirectory())
         secret = os.path.join(self.folder, "secret")
-        with open(secret, "w", encoding="ascii") as f:
+        with open(secret, "w", encoding=encoding, newline=newline) as f:
             f.write("secret\n")
         self.node = start(issuer, "--oidc-client-secret-file", secret, *more)
         self.addCleanup(self.node.close)
@@ -103,6 +103,13 @@ class SecretTest(Logins):
         self.log_in_and_renew()
         issuer.secret = "another"
         self.assertIn(b"its secret", self.loopback().body)
+
+    def test_a_secret_file_from_windows(self):
+        for encoding in "utf-8-sig", "utf-16":
+            issuer = Issuer()
+            issuer.secret = "secret"
+            self.start(issuer, encoding=encoding, newline="\r\n")
+            self.assertEqual(self.loopback().status, 200, encoding)
 
 
 @confman_only

@@ -161,6 +161,15 @@ class ImportAccessTest(unittest.TestCase):
         self.source.paths.update({"identity/entity/id/": 403, "auth/token/roles/t": {}})
         self.check({"a": "sys/auth/approle/tune", "auth/token/roles/t": "cannot read"})
 
+    def test_browser_logins_are_referred_to_single_sign_on(self):
+        self.source.paths["sys/auth"]["oidc/"] = dict(type="oidc", config={})
+        self.source.paths.update({
+            "auth/oidc/config": dict(oidc_client_id="vault"),
+            "auth/oidc/role/dev": dict(user_claim="sub", role_type="oidc")})
+        left = self.check({"auth/oidc/role/dev": "single sign-on"})
+        self.assertIn("--oidc-issuer", left["auth/oidc/config"])
+        self.assertIn("write it again", left["auth/jwt/config"])
+
     def test_an_unrelated_role_of_the_same_name_is_a_conflict(self):
         old = self.target.approle("web", token_policies="wide")
         self.source.approle("web", "wide")

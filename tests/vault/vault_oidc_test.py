@@ -71,6 +71,24 @@ class LoginTest(unittest.TestCase):
         self.log_in(groups=[])
         self.assertEqual(ann.status("secret/data/db"), 403)
 
+    def test_the_token_follows_the_roles_of_a_stored_group(self):
+        group = "users/group:oidc:platform"
+        self.server.native("PUT", group, roles=["dev"])
+        gil = self.log_in(sub="gil", groups=["platform"])
+        self.assertEqual(gil.status("secret/data/db"), 200)
+        self.server.native("PUT", group, roles=[])
+        self.assertEqual(gil.status("secret/data/db"), 403)
+
+    def test_disabling_the_user_ends_the_tokens_for_good(self):
+        token = self.log_in(sub="hal")
+        child = Client(token.port, token.write("auth/token/create")["client_token"])
+        self.server.native("POST", "users/oidc:hal?action=disable")
+        self.assertEqual([one.status(SELF) for one in (token, child)], [403, 403])
+        self.refused(self.begin(sub="hal"), "disabled")
+        self.server.native("POST", "users/oidc:hal?action=enable")
+        again = self.log_in(sub="hal")
+        self.assertEqual([one.status(SELF) for one in (token, child, again)], [403, 403, 200])
+
     def test_the_audit_log(self):
         def actions():
             records = map(json.loads, self.log.read_text(encoding="utf-8").split("\n")[:-1])

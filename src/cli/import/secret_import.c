@@ -564,13 +564,12 @@ static bool copy_mount(struct import *im, const char *path, const json_t *there,
 }
 
 /* A role admits whoever the issuer of its mount vouches for, so that must be Vault's issuer. */
-static void compare_issuers(struct import *im, const char *path)
+static void compare_issuers(struct import *im, const char *path, const json_t *there)
 {
     static const char *const names[] = { "oidc_discovery_url", "jwks_url", "bound_issuer",
                                          "jwt_validation_pubkeys", "kubernetes_host" };
     json_t *here = import_ask_confman(im, "GET", path, NULL);
     bool same = here || client_http_status(im->client) == 404;
-    json_t *there = here ? import_ask_vault(im, path, "") : NULL;
     for (size_t i = 0; here && i < sizeof(names) / sizeof(*names); i++) {
         json_t *held = json_object_get(here, names[i]), *wanted = json_object_get(there, names[i]);
         same = same && (json_equal(held, wanted) || (is_unset(held) && is_unset(wanted)));
@@ -579,19 +578,23 @@ static void compare_issuers(struct import *im, const char *path)
         import_block_logins(im, im->mount,
                             TEXT(im, "%s does not name Vault's issuer in confman", path));
     json_decref(here);
-    json_decref(there);
 }
 
 static void copy_config(struct import *im, bool is_auth)
 {
     const char *path = TEXT(im, "%sconfig", im->mount);
-    json_t *there = is_auth ? NULL : import_read_or_skip(im, path);
-    if (there)
+    json_t *there = is_auth ? import_ask_vault(im, path, "") : import_read_or_skip(im, path);
+    if (is_auth) {
+        import_skip(im, path,
+                    jsonr_get_string(there, "oidc_client_id")[0]
+                        ? "browser logins use confman's single sign-on; start the servers with "
+                          "--oidc-issuer and --oidc-client-id"
+                        : "write it again: it may hold credentials that Vault does not give out");
+        compare_issuers(im, path, there);
+        json_decref(there);
+    } else if (there) {
         sync_settings(im, "settings", path, there);
-    if (!is_auth)
-        return;
-    import_skip(im, path, "write it again: it may hold credentials that Vault does not give out");
-    compare_issuers(im, path);
+    }
 }
 
 static const struct engine {

@@ -438,10 +438,12 @@ static const char *check_access(struct import *im, json_t *role)
 static const char *check_fields(struct import *im, enum vault_op op, json_t *role)
 {
     const char *why = NULL;
-    if (!strcmp(jsonr_get_string(role, "role_type"), "oidc") ||
-        jsonr_get_string(role, "groups_claim")[0] ||
+    if (!strcmp(jsonr_get_string(role, "role_type"), "oidc"))
+        return "browser logins take no role in confman; create roles with the names of its "
+               "policies, and grant them through single sign-on";
+    if (jsonr_get_string(role, "groups_claim")[0] ||
         jsonr_get_string(role, "bound_service_account_namespace_selector")[0])
-        return "browser logins, groups and namespace selectors are not supported";
+        return "groups and namespace selectors are not supported";
     if (jsonr_get_bool(role, "local_secret_ids"))
         return "local_secret_ids is not supported";
     json_t *valid =

@@ -14,12 +14,23 @@ enum { SECRET_MAX = 4096, FILE_BYTES_MAX = 256 << 10, ISSUER_NAME_MAX = 32 };
  * owner. */
 static bool read_secret(struct oidc *o, const char *path)
 {
-    FILE *f = fopen(path, "r");
-    int c;
-    while (f && (c = getc(f)) != EOF && c != '\n' && o->secret.len <= SECRET_MAX)
-        buf_u8(&o->secret, (uint8_t)c);
+    FILE *f = fopen(path, "re");
+    struct buf bytes, converted;
+    struct span text;
+    const char *why;
+    size_t line;
+    buf_open(&bytes, &o->node->alloc);
+    buf_open(&converted, &o->node->alloc);
+    for (int c; f && bytes.len < FILE_BYTES_MAX && (c = getc(f)) != EOF;)
+        buf_u8(&bytes, (uint8_t)c);
     if (f)
         fclose(f);
+    /* A secret that is not text is used as it is. */
+    if (text_normalize_to_utf8_and_lf(buf_all(&bytes), &converted, &text, &why, &line) != ERR_OK)
+        text = buf_all(&bytes);
+    buf_span(&o->secret, span_cut(&text, '\n'));
+    buf_close_wiped(&bytes);
+    buf_close_wiped(&converted);
     return o->secret.len > 0 && o->secret.len <= SECRET_MAX;
 }
 
@@ -95,8 +106,7 @@ static const char *add_entry(struct node *n, size_t place, const char *name, jso
                     &is.require, "groups-claim", &is.groups_claim) != 0 ||
         strlen(is.audience) >= PARAM_TEXT_MAX)
         return "it needs the strings issuer and audience, and may have user-claim, groups-claim, "
-               "require, map "
-               "and ca-file";
+               "require, map and ca-file";
     if (issuer_index(n, span_text(is.issuer)) || strcmp(is.issuer, n->params.oidc_issuer) == 0)
         return "its issuer is named twice";
     return add_issuer(n, place, is);
