@@ -192,6 +192,7 @@ stage_conformance() {
     done
     for suite in sink/real_peers regions/geodns consul/consul_clients vault/vault_clients \
         vault/vault_terraform consul/consul_terraform vault/ansible_modules \
+        vault/vault_database_clients \
         services/eureka_clients services/spring config/spring_differ sdk/spring_starter \
         cluster/release_differ vault/import_differential secrets/database_mariadb; do
         step "${suite#*/}" $serial "tests/$suite.py"

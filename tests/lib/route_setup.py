@@ -73,7 +73,7 @@ def create_resources(client):
     client.root("POST", "/v1/import?format=json&environment=many",     # large enough for a batch
                 {"k%d" % i: HIDDEN for i in range(121)})
     client.root("POST", "/v1/mesh/init", {})
-    for path in ("mounts/kv", "auth/jwt", "auth/kubernetes"):
+    for path in ("mounts/kv", "mounts/database", "auth/jwt", "auth/kubernetes"):
         client.root("POST", "/v1/sys/" + path, dict(type=path.split("/")[1]), "vault")
 
 

@@ -363,7 +363,14 @@ KEY_STATUS GET sys/key-status
 AUDIT GET,POST,DELETE sys/audit/file
 AUDIT_HASH POST sys/audit-hash/file
 REKEY GET,POST,DELETE sys/rekey/init
-LEASE POST sys/leases/revoke known
+LEASES LIST sys/leases/lookup
+LEASE_LOOKUP POST sys/leases/lookup known
+LEASE_RENEW POST sys/leases/renew known
+LEASE_REVOKE POST sys/leases/revoke known
+LEASE_PREFIX POST sys/leases/revoke-prefix/database
+OLD_RENEW POST sys/renew known
+OLD_REVOKE POST sys/revoke known
+OLD_PREFIX POST sys/revoke-prefix/database
 PLUGINS GET sys/plugins/catalog
 RANDOM POST sys/tools/random known
 HASH POST sys/tools/hash known
@@ -426,6 +433,14 @@ TRANSIT_RESTORE POST transit/restore
 TRANSIT_RANDOM POST transit/random known
 TRANSIT_HASH POST transit/hash known
 TRANSIT_CACHE GET transit/cache-config
+DB_CONFIG GET,POST,DELETE,LIST database/config/c
+DB_RESET POST database/reset/c
+DB_ROTATE_ROOT POST database/rotate-root/c
+DB_ROLE GET,POST,DELETE,LIST database/roles/r
+DB_CREDS GET database/creds/r
+DB_STATIC_ROLE GET,POST,DELETE,LIST database/static-roles/s
+DB_STATIC_CREDS GET database/static-creds/s
+DB_ROTATE_ROLE POST database/rotate-role/s
 """
 
 
@@ -768,7 +783,7 @@ NO_PREFIX = Selection(
     rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS FLAG_USAGE",
     vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
           "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
-          "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE")
+          "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE LEASES DB_.*CREDS")
 
 # These are counted only if they change the status of a check.
 HEARTBEATS = Selection(consul="CHECK_(PASS|WARN|FAIL|UPDATE)")

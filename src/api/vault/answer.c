@@ -33,7 +33,8 @@ static void write_envelope(const struct vault_answer *a, struct buf *b)
     jsonw_open(&w, b);
     jsonw_object(&w);
     jsonw_put_string(&w, "request_id", a->request_id);
-    buf_text(b, ",\"lease_id\":\"\",\"renewable\":false");
+    jsonw_put_string(&w, "lease_id", a->lease_id ? a->lease_id : "");
+    buf_text(b, a->lease_id ? ",\"renewable\":true" : ",\"renewable\":false");
     jsonw_put_number(&w, "lease_duration", a->lease_s);
     jsonw_put_string(&w, "mount_type", a->mount_type);
     json_object_foreach(repeated, name, value)
@@ -56,7 +57,8 @@ static void write_envelope(const struct vault_answer *a, struct buf *b)
 void vault_answer_write(const struct vault_answer *a, struct arena *arena, struct http_answer *out)
 {
     struct buf b;
-    if (!a->data && !a->data_text.len && !a->auth.len && !a->wrap_info && !a->warnings) {
+    if (!a->data && !a->data_text.len && !a->auth.len && !a->wrap_info && !a->warnings &&
+        !a->lease_id) {
         *out = (struct http_answer){ .status = a->status ? a->status : 204 };
         return;
     }

@@ -15,6 +15,7 @@ enum vault_engine {
     VAULT_ENGINE_KV1,
     VAULT_ENGINE_KV2,
     VAULT_ENGINE_TRANSIT,
+    VAULT_ENGINE_DATABASE,
     VAULT_ENGINE_TOKEN, /* auth methods, from here on */
     VAULT_ENGINE_APPROLE,
     VAULT_ENGINE_USERPASS,
@@ -191,6 +192,7 @@ struct vault_answer {
     struct span data_text; /* instead of data */
     struct span auth;      /* JSON text, or empty */
     const char *request_id, *mount_type;
+    const char *lease_id; /* of a renewable lease, or NULL */
     int64_t lease_s;
     bool repeated; /* the members of data stand beside it too, as old routes of sys/ have them */
     bool bare;     /* data is the whole body */

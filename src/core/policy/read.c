@@ -21,6 +21,7 @@ const char policy_default[] =
     "path \"sys/capabilities-self\" { capabilities = [\"update\"] }\n"
     "path \"sys/leases/lookup\" { capabilities = [\"update\"] }\n"
     "path \"sys/leases/renew\" { capabilities = [\"update\"] }\n"
+    "path \"sys/renew\" { capabilities = [\"update\"] }\n"
     "path \"sys/tools/hash*\" { capabilities = [\"update\"] }\n"
     "path \"sys/wrapping/wrap\" { capabilities = [\"update\"] }\n";
 

@@ -16,6 +16,7 @@
 #include "node/replication/replication.h"
 #include "node/secrets/check.h"
 #include "node/secrets/secrets.h"
+#include "node/vault/vault.h"
 
 enum {
     DOCTOR_WAIT_MS = 2000, /* a member that has not answered by then counts as down */
@@ -300,6 +301,14 @@ static void add_rotations(struct survey *s, struct node *n)
     s->cluster.n_rotations = count;
 }
 
+static void add_failing_lease(struct survey *s, struct node *n)
+{
+    struct vault_failing_lease l;
+    if (vault_find_failing_lease(n, &n->turn, &l) &&
+        call_may_access_list_item(&s->request, (struct call_resource){ .verb = CALL_ADMIN }))
+        s->cluster.failing_lease = (struct doctor_lease){ l.id, l.account, l.error };
+}
+
 /* Returns an environment whose chain of parents has a cycle or is too long, or an empty span if
  * there is none.
  *
@@ -421,6 +430,7 @@ static void respond(struct survey *s)
     c->alarms = &n->machine.alarms;
     add_sinks_and_guards(s, n, &n->turn);
     add_rotations(s, n);
+    add_failing_lease(s, n);
     add_regions(s, n, &n->turn);
     add_ca_and_root_key(c, n);
     doctor_run_diagnostics(c, &n->turn, &report);

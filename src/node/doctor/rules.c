@@ -616,6 +616,20 @@ static void check_rotations(struct doctor_report *r)
     }
 }
 
+static void check_leases(struct doctor_report *r)
+{
+    const struct doctor_lease *l = &r->cluster->failing_lease;
+    if (l->id)
+        add(r, DOCTOR_ROTATIONS, DOCTOR_WARNING, NULL,
+            "The lease %s has ended, but its account %s cannot be dropped: %s", l->id, l->account,
+            l->error)
+            ->action = arena_format(
+            r->arena,
+            "Check the database and the role's revocation_statements. If you drop the account "
+            "yourself: vault lease revoke -force -prefix %s",
+            l->id);
+}
+
 static void check_sinks(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
@@ -772,6 +786,7 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
         check_backups(out);
         check_sinks(out);
         check_rotations(out);
+        check_leases(out);
         check_regions(out);
         check_environments(out);
     }

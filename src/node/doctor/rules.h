@@ -127,6 +127,10 @@ struct doctor_cluster {
     const struct span *open_guards;
     const struct doctor_region *regions;
     const struct doctor_rotation *rotations; /* those with a problem that the caller may read */
+    /* An ended Vault lease whose database account cannot be dropped; `id` is NULL if none. */
+    struct doctor_lease {
+        const char *id, *account, *error;
+    } failing_lease;
     /* An environment whose chain of parents has a cycle or is too long. */
     struct span broken_ancestry;
     /* The region alarms that any member has reported. */

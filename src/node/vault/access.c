@@ -179,6 +179,8 @@ bool vault_deny(struct vault_work *w, enum err e)
         struct span path = span_text(w->names.name);
         audit_event(w->call, "cubbyhole_read", names, &path, 1, e);
     }
+    if (w->route && (w->route->op == VAULT_DB_CREDS || w->route->op == VAULT_DB_STATIC_CREDS))
+        vault_audit_credentials(w, SPAN_NONE, e);
     w->node->metrics.vault_denied += e == ERR_PERMISSION_DENIED;
     if ((e == ERR_AUTH_TOKEN || e == ERR_AUTH_FAILED) && !w->call->caller.token_refusal_counted) {
         w->call->caller.token_refusal_counted = true;
@@ -439,6 +441,8 @@ static bool creator_is_denied(struct vault_work *w, const struct vault_creator *
 const char *vault_store_key_for_acl_check(struct vault_work *w, const struct vault_mount *m,
                                           const struct vault_route *r, const char *name)
 {
+    if (r->engine == VAULT_ENGINE_DATABASE && r->access & VAULT_ROLE)
+        return vault_database_record_key(w, m, r->op, name);
     if (r->access & (VAULT_SECRET | VAULT_KEY | VAULT_KEY_USE | VAULT_ROLE))
         return VAULT_TEXT(w, "%s%s", vault_mount_store_key_prefix(w, m), name);
     if (r->access & VAULT_NAMESPACE)

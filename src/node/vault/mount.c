@@ -35,6 +35,7 @@ static const struct kind {
     { "system", VAULT_ENGINE_SYS, "sys", "control, policies and status", true },
     { "cubbyhole", VAULT_ENGINE_CUBBYHOLE, "cubbyhole", "per-token private secret storage", true },
     { "transit", VAULT_ENGINE_TRANSIT, "transit", "", false },
+    { "database", VAULT_ENGINE_DATABASE, "", "", false },
     { "token", VAULT_ENGINE_TOKEN, "auth/token", "token based credentials", true },
     { "approle", VAULT_ENGINE_APPROLE, "auth/approle", "", false },
     { "userpass", VAULT_ENGINE_USERPASS, "auth/userpass", "", false },
@@ -336,8 +337,9 @@ static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
     for (const struct mount *m = namespaces ? all_mounts(w)->first : NULL; m; m = m->next)
         if (!m->recorded && m->state == MOUNT_LIVE)
             json_array_append_new(paths, vault_json_string_from_span(span_text(m->path)));
-    for (const struct kind *k = kinds; k->path[0]; k++)
-        json_array_append_new(paths, json_string(k->path));
+    for (const struct kind *k = kinds; k->engine; k++)
+        if (k->path[0])
+            json_array_append_new(paths, json_string(k->path));
     if (visible && !vault_check_mount_listing_cpu_budget(w, json_array_size(paths)))
         return out;
     for (size_t i = 0; i < json_array_size(paths); i++) {
@@ -553,6 +555,8 @@ static bool enable(struct vault_work *w, const char *path)
         return VAULT_BAD(w, "backend type must be specified as a string");
     if (!k->engine || k->fixed || (k->engine >= VAULT_ENGINE_TOKEN) != mount_is_auth_path(path))
         return VAULT_BAD(w, "plugin not found in the catalog: %.100s", type);
+    if (k->engine == VAULT_ENGINE_DATABASE && w->node->machine.level < MACHINE_LEVEL_0_4)
+        return vault_check_err(w, ERR_LEVEL);
     if (!tuning)
         return VAULT_BAD(w, "config: %s", why);
     vault_set_string(record, "type", k->type);
@@ -694,6 +698,16 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
            vault_delete_many_secret_ids(w, VAULT_TEXT(w, KEYS_SECRET_IDS "%s/", m->store));
 }
 
+static bool empty_mount(struct vault_work *w, const struct vault_mount *m)
+{
+    if (m->engine != VAULT_ENGINE_DATABASE)
+        return true;
+    if (!w->by_policy)
+        return vault_check_err(w, ERR_PERMISSION_DENIED);
+    return seal_is_unsealed(w->node) ? vault_remove_databases_of_mount(w, m)
+                                     : vault_check_err(w, ERR_SEALED);
+}
+
 bool vault_handle_mount_request(struct vault_work *w)
 {
     bool auth = w->route->op == VAULT_AUTH;
@@ -707,7 +721,8 @@ bool vault_handle_mount_request(struct vault_work *w)
     /* A built-in auth method without roles is reported as missing, but it may have issued tokens.
      * Disable it anyway, so that those tokens are revoked. */
     if (w->request.method == VAULT_DEL)
-        return !(auth ? found : there) || (check_no_project(w, &m) && disable(w, &m));
+        return !(auth ? found : there) ||
+               (check_no_project(w, &m) && empty_mount(w, &m) && disable(w, &m));
     w->out.repeated = true;
     return there ? vault_respond_data(w, describe(w, &m, false))
                  : VAULT_BAD(w, "No %s at %s/", auth ? "auth engine" : "secret engine mount",
@@ -764,6 +779,10 @@ bool vault_handle_remount_request(struct vault_work *w)
     if (other)
         return VAULT_BAD(w, "%s/ shares its roles and users with %s/; disable one of them", from,
                          mount_name(other, w->arena));
+    /* A lease's ID contains the path, so the leases end, as in Vault. */
+    if (m.engine == VAULT_ENGINE_DATABASE &&
+        !(path_is_free(w, to, VAULT_ENGINE_NONE) && vault_revoke_leases_of_mount(w, &m)))
+        return false;
     json_t *record = record_of(w, &m);
     vault_set_string(record, "migration_id", id);
     vault_set_string(record, "moved_from", from);

@@ -31,15 +31,24 @@ static bool open(struct node *n)
     arena_open_small(&s->mounts_arena, &n->alloc);
     map_open(&s->role_ids, &n->alloc);
     s->role_ids_seed = loop_random();
+    vault_leases_open(n);
     return true;
 }
 
 static void end(struct node *n)
 {
+    if (!n->state.vault)
+        return;
+    vault_stop_jobs(n->state.vault);
+    vault_sql_stop(n->state.vault);
+}
+
+static void close_state(struct node *n)
+{
     struct vault_state *s = n->state.vault;
     if (!s)
         return;
-    vault_stop_jobs(s);
+    vault_leases_close(n);
     json_decref(s->records);
     json_decref(s->policies);
     json_decref(s->allowances);
@@ -63,6 +72,7 @@ static void changed(struct node *n, const struct machine_done *d)
     token_counts_apply_changes(&n->state.vault->tokens, d->own, d->n_own);
     for (size_t i = 0; i < d->n_own; i++) {
         struct span key = kv_key(d->own[i].now);
+        vault_leases_changed(n, key);
         if (span_starts(key, SPAN(MOUNT_RECORDS)))
             n->state.vault->mounts_valid = false;
         if (span_starts(key, SPAN(BEARER_ROLES)) || span_starts(key, SPAN(VAULT_RECORDS "data/")))
@@ -85,11 +95,17 @@ static void dropped(struct node *n)
 /* Counts the next page of stored Vault tokens. Counting pauses while a large delete is being
  * applied in steps. Subsystems learn of the deleted keys only after the last step, so until then
  * the store is ahead of the changes from which the counts are updated. */
-static bool step(struct node *n)
+static bool count_tokens(struct node *n)
 {
     return !machine_is_bulk_delete_running(&n->machine) &&
            token_counts_rebuild_step(&n->state.vault->tokens, n->machine.kv, TOKENS_PER_STEP,
                                      &n->turn);
+}
+
+static bool step(struct node *n)
+{
+    bool more = count_tokens(n);
+    return vault_leases_step(n) || more;
 }
 
 static void tick(struct node *n)
@@ -97,16 +113,19 @@ static void tick(struct node *n)
     token_counts_ensure_per_owner(&n->state.vault->tokens, n->machine.kv, BEARER_TOKENS_MAX,
                                   &n->turn);
     vault_expire_secret_ids(n);
+    vault_leases_tick(n);
 }
 
 const struct subsystem vault_subsystem = { .name = "vault",
                                            .open = open,
                                            .end = end,
+                                           .close = close_state,
                                            .changed = changed,
                                            .dropped = dropped,
                                            .installed = forget_caches,
                                            .step = step,
                                            .tick = tick,
+                                           .measure = vault_leases_measure,
                                            .serves = "vault",
                                            .listens = offsetof(struct params, vault_listen),
                                            .problem = vault_problem,

@@ -177,8 +177,6 @@ bool vault_handle_unsupported_request(struct vault_work *w)
     }
     if (op == VAULT_TRANSIT_CACHE)
         return vault_respond_data(w, json_pack("{si}", "size", 0));
-    if (op == VAULT_LEASE)
-        return !strcmp(w->names.word, "revoke") || VAULT_BAD(w, "lease not found");
     if (op == VAULT_AUDIT_HASH)
         return VAULT_BAD(w, "unknown audit backend \"%s/\"", w->names.name);
     if (op == VAULT_REKEY)

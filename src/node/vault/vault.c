@@ -196,7 +196,7 @@ static void on_caught_up(struct call *call)
  * region. Compares alone are not enough. A handler that finds nothing to delete in an outdated copy
  * would report success without sending any transaction, and it would miss a new setting such as
  * cas_required. */
-static bool catch_up_with_home(struct vault_work *w)
+bool vault_catch_up_with_home(struct vault_work *w)
 {
     if (w->node->machine.regions && !w->caught_up && !w->begun) {
         audit_save_resource_keys(w->call,
@@ -220,7 +220,7 @@ static bool respond_without_handler(struct vault_work *w)
     bool may_exist = (e == ERR_NOT_FOUND || e == ERR_METHOD_NOT_ALLOWED) &&
                      w->request.method >= VAULT_POST &&
                      !span_starts(span_text(w->request.path), SPAN("sys/"));
-    if ((may_exist && !catch_up_with_home(w)) || !vault_consume_token_use(w))
+    if ((may_exist && !vault_catch_up_with_home(w)) || !vault_consume_token_use(w))
         return false;
     if (e == ERR_OK && needs_vault_listener(w))
         return VAULT_FAIL(w, 404, "this route is served at the address of --vault-listen only");
@@ -230,7 +230,7 @@ static bool respond_without_handler(struct vault_work *w)
 static bool handles_secrets(const struct vault_route *r)
 {
     return r->access & (VAULT_SECRET | VAULT_KEY | VAULT_KEY_USE) || r->op == VAULT_CUBBYHOLE ||
-           (r->op >= VAULT_WRAP && r->op <= VAULT_IMPORT);
+           r->engine == VAULT_ENGINE_DATABASE || (r->op >= VAULT_WRAP && r->op <= VAULT_IMPORT);
 }
 
 static bool run_route(struct vault_work *w)
@@ -240,7 +240,7 @@ static bool run_route(struct vault_work *w)
     /* Clients retry a rate-limited request, so the token's use is counted only here. The region
      * catches up before the fields are refused, because a new mount can change the route. */
     if (!vault_consume_token_use(w) || w->err != ERR_OK ||
-        (changes_home_data(w) && !catch_up_with_home(w)))
+        (changes_home_data(w) && !vault_catch_up_with_home(w)))
         return false;
     if (!w->in)
         return VAULT_BAD(w, "%s", w->bad_fields);
@@ -621,7 +621,8 @@ static void on_authenticated(struct call *call)
         w->caller.text = c->said;
     /* The caller's credential is recorded now, because the password may change while the request
      * waits for its read index. */
-    if (w->request.wrap_ttl_s || span_starts(span_text(w->request.path), SPAN(BEARER_MADE)))
+    if (w->request.wrap_ttl_s || span_starts(span_text(w->request.path), SPAN(BEARER_MADE)) ||
+        strstr(w->request.path, "/creds/"))
         w->origin = credential_describe_call(call, w->caller.text);
     c->err = ERR_OK; /* unauthenticated routes ignore a bad token */
     if (!c->who)

@@ -24,3 +24,9 @@ void vault_handle_native_request(struct call *call, const struct http_request *r
 bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t);
 /* Adds the user's present roles to t->user_roles. Returns true if the token has changed. */
 bool vault_token_record_roles(struct node *n, struct bearer_token *t, struct arena *arena);
+
+struct vault_failing_lease {
+    const char *id, *account, *error;
+};
+/* Finds a lease whose account the leader has repeatedly failed to drop. */
+bool vault_find_failing_lease(struct node *n, struct arena *arena, struct vault_failing_lease *out);

@@ -60,6 +60,8 @@ enum { VAULT_LANE_THREADS = 4 };
 
 struct vault_state {
     struct token_counts tokens;
+    struct vault_sql *running; /* the database jobs of requests */
+    struct vault_sweep *sweep; /* of leases */
     struct prng prng;          /* jitter for retries */
     struct mount_table mounts; /* cache of the mounts that have records */
     struct arena mounts_arena;
@@ -192,6 +194,8 @@ bool vault_respond_keys(struct vault_work *w, json_t *names); /* sets the respon
 bool vault_write_and_rerun(struct vault_work *w, bool *done);
 bool vault_ensure_root_key(
     struct vault_work *w); /* creates the root key if needed; fails if sealed */
+/* Outside the home region, catches up with it once and runs the handler again. */
+bool vault_catch_up_with_home(struct vault_work *w);
 /* Outside the home region, tries once to catch up with it, and runs the handler again. Returns true
  * if the login must be decided on the current state. */
 bool vault_catch_up_for_login(struct vault_work *w);
@@ -408,6 +412,26 @@ bool vault_charge_role_comparisons(struct vault_work *w, size_t steps);
 bool vault_any_glob_matches(struct vault_work *w, json_t *patterns, const char *text);
 bool vault_validate_role_token_settings(struct vault_work *w,
                                         json_t *role); /* validates the VAULT_TOKEN_FIELDS */
+
+/* ---- database/ ---- */
+
+/* Returns the store key of the connection, role or static role that the route `op` names. */
+const char *vault_database_record_key(struct vault_work *w, const struct vault_mount *m,
+                                      enum vault_op op, const char *name);
+/* These two take several passes, and return true once nothing is left. The second also revokes the
+ * leases. Call them before anything else is added to the transaction. */
+bool vault_revoke_leases_of_mount(struct vault_work *w, const struct vault_mount *m);
+bool vault_remove_databases_of_mount(struct vault_work *w, const struct vault_mount *m);
+/* Logs a read of a database password. The account is empty if the read was refused. */
+void vault_audit_credentials(struct vault_work *w, struct span account, enum err e);
+/* Releases the requests whose database jobs were cancelled by the shutdown. */
+void vault_sql_stop(struct vault_state *s);
+void vault_leases_open(struct node *n);
+void vault_leases_close(struct node *n);
+void vault_leases_tick(struct node *n);
+bool vault_leases_step(struct node *n);
+void vault_leases_changed(struct node *n, struct span key);
+void vault_leases_measure(struct node *n, struct gauges *g);
 
 /* ---- other files ---- */
 
