@@ -25,9 +25,9 @@ def program(name):
 
 
 class ControlPlane:
-    def __init__(self, endpoints, controllers):
+    def __init__(self, endpoints, controllers, host="127.0.0.1", port=None):
         self.folder = tempfile.mkdtemp(prefix="confman-kubernetes-")
-        self.port, self.processes = free_port(), []
+        self.host, self.port, self.processes = host, port or free_port(), []
         self.context = ssl._create_unverified_context()  # its own throw-away certificate
         key, public = self.path("key"), self.path("public")
         subprocess.run(["openssl", "genrsa", "-out", key, "2048"], check=True,
@@ -42,7 +42,7 @@ class ControlPlane:
                        "users": [{"name": "u", "user": {"token": "root"}}],
                        "clusters": [{"name": "c", "cluster": {
                            "server": self.url, "insecure-skip-tls-verify": True}}]}, f)
-        self.run("kube-apiserver", "--bind-address=127.0.0.1", "--secure-port=%d" % self.port,
+        self.run("kube-apiserver", "--bind-address=" + host, "--secure-port=%d" % self.port,
                  "--etcd-servers=" + ",".join("http://" + e for e in endpoints),
                  "--etcd-compaction-interval=1m", "--advertise-address=192.0.2.1",
                  "--cert-dir=" + self.folder, "--token-auth-file=" + self.path("tokens"),
@@ -59,7 +59,7 @@ class ControlPlane:
 
     @property
     def url(self):
-        return "https://127.0.0.1:%d" % self.port
+        return "https://%s:%d" % (self.host, self.port)
 
     def path(self, name):
         return os.path.join(self.folder, name)
@@ -68,6 +68,20 @@ class ControlPlane:
         with open(self.path(name), "wb") as log:
             self.processes.append(subprocess.Popen([program(name), *words], stdout=log, stderr=log,
                                                    stdin=subprocess.DEVNULL))
+
+    def kill_api_server(self):
+        self.processes[0].kill()
+        self.processes[0].wait()
+
+    def restart_api_server(self):
+        self.run("kube-apiserver", *self.processes[0].args[1:])
+        self.processes[0] = self.processes.pop()
+        self.wait("the API server", lambda: self.ask("/readyz", raw=True) == b"ok")
+
+    def token(self, namespace, account):
+        """A token like the one that the kubelet gives to a pod."""
+        path = "/api/v1/namespaces/%s/serviceaccounts/%s/token" % (namespace, account)
+        return self.ask(path, {"spec": {}})["status"]["token"]
 
     def open(self, path, body=None, method=None, timeout=60):
         request = urllib.request.Request(

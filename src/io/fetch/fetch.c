@@ -150,6 +150,11 @@ static size_t take(char *data, size_t one, size_t n, void *context)
     if (f->body->len + one * n > f->bytes_max)
         return 0;
     buf_put(f->body, data, one * n);
+    long status = 0;
+    if (f->on_body)
+        lib.curl_easy_getinfo(f->connection, CURLINFO_RESPONSE_CODE, &status);
+    if (status == 200)
+        f->on_body(f);
     return one * n;
 }
 
@@ -169,6 +174,21 @@ static struct curl_slist *set_headers(CURL *c, const struct fetch *f)
         list = lib.curl_slist_append(list, f->headers[i]);
     lib.curl_easy_setopt(c, CURLOPT_HTTPHEADER, list);
     return list;
+}
+
+static void set_client_tls(CURL *c, const struct fetch *f)
+{
+    struct curl_blob cert = { (void *)(uintptr_t)f->cert_text.data, f->cert_text.len,
+                              CURL_BLOB_COPY };
+    struct curl_blob key = { (void *)(uintptr_t)f->key_text.data, f->key_text.len, CURL_BLOB_COPY };
+    if (cert.len)
+        lib.curl_easy_setopt(c, CURLOPT_SSLCERT_BLOB, &cert);
+    if (key.len)
+        lib.curl_easy_setopt(c, CURLOPT_SSLKEY_BLOB, &key);
+    if (f->skip_verify) {
+        lib.curl_easy_setopt(c, CURLOPT_SSL_VERIFYPEER, 0L);
+        lib.curl_easy_setopt(c, CURLOPT_SSL_VERIFYHOST, 0L);
+    }
 }
 
 static void set_up(CURL *c, struct fetch *f, char *error)
@@ -248,6 +268,7 @@ enum err fetch_do(struct fetch *f)
     CURL *c = f->connection = f->connection ? f->connection : lib.curl_easy_init();
     CHECK(c != NULL);
     set_up(c, f, error);
+    set_client_tls(c, f);
     struct curl_slist *headers = set_headers(c, f);
     CURLcode e = lib.curl_easy_perform(c);
     lib.curl_easy_getinfo(c, CURLINFO_RESPONSE_CODE, &status);

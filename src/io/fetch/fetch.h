@@ -34,6 +34,10 @@ struct fetch {
     int64_t retry_after_s;   /* the answer's Retry-After header; at most 0 if it has none */
     struct buf *body;        /* open; gets the answer, of any status */
     char why[FETCH_WHY_MAX];
+    struct span cert_text, key_text; /* a client certificate and its key (PEM); empty: none */
+    bool skip_verify;                /* accepts any certificate of the server */
+    /* Called whenever the body of a response with status 200 has grown, and may consume it. */
+    void (*on_body)(struct fetch *f);
     bool keeps;       /* the connection, for the next fetch_do of this struct, until fetch_close */
     void *connection; /* NULL at first */
 };
