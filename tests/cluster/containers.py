@@ -5,6 +5,7 @@ There is no kubelet or container runtime: each container's command line runs as 
 network and mount namespaces, with a read-only root, the same files and modes, and a new address at
 every start. Nothing is reachable from outside this program's network namespace.
 """
+import base64
 import json
 import os
 import pathlib
@@ -17,15 +18,24 @@ import tempfile
 import unittest
 import urllib.request
 
+import dns.message
+import dns.query
+
 from lib import wan
 from lib.control_plane import ControlPlane, program
+from lib.dns_client import addresses
 from lib.node import ROOT, Node, confman_bin, wait_until
+from lib.sync import endpoint_slice
 
 CHART = os.path.join(ROOT, "contrib/helm/confman")
 DOMAIN = "confman-members.confman.svc.cluster.local"
 PODS = "/api/v1/namespaces/confman/pods"
 SECONDS = 120
 USER = 65532
+GATEWAY = "10.88.0.1"
+SERVICE = "confman.confman.svc"
+EXTERNAL_SECRETS = os.path.join(ROOT, "build/external-secrets")
+VAULT = os.environ.get("CONFMAN_PEERS", os.path.join(ROOT, "build/peers")) + "/vault/bin"
 
 
 def run(*command, **options):
@@ -35,9 +45,16 @@ def run(*command, **options):
     return done.stdout
 
 
-def give_to_group(path, mode):
-    os.chown(path, 0, USER)
+def give_to_group(path, mode, group=USER):
+    os.chown(path, 0, group)
     os.chmod(path, mode)
+
+
+def manual_block(text):
+    """The block of the manual's page that contains this text."""
+    page = pathlib.Path(ROOT, "docs/operate/containers.md").read_text(encoding="utf-8")
+    block, = (b for b in re.findall(r"^```\w[^\n]*\n(.*?)^```$", page, re.M | re.S) if text in b)
+    return block
 
 
 class Container:
@@ -67,13 +84,13 @@ class Container:
                 target.touch()
             lines.append("mount --bind -o %s %s %s" % ("rw" if writable else "ro", source, target))
         lines.append("exec chroot --userspec %d:%d --groups %d %s %s" % (
-            USER, USER, USER, root, shlex.join(words)))
+            *[self.host.user] * 3, root, shlex.join(words)))
         return ["nsenter", "-t", str(self.network.pid), "--net", "unshare", "--mount", "sh", "-c",
                 "\n".join(lines)]
 
-    def execute(self, *words):
+    def execute(self, *words, stdin=""):
         return subprocess.run(self.command(words), env=self.env, capture_output=True, text=True,
-                              stdin=subprocess.DEVNULL, check=False)
+                              input=stdin, check=False)
 
     def probe(self, port, path):
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -104,7 +121,7 @@ class Host:
     def __init__(self, *certificate_names):
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="confman-containers-"))
         self.root, self.secrets = self.folder / "root", self.folder / "secrets"
-        self.containers, self.connected = {}, 1
+        self.containers, self.connected, self.user = {}, 1, USER
         for name in ("etc", "proc", "dev", "image"):
             (self.root / name).mkdir(parents=True)
         for name in ("bin", "lib", "lib64"):
@@ -130,15 +147,17 @@ class Host:
         """The name resolves only after the container has started."""
         container = self.containers[name] = Container(self, name, args, env, mounts)
         container.wait(container.log.read_text, "it starts")
-        (self.root / "etc/hosts").write_text("127.0.0.1 localhost\n" + "".join(
-            "%s %s\n" % (c.address, n) for n, c in self.containers.items()))
+        names = [("127.0.0.1", "localhost"), (GATEWAY, "kubernetes.default.svc"),
+                 (next(iter(self.containers.values())).address, SERVICE),
+                 *((c.address, n) for n, c in self.containers.items())]
+        (self.root / "etc/hosts").write_text("".join("%s %s\n" % pair for pair in names))
         return container
 
     def volume(self, name):
         path = self.folder / "volumes" / name
         if not path.exists():
             (path / "lost+found").mkdir(0o700, parents=True)
-            give_to_group(path, 0o2775)
+            give_to_group(path, 0o2775, self.user)
         return path
 
     def secret_volume(self, name, files, mode):
@@ -147,7 +166,7 @@ class Host:
             (path / "..2026").mkdir(parents=True)
             (path / "..data").symlink_to("..2026")
             for file in files:
-                give_to_group(shutil.copy(self.secrets / file, path / "..2026"), mode)
+                give_to_group(shutil.copy(self.secrets / file, path / "..2026"), mode, self.user)
                 (path / file).symlink_to("..data/" + file)
         return path
 
@@ -202,42 +221,69 @@ class HelmTest(Deployment):
     def setUp(self):
         store = Node(kind="confman")
         self.addCleanup(store.close)
-        self.plane = ControlPlane([store.start().endpoint], "statefulset,serviceaccount,disruption")
-        self.addCleanup(self.plane.close)
-        self.host = Host("*." + DOMAIN, "confman.confman.svc")
+        self.host = Host("*." + DOMAIN, SERVICE)
         self.addCleanup(self.host.close)
+        self.plane = ControlPlane([store.start().endpoint],
+                                  "statefulset,deployment,replicaset,serviceaccount,disruption",
+                                  GATEWAY, 443)
+        self.addCleanup(self.plane.close)
         self.plane.ask("/api/v1/namespaces", {"metadata": {
             "name": "confman", "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
 
-    def helm(self, *settings):
+    def helm(self, *settings, values=None):
         command = [program("helm"), "upgrade", "--install", "confman", CHART, "-n", "confman",
                    "--kubeconfig", self.plane.path("config"), "--set", "image.repository=confman",
-                   "--set", "tls.clientCertificates=true"]
+                   *(("--values", "-") if values else ("--set", "tls.clientCertificates=true"))]
         return subprocess.run(command + ["--set=" + s for s in settings], capture_output=True,
-                              text=True, check=False,
+                              text=True, check=False, input=json.dumps(values),
                               env=dict(os.environ, HOME=str(self.host.folder)))
+
+    def secret(self, name):
+        data = self.plane.ask("/api/v1/namespaces/confman/secrets/" + name)["data"]
+        return {key: base64.b64decode(value).decode() for key, value in data.items()}
+
+    def put_secret(self, name, **data):
+        self.plane.ask("/api/v1/namespaces/confman/secrets",
+                       {"metadata": {"name": name}, "stringData": data})
+
+    def volumes(self, name, spec):
+        files = {"confman-tls": ("tls.crt", "tls.key", "ca.crt"),
+                 "confman-credentials": ("seal.key", "root-password")}
+        sources = {"data": self.host.volume(name)}
+        for volume in spec["volumes"]:
+            folder = "%s-%s" % (name, volume["name"])
+            if secret := volume.get("secret"):
+                chosen = [item["key"] for item in secret.get("items", [])]
+                sources[volume["name"]] = self.host.secret_volume(
+                    folder, chosen or files[secret["secretName"]], secret["defaultMode"])
+            elif "projected" in volume:  # The API server has added the account's token.
+                path = sources[volume["name"]] = self.host.folder / folder
+                path.mkdir(exist_ok=True)
+                (path / "token").write_text(self.plane.token("confman", spec["serviceAccountName"]))
+                shutil.copyfile(self.plane.path("apiserver.crt"), path / "ca.crt")
+        return sources
 
     def start(self, name):
         self.plane.wait("pod " + name, lambda: self.plane.ask("%s/%s" % (PODS, name)))
         spec = self.plane.ask("%s/%s" % (PODS, name))["spec"]
         self.container, = spec["containers"]
-        context = spec["securityContext"]
-        self.assertEqual({context[k] for k in ("runAsUser", "runAsGroup", "fsGroup")}, {USER})
-        files = {"confman-tls": ("tls.crt", "tls.key", "ca.crt"),
-                 "confman-credentials": ("seal.key", "root-password")}
-        sources = {"data": self.host.volume(name)}
-        for volume in (v for v in spec["volumes"] if "secret" in v):
-            secret = volume["secret"]["secretName"]
-            sources[volume["name"]] = self.host.secret_volume(secret, files[secret],
-                                                              volume["secret"]["defaultMode"])
-        env = {}
+        self.assertEqual({spec["securityContext"].get(k) for k in
+                          ("runAsUser", "runAsGroup", "fsGroup")},
+                         {USER if self.host.user == USER else None})
+        sources = self.volumes(name, spec)
+        env = {"KUBERNETES_SERVICE_HOST": GATEWAY, "KUBERNETES_SERVICE_PORT": "443"}
 
         def expand(text):
             return re.sub(r"\$\((\w+)\)", lambda m: env[m[1]], text)
+        for source in self.container.get("envFrom", []):
+            env.update(self.secret(source["secretRef"]["name"]))
         for variable in self.container["env"]:
-            env[variable["name"]] = expand(variable["value"]) if "value" in variable else name
+            ref = variable.get("valueFrom", {}).get("secretKeyRef")
+            env[variable["name"]] = (self.secret(ref["name"])[ref["key"]] if ref else
+                                     expand(variable.get("value", name)))
         return self.host.start(
-            "%s.%s.confman.svc.cluster.local" % (spec["hostname"], spec["subdomain"]),
+            "%s.%s.confman.svc.cluster.local" % (spec["hostname"], spec["subdomain"])
+            if "subdomain" in spec else name,
             [expand(word) for word in self.container["args"]], env,
             {m["mountPath"]: (sources[m["name"]], not m.get("readOnly"))
              for m in self.container["volumeMounts"]})
@@ -258,6 +304,112 @@ class HelmTest(Deployment):
         labels = pod["metadata"]["labels"]
         self.assertEqual(pod["spec"]["serviceAccountName"], "kms")
         self.assertEqual((labels["team"], labels["app.kubernetes.io/name"]), ("shop", "confman"))
+
+    def test_the_values_of_an_earlier_chart(self):
+        """After --reuse-values, the later values are missing."""
+        later = "vault consul dns service sync serviceAccount env envFrom podSecurityContext " \
+            "securityContext".split()
+        installed = self.helm("settings.vault-listen=0.0.0.0:8201",
+                              "settings.listen-consul=127.0.0.1:8500",
+                              *(name + "=null" for name in later))
+        self.assertEqual(installed.returncode, 0, installed.stderr)
+        self.assertIn("No backups", installed.stdout)
+        self.assertEqual(self.service_ports(), {("TCP", 2379): "client", ("TCP", 8201): 8201})
+        self.plane.wait("the pod", lambda: self.plane.ask(PODS + "/confman-0"))
+        pod = self.plane.ask(PODS + "/confman-0")["spec"]
+        self.assertEqual((pod["serviceAccountName"], pod["automountServiceAccountToken"],
+                          pod["securityContext"]["runAsUser"]), ("default", False, USER))
+
+    def service_ports(self):
+        service = self.plane.ask("/api/v1/namespaces/confman/services/confman")
+        return {(p["protocol"], p["port"]): p["targetPort"] for p in service["spec"]["ports"]}
+
+    def check_external_secrets(self, member):
+        self.plane.ask("/api/v1/namespaces/shop/serviceaccounts", {"metadata": {"name": "web"}})
+        ca = self.host.secrets / "ca.crt"
+        self.plane.ask("/api/v1/namespaces/shop/configmaps", {
+            "metadata": {"name": "confman-ca"}, "data": {"ca.crt": ca.read_text()}})
+        env = {"PATH": VAULT + ":" + os.environ["PATH"], "HOME": str(self.host.folder),
+               "VAULT_ADDR": "https://%s:8200" % member.address, "VAULT_CACERT": str(ca),
+               "VAULT_TLS_SERVER_NAME": SERVICE}
+        run("vault", "login", "-method=userpass", "username=root",
+            "password=" + self.host.password, env=env)
+        run("sh", "-ec", manual_block("vault auth enable"), env=env)
+        shutil.copy(EXTERNAL_SECRETS, self.host.root / "image")
+        shutil.copyfile(self.plane.path("config"), self.host.root / "etc/kubeconfig")
+
+        def provide(objects):
+            return member.execute("env", "HOME=/", "KUBECONFIG=/etc/kubeconfig", "external-secrets",
+                                  stdin=objects)
+        objects = manual_block("kind: SecretStore")
+        done = provide(objects)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertEqual(json.loads(done.stdout), {"user": "shop", "password": "hunter2"})
+        self.assertIn("403", provide(objects.replace("{name: web}", "{name: default}")).stderr)
+        run("vault", "policy", "write", "shop", "-", env=env,
+            input='path "secret/data/shop/*" { capabilities = ["read"] }\n'
+                  'path "secret/metadata/shop/*" { capabilities = ["list"] }')
+        done = provide(objects.replace("extract: {key: shop/db}",
+                                       "find: {path: shop, name: {regexp: db}}"))
+        self.assertIn("hunter2", done.stdout, done.stderr)
+
+    def check_sync(self, member):
+        for name, verbs in (("sync", "read,write"), ("dns", "read")):
+            self.confman(member, "role", "grant", name, "--services", "default", "--verbs", verbs)
+            self.confman(member, "service-account", "set", name, "--roles", name)
+        key = self.confman(member, "service-account", "key", "add", "sync").strip()
+        self.put_secret("confman-sync", token=key)
+
+        def pods():
+            return [name for name in self.plane.list(PODS)[0] if name.startswith("confman-sync-")]
+        self.plane.wait("the sync's pod", pods)
+        sync = self.start(pods()[0])
+        self.assertEqual(sync.execute("ls", "/etc/confman/tls").stdout, "ca.crt\n")
+        sync.wait(lambda: "following 0" in sync.log.read_text(), "it lists")
+        self.plane.ask("/apis/discovery.k8s.io/v1/namespaces/shop/endpointslices",
+                       endpoint_slice("web", "web-1", ["10.1.0.7"]))
+        question = dns.message.make_query("web-shop.service.consul", "A")
+        sync.wait(lambda: addresses(dns.query.udp(question, member.address, 10, 8600)) ==
+                  ["10.1.0.7"], "DNS has the endpoint")
+        self.assertNotIn("Kubernetes:", sync.log.read_text())
+
+    def test_integrations(self):
+        self.host.user = 1000680000  # OpenShift assigns a user and a group like this.
+        values = {
+            "vault": {"enabled": True, "kubernetesLogin": True}, "consul": {"enabled": True},
+            "dns": {"enabled": True}, "sync": {"enabled": True, "name": "east"},
+            "serviceAccount": {"annotations": {"eks.amazonaws.com/role-arn": "arn"}},
+            "service": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["10.0.0.0/8"]},
+            "podSecurityContext": {"runAsNonRoot": True,
+                                   "seccompProfile": {"type": "RuntimeDefault"}},
+            "env": [{"name": "CONFMAN_DATACENTER", "value": "east"}]}
+        self.plane.ask("/api/v1/namespaces", {"metadata": {"name": "shop"}})
+        installed = self.helm(values=values)
+        self.assertEqual(installed.returncode, 0, installed.stderr)
+        self.assertEqual(self.service_ports(), {
+            ("TCP", 2379): "client", ("TCP", 8200): 8200, ("TCP", 8500): 8500, ("TCP", 53): 8600,
+            ("UDP", 53): 8600})
+        account = self.plane.ask("/api/v1/namespaces/confman/serviceaccounts/confman")
+        self.assertEqual(account["metadata"]["annotations"]["eks.amazonaws.com/role-arn"], "arn")
+        members = [self.start("confman-%d" % i) for i in range(3)]
+        self.wait_ready(*members)
+        first = members[0]
+        listed = first.execute("curl", "-sS", "--cacert", "/etc/confman/tls/ca.crt",
+                               "https://%s:8500/v1/catalog/datacenters" % SERVICE)
+        self.assertEqual(json.loads(listed.stdout), ["east"])
+        self.check_external_secrets(first)
+        first.wait(lambda: re.search(r"^\{.*shop/db", first.log.read_text(), re.M), "audit records")
+        self.check_sync(first)
+
+        narrowed = self.helm("sync.fromNamespace=shop", values=values)
+        self.assertEqual(narrowed.returncode, 0, narrowed.stderr)
+
+        def may_watch(namespace):
+            return self.plane.ask("/apis/authorization.k8s.io/v1/subjectaccessreviews", {"spec": {
+                "user": "system:serviceaccount:confman:confman-sync", "resourceAttributes": {
+                    "namespace": namespace, "verb": "watch", "group": "discovery.k8s.io",
+                    "resource": "endpointslices"}}})["status"]["allowed"]
+        self.plane.wait("the role", lambda: may_watch("shop") and not may_watch("default"))
 
     def test_chart(self):
         self.client_options = ("--cert", "/etc/confman/tls/tls.crt",
@@ -311,11 +463,14 @@ class ComposeTest(Deployment):
 
 
 def main():
-    needed = ("kube-apiserver", "kube-controller-manager", "helm", "docker-compose")
+    needed = ("kube-apiserver", "kube-controller-manager", "helm", "docker-compose", "go")
     if os.getuid() or not all(map(program, needed)):
         print("containers: skipped; it needs root, %s" % ", ".join(needed))
         print("0 passed, 0 failed, 1 skipped")
         return 0
+    if wan.OUTSIDE not in os.environ:  # Go may have to download modules.
+        run("go", "build", "-o", EXTERNAL_SECRETS, ".",
+            cwd=os.path.join(ROOT, "tests/vault/external_secrets"))
     wan.isolate()
     run("ip", "link", "set", "lo", "up")
     result = unittest.main(exit=False).result

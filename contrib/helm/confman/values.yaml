@@ -28,10 +28,51 @@ persistence:
 # More server parameters, by name and without dashes in front (docs/reference/parameters.md).
 settings:
   auto-compaction-retention: 7d
+  audit-log: /dev/stdout
+  # backup-url: s3://BUCKET/PREFIX
   # These three default to a share of the node's memory, whatever the pod may use.
   store-bytes-max: 1GiB
   answer-bytes-max: 256MiB
   queue-bytes-max: 128MiB
+
+# Further APIs, each with a port in the Service.
+vault:
+  enabled: false  # Port 8200.
+  # For Vault's Kubernetes login: mounts the pods' token, and binds their ServiceAccount to the
+  # ClusterRole system:auth-delegator.
+  kubernetesLogin: false
+consul:
+  enabled: false  # Port 8500.
+dns:
+  enabled: false  # Port 53. Queries run as the confman service account "dns".
+
+service:
+  type: ClusterIP
+  annotations: {}
+  loadBalancerSourceRanges: []
+
+# The members' environment, in the forms of a container's env and envFrom.
+env: []
+envFrom: []
+
+# Copies the ready endpoints of labelled Services into the registry (docs/services/kubernetes.md).
+sync:
+  enabled: false
+  name: ""  # Required. It must differ from that of every other sync to the same confman cluster.
+  selector: confman/sync=true
+  fromNamespace: ""  # The default is all namespaces.
+  serviceName: ""  # The default is {service}-{namespace}, or {service} with fromNamespace.
+  ns: ""  # The namespace in the registry.
+  # A Secret whose entry "token" is a key of a confman service account. The default is NAME-sync.
+  tokenSecretName: ""
+  # A Secret with ca.crt; with tls.clientCertificates, also with a client's tls.crt and tls.key.
+  # The default is the members' Secret, of which only ca.crt is mounted.
+  tlsSecretName: ""
+  endpoint: ""  # The default is this release's Service.
+  resources:
+    requests:
+      cpu: 10m
+      memory: 64Mi
 
 resources:
   requests:
@@ -45,8 +86,16 @@ nodeSelector: {}
 tolerations: []
 podAnnotations: {}
 podLabels: {}
-# An existing ServiceAccount, such as one with a workload identity for a KMS seal.
+# The chart creates a ServiceAccount for the members if it has annotations, such as a workload
+# identity for backups or a KMS seal, or if vault.kubernetesLogin is set.
+serviceAccount:
+  annotations: {}
+# An existing ServiceAccount to use instead.
 serviceAccountName: ""
+# Each replaces the whole default, which runs as the user 65532 and meets the "restricted" standard.
+# On OpenShift, use podSecurityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
+podSecurityContext: {}
+securityContext: {}
 priorityClassName: ""
 # For example, a volume for backup-dir.
 extraVolumes: []

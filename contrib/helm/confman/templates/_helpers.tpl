@@ -26,3 +26,82 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if $i }},{{ end }}{{ $name }}-{{ $i }}={{ $name }}-{{ $i }}.{{ include "confman.domain" $ }}:2380
 {{- end }}
 {{- end }}
+
+{{/*
+After `helm upgrade --reuse-values`, the values that an earlier chart lacked are missing. So they
+are read as (.Values.a).b, and their defaults are in the templates.
+*/}}
+
+{{/* The server's parameters, as YAML. */}}
+{{- define "confman.settings" -}}
+{{- $all := dict }}
+{{- if (.Values.vault).enabled }}{{ $_ := set $all "vault-listen" "0.0.0.0:8200" }}{{ end }}
+{{- if (.Values.consul).enabled }}{{ $_ := set $all "listen-consul" "0.0.0.0:8500" }}{{ end }}
+{{- if (.Values.dns).enabled }}
+{{- $_ := set $all "listen-dns" "0.0.0.0:8600" }}
+{{- $_ := set $all "dns-user" "service:dns" }}
+{{- end }}
+{{- range $key, $value := .Values.settings }}{{ $_ := set $all $key $value }}{{ end }}
+{{- toYaml $all }}
+{{- end }}
+
+{{/* The further APIs that listen on all of a pod's addresses, as a YAML list of Service ports. */}}
+{{- define "confman.ports" -}}
+{{- $settings := include "confman.settings" . | fromYaml }}
+{{- range $name, $key := dict "vault" "vault-listen" "consul" "listen-consul" "dns" "listen-dns" }}
+{{- with get $settings $key | toString | regexFind `(^|[,/])(0\.0\.0\.0|\[::\])?:[0-9]+` | regexFind "[0-9]+$" }}
+- {name: {{ $name }}, protocol: TCP, port: {{ ternary 53 . (eq $name "dns") }}, targetPort: {{ . }}}
+{{- if eq $name "dns" }}
+- {name: dns-udp, protocol: UDP, port: 53, targetPort: {{ . }}}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The members' ServiceAccount; empty for the namespace's default. */}}
+{{- define "confman.serviceAccount" -}}
+{{- if .Values.serviceAccountName }}{{ .Values.serviceAccountName }}
+{{- else if or (.Values.serviceAccount).annotations (.Values.vault).kubernetesLogin }}{{ include "confman.name" . }}
+{{- end }}
+{{- end }}
+
+{{- define "confman.image" -}}
+{{ printf "%s:%s" (required "set image.repository to the image that you built from the Containerfile" .Values.image.repository) (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{- end }}
+
+{{/* The fields that all pods share. */}}
+{{- define "confman.pod" -}}
+enableServiceLinks: false
+securityContext:
+  {{- with .Values.podSecurityContext }}
+  {{- toYaml . | nindent 2 }}
+  {{- else }}
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+  {{- end }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . | quote }}
+  {{- end }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ . | quote }}
+{{- end }}
+nodeSelector: {{- toYaml .Values.nodeSelector | nindent 2 }}
+tolerations: {{- toYaml .Values.tolerations | nindent 2 }}
+{{- end }}
+
+{{- define "confman.securityContext" -}}
+{{- with .Values.securityContext }}
+{{- toYaml . }}
+{{- else -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: {drop: [ALL]}
+{{- end }}
+{{- end }}

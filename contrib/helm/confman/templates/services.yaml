@@ -19,12 +19,22 @@ kind: Service
 metadata:
   name: {{ include "confman.name" . }}
   labels: {{- include "confman.labels" . | nindent 4 }}
+  {{- with (.Values.service).annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
+  type: {{ (.Values.service).type | default "ClusterIP" }}
+  {{- with (.Values.service).loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- if ne ((.Values.service).type | default "") "LoadBalancer" }}
   # Members older than cluster version 14 do not forward an SDK's acknowledgements to each other,
-  # so this keeps rollouts safe during an upgrade from them.
+  # so this keeps rollouts safe during an upgrade from them. Some load balancers refuse it.
   sessionAffinity: ClientIP
   sessionAffinityConfig:
     clientIP: {timeoutSeconds: 86400}
+  {{- end }}
   selector: {{- include "confman.selector" . | nindent 4 }}
   ports:
     - {name: client, port: 2379, targetPort: client}
+    {{- include "confman.ports" . | nindent 4 }}

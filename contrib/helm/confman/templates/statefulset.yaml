@@ -27,30 +27,12 @@ spec:
       labels: {{- merge (include "confman.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
     spec:
-      {{- with .Values.serviceAccountName }}
+      {{- with include "confman.serviceAccount" . }}
       serviceAccountName: {{ . | quote }}
       {{- end }}
-      automountServiceAccountToken: false
-      enableServiceLinks: false
+      automountServiceAccountToken: {{ (.Values.vault).kubernetesLogin | default false }}
       terminationGracePeriodSeconds: 60
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . | quote }}
-        {{- end }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . | quote }}
-      {{- end }}
-      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
-      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      {{- include "confman.pod" . | nindent 6 }}
       {{- if .Values.oneMemberPerNode }}
       affinity:
         podAntiAffinity:
@@ -61,7 +43,7 @@ spec:
       {{- end }}
       containers:
         - name: confman
-          image: {{ printf "%s:%s" (required "set image.repository to the image that you built from the Containerfile" .Values.image.repository) (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          image: {{ include "confman.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
             - server
@@ -85,7 +67,7 @@ spec:
             - --peer-cert-allowed-hostname={{ $name }}-0.{{ $domain }}
             - --seal-key-file=/etc/confman/credentials/seal.key
             - --initial-root-password-file=/etc/confman/credentials/root-password
-            {{- range $key, $value := .Values.settings }}
+            {{- range $key, $value := include "confman.settings" . | fromYaml }}
             {{- /* Helm reads numbers as floats, and would print large ones with an exponent. */}}
             - {{ printf "--%s=%v" $key (ternary (int64 $value) $value (kindIs "float64" $value)) | quote }}
             {{- end }}
@@ -97,10 +79,19 @@ spec:
               value: $(POD_NAME).{{ $domain }}:2379
             - name: CONFMAN_CACERT
               value: /etc/confman/tls/ca.crt
+            {{- with .Values.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- with .Values.envFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
+            {{- range include "confman.ports" . | fromYamlArray }}
+            - {name: {{ .name }}, protocol: {{ .protocol }}, containerPort: {{ .targetPort }}}
+            {{- end }}
           # A member answers no probe while it waits for the others or reads its checkpoint.
           startupProbe:
             httpGet: {path: /health/live, port: metrics}
@@ -114,10 +105,7 @@ spec:
             httpGet: {path: /health/ready, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 2
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+          securityContext: {{- include "confman.securityContext" . | nindent 12 }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/confman}
