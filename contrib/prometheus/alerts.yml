@@ -80,10 +80,12 @@ groups:
         annotations:
           runbook: docs/runbooks/alerts.md#confmansealed
           summary: "{{ $labels.instance }} is sealed and cannot serve secrets"
+      # A certificate that ends with the peer CA is left to ConfmanPeerCaEnds.
       - alert: ConfmanCertificateEnds
         expr: >
           confman_certificate_end_seconds{job="confman"} > 0
           and confman_certificate_end_seconds{job="confman"} - time() < 14 * 86400
+          unless confman_certificate_end_seconds{job="confman"} == confman_peer_ca_end_seconds{job="confman"}
         labels: {severity: warning}
         annotations:
           runbook: docs/runbooks/alerts.md#confmancertificateends
@@ -92,6 +94,7 @@ groups:
         expr: >
           confman_client_ca_end_seconds{job="confman"} > 0
           and confman_client_ca_end_seconds{job="confman"} - time() < 14 * 86400
+          unless confman_client_ca_end_seconds{job="confman"} == confman_peer_ca_end_seconds{job="confman"}
         labels: {severity: warning}
         annotations:
           runbook: docs/runbooks/alerts.md#confmanclientcaends
@@ -100,6 +103,7 @@ groups:
         expr: >
           confman_peer_certificate_end_seconds{job="confman"} > 0
           and confman_peer_certificate_end_seconds{job="confman"} - time() < 14 * 86400
+          unless confman_peer_certificate_end_seconds{job="confman"} == confman_peer_ca_end_seconds{job="confman"}
         labels: {severity: warning}
         annotations:
           runbook: docs/runbooks/alerts.md#confmanpeercertificateends
@@ -108,6 +112,7 @@ groups:
         expr: >
           confman_peer_client_certificate_end_seconds{job="confman"} > 0
           and confman_peer_client_certificate_end_seconds{job="confman"} - time() < 14 * 86400
+          unless confman_peer_client_certificate_end_seconds{job="confman"} == confman_peer_ca_end_seconds{job="confman"}
         labels: {severity: warning}
         annotations:
           runbook: docs/runbooks/alerts.md#confmanpeerclientcertificateends
@@ -129,6 +134,17 @@ groups:
         annotations:
           runbook: docs/runbooks/alerts.md#confmanmemorylow
           summary: "{{ $labels.instance }}: the store has {{ $value | humanizePercentage }} of what it may"
+      - alert: ConfmanDiskLow
+        expr: >
+          confman_disk_free_bytes{job="confman"} < 2 * 1024 ^ 3
+          or confman_disk_free_bytes{job="confman"}
+          and predict_linear(confman_disk_free_bytes{job="confman"}[6h], 24 * 3600) < 0
+          and confman_disk_free_bytes{job="confman"} offset 6h
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/runbooks/alerts.md#confmandisklow
+          summary: "{{ $labels.instance }}: the disk is filling up, and has {{ $value | humanize1024 }}B free"
       - alert: ConfmanSlowDisk
         expr: >
           histogram_quantile(0.99,

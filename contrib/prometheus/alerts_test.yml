@@ -172,7 +172,7 @@ tests:
       - {series: 'confman_peer_client_certificate_end_seconds{job="confman", instance="a"}', values: '1000000x4'}
       - {series: 'confman_peer_client_certificate_end_seconds{job="confman", instance="b"}', values: '0x4'}
       - {series: 'confman_peer_client_certificate_end_seconds{job="confman", instance="c"}', values: '9000000x4'}
-      - {series: 'confman_peer_ca_end_seconds{job="confman", instance="a"}', values: '1000000x4'}
+      - {series: 'confman_peer_ca_end_seconds{job="confman", instance="a"}', values: '1100000x4'}
       - {series: 'confman_peer_ca_end_seconds{job="confman", instance="b"}', values: '0x4'}
       - {series: 'confman_peer_ca_end_seconds{job="confman", instance="c"}', values: '9000000x4'}
     alert_rule_test:
@@ -216,3 +216,32 @@ tests:
             exp_annotations:
               runbook: docs/runbooks/alerts.md#confmansealed
               summary: "a is sealed and cannot serve secrets"
+  - name: certificates that end with their CA raise only the CA's alert
+    interval: 1m
+    input_series:
+      - {series: 'confman_certificate_end_seconds{job="confman", instance="a"}', values: '1000000x4'}
+      - {series: 'confman_peer_certificate_end_seconds{job="confman", instance="a"}', values: '1000000x4'}
+      - {series: 'confman_peer_ca_end_seconds{job="confman", instance="a"}', values: '1000000x4'}
+    promql_expr_test:
+      - eval_time: 1m
+        expr: count by (alertname) (ALERTS{alertname=~".*Ends"})
+        exp_samples: [{labels: '{alertname="ConfmanPeerCaEnds"}', value: 1}]
+  - name: a disk that is small or filling raises the alert, and a new or slowly filling one does not
+    interval: 5m
+    input_series:
+      - {series: 'confman_disk_free_bytes{job="confman", instance="small"}', values: '1073741824x84'}
+      - {series: 'confman_disk_free_bytes{job="confman", instance="filling"}', values: '19139657728-100000000x84'}
+      - {series: 'confman_disk_free_bytes{job="confman", instance="slow"}', values: '19139657728-1000000x84'}
+      - {series: 'confman_disk_free_bytes{job="confman", instance="new"}', values: '_x78 19139657728-100000000x6'}
+    alert_rule_test:
+      - eval_time: 7h
+        alertname: ConfmanDiskLow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: confman, instance: small}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmandisklow
+              summary: "small: the disk is filling up, and has 1GiB free"
+          - exp_labels: {severity: warning, job: confman, instance: filling}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmandisklow
+              summary: "filling: the disk is filling up, and has 10GiB free"

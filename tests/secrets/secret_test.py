@@ -265,10 +265,17 @@ class SealTest(unittest.TestCase):
         self.assertEqual(node.rest.ask("GET", "secrets/a").status, 503)
         self.assertTrue(node.rest.get("seal")["sealed"])
         self.assertEqual(node.rest.ask("PUT", "secrets/a", {"data": {"a": "x"}}).status, 503)
+        (finding,) = [f for f in node.rest.get("doctor")["findings"] if f["check"] == "seal"]
+        self.assertIn("is sealed, because it has an unreadable or wrong seal key", finding["title"])
+        for words in ["status"], ["member", "list"]:
+            self.assertRegex(node.cli.expect(0, *words).stdout, "state=up .* sealed=true")
+            (member,) = json.loads(node.cli.expect(0, *words, "--json").stdout)["members"]
+            self.assertEqual((member["state"], member["sealed"]), ("up", True))
         node.stop()
         node.args += ["--seal-key-file-previous", first]
         node.start()
         self.assertEqual(node.rest.get("secrets/a")["data"], {"a": "old"})
+        self.assertNotIn("sealed", node.cli.expect(0, "status").stdout)
         self.assertEqual(node.rest.ask("PUT", "secrets/b", {"data": {"a": "new"}}).status, 200)
         node.stop()
         node.args = ["--seal-key-file", second]

@@ -11,6 +11,8 @@ module.exports = {
       return (await fetch("/v1/seal/seal", { method: "POST", headers, body: "{}" })).status;
     });
     assert.strictEqual(status, 200);
+    await page.visit("#/");
+    await page.see("up, sealed");
     await page.visit("#/secrets");
     await page.see("because an operator sealed this member");
     await page.hit("Unseal");

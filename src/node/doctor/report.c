@@ -46,6 +46,7 @@ static void write_member(const struct doctor_report *r, const struct doctor_memb
     jsonw_put_string(w, "role", m->id == r->cluster->leader ? "leader" : role);
     jsonw_put_string(w, "state", states[m->state]);
     jsonw_put_bool_if_set(w, "stalled", m->stalled);
+    jsonw_put_bool_if_set(w, "sealed", m->facts.sealed);
     jsonw_put_bool(w, "self", m == r->cluster->self);
     jsonw_put_string(w, "peer", m->peer);
     jsonw_put_string(w, "client", m->client);
@@ -60,7 +61,8 @@ static void write_member(const struct doctor_report *r, const struct doctor_memb
     jsonw_object_end(w);
 }
 
-static void write_finding(const struct doctor_finding *f, struct jsonw *w)
+static void write_finding(const struct doctor_cluster *c, const struct doctor_finding *f,
+                          struct jsonw *w)
 {
     static const char *const severities[DOCTOR_SEVERITIES] = { "error", "warning", "advice" };
     jsonw_object(w);
@@ -68,6 +70,13 @@ static void write_finding(const struct doctor_finding *f, struct jsonw *w)
     jsonw_put_string(w, "severity", severities[f->severity]);
     if (f->member)
         jsonw_put_string(w, "member", f->member->name);
+    if (f->others) {
+        jsonw_put_array(w, "other_members");
+        for (size_t i = 0; i < c->n_members; i++)
+            if (f->others >> i & 1)
+                jsonw_text(w, span_text(c->members[i].name));
+        jsonw_array_end(w);
+    }
     jsonw_put_string(w, "title", f->title);
     jsonw_put_string(w, "action", f->action);
     if (f->since_ms)
@@ -94,7 +103,7 @@ void doctor_write_report_json(const struct doctor_report *r, struct jsonw *w)
     jsonw_array_end(w);
     jsonw_put_array(w, "findings");
     for (const struct doctor_finding *f = r->findings; f; f = f->next) {
-        write_finding(f, w);
+        write_finding(r->cluster, f, w);
         passed &= ~(1u << f->check);
     }
     jsonw_array_end(w);

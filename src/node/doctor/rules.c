@@ -356,14 +356,14 @@ static const char *advise_on_certificate(struct doctor_report *r, const struct d
         return "Replace the cluster CA: confman ca rotate (with --ca-cert and --ca-key if you "
                "supplied the CA), and then confman ca finish";
     if (x->end_s == r->cluster->former_ca_end_s)
-        return "It is the former cluster CA. Finish the rotation: confman ca finish";
+        return "Finish the rotation: confman ca finish";
     if (r->cluster->has_ca && x->end_s == m->facts.peer_certificate_end_s)
         return arena_format(r->arena,
                             "The member renews a certificate in --managed-tls-dir by itself if "
                             "its seal is open; its log says why that failed. If you supplied it, "
-                            "replace it in the file that --%s names.",
+                            "replace it in the file of --%s.",
                             x->option);
-    return arena_format(r->arena, "Replace it in the file that --%s names. No restart is needed.",
+    return arena_format(r->arena, "Replace it in the file of --%s. No restart is needed.",
                         x->option);
 }
 
@@ -377,6 +377,38 @@ static bool will_renew(const struct doctor_cluster *c, const struct doctor_membe
            end_s < c->ca_end_s && !m->tls_fault.renewal && !m->facts.sealed;
 }
 
+/* Options whose files expire at the same time hold the same certificate, or certificates that end
+ * with their CA. Merges them under the last name, which is the CA's if there is one. */
+static void merge_certificates(struct doctor_report *r,
+                               struct doctor_certificate all[DOCTOR_CERTIFICATE_KINDS])
+{
+    const struct doctor_certificate *end = all + DOCTOR_CERTIFICATE_KINDS;
+    for (struct doctor_certificate *x = all; x < end; x++)
+        for (struct doctor_certificate *y = x + 1; x->end_s && y < end; y++) {
+            if (y->end_s != x->end_s)
+                continue;
+            x->name = y->name;
+            x->option = arena_format(r->arena, "%s and --%s", x->option, y->option);
+            y->end_s = 0;
+        }
+}
+
+static const char *name_certificate(struct doctor_report *r, const struct doctor_member *m,
+                                    const struct doctor_certificate *x)
+{
+    if (x->end_s == r->cluster->ca_end_s)
+        return "cluster CA";
+    if (x->end_s == r->cluster->former_ca_end_s)
+        return "former cluster CA";
+    return arena_format(r->arena, "%s of %s", x->name, m->name);
+}
+
+/* True if another finding names the reason why the member cannot renew its certificate. */
+static bool is_renewal_blocked(const struct doctor_cluster *c, const struct doctor_member *m)
+{
+    return m->facts.sealed || (c->ca_end_s && c->ca_end_s <= c->now_ms / 1000);
+}
+
 static void check_certificates(struct doctor_report *r, const struct doctor_member *m)
 {
     struct doctor_certificate all[DOCTOR_CERTIFICATE_KINDS];
@@ -385,10 +417,11 @@ static void check_certificates(struct doctor_report *r, const struct doctor_memb
             m->name)
             ->action = "It still uses the previous ones, and would not start again. Its log names "
                        "the file; repair that before you restart the member.";
-    else if (m->tls_fault.renewal)
+    else if (m->tls_fault.renewal && !is_renewal_blocked(r->cluster, m))
         add(r, DOCTOR_CERTIFICATES, DOCTOR_WARNING, m, "%s cannot renew its certificate", m->name)
-            ->action = "Its log says why. If the member is sealed, unseal it.";
+            ->action = "Its log says why.";
     doctor_list_certificates(&m->facts, all);
+    merge_certificates(r, all);
     for (const struct doctor_certificate *x = all; x < all + DOCTOR_CERTIFICATE_KINDS; x++) {
         int64_t now_s = r->cluster->now_ms / 1000;
         if (!doctor_certificate_expires_soon(&m->facts, x->end_s, now_s, r->cluster->managed_ttl_s))
@@ -397,8 +430,8 @@ static void check_certificates(struct doctor_report *r, const struct doctor_memb
         if (!expired && will_renew(r->cluster, m, x->end_s))
             continue;
         add(r, DOCTOR_CERTIFICATES, expired ? DOCTOR_ERROR : DOCTOR_WARNING, m,
-            expired ? "The %s of %s expired %s ago" : "The %s of %s expires in %s", x->name,
-            m->name, format_duration(r, llabs(x->end_s - now_s) * 1000))
+            expired ? "The %s expired %s ago" : "The %s expires in %s", name_certificate(r, m, x),
+            format_duration(r, llabs(x->end_s - now_s) * 1000))
             ->action = advise_on_certificate(r, m, x);
     }
 }
@@ -476,10 +509,37 @@ static void check_load(struct doctor_report *r, const struct doctor_member *m)
             ->action = "Raise the limit (ulimit -n, or LimitNOFILE with systemd).";
 }
 
+static void report_sealed(struct doctor_report *r, const struct doctor_member *m)
+{
+    size_t sealed = 0;
+    bool leader_sealed = false;
+    FOR_MEMBERS(x, r->cluster)
+    {
+        sealed += x->facts.sealed && !x->bad_seal_file;
+        leader_sealed = leader_sealed || (x->facts.sealed && x->id == r->cluster->leader);
+    }
+    /* With a placeholder, several members share one finding. */
+    const char *client = sealed == 1 && m->client[0] ? m->client : "HOST:PORT";
+    struct doctor_finding *f;
+    if (m->bad_seal_file) {
+        f = add(r, DOCTOR_SEAL, DOCTOR_ERROR, m,
+                "%s is sealed, because it has an unreadable or wrong seal key file", m->name);
+        f->action = "Copy the key file from another member or from your own copy to the path in "
+                    "--seal-key-file, with mode 600, and restart the member.";
+    } else {
+        f = add(r, DOCTOR_SEAL, DOCTOR_WARNING, m, "%s is sealed", m->name);
+        f->action = arena_format(r->arena,
+                                 "If an operator sealed it, run confman seal unseal against it. To "
+                                 "see what it is waiting for: confman seal status --endpoint %.*s",
+                                 (int)strcspn(client, ","), client);
+    }
+    f->action = arena_format(
+        r->arena, "It cannot read or write secrets, or renew its certificate.%s %s",
+        leader_sealed ? " While the leader is sealed, key rotations wait." : "", f->action);
+}
+
 static void check_seal(struct doctor_report *r, const struct doctor_member *m)
 {
-    /* Use a placeholder if the member has not published its client address yet. */
-    const char *client = m->client[0] ? m->client : "HOST:PORT";
     struct span missing = r->cluster->missing_key;
     if (m == r->cluster->self && missing.len)
         add(r, DOCTOR_SEAL, DOCTOR_ERROR, NULL, "The %s key (%.*s) is missing",
@@ -493,23 +553,15 @@ static void check_seal(struct doctor_report *r, const struct doctor_member *m)
                          "If the key service is down or loses its key, no backup can be opened. "
                          "Create a recovery key: confman seal migrate %s --recovery-key",
                          r->cluster->seal_without_recovery);
-    if (m->bad_seal_file)
+    if (m->facts.sealed)
+        report_sealed(r, m);
+    else if (m->bad_seal_file)
         add(r, DOCTOR_SEAL, DOCTOR_ERROR, m, "%s has an unreadable or wrong seal key file", m->name)
             ->action =
             "Do not restart it: it may have the last copy of the key. Restore the files that "
             "--seal-key-file and --seal-key-file-previous name, with mode 600, or see "
             "docs/runbooks/sealed.md. If you are replacing the key or the seal, update these "
             "settings and then restart it.";
-    if (m->facts.sealed)
-        add(r, DOCTOR_SEAL, DOCTOR_WARNING, m, "%s is sealed", m->name)->action =
-            arena_format(r->arena,
-                         "It cannot read or write secrets.%s If an operator sealed it, run confman "
-                         "seal unseal against it. To see what it is waiting for: confman seal "
-                         "status --endpoint %.*s",
-                         m->id == r->cluster->leader
-                             ? " It is the leader, so key rotations wait until it is unsealed."
-                             : "",
-                         (int)strcspn(client, ","), client);
 }
 
 /* ---- settings ---- */
@@ -791,4 +843,5 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
         check_environments(out);
     }
     check_guards(out);
+    doctor_group_findings(out);
 }

@@ -142,6 +142,7 @@ struct doctor_finding {
     enum doctor_check check;
     enum doctor_severity severity;
     const struct doctor_member *member; /* NULL if it concerns the whole cluster */
+    uint64_t others; /* further members that have this problem: a bit for each index in `members` */
     const char *title, *action;
     int64_t since_ms; /* 0 if unknown */
     struct doctor_finding *next;
@@ -177,6 +178,12 @@ void doctor_list_certificates(const struct peer_facts *f,
 int64_t doctor_member_lag(const struct doctor_cluster *c, const struct doctor_member *m);
 void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
                             struct doctor_report *out);
+
+/* ---- group.c ---- */
+
+/* Merges the findings whose texts differ only in the member's name. A rule that is about a shared
+ * cause gets one finding for it by giving each member the same words. */
+void doctor_group_findings(struct doctor_report *r);
 
 /* ---- report.c ---- */
 

@@ -247,6 +247,44 @@ TEST(doctor_load_and_seal)
     EXPECT(says("audit log") && says("81 of its 100") && says("z is sealed"));
 }
 
+static size_t count_findings(void)
+{
+    size_t n = 0;
+    for (const char *at = json; (at = strstr(at, "\"severity\"")) != NULL; at++)
+        n++;
+    return n;
+}
+
+TEST(doctor_reports_an_expiring_ca_once)
+{
+    reset();
+    for (struct doctor_member *m = a; m <= z; m++)
+        m->facts.certificate_end_s = m->facts.peer_certificate_end_s = m->facts.peer_ca_end_s =
+            NOW_S + 5 * DAY_S;
+    EXPECT(says("peer CA certificate of a expires in 5 days (also b, z)") && count_findings() == 1);
+    EXPECT(says("--cert-file and --peer-cert-file and --peer-trusted-ca-file"));
+    c.has_ca = true;
+    c.ca_end_s = NOW_S + 5 * DAY_S;
+    EXPECT(says("\"The cluster CA expires in 5 days\"") && count_findings() == 1);
+    EXPECT(says("\"member\":\"a\",\"other_members\":[\"b\",\"z\"]"));
+    c.now_ms += 8 * DAY_S * INT64_C(1000);
+    b->tls_fault.renewal = true;
+    EXPECT(says("The cluster CA expired 3 days ago") && count_findings() == 1);
+}
+
+TEST(doctor_groups_only_equal_findings)
+{
+    reset();
+    a->facts.store_bytes = z->facts.store_bytes = 85 << 20;
+    b->facts.store_bytes = 95 << 20;
+    EXPECT(says("store of a is 85% full (also z)") && says("store of b is 95% full\""));
+    reset();
+    a->facts.sealed = b->facts.sealed = z->facts.sealed = a->tls_fault.renewal = true;
+    EXPECT(says("a is sealed (also b, z)") && count_findings() == 1);
+    z->bad_seal_file = true;
+    EXPECT(says("a is sealed (also b)") && says("z is sealed, because") && count_findings() == 2);
+}
+
 TEST(doctor_fenced_home_is_not_writable)
 {
     struct peer_region_alarm alarm = { .kind = SPAN("away"), .text = SPAN("No majority") };

@@ -121,8 +121,8 @@ enum err seal_unwrap_key(struct node *n, const uint8_t *by, struct span aad, str
 /* True if this node has the seal key that decrypts the root keys. Before root keys exist, having
  * any seal key is enough. */
 bool seal_is_unsealed(struct node *n);
-/* True if a seal key file is unreadable, or the files no longer have the key that is in use. The
- * next start would then fail, or leave the member sealed. */
+/* True if a seal key file is unreadable, or the files lack the key that opens the seal. The member
+ * is then sealed, or would be after its next start, or would not start. */
 bool seal_has_bad_key_file(struct node *n);
 /* Decrypts the root key whose id is `by`, or the newest if `by` is NULL. Errors:
  * - ERR_SEALED.

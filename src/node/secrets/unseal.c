@@ -63,7 +63,7 @@ bool seal_has_bad_key_file(struct node *n)
     char why[CIPHER_WHY_MAX];
     struct secret_keys roots = { 0 };
     bool readable = true;
-    bool lacks_key = files[0][0] && !seal_find_config(n) && seal_is_unsealed(n) &&
+    bool lacks_key = files[0][0] && !seal_find_config(n) &&
                      seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n;
     for (int i = 0; i < 2 && readable && files[i][0]; i++) {
         readable = cipher_key_file(files[i], key, why) == ERR_OK;

@@ -75,11 +75,16 @@ const char *health_member_state(const json_t *member)
 void health_add_member_cells_to_table(struct table *t, const json_t *member)
 {
     static const char *const numbers[] = { "lag", "version", "disk_free_bytes" };
-    table_add_cell(t, "%s", health_member_state(member));
+    const char *state = health_member_state(member);
+    bool sealed = jsonr_get_bool(member, "sealed");
+    /* A pipe still gets state=up, because scripts wait for that before they unseal a member. */
+    table_add_cell(t, "%s%s", state, sealed ? ", sealed" : "");
+    table_add_cell(t, "%s", state);
     for (size_t i = 0; i < sizeof(numbers) / sizeof(*numbers); i++) {
         if (json_object_get(member, numbers[i]))
             table_add_cell(t, "%lld", jsonr_get_integer(member, numbers[i]));
         else
             table_add_cell(t, "%s", member ? "-" : "");
     }
+    table_add_cell(t, "%s", sealed ? "true" : "");
 }

@@ -24,9 +24,11 @@ const char *health_member_state(const json_t *member);
  * entry in the health report, or NULL if there is none. */
 /* clang-format off */
 #define HEALTH_COLUMNS                                                                             \
-    { "STATE", " state=%s", .optional = true },                                                    \
+    { "STATE", NULL, .optional = true },                                                           \
+    { NULL, " state=%s", .optional = true },                                                       \
     { "LAG", " lag=%s", .optional = true },                                                        \
     { "CLUSTER VERSION", " version=%s", .optional = true },                                        \
-    { "DISK FREE", " disk_free_bytes=%s", .kind = COLUMN_SIZE, .optional = true }
+    { "DISK FREE", " disk_free_bytes=%s", .kind = COLUMN_SIZE, .optional = true },                 \
+    { NULL, " sealed=%s", .optional = true }
 /* clang-format on */
 void health_add_member_cells_to_table(struct table *t, const json_t *member);

@@ -129,6 +129,7 @@ static void write_member(struct jsonw *w, const struct pb_member *m, const json_
     jsonw_put_text(w, "client", first(m->client_urls, m->n_client_urls));
     jsonw_put_string_if_set(w, "role", jsonr_get_string(health, "role"));
     jsonw_put_string_if_set(w, "state", jsonr_get_string(health, "state"));
+    jsonw_put_bool_if_set(w, "sealed", jsonr_get_bool(health, "sealed"));
     for (size_t i = 0; i < sizeof(numbers) / sizeof(*numbers); i++)
         if (json_object_get(health, numbers[i]))
             jsonw_put_number(w, numbers[i], jsonr_get_integer(health, numbers[i]));
