@@ -17,6 +17,7 @@
 # make compare AGAINST=COMMIT   every route and verb must behave as in that commit or binary; T=vault selects
 # make page        the page at /ui/ in Chromium: main paths, accessibility; PICTURES=docs/ui makes new ones
 # make conformance the black-box suite, and those of packaged clients, on Debian's etcd and ./confman
+# make arm64       cross-compile build/arm64/confman, and test it under qemu
 # make formal      spin checks the model of Raft: minutes; T=ask_early runs one search
 # make soak        what takes long: 50 kill rounds, 100,000 compared operations, 60 s of each fuzz
 # make bench       ./confman beside Debian's etcd on this machine; NODES=3: clusters of both
@@ -35,6 +36,7 @@
 MODE  ?= release
 CC_fuzz = clang-14
 CC_tsan = clang-14
+CC_arm64 = aarch64-linux-gnu-gcc --sysroot=build/sysroot-arm64
 CC     = $(or $(CC_$(MODE)),gcc)
 # `make check` sets WERROR=-Werror. A new warning of another compiler must not stop a user's build.
 WARN   = -std=c11 -D_GNU_SOURCE -Wall -Wextra $(WERROR) -Wshadow -Wconversion -Wstrict-prototypes \
@@ -43,7 +45,11 @@ WARN   = -std=c11 -D_GNU_SOURCE -Wall -Wextra $(WERROR) -Wshadow -Wconversion -W
 # For x86, gcc clears and copies structs with `rep`, which is slow to start; libc's functions are not.
 STRINGS      := $(shell f=-mstringop-strategy=libcall; \
                         $(CC) $$f -E -x c /dev/null >/dev/null 2>&1 && echo $$f)
+# Members must compute the same results on every processor, so others get x86's signed char, and
+# round a product before they add it.
+LIKE_X86     := $(if $(filter x86_64-%,$(shell $(CC) -dumpmachine)),,-fsigned-char -ffp-contract=off)
 FLAGS_release = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong $(STRINGS)
+FLAGS_arm64   = $(FLAGS_release) -g1
 FLAGS_lto     = $(FLAGS_release) -flto=auto -g1 -ffunction-sections
 # Places frequently used functions together, if the linker supports such a script.
 LAYOUT_lto    = $(shell f=-Wl,-T,tools/hot.ld; echo 'int main(void) { return 0; }' | \
@@ -61,7 +67,7 @@ FLAGS_tsan    = -O0 -g1 -fsanitize=thread
 FLAGS_cov     = -O0 -g --coverage -fprofile-update=atomic -fdata-sections
 FLAGS_fuzz    = -O1 -g -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=all
 O      = build/$(MODE)
-CFLAGS = -pipe $(WARN) $(FLAGS_$(MODE)) $(DEFINES) -Isrc -I$O/gen -MMD -MP
+CFLAGS = -pipe $(WARN) $(LIKE_X86) $(FLAGS_$(MODE)) $(DEFINES) -Isrc -I$O/gen -MMD -MP
 LIBS   = $(LDFLAGS) -lnghttp2 -lssl -lcrypto -ljansson -lwslay -lyaml -lexpat -lz -lzstd -lcrypt -lpcre2-8 -lmaxminddb -lpthread
 PREFIX ?= /usr/local
 LIBDIR ?= $(PREFIX)/lib
@@ -275,6 +281,10 @@ race: libconfman
 conformance: all
 	@tools/deps.sh conformance
 	+@tests/run.sh conformance
+arm64:
+	@tools/deps.sh arm64
+	@tools/sysroot.sh arm64 build/sysroot-arm64
+	+@tests/run.sh qemu
 compat:
 	@tools/deps.sh check
 	@tests/run.sh compat $(if $(R),--release '$(R)') $(if $(P),--part '$(P)') -k '$(T)'
@@ -353,7 +363,7 @@ INSTALLED = "$(ROOT)/bin/confman" "$(ROOT)/include/confman.h" "$(ROOT)/share/man
             "$(DESTDIR)$(LIBDIR)/libconfman.so.$(SOVERSION)" "$(DESTDIR)$(LIBDIR)/libconfman.so" \
             "$(DESTDIR)$(LIBDIR)/libconfman.a" "$(DESTDIR)$(LIBDIR)/pkgconfig/libconfman.pc" \
             "$(DESTDIR)$(UNITDIR)/confman.service" "$(ROOT)/$(BASHDIR)/confman" \
-            "$(DESTDIR)$(UNITDIR)/confman-agent.service" \
+            "$(DESTDIR)$(UNITDIR)/confman-agent.service" "$(ROOT)/lib/sysusers.d/confman.conf" \
             "$(ROOT)/$(ZSHDIR)/_confman" "$(ROOT)/$(FISHDIR)/confman.fish"
 install: binary libconfman
 	install -D -m 755 $(BINARY) "$(ROOT)/bin/confman"
@@ -368,11 +378,14 @@ install: binary libconfman
 		install -D -m 644 /dev/stdin "$(DESTDIR)$(UNITDIR)/confman.service"
 	sed 's:/usr/bin/:$(PREFIX)/bin/:' contrib/confman-agent.service | \
 		install -D -m 644 /dev/stdin "$(DESTDIR)$(UNITDIR)/confman-agent.service"
+	install -D -m 644 contrib/confman.sysusers "$(ROOT)/lib/sysusers.d/confman.conf"
 	install -D -m 644 docs/confman.1 "$(ROOT)/share/man/man1/confman.1"
 	$(BINARY) completion bash | install -D -m 644 /dev/stdin "$(ROOT)/$(BASHDIR)/confman"
 	$(BINARY) completion zsh | install -D -m 644 /dev/stdin "$(ROOT)/$(ZSHDIR)/_confman"
 	$(BINARY) completion fish | install -D -m 644 /dev/stdin "$(ROOT)/$(FISHDIR)/confman.fish"
 	@test -n "$(DESTDIR)" || ldconfig # so that programs find the library
+	@test -n "$(DESTDIR)" || ! command -v systemd-sysusers >/dev/null || \
+		SYSTEMD_NSS_DYNAMIC_BYPASS=1 systemd-sysusers - <contrib/confman.sysusers # see confman.postinst
 uninstall:
 	rm -f $(INSTALLED)
 	@test -n "$(DESTDIR)" || ldconfig
@@ -397,7 +410,7 @@ format:
 	clang-format-14 -i $$(git ls-files '*.c' '*.h')
 help: ; @sed -n 's/^# make/make/p' Makefile
 clean: ; rm -rf build confman
-.PHONY: all binary libconfman objects fuzzers run demo test check tidy lint unit stories server cluster fuzz mutants race compat compare page conformance formal soak bench cover install uninstall deb \
+.PHONY: all binary libconfman objects fuzzers run demo test check tidy lint unit stories server cluster fuzz mutants race compat compare page conformance arm64 formal soak bench cover install uninstall deb \
         dist release docs format help clean always
 # What is generated is kept, also when a build stops half-way.
 .SECONDARY:

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs one stage of tests for the Makefile: run.sh test|check|heavy|cover|conformance. Each step
-# leaves its log in build/STAGE, and the run ends with one line "N passed, N failed, N skipped".
+# Runs one stage of tests for the Makefile: run.sh test|check|heavy|cover|conformance|qemu. Each
+# step leaves its log in build/STAGE, and the last line is "N passed, N failed, N skipped".
 # run.sh totals FOLDER... prints that line for stages that have run.
 # run.sh compat OPTION... passes the options to tests/compat/run.py.
 # shellcheck disable=SC2086 # $make, $pytest and $serial are commands with their options
@@ -197,10 +197,21 @@ stage_conformance() {
         cluster/release_differ vault/import_differential secrets/database_mariadb; do
         step "${suite#*/}" $serial "tests/$suite.py"
     done
+    step systemd_units $serial tests/cluster/systemd_units.py
     step mesh $serial tests/mesh
     step schema tests/schema/run
     step alerts sh -c 'cd contrib/prometheus && promtool check rules alerts.yml &&
         promtool test rules alerts_test.yml'
+}
+
+stage_qemu() {
+    step build $make MODE=arm64 build/arm64/confman build/arm64/unit || return
+    step build_native $make MODE=quick build/quick/confman || return
+    in_memory step unit qemu-aarch64 -L build/sysroot-arm64 build/arm64/unit
+    in_memory step black_box env CONFMAN_BIN=tests/qemu_confman.sh $pytest \
+        -m 'not check and not soak and not cluster' tests/config/rest_test.py \
+        tests/flags/flag_test.py tests/secrets/secret_test.py tests/services/dns_test.py
+    in_memory step with_native env CONFMAN_BIN=build/quick/confman $pytest tests/cluster/arm64.py
 }
 
 stage=${1:-}
@@ -213,7 +224,7 @@ compat)
     shift
     in_memory tests/py tests/compat/run.py "$@"
     ;;
-test | check | heavy | cover | conformance)
+test | check | heavy | cover | conformance | qemu)
     logs=build/$stage
     rm -rf "$logs"
     mkdir -p "$logs"
@@ -223,7 +234,7 @@ test | check | heavy | cover | conformance)
     totals "$logs"
     ;;
 *)
-    echo "usage: tests/run.sh test|check|heavy|cover|conformance|compat|totals" >&2
+    echo "usage: tests/run.sh test|check|heavy|cover|conformance|qemu|compat|totals" >&2
     exit 2
     ;;
 esac

@@ -13,7 +13,8 @@ for library in libjansson.so.4 libwslay.so.1 libyaml-0.so.2 libexpat.so.1 libmax
     install -D -m 644 "$path" "$tree/lib/$library"
 done
 install -D -m 644 docs/confman.1 "$tree/share/man/man1/confman.1"
-install -m 644 README.md LICENSE contrib/confman.service contrib/confman-agent.service "$tree"
+install -m 644 README.md LICENSE contrib/confman.service contrib/confman-agent.service \
+    contrib/confman.sysusers "$tree"
 # The licences of what is included.
 for package in libnghttp2-dev libjansson-dev libyaml-dev libexpat1-dev libmaxminddb-dev \
     libwslay-dev libjs-codemirror libjs-chart.js libjs-marked; do

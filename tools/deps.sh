@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs the Debian packages that are missing, and nothing else:
-# deps.sh [--list] build|run|test|check|conformance|bench|soak|format|deb.
+# deps.sh [--list] build|run|test|check|conformance|bench|soak|format|deb|arm64.
 # --list only names them. --check installs nothing: it names what is missing, and how to get it.
 #   build   what it takes to build and run       test    that, and what `make test` uses
 #   check   test, linters, Chromium, the SDKs' toolchains, and servers such as PostgreSQL
@@ -8,6 +8,7 @@
 #   bench   check, wrk, h2load                   deb     build, and what makes packages
 #   soak    check, Patroni and spin
 #   format  clang-format alone                   run     build, and the README's curl and etcdctl
+#   arm64   test, the cross compiler and qemu
 # Silent and quick when all is there. Says what it does; uses sudo when it is not run by root.
 set -eu
 
@@ -26,7 +27,8 @@ check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy 
        protobuf-compiler-grpc python3-pip python3-venv maven openjdk-17-jdk-headless"
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
         python3-fixtures python3-ddt patroni prometheus pngquant gdnsd bird2
-        libmaxmind-db-writer-perl musl-tools mariadb-server-core mariadb-client-core"
+        libmaxmind-db-writer-perl musl-tools mariadb-server-core mariadb-client-core
+        systemd systemd-container libnss-systemd build-essential debhelper dpkg-dev"
 
 list=
 [ "${1:-}" != --list ] || { list=1 && shift; }
@@ -42,7 +44,8 @@ bench) want="$build $test $check wrk nghttp2-client" ;;
 soak) want="$build $test $check patroni spin" ;;
 format) want="clang-format-14" ;;
 deb) want="$build build-essential debhelper dpkg-dev" ;;
-*) echo "usage: tools/deps.sh build|run|test|check|conformance|bench|soak|format|deb" >&2
+arm64) want="$build $test gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" ;;
+*) echo "usage: tools/deps.sh build|run|test|check|conformance|bench|soak|format|deb|arm64" >&2
     exit 2 ;;
 esac
 

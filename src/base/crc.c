@@ -4,6 +4,10 @@
 #if defined(__x86_64__)
 #include <nmmintrin.h>
 #include <wmmintrin.h>
+#elif defined(__aarch64__) && !defined(__clang__) /* clang 14 needs -march for these functions */
+#define HARDWARE_ARM
+#include <arm_acle.h>
+#include <sys/auxv.h>
 #endif
 
 static uint32_t table_step(uint32_t crc, uint8_t c)
@@ -73,6 +77,18 @@ __attribute__((target("sse4.2,pclmul"))) static uint32_t in_lanes(uint32_t crc, 
     }
     return fast(crc, p, len);
 }
+#elif defined(HARDWARE_ARM)
+__attribute__((target("+crc"))) static uint32_t fast(uint32_t crc, const uint8_t *p, size_t len)
+{
+    for (; len >= 8; p += 8, len -= 8) {
+        uint64_t word;
+        memcpy(&word, p, 8);
+        crc = __crc32cd(crc, word);
+    }
+    while (len--)
+        crc = __crc32cb(crc, *p++);
+    return crc;
+}
 #endif
 
 uint32_t crc32c(uint32_t crc, const void *data, size_t len)
@@ -82,6 +98,9 @@ uint32_t crc32c(uint32_t crc, const void *data, size_t len)
     if (len >= 3 * LANE && __builtin_cpu_supports("sse4.2") && __builtin_cpu_supports("pclmul"))
         return ~in_lanes(~crc, p, len);
     if (__builtin_cpu_supports("sse4.2"))
+        return ~fast(~crc, p, len);
+#elif defined(HARDWARE_ARM)
+    if (getauxval(AT_HWCAP) & HWCAP_CRC32)
         return ~fast(~crc, p, len);
 #endif
     return ~plain(~crc, p, len);

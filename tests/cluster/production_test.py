@@ -5,12 +5,9 @@ CONFMAN_TRANSCRIPT names a file that gets these commands and their output.
 """
 import json
 import os
-import pathlib
 import re
 import shutil
 import signal
-import subprocess
-import tempfile
 import textwrap
 import time
 import unittest
@@ -18,7 +15,7 @@ import unittest
 import pytest
 
 from lib import manual
-from lib.hosts import Network, unit_command
+from lib.hosts import Network
 from lib.isolated import isolated
 from lib.node import confman_only, wait_until
 
@@ -317,21 +314,3 @@ class Production(unittest.TestCase):
 
     def assert_has_secret(self, host):
         self.assertEqual(host.run("confman secret get db").stdout, "password=kept\n")
-
-
-@confman_only
-@unittest.skipIf(os.getuid(), "only root can give files to another user")
-class Unit(unittest.TestCase):
-    def test_the_service_gets_the_files_that_root_has_added(self):
-        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-        state, link, outside = folder / "private", folder / "confman", folder / "outside"
-        (state / "data").mkdir(parents=True)
-        (state / "data/identity").touch()
-        outside.touch()
-        (state / "link").symlink_to(outside)
-        link.symlink_to(state)  # as systemd lays it out for a dynamic user
-        os.chown(state, 61234, 61234)
-        subprocess.run([word.replace("/var/lib/confman", str(link))
-                        for word in unit_command("ExecStartPre")], check=True)
-        self.assertEqual([path.stat().st_uid for path in (state / "data/identity", outside)],
-                         [61234, 0])

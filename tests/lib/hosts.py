@@ -19,7 +19,7 @@ COMMAND_SECONDS = 120
 
 
 def unit_command(setting):
-    """The words of an Exec line of the systemd unit."""
+    """The words of the first such Exec line of the systemd unit."""
     unit = pathlib.Path(ROOT, "contrib/confman.service").read_text(encoding="utf-8")
     line = re.search(r"^%s=[-+]*(.*)" % setting, unit.replace("\\\n", " "), re.M)[1]
     return shlex.split(line.replace("$$", "$").replace("/usr/bin/confman", "confman"))
