@@ -125,6 +125,8 @@ def boot(root: Path) -> Iterator[Container]:
         try:
             wait_until(lambda: box.attempt("systemctl is-active basic.target").returncode == 0,
                        SECONDS, "the container has booted")
+            # Images have this file to keep packages from stopping services; servers do not.
+            box.run("rm -f /usr/sbin/policy-rc.d")
             yield box
         finally:
             os.kill(int(box.pid), signal.SIGKILL)
