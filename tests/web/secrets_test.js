@@ -11,7 +11,7 @@ module.exports = {
       return (await fetch("/v1/seal/seal", { method: "POST", headers, body: "{}" })).status;
     });
     assert.strictEqual(status, 200);
-    await page.visit("#/");
+    await page.visit("#/overview");
     await page.see("up, sealed");
     await page.visit("#/secrets");
     await page.see("because an operator sealed this member");
