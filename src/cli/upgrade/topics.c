@@ -17,12 +17,6 @@ const struct topic upgrade_topics[] = {
           "If you wrote your own subscriber, send the label `boot_id`, so that rollouts detect its "
           "crash loops.",
       } },
-    { "0.4", "systemd", "Servers under systemd",
-      .steps = {
-          "The unit runs as the static user `confman`, which the package and `make install` "
-          "create. With the binary archive, create it as docs/start/install.md shows. Give that "
-          "user any files outside `/var/lib/confman` that the dynamic user owned.",
-      } },
     { "0.4", "off_flags", "Flags that are switched off",
       .prefixes = { "confman/flag/" },
       .steps = {
