@@ -52,8 +52,6 @@ static int run_offline(int argc, char **argv)
     int status = cli_strip_global_options(&argc, argv);
     if (status != 0)
         return status;
-    if (strcmp(argv[0], "snapshot") == 0 && strcmp(argv[1], "verify") == 0)
-        return node_verify_snapshot(argc - 2, argv + 2);
     if (strcmp(argv[0], "snapshot") == 0)
         return node_run_snapshot_command(argc - 1, argv + 1);
     return node_import(argc - 2, argv + 2,
@@ -71,6 +69,8 @@ int main(int argc, char **argv)
         return node_run(argc - 2, argv + 2);
     if (argc > 1 && strcmp(argv[1], "__check-settings") == 0) /* for init and join */
         return node_check_settings(argc - 2, argv + 2);
+    if (argc > 3 && strcmp(argv[1], "__fetch-backup") == 0) /* for init --restore */
+        return node_run_snapshot_command(argc - 1, argv + 1);
     if (argc == 2 && strcmp(argv[1], "__sql") == 0)
         return sql_child_main();
     if (cli_is_offline_subcommand(argc - 1, argv + 1) && !wants_help(argc, argv))

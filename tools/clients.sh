@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs programs that use Consul's, Vault's or Eureka's API and that Debian does not
+# Installs programs that use Consul's, Vault's or Eureka's API, and S3 servers, that Debian does not
 # have, for `make conformance`: into build/clients, from conda-forge, by Go and by pip. Silent and
 # quick when all is there. What cannot be installed here is named, and its tests are left out.
 set -eu
@@ -40,6 +40,21 @@ if [ ! -d "$to/ansible/ansible_collections" ]; then
         ! pip --python /usr/bin/python3 install -q --no-compile --target "$to/ansible" \
             ansible==12.0.0 hvac==2.4.0 py-consul==1.8.0 >"$to/log" 2>&1; then
         echo "clients: no Ansible"
+    fi
+fi
+if [ ! -x "$to/minio/bin/minio" ]; then
+    echo "clients: installing MinIO"
+    if ! command -v micromamba >/dev/null ||
+        ! micromamba create -y -q -p "$to/minio" -c conda-forge minio-server >"$to/log" 2>&1; then
+        echo "clients: no MinIO"
+    fi
+fi
+if [ ! -d "$to/moto/moto" ]; then
+    echo "clients: installing moto"
+    if ! command -v pip >/dev/null ||
+        ! pip --python /usr/bin/python3 install -q --no-compile --target "$to/moto" \
+            'moto[s3]==5.2.7' flask flask-cors >"$to/log" 2>&1; then
+        echo "clients: no moto"
     fi
 fi
 if [ ! -x "$to/bin/consul-template" ]; then

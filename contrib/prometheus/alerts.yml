@@ -211,7 +211,7 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook: docs/runbooks/alerts.md#confmanbackupoverdue
-          summary: "{{ $labels.instance }}: the newest backup is too old"
+          summary: "{{ $labels.instance }}: the newest backup is too old, or was not uploaded"
       - alert: ConfmanRegionCannotWrite
         expr: confman_region_alarm{job="confman", kind=~"home_away|fenced|clock_skew|removed|no_source|standby"} > 0
         for: 1m

@@ -16,13 +16,12 @@ int node_check_settings(int argc, char **argv);
  * when the flags do not fit one another, as etcd has it. */
 int node_run_etcd(int argc, char **argv);
 
-/* `confman snapshot status FILE [--output json]`, and `confman snapshot restore FILE` with
- * parameters of the server: argv from "status" or "restore" on. 0; 1: refused; 2: wrong usage. */
+/* `confman snapshot status|verify|restore|list`, with parameters of the server: argv from that verb
+ * on. Returns the exit status (docs/operate/backup.md).
+ *
+ * `__fetch-backup FILE TARGET` writes the plaintext of a remote or encrypted backup to TARGET, and
+ * does nothing for other files. It prints all messages on standard output. */
 int node_run_snapshot_command(int argc, char **argv);
-
-/* `confman snapshot verify FILE` with the server's seal parameters: argv from FILE on. Returns the
- * exit status (docs/operate/operations.md). */
-int node_verify_snapshot(int argc, char **argv);
 
 /* How a live etcd is asked; main.c gives what the client has for it (cli/cmd/cmd.h). */
 struct import_source {

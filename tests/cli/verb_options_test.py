@@ -55,7 +55,8 @@ ELSEWHERE = {"run", "agent", "watch", "lock", "elect", "lease keep-alive", "serv
              "service sidecar", "service certificate", "sink run", "mirror", "cluster up",
              "init", "join", "reset-root", "sink verify", *NEED_A_DATABASE,
              "sync remove", "sync kubernetes",
-             "snapshot status", "snapshot verify", "snapshot restore", "secret import",
+             "snapshot status", "snapshot verify", "snapshot restore", "snapshot list",
+             "secret import",
              *("import " + kind for kind in "etcd postgres redis consul apollo nacos".split())}
 # These matter only in a state that the fixture does not have.
 NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollout status", "wait"),

@@ -32,7 +32,7 @@ NO_QUORUM = ("runbooks/lost-quorum.md", "The quorum is lost")
 NO_LOGIN = ("runbooks/README.md", "Without a login")
 SEALED = ("runbooks/sealed.md", "A member is sealed")
 EXPIRED_CA = ("runbooks/expired-ca.md", "It has expired")
-LOST_CLUSTER = ("runbooks/lost-cluster.md", "Steps")
+LOST_CLUSTER = ("runbooks/lost-cluster.md", "From a file")
 LOST_PASSWORD = ("runbooks/root-password.md", "Steps")
 LOST_PASSWORD_BY_HAND = ("runbooks/root-password.md", "In a cluster that was set up by hand")
 SEALED_AND_EXPIRED = ("runbooks/sealed.md", "If its certificate has expired")
@@ -56,7 +56,8 @@ class Production(unittest.TestCase):
     def test_by_the_manual(self):
         network = self.enterContext(Network("host1", "host2", "host3", "host4", "us1"))
         self.password_file, self.typed = network.folder / "password", []
-        self.not_run = manual.commands_for_hosts()
+        # runbooks_test.py runs the commands that need a bucket.
+        self.not_run = {line for line in manual.commands_for_hosts() if "s3://" not in line}
         self.addCleanup(self.write_transcript)
         one, two, three, four, abroad = network.hosts
 
@@ -304,7 +305,8 @@ class Production(unittest.TestCase):
         def finds_nothing():
             report = self.ask(host, "doctor")
             problems[:] = report["not_checked"] + [
-                f for f in report["findings"] if f["check"] not in CAUSED_BY_THE_TEST_MACHINE]
+                f for f in report["findings"] if f["check"] not in CAUSED_BY_THE_TEST_MACHINE
+                and "exist only on the members" not in f["title"]]  # see lib/lost_cluster.py
             return not problems
         try:    # The first backup and the members' reports follow the start by a moment.
             self.wait(finds_nothing, "doctor finds nothing")

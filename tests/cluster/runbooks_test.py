@@ -1,4 +1,5 @@
-"""The runbooks for moving a member, and for an expired CA with regions. Needs libfaketime."""
+"""The runbooks for moving a member, a lost cluster, and an expired CA with regions.
+Needs libfaketime."""
 import glob
 import os
 import pathlib
@@ -9,8 +10,10 @@ import unittest
 
 import pytest
 
+from lib.lost_cluster import lose_and_restore_cluster
 from lib.machines import Site
 from lib.node import ROOT, confman_only, wait_until
+from lib.s3 import S3
 
 pytestmark = pytest.mark.cluster
 
@@ -105,3 +108,7 @@ class Runbooks(unittest.TestCase):
         retry(eu, "ca", "finish")
         new.join(retry(eu, "join-token", "create", "--region", "us").strip())
         self.assertEqual(retry(new.start(), "secret", "get", "db"), "k=v\n")
+
+    def test_all_machines_are_lost(self):
+        s3 = self.enterContext(S3())
+        lose_and_restore_cluster(self, s3.environment())

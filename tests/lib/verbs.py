@@ -5,9 +5,11 @@ import json
 import os
 import re
 import shlex
+import shutil
 import subprocess
 
 from lib.node import confman_bin
+from lib.seal import make_key
 
 Verb = collections.namedtuple("Verb", "name effect dry_run yes options")
 FLAG = '{"variants": {"on": true, "off": false}, "defaultVariant": "%s"}'
@@ -266,6 +268,7 @@ seal status
 seal rotate
 seal rewrap
 seal export
+seal confirm-copy seal.key
 seal import x
 seal migrate static
 seal init --renew
@@ -440,6 +443,9 @@ class Fixture:
             os.makedirs(os.path.dirname(os.path.join(self.folder, name)), exist_ok=True)
             with open(os.path.join(self.folder, name), "w", encoding="utf-8") as f:
                 f.write(text)
+        # `seal confirm-copy` needs a key file that others cannot read.
+        shutil.copy(getattr(node, "key_file", None) or make_key(node.folder, "unused.key"),
+                    os.path.join(self.folder, "seal.key"))
 
     def run(self, words, endpoint=None, **more):
         env = {name: value for name, value in os.environ.items() if not name.startswith("XDG_")}

@@ -21,7 +21,7 @@ bool rest_route_accesses_home_region_data(const struct rest_call *c)
     };
     /* Secret requests go to the home region, except that each region seals and unseals itself. */
     if (c->secret)
-        return c->secret->verb == SECRET_ROTATE_ROOT ||
+        return c->secret->verb == SECRET_ROTATE_ROOT || c->secret->verb == SECRET_CONFIRM_COPY ||
                (c->secret->verb != SECRET_STATUS && c->secret->verb < SECRET_INIT);
     /* Administrative mesh requests go to the home region, except that each region issues its own
      * certificates and join tokens. */

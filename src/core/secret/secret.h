@@ -21,6 +21,7 @@
 #define SECRET_ROOT "confman/secret/"
 #define SECRET_SEAL "confman/seal"
 #define SECRET_SEAL_CONFIG "confman/seal-config"
+#define SECRET_SEAL_COPY "confman/seal-copy" /* the data of the last SECRET_CONFIRM_COPY */
 #define SECRET_SETTINGS "confman/namespace/"
 #define SECRET_MESH "confman/mesh/ring/"
 #define SECRET_TRANSIT "confman/transit/"
@@ -153,6 +154,7 @@ enum secret_purpose {
     SECRET_OF_TRANSIT,       /* a key of a ring by that name */
     SECRET_OF_CIPHERTEXT,    /* what such a key sealed for others */
     SECRET_OF_SEAL,          /* a seal key, encrypted by the one that replaced it */
+    SECRET_OF_BACKUP,        /* the key of an encrypted backup */
     SECRET_OF_MATERIAL = 16, /* the material of one version of a transit key */
     SECRET_OF_MESH = 40,     /* the key that seals the mesh's private keys, and what it sealed */
 };
@@ -182,10 +184,11 @@ enum secret_verb {
     SECRET_UNSEAL,  /* with a share, or as at the start */
     SECRET_SEAL_UP, /* this node forgets the seal's key */
     SECRET_ROTATE_ROOT,
-    SECRET_MIGRATE, /* to a key file or a transit; to shares: INIT that renews */
-    SECRET_REWRAP,  /* the seal's key, sealed anew by the transit */
-    SECRET_EXPORT,  /* the seal's configuration, for a cluster that will join as a region */
-    SECRET_IMPORT,  /* data: the text that SECRET_EXPORT returned */
+    SECRET_MIGRATE,      /* to a key file or a transit; to shares: INIT that renews */
+    SECRET_REWRAP,       /* the seal's key, sealed anew by the transit */
+    SECRET_EXPORT,       /* the seal's configuration, for a cluster that will join as a region */
+    SECRET_IMPORT,       /* data: the text that SECRET_EXPORT returned */
+    SECRET_CONFIRM_COPY, /* data: the ID of an operator's copy of the seal key, in hexadecimal */
 };
 
 struct secret_ask {

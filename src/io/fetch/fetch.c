@@ -158,6 +158,20 @@ static size_t take(char *data, size_t one, size_t n, void *context)
     return one * n;
 }
 
+static size_t take_header(char *data, size_t one, size_t n, void *context)
+{
+    struct fetch *f = context;
+    size_t start = strlen("etag:"), end = one * n;
+    if (end < start || strncasecmp(data, "etag:", start) != 0)
+        return one * n;
+    while (start < end && data[start] == ' ')
+        start++;
+    while (start < end && (unsigned char)data[end - 1] <= ' ')
+        end--;
+    snprintf(f->etag, sizeof(f->etag), "%.*s", SPAN_ARG(span_of(data + start, end - start)));
+    return one * n;
+}
+
 static int goes_on(void *context, curl_off_t a, curl_off_t b, curl_off_t d, curl_off_t e)
 {
     const struct fetch *f = context;
@@ -202,6 +216,8 @@ static void set_up(CURL *c, struct fetch *f, char *error)
     lib.curl_easy_setopt(c, CURLOPT_USERAGENT, "confman/" CONFMAN_VERSION);
     lib.curl_easy_setopt(c, CURLOPT_WRITEFUNCTION, take);
     lib.curl_easy_setopt(c, CURLOPT_WRITEDATA, f);
+    lib.curl_easy_setopt(c, CURLOPT_HEADERFUNCTION, take_header);
+    lib.curl_easy_setopt(c, CURLOPT_HEADERDATA, f);
     lib.curl_easy_setopt(c, CURLOPT_ERRORBUFFER, error);
     lib.curl_easy_setopt(c, CURLOPT_FORBID_REUSE, (long)!f->keeps);
     if (f->ca_file && f->ca_file[0])
@@ -214,6 +230,10 @@ static void set_up(CURL *c, struct fetch *f, char *error)
     }
     if (f->form || f->json)
         lib.curl_easy_setopt(c, CURLOPT_POSTFIELDS, f->json ? f->json : f->form);
+    if (f->bytes.data) {
+        lib.curl_easy_setopt(c, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)f->bytes.len);
+        lib.curl_easy_setopt(c, CURLOPT_POSTFIELDS, f->bytes.data);
+    }
     if (f->method)
         lib.curl_easy_setopt(c, CURLOPT_CUSTOMREQUEST, f->method);
     if (f->aws.scope) {
@@ -252,6 +272,7 @@ enum err fetch_do(struct fetch *f)
     curl_off_t retry_after_s = 0;
     const char *disabled = atomic_load(&disabled_reason);
     buf_reset(f->body);
+    f->etag[0] = 0;
     if (disabled && !f->essential) {
         snprintf(f->why, FETCH_WHY_MAX, "%s", disabled);
         return ERR_IO;

@@ -9,13 +9,14 @@
 #include "base/buf.h"
 #include "base/err.h"
 
-enum { FETCH_WHY_MAX = 300, FETCH_HEADERS_MAX = 8 };
+enum { FETCH_WHY_MAX = 300, FETCH_HEADERS_MAX = 8, FETCH_ETAG_MAX = 200 };
 
 /* Texts are the caller's. */
 struct fetch {
     const char *url;
-    const char *form; /* posted as application/x-www-form-urlencoded; NULL: a GET, unless ... */
-    const char *json; /* ... posted as application/json */
+    const char *form;  /* posted as application/x-www-form-urlencoded; NULL: a GET, unless ... */
+    const char *json;  /* ... posted as application/json */
+    struct span bytes; /* ... or, if its data is not NULL, posted as it is */
     const char *headers[FETCH_HEADERS_MAX]; /* "Name: value", more than the usual */
     size_t n_headers;
     const char *method; /* replaces GET or POST; may be NULL */
@@ -23,16 +24,17 @@ struct fetch {
     struct {
         const char *scope, *key_id, *secret;
     } aws;
-    bool essential;          /* is sent even after fetch_disable */
-    bool plain_anywhere;     /* plain HTTP is allowed to other machines, too */
-    const atomic_bool *stop; /* true: gives up within a second; NULL: never */
-    const char *ca_file;     /* whom to trust (PEM); "": the system's authorities */
-    struct span ca_text;     /* the same as text, instead of the file; empty: not given */
-    int64_t timeout_ms;      /* for all of it */
-    size_t bytes_max;        /* of the answer */
-    int status;              /* of the answer */
-    int64_t retry_after_s;   /* the answer's Retry-After header; at most 0 if it has none */
-    struct buf *body;        /* open; gets the answer, of any status */
+    bool essential;            /* is sent even after fetch_disable */
+    bool plain_anywhere;       /* plain HTTP is allowed to other machines, too */
+    const atomic_bool *stop;   /* true: gives up within a second; NULL: never */
+    const char *ca_file;       /* whom to trust (PEM); "": the system's authorities */
+    struct span ca_text;       /* the same as text, instead of the file; empty: not given */
+    int64_t timeout_ms;        /* for all of it */
+    size_t bytes_max;          /* of the answer */
+    int status;                /* of the answer */
+    int64_t retry_after_s;     /* the answer's Retry-After header; at most 0 if it has none */
+    char etag[FETCH_ETAG_MAX]; /* the answer's ETag header, or "" */
+    struct buf *body;          /* open; gets the answer, of any status */
     char why[FETCH_WHY_MAX];
     struct span cert_text, key_text; /* a client certificate and its key (PEM); empty: none */
     bool skip_verify;                /* accepts any certificate of the server */

@@ -10,15 +10,13 @@
 #define CONTEXT "\"EncryptionContext\":{\"application\":\"confman\"}"
 #define ECS_AGENT "http://169.254.170.2"
 
-struct credentials {
-    const char *id, *secret, *token;
-};
-
 /* ---- endpoints ---- */
 
 /* An ARN is arn:PARTITION:kms:REGION:ACCOUNT:RESOURCE. */
 static const char *find_region(struct kms_call *c)
 {
+    if (c->region)
+        return c->region;
     struct span rest = span_text(c->kms->aws_key);
     if (!span_starts(rest, SPAN("arn:")))
         return kms_getenv(c, "AWS_REGION", kms_getenv(c, "AWS_DEFAULT_REGION", ""));
@@ -27,16 +25,19 @@ static const char *find_region(struct kms_call *c)
     return arena_text(&c->arena, span_cut(&rest, ':'));
 }
 
-static const char *find_endpoint(struct kms_call *c, const char *service, const char *variable)
+const char *kms_aws_default_endpoint(struct kms_call *c, const char *service)
 {
     const char *region = find_region(c);
-    const char *given = kms_getenv(c, variable, kms_getenv(c, "AWS_ENDPOINT_URL", NULL));
-    if (given)
-        return kms_join_url(c, given, "/");
     return arena_format(&c->arena, "https://%s.%s.amazonaws.%s/", service, region,
                         strncmp(region, "cn-", 3) == 0     ? "com.cn"
                         : strncmp(region, "eusc-", 5) == 0 ? "eu"
                                                            : "com");
+}
+
+static const char *find_endpoint(struct kms_call *c, const char *service, const char *variable)
+{
+    const char *given = kms_getenv(c, variable, kms_getenv(c, "AWS_ENDPOINT_URL", NULL));
+    return given ? kms_join_url(c, given, "/") : kms_aws_default_endpoint(c, service);
 }
 
 bool kms_aws_validate(struct kms_call *c)
@@ -51,7 +52,7 @@ bool kms_aws_validate(struct kms_call *c)
 
 /* Takes the credentials from the last response. `at` is the path of their object. */
 static bool take_credentials(struct kms_call *c, const char *service, const char *at,
-                             const char *token_field, struct credentials *out)
+                             const char *token_field, struct aws_credentials *out)
 {
     struct arena *a = &c->arena;
     out->id = kms_field(c, arena_format(a, "%sAccessKeyId", at));
@@ -60,7 +61,7 @@ static bool take_credentials(struct kms_call *c, const char *service, const char
     return (out->id[0] && out->secret[0]) || kms_fail(c, "%s returned no credentials", service);
 }
 
-static bool from_environment(struct kms_call *c, struct credentials *out)
+static bool from_environment(struct kms_call *c, struct aws_credentials *out)
 {
     out->id = kms_getenv(c, "AWS_ACCESS_KEY_ID", "");
     out->secret = kms_secret(c, kms_getenv(c, "AWS_SECRET_ACCESS_KEY", ""));
@@ -68,7 +69,7 @@ static bool from_environment(struct kms_call *c, struct credentials *out)
     return out->secret[0] || kms_fail(c, "AWS_ACCESS_KEY_ID is set; set AWS_SECRET_ACCESS_KEY too");
 }
 
-static bool from_web_identity(struct kms_call *c, struct credentials *out)
+static bool from_web_identity(struct kms_call *c, struct aws_credentials *out)
 {
     const char *role = kms_getenv(c, "AWS_ROLE_ARN", NULL);
     if (!role)
@@ -101,7 +102,7 @@ static bool is_container_agent(const char *url)
     return false;
 }
 
-static bool from_container(struct kms_call *c, const char *url, struct credentials *out)
+static bool from_container(struct kms_call *c, const char *url, struct aws_credentials *out)
 {
     const char *service = "the AWS container credentials endpoint";
     const char *token = kms_secret(c, kms_getenv(c, "AWS_CONTAINER_AUTHORIZATION_TOKEN", ""));
@@ -116,7 +117,7 @@ static bool from_container(struct kms_call *c, const char *url, struct credentia
 }
 
 /* IMDSv2 takes three requests: for a session token, the name of the role, and its credentials. */
-static bool from_instance(struct kms_call *c, struct credentials *out)
+static bool from_instance(struct kms_call *c, struct aws_credentials *out)
 {
     const char *service = "the EC2 metadata service";
     if (strcasecmp(kms_getenv(c, "AWS_EC2_METADATA_DISABLED", ""), "true") == 0)
@@ -144,7 +145,7 @@ static bool from_instance(struct kms_call *c, struct credentials *out)
     return kms_send(c, service, &f) && take_credentials(c, service, "", "Token", out);
 }
 
-static bool find_credentials(struct kms_call *c, struct credentials *out)
+static bool find_credentials(struct kms_call *c, struct aws_credentials *out)
 {
     const char *path = kms_getenv(c, "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", NULL);
     const char *url = path ? kms_join_url(c, ECS_AGENT, path)
@@ -159,25 +160,41 @@ static bool find_credentials(struct kms_call *c, struct credentials *out)
            kms_fail(c, "the environment has no AWS credentials, and %s", c->kms->why);
 }
 
+bool kms_aws_find_credentials(struct kms_call *c, struct aws_credentials *out)
+{
+    *out = (struct aws_credentials){ "", "", "" };
+    c->ca_file = kms_getenv(c, "AWS_CA_BUNDLE", NULL);
+    return find_credentials(c, out) &&
+           (!ascii_has_control_char(span_text(out->id)) ||
+            kms_fail(c, "the AWS access key ID contains a control character"));
+}
+
+void kms_aws_sign(struct kms_call *c, const struct aws_credentials *who, const char *service,
+                  struct fetch *f)
+{
+    f->aws.scope = arena_format(&c->arena, "aws:amz:%s:%s", find_region(c), service);
+    f->aws.key_id = who->id;
+    f->aws.secret = who->secret;
+    /* kms_send counts this header, and checks it. */
+    if (who->token[0])
+        f->headers[f->n_headers] = arena_format(&c->arena, "X-Amz-Security-Token: %s", who->token);
+}
+
 /* ---- KMS ---- */
 
 static bool call_kms(struct kms_call *c, const char *action, const char *body)
 {
-    struct credentials who = { "", "", "" };
-    c->ca_file = kms_getenv(c, "AWS_CA_BUNDLE", NULL);
-    if (!find_credentials(c, &who))
+    struct aws_credentials who;
+    if (!kms_aws_find_credentials(c, &who))
         return false;
     struct fetch f = {
         .url = find_endpoint(c, "kms", "AWS_ENDPOINT_URL_KMS"),
         .form = body,
         .headers = { "Content-Type: application/x-amz-json-1.1",
                      arena_format(&c->arena, "X-Amz-Target: TrentService.%s", action) },
-        .aws = { arena_format(&c->arena, "aws:amz:%s:kms", find_region(c)), who.id, who.secret },
+        .n_headers = 2,
     };
-    if (ascii_has_control_char(span_text(who.id)))
-        return kms_fail(c, "the AWS access key ID contains a control character");
-    if (who.token[0])
-        f.headers[2] = arena_format(&c->arena, "X-Amz-Security-Token: %s", who.token);
+    kms_aws_sign(c, &who, "kms", &f);
     return kms_send(c, "AWS KMS", &f);
 }
 

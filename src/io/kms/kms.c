@@ -132,8 +132,9 @@ const char *kms_field(struct kms_call *c, const char *path)
     return json_is_string(value) ? arena_text(&c->arena, jsonr_string_to_span(value)) : "";
 }
 
-static void parse_response(struct kms_call *c)
+void kms_parse_response(struct kms_call *c, struct span body)
 {
+    c->body = trim(c, body);
     char why[XML_WHY_MAX + JSONR_WHY_MAX];
     struct buf converted;
     buf_open(&converted, &c->heap);
@@ -144,7 +145,7 @@ static void parse_response(struct kms_call *c)
     buf_close(&converted);
 }
 
-/* Returns the code and the message of an error, from the fields in which AWS KMS, AWS STS, Key
+/* Returns the code and the message of an error, from the fields in which AWS KMS, AWS STS, S3, Key
  * Vault and Entra put them. */
 static const char *describe_error(struct kms_call *c)
 {
@@ -153,6 +154,8 @@ static const char *describe_error(struct kms_call *c)
                                           "Message",
                                           "ErrorResponse.Error.Code",
                                           "ErrorResponse.Error.Message",
+                                          "Error.Code",
+                                          "Error.Message",
                                           "error.code",
                                           "error.message",
                                           "error",
@@ -173,26 +176,30 @@ bool kms_send(struct kms_call *c, const char *service, struct fetch *f)
         if (ascii_has_control_char(span_text(f->headers[f->n_headers])))
             return kms_fail(c, "a credential for %s contains a control character", service);
     buf_open(&body, &c->heap);
-    f->body = &body;
+    bool parses = !f->body;
+    if (parses) {
+        f->body = &body;
+        f->timeout_ms = REQUEST_TIMEOUT_MS;
+        f->bytes_max = RESPONSE_BYTES_MAX;
+    }
     f->essential = true;
     f->stop = c->kms->stop;
     f->ca_file = c->ca_file;
-    f->timeout_ms = REQUEST_TIMEOUT_MS;
-    f->bytes_max = RESPONSE_BYTES_MAX;
     enum err e = fetch_do(f);
+    bool succeeded = f->status / 100 == 2;
+    if (e == ERR_OK && (parses || !succeeded))
+        kms_parse_response(c, buf_all(f->body));
     f->body = NULL;
-    c->body = trim(c, buf_all(&body));
     buf_close(&body);
     if (e != ERR_OK)
         return kms_fail(c, "cannot reach %s: %s", service, e == ERR_STOPPED ? "stopped" : f->why);
-    parse_response(c);
-    return f->status == 200 ||
+    return succeeded ||
            kms_fail(c, "%s returned HTTP status %d%s", service, f->status, describe_error(c));
 }
 
 /* ---- operations ---- */
 
-static void open_call(struct kms_call *c, struct kms *k)
+void kms_open_call(struct kms_call *c, struct kms *k)
 {
     *c = (struct kms_call){ .kms = k };
     alloc_heap(&c->heap);
@@ -201,7 +208,7 @@ static void open_call(struct kms_call *c, struct kms *k)
     jsonr_use_on_thread(&c->heap);
 }
 
-static bool close_call(struct kms_call *c, bool result)
+bool kms_close_call(struct kms_call *c, bool result)
 {
     json_decref(c->response);
     jsonr_use_on_thread(NULL);
@@ -213,22 +220,23 @@ static bool close_call(struct kms_call *c, bool result)
 bool kms_validate(struct kms *k)
 {
     struct kms_call c;
-    open_call(&c, k);
+    kms_open_call(&c, k);
     if (fetch_load())
-        return close_call(&c, kms_fail(&c, "%s", fetch_load()));
-    return close_call(&c, k->aws_key[0] ? kms_aws_validate(&c) : kms_azure_validate(&c));
+        return kms_close_call(&c, kms_fail(&c, "%s", fetch_load()));
+    return kms_close_call(&c, k->aws_key[0] ? kms_aws_validate(&c) : kms_azure_validate(&c));
 }
 
 bool kms_wrap(struct kms *k, struct span key, struct buf *out)
 {
     struct kms_call c;
-    open_call(&c, k);
-    return close_call(&c, (k->aws_key[0] ? kms_aws_wrap : kms_azure_wrap)(&c, key, out));
+    kms_open_call(&c, k);
+    return kms_close_call(&c, (k->aws_key[0] ? kms_aws_wrap : kms_azure_wrap)(&c, key, out));
 }
 
 bool kms_unwrap(struct kms *k, struct span wrapped, struct buf *out)
 {
     struct kms_call c;
-    open_call(&c, k);
-    return close_call(&c, (k->aws_key[0] ? kms_aws_unwrap : kms_azure_unwrap)(&c, wrapped, out));
+    kms_open_call(&c, k);
+    return kms_close_call(&c,
+                          (k->aws_key[0] ? kms_aws_unwrap : kms_azure_unwrap)(&c, wrapped, out));
 }

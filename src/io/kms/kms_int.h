@@ -13,12 +13,15 @@ struct kms_call {
     struct alloc heap;
     struct arena arena;
     const char *ca_file;
-    const char *body; /* of the last response */
-    json_t *response; /* the same, parsed from JSON or XML; NULL if it is neither */
+    const char *region; /* of AWS; NULL for that of the KMS key */
+    const char *body;   /* of the last response */
+    json_t *response;   /* the same, parsed from JSON or XML; NULL if it is neither */
     const char *secrets[KMS_SECRETS_MAX];
     size_t n_secrets;
 };
 
+void kms_open_call(struct kms_call *c, struct kms *k);
+bool kms_close_call(struct kms_call *c, bool result); /* returns `result` */
 /* Sets the error message, with all secrets masked. Returns false. */
 __attribute__((format(printf, 2, 3))) bool kms_fail(struct kms_call *c, const char *format, ...);
 /* Marks the text as one that no error message may contain, and returns it. */
@@ -33,12 +36,22 @@ const char *kms_join_url(struct kms_call *c, const char *base, const char *path)
 /* True if the text is not empty, and has only letters, digits and characters of `others`. */
 bool kms_is_name(const char *text, const char *others);
 
-/* Sends the request, whose headers end at the first NULL. Returns true for status 200. `service`
- * names the other side in an error message. */
+/* Sends the request, whose headers end at the first NULL. Returns true for a status of 2xx.
+ * `service` names the other side in an error message. A caller that sets f->body also sets the
+ * limits, and a successful response is then not parsed. */
 bool kms_send(struct kms_call *c, const char *service, struct fetch *f);
+void kms_parse_response(struct kms_call *c, struct span body); /* makes it the last response */
 /* Returns a string of the last response, or "". Dots in the path separate nested names. */
 const char *kms_field(struct kms_call *c, const char *path);
 
+struct aws_credentials {
+    const char *id, *secret, *token;
+};
+bool kms_aws_find_credentials(struct kms_call *c, struct aws_credentials *out);
+/* Makes libcurl sign the request. May add a header after the first f->n_headers. */
+void kms_aws_sign(struct kms_call *c, const struct aws_credentials *who, const char *service,
+                  struct fetch *f);
+const char *kms_aws_default_endpoint(struct kms_call *c, const char *service);
 bool kms_aws_validate(struct kms_call *c);
 bool kms_aws_wrap(struct kms_call *c, struct span key, struct buf *out);
 bool kms_aws_unwrap(struct kms_call *c, struct span wrapped, struct buf *out);

@@ -71,6 +71,8 @@ static const char *collect(struct process_filter *f, struct pollfd fds[3], struc
                 into[i]->len += (size_t)n;
         }
         errors->len = errors->len < PROCESS_WHY_MAX ? errors->len : PROCESS_WHY_MAX;
+        if (!f->output_max)
+            buf_reset(f->output);
         if (f->output->len > f->output_max)
             return "its output is too long";
     }

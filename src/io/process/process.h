@@ -107,7 +107,7 @@ struct process_filter {
     char *const *environment; /* NULL: that of this process */
     struct span input;        /* at most PROCESS_INPUT_MAX bytes */
     struct buf *output;
-    size_t output_max;
+    size_t output_max; /* 0: the output is discarded */
     int64_t timeout_ms;
     const atomic_bool *stop;       /* true: give up; may be NULL */
     char why[2 * PROCESS_WHY_MAX]; /* with the beginning of its standard error */

@@ -1,20 +1,31 @@
-/* Scheduled backups. The leader writes a backup when the newest one in its folder is older than the
- * backup interval. The folder is the only record of past backups, so a restart or a new leader
- * needs no other state.
+/* Scheduled backups. Each destination has a schedule and a thread of its own, so one that fails or
+ * hangs delays neither the others nor checkpoints, and its retries push no older backups out.
  *
- * Backups run on their own thread, so that a hanging network mount cannot delay checkpoints. If the
+ * The leader makes a backup when the newest one at the destination is older than the interval. A
+ * folder or bucket is the only record of its backups, so a restart or a new leader needs no other
+ * state. A program cannot be asked, so it gets a backup when a member first leads.
+ *
+ * If the
  * folder shares a disk with the data directory and space is short, old backups are deleted early.
  * If that is not enough, the new backup is skipped. */
 #include "node/backup/backup.h"
+#include <errno.h>
 #include <stdio.h>
+#include <unistd.h>
 #include "base/check.h"
 #include "io/file/file.h"
 #include "node/backup/folder.h"
+#include "node/backup/upload.h"
 #include "node/call/download.h"
 #include "io/thread/thread.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
+#include "node/secrets/secrets.h"
+
+#define NO_SEAL                                                                                    \
+    "backup-url and backup-command need a seal key. Set seal-key-file or another kind of seal "    \
+    "(docs/secrets/seal.md), or allow plain backups with backup-unencrypted"
 
 enum {
     BACKUP_SCAN_S = 60, /* maximum time between folder scans; also the retry delay */
@@ -22,38 +33,56 @@ enum {
     BACKUP_LEAVES_BYTES = 2 * LOG_SEGMENT_BYTES,
 };
 
-struct backups {
+struct schedule {
     struct job job;
     struct node *node;
+    const char *setting;   /* names the destination */
     struct worker *worker; /* NULL after the node has shut down */
     int64_t look_ms, began_ms;
     int64_t newest_s;
     bool busy, failed;
-    bool skipped; /* the last attempt failed for lack of space */
+    bool was_sealed; /* the last attempt failed for lack of the seal key */
+    bool skipped;    /* the last attempt failed for lack of space */
     /* The read barrier that must complete before the due backup can start, or 0 if none. */
     uint64_t barrier;
     /* Arguments and results of the running job. */
-    struct backup_folder folder;
+    struct backup_folder folder; /* `dir` is NULL if the destination is that of `upload` */
+    struct backup_upload upload;
+    struct buf header;
+    uint8_t seal_id[CIPHER_ID]; /* of the seal key that opens the header */
     struct storage_source source;
     int64_t now_s, found_s, interval_s;
     uint64_t wanted_bytes; /* free space needed on the data directory's disk */
     size_t deleted;        /* number of backups deleted to free space */
-    enum err err;
+    enum err err, prune_err;
 };
 
-static void submit(struct backups *b, void (*run)(struct job *), void (*done)(struct job *))
+struct backups {
+    struct schedule schedules[3];
+    size_t n;
+    struct schedule *awaits_checkpoint; /* one at a time; may be NULL */
+    atomic_bool folder_is_remote;
+};
+
+static bool uploads(const struct params *p)
+{
+    return p->backup_url[0] || p->backup_command[0];
+}
+
+static void submit(struct schedule *b, void (*run)(struct job *), void (*done)(struct job *))
 {
     CHECK(b->busy && !b->barrier);
     b->job = (struct job){ .run = run, .done = done };
     thread_submit(b->worker, &b->job);
 }
 
-static void finish_attempt(struct backups *b)
+static void finish_attempt(struct schedule *b)
 {
     struct node *n = b->node;
     int64_t wait_s = n->params.backup_interval_s;
     CHECK(b->busy && !b->barrier);
     b->busy = false;
+    cipher_wipe(b->upload.key, sizeof(b->upload.key));
     b->failed = b->err != ERR_OK;
     b->skipped = b->err == ERR_DISK_FULL;
     if (!b->failed)
@@ -61,20 +90,27 @@ static void finish_attempt(struct backups *b)
     b->look_ms = b->began_ms + 1000 * (wait_s < BACKUP_SCAN_S ? wait_s : BACKUP_SCAN_S);
     n->metrics.backups_failed += b->failed;
     if (b->failed)
-        slog(SLOG_ERROR, "the backup failed and will be retried; check backup-dir", "error=%s",
+        slog(SLOG_ERROR, "the backup failed and will be retried", "check=%s error=%s", b->setting,
              slog_quote(b->folder.why));
+}
+
+static void fail_attempt(struct schedule *b, const char *why)
+{
+    b->err = ERR_UNHEALTHY;
+    snprintf(b->folder.why, sizeof(b->folder.why), "%s", why);
+    finish_attempt(b);
 }
 
 static void write_run(struct job *job)
 {
-    struct backups *b = (struct backups *)job;
+    struct schedule *b = (struct schedule *)job;
     b->err = backup_folder_create_backup(&b->folder, &b->source, b->now_s);
     storage_close_outgoing_checkpoint(&b->source);
 }
 
 static void write_done(struct job *job)
 {
-    struct backups *b = (struct backups *)job;
+    struct schedule *b = (struct schedule *)job;
     if (b->err == ERR_OK) {
         b->newest_s = b->now_s;
         b->node->metrics.backups++;
@@ -83,22 +119,70 @@ static void write_done(struct job *job)
     finish_attempt(b);
 }
 
-static void on_checkpoint(struct node *n, struct storage_source *source)
+static void upload_run(struct job *job)
 {
-    struct backups *b = n->state.backups;
-    if (source && b->worker) {
-        b->source = *source;
-        submit(b, write_run, write_done);
-    } else if (source) {
-        storage_close_outgoing_checkpoint(source);
-    } else if (b->worker) {
-        b->err = ERR_UNHEALTHY;
-        snprintf(b->folder.why, sizeof(b->folder.why), "no checkpoint could be made or read");
-        finish_attempt(b);
-    }
+    struct schedule *b = (struct schedule *)job;
+    b->err = backup_upload_send(&b->upload, &b->source);
+    storage_close_outgoing_checkpoint(&b->source);
+    bool prunes = b->err == ERR_OK && b->upload.url && b->folder.keep != SIZE_MAX;
+    b->prune_err = prunes ? backup_upload_prune(&b->upload, b->folder.keep) : ERR_OK;
 }
 
-static void log_deletions(struct backups *b)
+static void upload_done(struct job *job)
+{
+    struct schedule *b = (struct schedule *)job;
+    char name[BACKUP_NAME_BYTES];
+    if (b->err == ERR_OK) {
+        b->newest_s = b->now_s;
+        b->node->metrics.backup_uploads++;
+        backup_name_format(b->upload.name, BACKUP_SUFFIX, name);
+        slog(SLOG_INFO, "uploaded a backup", "to=%s file=%s", b->setting, name);
+    }
+    if (b->prune_err != ERR_OK)
+        slog(SLOG_WARN, "old backups cannot be deleted from the bucket", "error=%s",
+             slog_quote(b->folder.why));
+    finish_attempt(b);
+}
+
+static bool encrypts(const struct schedule *b)
+{
+    return !b->folder.dir && !b->node->params.backup_unencrypted;
+}
+
+/* Creates the key of the next upload. Returns false if this member has no seal key. */
+static bool create_key(struct schedule *b)
+{
+    cipher_random(b->upload.key, sizeof(b->upload.key));
+    struct span wrapped = secrets_wrap_backup_key(b->node, b->upload.key);
+    buf_reset(&b->header);
+    envelope_write_header(wrapped, &b->header);
+    b->upload.header = buf_all(&b->header);
+    return wrapped.len && seal_get_key_id(b->node, b->seal_id);
+}
+
+/* A backup must not need one seal key for its header, and another for its secrets. */
+static bool seal_has_changed(const struct schedule *b)
+{
+    uint8_t id[CIPHER_ID];
+    return !seal_get_key_id(b->node, id) || memcmp(id, b->seal_id, sizeof(id)) != 0;
+}
+
+static void on_checkpoint(struct node *n, struct storage_source *source)
+{
+    struct schedule *b = n->state.backups->awaits_checkpoint;
+    n->state.backups->awaits_checkpoint = NULL;
+    if (source && b->worker && !n->state.stopping && !(encrypts(b) && seal_has_changed(b))) {
+        b->source = *source;
+        submit(b, b->folder.dir ? write_run : upload_run, b->folder.dir ? write_done : upload_done);
+        return;
+    }
+    if (source)
+        storage_close_outgoing_checkpoint(source);
+    if (b->worker && !n->state.stopping)
+        fail_attempt(b, source ? "the seal has changed" : "no checkpoint could be made or read");
+}
+
+static void log_deletions(struct schedule *b)
 {
     if (b->deleted)
         slog(SLOG_WARN,
@@ -110,7 +194,11 @@ static void log_deletions(struct backups *b)
 
 static void scan_run(struct job *job)
 {
-    struct backups *b = (struct backups *)job;
+    struct schedule *b = (struct schedule *)job;
+    if (!b->folder.dir) {
+        b->err = b->upload.url ? backup_upload_find_newest(&b->upload, &b->found_s) : ERR_OK;
+        return;
+    }
     b->err = backup_folder_find_newest(&b->folder, b->now_s, &b->found_s);
     if (b->err == ERR_OK && b->now_s - b->found_s >= b->interval_s)
         b->err = backup_folder_free_up_space(&b->folder, b->now_s, b->wanted_bytes,
@@ -119,7 +207,7 @@ static void scan_run(struct job *job)
 
 static void scan_done(struct job *job)
 {
-    struct backups *b = (struct backups *)job;
+    struct schedule *b = (struct schedule *)job;
     log_deletions(b);
     b->newest_s = b->found_s;
     if (b->err == ERR_OK && b->now_s - b->newest_s >= b->interval_s) {
@@ -133,35 +221,56 @@ static void scan_done(struct job *job)
 /* Starts the pending backup once a read index confirms that this member's state is current. A
  * leader may be stalled or deposed without knowing it, and its old state must not become the newest
  * backup. */
-static bool begin_when_current(struct node *n)
+static void begin_when_current(struct schedule *b)
 {
-    struct backups *b = n->state.backups;
-    if (!b || !b->barrier || n->state.stopping)
-        return false;
+    struct node *n = b->node;
     CHECK(b->busy);
     if (!replica_is_leader(n)) {
         b->barrier = 0;
         b->busy = false;
-    } else if (read_barrier_has_passed(n, b->barrier)) {
+    } else if (!n->state.backups->awaits_checkpoint && read_barrier_has_passed(n, b->barrier)) {
         b->barrier = 0;
+        b->was_sealed = encrypts(b) && !create_key(b);
+        if (b->was_sealed) {
+            fail_attempt(b, seal_is_unconfigured(n)
+                                ? NO_SEAL
+                                : "this member is sealed, so it cannot encrypt the backup");
+            return;
+        }
+        n->state.backups->awaits_checkpoint = b;
         download_open_checkpoint(n, on_checkpoint);
     }
+}
+
+static bool on_iteration(struct node *n)
+{
+    struct backups *all = n->state.backups;
+    for (size_t i = 0; all && i < all->n && !n->state.stopping; i++)
+        if (all->schedules[i].barrier)
+            begin_when_current(&all->schedules[i]);
     return false;
 }
 
 static void trim_run(struct job *job)
 {
-    struct backups *b = (struct backups *)job;
+    struct schedule *b = (struct schedule *)job;
     /* Ignore failure: if too little space is freed, the member reports its full disk anyway. */
     (void)!backup_folder_free_up_space(&b->folder, b->now_s, b->wanted_bytes, true, &b->deleted);
 }
 
-static void trim_done(struct job *job)
+static void upkeep_done(struct job *job)
 {
-    struct backups *b = (struct backups *)job;
+    struct schedule *b = (struct schedule *)job;
     CHECK(b->busy);
     log_deletions(b);
     b->busy = false;
+}
+
+/* A bucket is asked only when a backup may be due, because each request costs money. */
+static bool may_be_due(const struct schedule *b, int64_t now_s)
+{
+    return b->folder.dir || b->failed || b->newest_s > now_s ||
+           now_s - b->newest_s >= b->node->params.backup_interval_s;
 }
 
 /* Starts a backup if one is due, or deletes old backups if disk space is short. Followers also
@@ -170,24 +279,28 @@ static void trim_done(struct job *job)
  *
  * To estimate the disk space needed, it assumes that the next checkpoint or backup is no larger
  * than the store in memory. */
-static void backups_tick(struct node *n)
+static void tick_schedule(struct schedule *b)
 {
-    struct backups *b = n->state.backups;
-    if (!b || b->busy || n->state.stopping)
-        return;
+    struct node *n = b->node;
+    int64_t now_s = loop_wall_ms(n->loop) / 1000;
     uint64_t size = n->mem.store->used, member_bytes = size + BACKUP_LEAVES_BYTES;
+    if (b->was_sealed && seal_is_unsealed(n)) {
+        b->was_sealed = false;
+        b->look_ms = 0;
+    }
     /* Do not back up a new region that is still waiting for its data. The empty backup would
      * postpone the next one by a whole interval. */
     bool scans = replica_is_caught_up_leader(n) && !cluster_awaits_region(n) &&
-                 loop_now_ms(n->loop) >= b->look_ms;
-    if (!scans && file_free_bytes(n->params.data_dir) >= member_bytes)
+                 loop_now_ms(n->loop) >= b->look_ms && may_be_due(b, now_s);
+    if (!scans && (!b->folder.dir || file_free_bytes(n->params.data_dir) >= member_bytes))
         return;
     b->busy = true;
     b->began_ms = loop_now_ms(n->loop);
-    b->now_s = loop_wall_ms(n->loop) / 1000;
+    b->now_s = b->upload.name.at_s = now_s;
+    b->upload.reserved_bytes = member_bytes;
     /* Keep the known time of the newest backup in case the folder scan fails. A successful scan
      * overwrites found_s. */
-    b->found_s = b->newest_s;
+    b->found_s = b->upload.command && b->newest_s > now_s ? 0 : b->newest_s;
     b->interval_s = n->params.backup_interval_s;
     b->wanted_bytes = member_bytes + (scans ? size : 0);
     /* Do not delete older backups to enforce --backup-keep if the new backup cannot be trusted. Its
@@ -195,7 +308,15 @@ static void backups_tick(struct node *n)
      * CORRUPT alarm. The new backup is still written. */
     bool prunes = replica_clock_is_trusted(n) && !alarm_any(&n->machine.alarms, ALARM_CORRUPT);
     b->folder.keep = prunes ? (size_t)n->params.backup_keep : SIZE_MAX;
-    submit(b, scans ? scan_run : trim_run, scans ? scan_done : trim_done);
+    submit(b, scans ? scan_run : trim_run, scans ? scan_done : upkeep_done);
+}
+
+static void on_tick(struct node *n)
+{
+    struct backups *all = n->state.backups;
+    for (size_t i = 0; all && i < all->n && !n->state.stopping; i++)
+        if (!all->schedules[i].busy)
+            tick_schedule(&all->schedules[i]);
 }
 
 /* ---- the overdue alarm ---- */
@@ -204,66 +325,136 @@ static void backups_tick(struct node *n)
  * - This member's last attempt has failed or hung. A new leader therefore tries a backup before it
  *   raises the alarm.
  * - The newest backup is older than two intervals. This is not required if the disk is too full for
- *   a backup, because waiting would not help. */
-static bool is_overdue(const struct backups *b)
+ *   a backup, because waiting would not help, nor if an upload has failed. */
+static bool is_overdue(const struct schedule *b)
 {
     const struct node *n = b->node;
     int64_t interval_s = n->params.backup_interval_s;
     bool hangs = b->busy && loop_now_ms(n->loop) - b->began_ms > 1000 * interval_s;
+    bool at_once = b->skipped || (b->failed && !b->folder.dir);
     return replica_is_leader(n) && (b->failed || hangs) &&
-           (b->skipped || loop_wall_ms(n->loop) / 1000 - b->newest_s > 2 * interval_s);
+           (at_once || loop_wall_ms(n->loop) / 1000 - b->newest_s > 2 * interval_s);
 }
 
 static void measure(struct node *n, struct gauges *g)
 {
-    const struct backups *b = n->state.backups;
-    g->backup_newest_seconds = b ? (double)b->newest_s : 0;
-    g->backup_overdue = b && is_overdue(b);
+    const struct backups *all = n->state.backups;
+    for (size_t i = 0; all && i < all->n; i++) {
+        const struct schedule *b = &all->schedules[i];
+        if (!i || (double)b->newest_s < g->backup_newest_seconds)
+            g->backup_newest_seconds = (double)b->newest_s;
+        if (is_overdue(b))
+            g->backup_overdue = 1;
+    }
 }
 
 static void health(struct node *n, struct buf *out)
 {
-    const struct backups *b = n->state.backups;
-    if (b && is_overdue(b))
-        buf_text(out, "backup: overdue; check backup-dir and this member's log\n");
+    const struct backups *all = n->state.backups;
+    for (size_t i = 0; all && i < all->n; i++)
+        if (is_overdue(&all->schedules[i]))
+            buf_format(out, "backup: overdue; check %s and this member's log\n",
+                       all->schedules[i].setting);
+}
+
+bool backups_leave_member(const struct node *n)
+{
+    return uploads(&n->params) || (n->state.backups && n->state.backups->folder_is_remote);
 }
 
 /* ---- lifecycle ---- */
 
+static bool check_settings(struct node *n)
+{
+    const struct params *p = &n->params;
+    struct s3 s = { .url = p->backup_url };
+    if (p->backup_url[0] && !s3_validate(&s))
+        return slog_failure("backup-url cannot be used", s.why);
+    return true;
+}
+
+/* A seal in shares is recorded only in the store, which may not be complete yet. If a member starts
+ * in doubt and there is no seal, the backups become overdue instead. */
+static bool can_encrypt(struct node *n)
+{
+    bool joins = (n->params.join[0] || n->params.auto_join) && !n->machine.applied_index;
+    bool in_doubt = joins || replica_log_may_create_seal(n);
+    return !uploads(&n->params) || n->params.backup_unencrypted || in_doubt ||
+           !seal_is_unconfigured(n) || slog_failure("backups cannot be encrypted", NO_SEAL);
+}
+
+static struct schedule *add_schedule(struct node *n, const char *setting)
+{
+    struct schedule *b = &n->state.backups->schedules[n->state.backups->n++];
+    b->node = n;
+    b->setting = setting;
+    b->folder.data_dir = b->upload.data_dir = n->params.data_dir;
+    b->folder.cluster = b->upload.name.cluster = n->header.cluster_id;
+    b->upload.cancelled = &b->folder.cancelled;
+    b->upload.why = b->folder.why;
+    buf_open(&b->header, &n->alloc);
+    b->worker = thread_open(&n->alloc, n->loop, "confman-backup", THREAD_BACKGROUND);
+    return b;
+}
+
+static void probe_run(struct job *job)
+{
+    struct schedule *b = (struct schedule *)job;
+    b->node->state.backups->folder_is_remote = backup_folder_is_remote(&b->folder);
+}
+
 static bool start_backups(struct node *n)
 {
-    if (!n->params.backup_dir[0] || node_is_copy(n))
+    const struct params *p = &n->params;
+    if ((!p->backup_dir[0] && !uploads(p)) || node_is_copy(n))
         return true;
-    struct backups *b = n->state.backups = mem_zero(&n->alloc, sizeof(*b));
-    b->node = n;
-    b->folder.dir = n->params.backup_dir;
-    b->folder.data_dir = n->params.data_dir;
-    b->folder.cluster = n->header.cluster_id;
-    b->worker = thread_open(&n->alloc, n->loop, "confman-backup", THREAD_BACKGROUND);
+    if (!can_encrypt(n))
+        return false;
+    if (p->backup_command[0] && access(p->backup_command, X_OK) != 0)
+        return slog_failure("backup-command must be the path of a program, without arguments",
+                            strerror(errno));
+    n->state.backups = mem_zero(&n->alloc, sizeof(struct backups));
+    if (p->backup_dir[0]) {
+        struct schedule *b = add_schedule(n, "backup-dir");
+        b->folder.dir = p->backup_dir;
+        b->busy = true;
+        submit(b, probe_run, upkeep_done);
+    }
+    if (p->backup_url[0])
+        add_schedule(n, "backup-url")->upload.url = p->backup_url;
+    if (p->backup_command[0])
+        add_schedule(n, "backup-command")->upload.command = p->backup_command;
     return true;
 }
 
 static void end_backups(struct node *n)
 {
-    struct backups *b = n->state.backups;
-    if (!b || !b->worker)
-        return;
-    b->folder.cancelled = true;
-    thread_close(b->worker);
-    b->worker = NULL;
+    struct backups *all = n->state.backups;
+    for (size_t i = 0; all && i < all->n; i++) {
+        struct schedule *b = &all->schedules[i];
+        b->folder.cancelled = true;
+        if (b->worker)
+            thread_close(b->worker);
+        b->worker = NULL;
+        cipher_wipe(b->upload.key, sizeof(b->upload.key));
+    }
 }
 
 static void close_backups(struct node *n)
 {
-    if (n->state.backups)
-        mem_free(&n->alloc, n->state.backups, sizeof(struct backups));
+    struct backups *all = n->state.backups;
+    for (size_t i = 0; all && i < all->n; i++)
+        buf_close(&all->schedules[i].header);
+    if (all)
+        mem_free(&n->alloc, all, sizeof(*all));
 }
 
 const struct subsystem backups_subsystem = { .name = "backups",
+                                             .open = check_settings,
                                              .begin = start_backups,
                                              .end = end_backups,
                                              .close = close_backups,
-                                             .iteration = begin_when_current,
-                                             .tick = backups_tick,
+                                             .iteration = on_iteration,
+                                             .tick = on_tick,
                                              .measure = measure,
                                              .health = health };

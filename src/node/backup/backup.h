@@ -1,6 +1,37 @@
-/* backup: scheduled backups into --backup-dir, which the leader writes. */
+/* backup: the scheduled backups, which the leader writes to --backup-dir and sends to --backup-url
+ * and --backup-command, and the reading of such backups. */
 #pragma once
+#include <limits.h>
+#include "base/err.h"
+#include "base/span.h"
 
+struct node;
 struct subsystem;
 
 extern const struct subsystem backups_subsystem; /* must be listed after connections_subsystem */
+
+/* True if this member sends its backups to another machine, or writes them to a network mount. */
+bool backups_leave_member(const struct node *n);
+
+/* ---- input.c: for commands that run without a server ---- */
+
+enum { BACKUP_URL_BYTES = PATH_MAX };
+
+struct backup_input {
+    char name[BACKUP_URL_BYTES]; /* the file or URL, for messages */
+    char path[PATH_MAX];         /* where this process can read it */
+    bool encrypted;
+    int fd; /* of the temporary file at `path`, or -1 */
+    char why[BACKUP_URL_BYTES + 1024];
+};
+
+/* Opens a file, the s3:// URL of one, or the URL of a prefix, which stands for its newest backup.
+ * The caller closes the input, also after a failure. */
+enum err backup_input_open(struct backup_input *in, const char *name) MUST_CHECK;
+/* Replaces an encrypted input by its plaintext, with the seal settings of `n` or with `shares`.
+ * Returns ERR_SEALED if the seal key is missing, and ERR_SHARE if it is wrong. */
+enum err backup_input_decrypt(struct backup_input *in, struct node *n,
+                              struct span shares) MUST_CHECK;
+void backup_input_close(struct backup_input *in);
+/* Prints the backups under a prefix, oldest first. `why` has STORAGE_WHY_MAX bytes. */
+enum err backup_print_list(const char *url, bool json, char *why) MUST_CHECK;

@@ -1,33 +1,23 @@
 /* Lists, writes, verifies and prunes the backup files in one folder. */
 #include "node/backup/folder.h"
+#include <libgen.h>
+#include <linux/magic.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <time.h>
+#include <sys/vfs.h>
 #include "base/vec.h"
 #include "io/file/file.h"
+#include "node/backup/name.h"
 
-#define STAMP "%Y%m%dT%H%M%SZ"
-#define COMPLETE_SUFFIX ".snap"
 #define PARTIAL_SUFFIX ".part"
 
-enum { NAME_BYTES = 64, PREFIX_BYTES = 25 /* "confman-CLUSTER-" */, COPY_BYTES = 256 << 10 };
-
-static void name_of(const struct backup_folder *f, int64_t at_s, const char *suffix,
-                    char out[NAME_BYTES])
-{
-    time_t at = at_s;
-    struct tm tm;
-    char stamp[24] = "";
-    strftime(stamp, sizeof(stamp), STAMP, gmtime_r(&at, &tm));
-    snprintf(out, NAME_BYTES, "confman-%016llx-%s%s", (unsigned long long)f->cluster, stamp,
-             suffix);
-}
+enum { COPY_BYTES = 256 << 10 };
 
 static void path_of(const struct backup_folder *f, int64_t at_s, const char *suffix,
                     char out[STORAGE_PATH_MAX])
 {
-    char name[NAME_BYTES];
-    name_of(f, at_s, suffix, name);
+    char name[BACKUP_NAME_BYTES];
+    backup_name_format((struct backup_name){ f->cluster, at_s }, suffix, name);
     snprintf(out, STORAGE_PATH_MAX, "%s/%s", f->dir, name);
 }
 
@@ -47,14 +37,10 @@ struct listing {
 static void collect_backup_time(void *context, const char *name)
 {
     struct listing *l = context;
-    struct tm tm = { 0 };
-    char ours[NAME_BYTES];
-    if (strlen(name) <= PREFIX_BYTES || !strptime(name + PREFIX_BYTES, STAMP, &tm))
-        return;
-    int64_t at_s = timegm(&tm);
-    name_of(l->folder, at_s, l->suffix, ours);
-    if (strcmp(name, ours) == 0 && at_s <= l->until_s)
-        VEC_PUSH(&l->times, &l->alloc, at_s);
+    struct backup_name found;
+    if (backup_name_parse(name, l->suffix, &found) && found.cluster == l->folder->cluster &&
+        found.at_s <= l->until_s)
+        VEC_PUSH(&l->times, &l->alloc, found.at_s);
 }
 
 static int newest_first(const void *a, const void *b)
@@ -92,12 +78,27 @@ static enum err prune(struct backup_folder *f, const char *suffix, int64_t until
 
 enum err backup_folder_find_newest(struct backup_folder *f, int64_t now_s, int64_t *out)
 {
-    if (strlen(f->dir) + NAME_BYTES >= STORAGE_PATH_MAX)
+    if (strlen(f->dir) + BACKUP_NAME_BYTES >= STORAGE_PATH_MAX)
         return storage_format_path_error(ERR_BAD_REQUEST, f->why, "backup-dir",
                                          "is too long a path");
     enum err e = file_make_dir(f->dir);
-    return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, SIZE_MAX, out)
+    return e == ERR_OK ? prune(f, BACKUP_SUFFIX, now_s, SIZE_MAX, out)
                        : storage_format_system_error(e, f->why);
+}
+
+bool backup_folder_is_remote(const struct backup_folder *f)
+{
+    static const uint32_t remote[] = { NFS_SUPER_MAGIC,  CIFS_SUPER_MAGIC, SMB2_SUPER_MAGIC,
+                                       CEPH_SUPER_MAGIC, FUSE_SUPER_MAGIC, AFS_FS_MAGIC };
+    char copy[STORAGE_PATH_MAX], *path = copy;
+    struct statfs found = { 0 };
+    snprintf(copy, sizeof(copy), "%s", f->dir);
+    while (statfs(path, &found) != 0 && strlen(path) > 1)
+        path = dirname(path);
+    for (size_t i = 0; i < sizeof(remote) / sizeof(*remote); i++)
+        if ((uint32_t)found.f_type == remote[i])
+            return true;
+    return false;
 }
 
 /* ---- deleting backups when the data directory needs the disk space ---- */
@@ -118,7 +119,7 @@ static uint64_t size_of(const char *path)
 enum err backup_folder_free_up_space(struct backup_folder *f, int64_t now_s, uint64_t wanted_bytes,
                                      bool may_delete, size_t *deleted)
 {
-    struct listing l = { .folder = f, .suffix = COMPLETE_SUFFIX, .until_s = now_s };
+    struct listing l = { .folder = f, .suffix = BACKUP_SUFFIX, .until_s = now_s };
     char path[STORAGE_PATH_MAX];
     if (file_free_bytes(f->data_dir) >= wanted_bytes || !file_same_file_system(f->dir, f->data_dir))
         return ERR_OK;
@@ -128,7 +129,7 @@ enum err backup_folder_free_up_space(struct backup_folder *f, int64_t now_s, uin
     uint64_t free_bytes = file_free_bytes(f->data_dir);
     e = list_files(&l);
     while (e == ERR_OK && may_delete && l.times.n > 1 && free_bytes < wanted_bytes) {
-        path_of(f, l.times.items[--l.times.n], COMPLETE_SUFFIX, path);
+        path_of(f, l.times.items[--l.times.n], BACKUP_SUFFIX, path);
         free_bytes += size_of(path);
         e = file_remove(path);
         *deleted += e == ERR_OK;
@@ -185,7 +186,7 @@ enum err backup_folder_create_backup(struct backup_folder *f, const struct stora
 {
     char part[STORAGE_PATH_MAX];
     path_of(f, now_s, PARTIAL_SUFFIX, part);
-    path_of(f, now_s, COMPLETE_SUFFIX, f->path);
+    path_of(f, now_s, BACKUP_SUFFIX, f->path);
     enum err e = prune(f, PARTIAL_SUFFIX, now_s, 0, NULL); /* leftovers of a killed process */
     if (e == ERR_OK)
         e = copy(f, source, part);
@@ -199,6 +200,6 @@ enum err backup_folder_create_backup(struct backup_folder *f, const struct stora
     e = file_rename(part, f->path);
     if (e == ERR_OK)
         e = file_sync_dir(f->dir);
-    return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, f->keep, NULL)
+    return e == ERR_OK ? prune(f, BACKUP_SUFFIX, now_s, f->keep, NULL)
                        : storage_format_system_error(e, f->why);
 }

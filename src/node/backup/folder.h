@@ -18,6 +18,8 @@ struct backup_folder {
 /* Creates the folder if it is missing. Sets *out to the time of the newest backup not later than
  * now_s, or to 0 if there is none. */
 enum err backup_folder_find_newest(struct backup_folder *f, int64_t now_s, int64_t *out) MUST_CHECK;
+/* True if the folder is, or would be created, on a network file system. */
+bool backup_folder_is_remote(const struct backup_folder *f);
 /* If the folder is on the same file system as data_dir, deletes the oldest backups until
  * wanted_bytes are free. The newest backup is always kept, and nothing is deleted unless may_delete
  * is set. Returns ERR_DISK_FULL if there is still too little space. Adds the number of deleted

@@ -167,6 +167,10 @@ enum err storage_open_outgoing_checkpoint(struct storage *s, struct storage_sour
  * May return ERR_IO. */
 enum err storage_read_outgoing_checkpoint(const struct storage_source *source, uint64_t offset,
                                           void *out, size_t len) MUST_CHECK;
+/* Like storage_open_checkpoint_file, for a checkpoint that is open for sending. */
+enum err storage_load_outgoing_checkpoint(struct storage_load *l,
+                                          const struct storage_source *source,
+                                          char *why) MUST_CHECK;
 void storage_close_outgoing_checkpoint(struct storage_source *source);
 
 /* Starts receiving a checkpoint into a staging file. *offset is where to resume: bytes received

@@ -72,6 +72,15 @@ enum err storage_open_checkpoint_file(struct storage_load *l, const char *path, 
     return e == ERR_OK ? begin_load(l, path, file, why) : storage_format_system_error(e, why);
 }
 
+enum err storage_load_outgoing_checkpoint(struct storage_load *l,
+                                          const struct storage_source *source, char *why)
+{
+    struct file *file;
+    enum err e = file_share(source->file, &file);
+    return e == ERR_OK ? begin_load(l, "the newest checkpoint", file, why)
+                       : storage_format_system_error(e, why);
+}
+
 void storage_close_checkpoint(struct storage_load *l)
 {
     file_close(l->file);

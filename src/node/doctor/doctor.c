@@ -1,5 +1,6 @@
 /* Serves GET /v1/doctor. It requests status data (facts) from the other members, adds data from the
  * replicated state, and responds with the problems found. */
+#include "node/backup/backup.h"
 #include "node/database/database.h"
 #include "node/doctor/doctor.h"
 #include <string.h>
@@ -73,6 +74,9 @@ static void send_facts(struct node *n, uint64_t to, uint64_t id)
     f.facts.id = fault.tls_fault.id = id;
     if (peers_protocol_version(n, to) >= peer_since(PEER_SEAL_FAULT) && seal_has_bad_key_file(n))
         peers_send(n, to, &(struct peer_frame){ .type = PEER_SEAL_FAULT, .seal_fault.id = id });
+    if (peers_protocol_version(n, to) >= peer_since(PEER_BACKUPS_LEAVE) && backups_leave_member(n))
+        peers_send(n, to,
+                   &(struct peer_frame){ .type = PEER_BACKUPS_LEAVE, .backups_leave.id = id });
     if ((fault.tls_fault.reload || fault.tls_fault.renewal) &&
         peers_protocol_version(n, to) >= peer_since(PEER_TLS_FAULT))
         peers_send(n, to, &fault);
@@ -123,7 +127,7 @@ static void add_facts(struct survey *s, uint64_t from, const struct peer_facts *
     }
 }
 
-static void add_fault(struct survey *s, uint64_t from, const struct peer_frame *f)
+static void add_flags(struct survey *s, uint64_t from, const struct peer_frame *f)
 {
     for (size_t i = 0; i < s->cluster.n_members; i++) {
         struct doctor_member *m = &s->cluster.members[i];
@@ -131,8 +135,10 @@ static void add_fault(struct survey *s, uint64_t from, const struct peer_frame *
             continue;
         if (f->type == PEER_TLS_FAULT)
             m->tls_fault = f->tls_fault;
-        else
+        else if (f->type == PEER_SEAL_FAULT)
             m->bad_seal_file = true;
+        else
+            m->backups_leave = true;
     }
 }
 
@@ -146,11 +152,14 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     else if (f->type == PEER_FACTS && (s = find_survey(n, f->facts.id)) != NULL)
         add_facts(s, from, &f->facts);
     else if (f->type == PEER_TLS_FAULT && (s = find_survey(n, f->tls_fault.id)) != NULL)
-        add_fault(s, from, f);
+        add_flags(s, from, f);
     else if (f->type == PEER_SEAL_FAULT && (s = find_survey(n, f->seal_fault.id)) != NULL)
-        add_fault(s, from, f);
-    return f->type == PEER_SEAL_FAULT || f->type == PEER_TLS_FAULT || f->type == PEER_FACTS_ASK ||
-           f->type == PEER_REGION_ALARM || f->type == PEER_FACTS;
+        add_flags(s, from, f);
+    else if (f->type == PEER_BACKUPS_LEAVE && (s = find_survey(n, f->backups_leave.id)) != NULL)
+        add_flags(s, from, f);
+    return f->type == PEER_BACKUPS_LEAVE || f->type == PEER_SEAL_FAULT ||
+           f->type == PEER_TLS_FAULT || f->type == PEER_FACTS_ASK || f->type == PEER_REGION_ALARM ||
+           f->type == PEER_FACTS;
 }
 
 static void finish_waiting(void *context)
@@ -394,6 +403,7 @@ static void add_ca_and_root_key(struct doctor_cluster *c, struct node *n)
     c->region_removed = regions_local_region_removal_reason(n->machine.regions) != 0;
     c->needs_ca = n->params.managed_tls_dir[0] && (c->region_removed || !joins);
     c->missing_key = joins || c->region_removed ? SPAN_NONE : find_missing_key(n);
+    c->seal_key_lacks_copy = seal_key_lacks_copy(n);
     c->seal_without_recovery = seal_type_without_recovery_key(n);
     for (struct doctor_member *m = c->members; m < c->members + c->n_members; m++)
         m->managed_end_s = enroll_member_cert_expiry_s(n, m->id);
@@ -411,6 +421,7 @@ static void respond(struct survey *s)
     struct doctor_report report;
     struct http_answer answer;
     doctor_collect_facts(n, &n->state.doctor->history, &self->facts, &self->tls_fault);
+    self->backups_leave = backups_leave_member(n);
     self->bad_seal_file = seal_has_bad_key_file(n);
     self->reported = true;
     self->state = DOCTOR_UP;

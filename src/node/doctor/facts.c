@@ -4,6 +4,7 @@
 #include "base/time.h"
 #include "base/version.h"
 #include "core/sink/sink.h"
+#include "node/backup/backup.h"
 #include "node/call/call.h"
 #include "node/params/slog.h"
 
@@ -55,7 +56,9 @@ void doctor_collect_facts(struct node *n, const struct facts_history *h, struct 
         .disk_free_bytes = (uint64_t)g.disk_free_bytes,
         .store_bytes = (uint64_t)g.db_bytes,
         .store_bytes_max = (uint64_t)replica_store_bytes_max(n),
-        .backup_interval_s = n->params.backup_dir[0] ? (uint64_t)n->params.backup_interval_s : 0,
+        .backup_interval_s = n->params.backup_dir[0] || backups_leave_member(n)
+                                 ? (uint64_t)n->params.backup_interval_s
+                                 : 0,
         .backup_newest_s = (int64_t)g.backup_newest_seconds,
         .backup_overdue = g.backup_overdue != 0,
         .files = (uint64_t)g.open_fds,

@@ -636,24 +636,59 @@ static void check_backups(struct doctor_report *r)
                                2 * (double)f->backup_interval_s;
     }
     if (known && leader->facts.backup_overdue)
-        add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader, "The backup is overdue")
-            ->action = arena_format(
-            r->arena,
-            "Check --backup-dir and the free disk space on %s. Its log says why the backup failed.",
-            leader->name);
+        add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader, "The backup is overdue")->action =
+            arena_format(r->arena,
+                         leader->backups_leave ? "The log of %s says why the backup or its upload "
+                                                 "failed. It is retried every minute."
+                                               : "Check --backup-dir and the free disk space on "
+                                                 "%s. Its log says why the backup failed.",
+                         leader->name);
     else if (any && known && !has_backups(&leader->facts))
         add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader,
             "No backups are written, because the leader %s has no backup directory", leader->name)
             ->action = "Set --backup-dir on every member.";
     else if (lacking)
         add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "Scheduled backups are off on %s", lacking)
-            ->action = "Set --backup-dir on every member, unless you run confman snapshot save "
+            ->action = "Set --backup-url or --backup-dir on every member, unless you run confman "
+                       "snapshot save "
                        "regularly.";
     if (any && !recent &&
         !(known && (leader->facts.backup_overdue || !has_backups(&leader->facts))))
         add_gap(r, 1u << DOCTOR_BACKUPS, NULL,
                 known ? "the leader has not finished its first backup"
                       : "only the leader knows of them, and it has not reported");
+}
+
+/* Finds what would be lost together with the members. A single server that `confman init` did not
+ * create is taken to be for development. A cluster that never sent backups away gets only advice,
+ * because its operator may copy them in a way that cannot be seen from here. */
+static void check_copies(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    const char *keeping = NULL;
+    bool any_leave = false, matters = c->has_ca || c->n_members > 1;
+    FOR_MEMBERS(m, c)
+    {
+        any_leave = any_leave || m->backups_leave;
+        if (m->reported && has_backups(&m->facts) && !m->backups_leave &&
+            m->version >= peer_since(PEER_BACKUPS_LEAVE))
+            keeping = keeping ? arena_format(r->arena, "%s, %s", keeping, m->name) : m->name;
+    }
+    if (keeping && any_leave)
+        add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, NULL, "Backups are not sent off the machine by %s",
+            keeping)
+            ->action = "Only the leader makes backups, and any member can become the leader. Set "
+                       "the same --backup-url or --backup-command on every member.";
+    else if (keeping && matters)
+        add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "Backups exist only on the members")->action =
+            "They are lost with the members. Set --backup-url or --backup-command on every member; "
+            "see docs/operate/backup.md.";
+    if (c->seal_key_lacks_copy && (matters || any_leave))
+        add(r, DOCTOR_SEAL, DOCTOR_ADVICE, NULL, "The seal key may exist only on the members")
+            ->action =
+            "Without it, the secrets and the uploaded backups are lost. Copy the key file "
+            "to a safe place, apart from the backups, and then run: confman seal "
+            "confirm-copy FILE";
 }
 
 /* ---- rotations, sinks, regions and guards ---- */
@@ -836,6 +871,7 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
     check_recovery(out);
     if (!c->copy) {
         check_backups(out);
+        check_copies(out);
         check_sinks(out);
         check_rotations(out);
         check_leases(out);

@@ -63,6 +63,7 @@ struct doctor_member {
     struct peer_facts facts;
     struct peer_tls_fault tls_fault;
     bool bad_seal_file;
+    bool backups_leave; /* its scheduled backups go to another machine */
     /* The member's clock minus the local clock, and the maximum error of that measurement. */
     int64_t clock_offset_ms, clock_error_ms;
 };
@@ -99,6 +100,7 @@ struct doctor_cluster {
      * none. */
     struct span missing_key;
     const char *seal_without_recovery; /* the seal's type, if it lacks a recovery key; or NULL */
+    bool seal_key_lacks_copy;          /* nobody has confirmed a copy of the seal key file */
     int64_t managed_ttl_s;             /* lifetime of automatically renewed certificates, or 0 */
     unsigned version;
     int64_t revision;

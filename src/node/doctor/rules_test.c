@@ -235,6 +235,27 @@ TEST(doctor_backups)
     EXPECT(says(PROBLEMS) && says("the leader b has no backup directory"));
 }
 
+TEST(doctor_copies_off_the_members)
+{
+    reset();
+    EXPECT(!says("only on the members")); /* members of an earlier release cannot upload */
+    a->version = b->version = z->version = c.version = peer_since(PEER_BACKUPS_LEAVE);
+    c.seal_key_lacks_copy = true;
+    EXPECT(!says(PROBLEMS) && says("Backups exist only on") && says("seal confirm-copy"));
+    a->backups_leave = true;
+    EXPECT(says(PROBLEMS) && says("not sent off the machine by b, z"));
+    b->backups_leave = z->backups_leave = true;
+    c.seal_key_lacks_copy = false;
+    EXPECT(!says(PROBLEMS) && !says("only on the members"));
+    reset();
+    a->version = peer_since(PEER_BACKUPS_LEAVE);
+    c.n_members = c.leader = 1;
+    c.seal_key_lacks_copy = true;
+    EXPECT(!says("only on the members"));
+    c.has_ca = true;
+    EXPECT(says("Backups exist only on") && says("seal confirm-copy"));
+}
+
 TEST(doctor_load_and_seal)
 {
     reset();

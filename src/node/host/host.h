@@ -179,7 +179,7 @@ struct states {
     struct config *config;
     struct draft_scheduler *scheduler;
     struct audit *audit;     /* NULL if the audit log is off */
-    struct backups *backups; /* NULL if --backup-dir is not set */
+    struct backups *backups; /* NULL if no backups are scheduled */
     struct larges *larges;
     struct looks *looks;
     struct rollouts *rollouts;

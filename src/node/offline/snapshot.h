@@ -46,6 +46,12 @@ enum err snapshot_rehearse_restore(const char *file, struct machine *m, char *wh
 
 /* ---- the command line ---- */
 
+/* `confman snapshot status|restore`: argv from that verb on. Reads the backup that argv[1] names
+ * from `path`. Returns the exit status. */
+int snapshot_run_command(int argc, char **argv, const char *path);
+/* Prints an error about the backup `name`, which `why` may call by its temporary `path`. */
+void snapshot_print_error(const char *name, const char *path, const char *why);
+
 /* The options of a restore that are not server parameters. The first three are etcdutl's. */
 struct restore_options {
     int64_t bump;          /* --bump-revision (with --mark-compacted): revisions to skip */

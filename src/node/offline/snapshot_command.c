@@ -8,10 +8,8 @@
 #include "base/check.h"
 #include "core/raft/raft.h"
 #include "io/loop/loop.h"
-#include "io/terminal/terminal.h"
 #include "node/host/new_cluster.h"
 #include "link/peer/peer.h"
-#include "node/node.h"
 #include "node/params/param.h"
 #include "node/offline/snapshot.h"
 #include "wire/json/json.h"
@@ -20,6 +18,23 @@ static int print_error(int status, const char *why)
 {
     fprintf(stderr, "confman snapshot: %s\n", why);
     return status;
+}
+
+void snapshot_print_error(const char *name, const char *path, const char *why)
+{
+    bool names_it = span_starts(span_text(why), span_text(path));
+    fprintf(stderr, "confman snapshot: %s%s\n", names_it ? name : "",
+            why + (names_it ? strlen(path) : 0));
+}
+
+static bool read_backup(const char *name, const char *path, struct machine *m, bool skip_hash,
+                        struct snapshot_info *info)
+{
+    char why[STORAGE_WHY_MAX];
+    bool good = snapshot_read_any(path, m, skip_hash, info, why) == ERR_OK;
+    if (!good)
+        snapshot_print_error(name, path, why);
+    return good;
 }
 
 /* ---- status ---- */
@@ -102,15 +117,14 @@ static void print_status(const struct machine *m, const struct snapshot_info *in
     buf_close(&out);
 }
 
-static int status(struct machine *m, int argc, char **argv)
+static int status(struct machine *m, int argc, char **argv, const char *path)
 {
-    char why[STORAGE_WHY_MAX];
     struct snapshot_info info;
     bool json = argc == 3 && strcmp(argv[2], "--json") == 0;
     if (argc != 2 && !json)
         return print_error(2, "usage: confman snapshot status FILE [--output json]");
-    if (snapshot_read_any(argv[1], m, false, &info, why) != ERR_OK)
-        return print_error(1, why);
+    if (!read_backup(argv[1], path, m, false, &info))
+        return 1;
     print_status(m, &info, json);
     return 0;
 }
@@ -339,7 +353,7 @@ static bool drop_production_peers(struct params *p, int argc, char **argv)
     return !p->initial_cluster[0] || is_given(argc, argv, "--initial-cluster");
 }
 
-static int restore(struct machine *m, int argc, char **argv)
+static int restore(struct machine *m, int argc, char **argv, const char *path)
 {
     static struct params params;
     struct restore_options words;
@@ -357,24 +371,22 @@ static int restore(struct machine *m, int argc, char **argv)
         return print_error(2, "initial-cluster in the settings may list production's members. Give "
                               "the copy's with --initial-cluster (empty for one member), or add "
                               "--settings-for-copy if all settings are the copy's own");
-    if (snapshot_read_any(argv[1], m, words.skip_hash, &info, why) != ERR_OK)
-        return print_error(1, why);
+    if (!read_backup(argv[1], path, m, words.skip_hash, &info))
+        return 1;
     return snapshot_restore_in_place(m, &params, info.cluster, &words, why) == ERR_OK
                ? 0
                : print_error(1, why);
 }
 
-int node_run_snapshot_command(int argc, char **argv)
+int snapshot_run_command(int argc, char **argv, const char *path)
 {
     struct alloc heap;
     struct machine m;
-    terminal_start_escaping(); /* member names are untrusted text */
     alloc_heap(&heap);
     machine_open(&m, &heap);
-    int result = strcmp(argv[0], "status") == 0 ? status(&m, argc, argv) : restore(&m, argc, argv);
+    int result = strcmp(argv[0], "status") == 0 ? status(&m, argc, argv, path)
+                                                : restore(&m, argc, argv, path);
     machine_close(&m);
     CHECK(heap.used == 0);
-    if (fflush(stdout) != 0)
-        return print_error(1, "standard output cannot be written");
     return result;
 }

@@ -67,6 +67,38 @@ const char *seal_type_without_recovery_key(struct node *n)
     return config.type == SECRET_SEAL_KMS ? "kms" : "transit";
 }
 
+static bool is_current_key_id(struct node *n, struct span hex)
+{
+    uint8_t given[CIPHER_ID], id[CIPHER_ID];
+    return hex.len == 2 * sizeof(given) && hex_decode(hex, given) && seal_get_key_id(n, id) &&
+           memcmp(given, id, sizeof(id)) == 0;
+}
+
+bool seal_key_lacks_copy(struct node *n)
+{
+    const struct kv_version *copy = secrets_store_get(n, SPAN(SECRET_SEAL_COPY));
+    return seal_is_unsealed(n) && !seal_find_config(n) &&
+           !(copy && is_current_key_id(n, kv_value(copy)));
+}
+
+enum err seal_confirm_copy(struct call *call, struct span key_id, const char **detail)
+{
+    struct txn t = { .arena = &call->node->turn };
+    struct buf value;
+    enum err e = seal_authorize_change(call);
+    if (e != ERR_OK)
+        return e;
+    if (!is_current_key_id(call->node, key_id)) {
+        *detail = "this is not the cluster's current seal key; copy the key from a member again";
+        return ERR_BAD_REQUEST;
+    }
+    buf_open(&value, &call->node->alloc);
+    buf_span(&value, key_id);
+    txn_put(&t, SPAN(SECRET_SEAL_COPY), &value);
+    seal_commit_txn(call, &t, false);
+    return ERR_OK;
+}
+
 /* Returns the first key with the prefix at or after `from`, or NULL. */
 static const struct kv_version *find_first(struct node *n, struct span from, struct span prefix)
 {

@@ -15,6 +15,8 @@ const char *seal_test_unseal_before_joining_cluster(struct node *n, struct span 
 bool seal_is_waiting_for_transit_or_kms(struct node *n);
 /* Returns "kms" or "transit" if only that service can open the seal, or else NULL. */
 const char *seal_type_without_recovery_key(struct node *n);
+/* True if the seal is a key file, and no operator has confirmed a copy of the current key. */
+bool seal_key_lacks_copy(struct node *n);
 
 /* True if the namespace has encrypted secrets, but its encryption keys are missing. */
 bool secrets_namespace_lacks_keyring(struct node *n, struct span name);

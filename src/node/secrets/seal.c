@@ -95,6 +95,24 @@ bool seal_is_unsealed(struct node *n)
     return !keys.n;
 }
 
+const uint8_t *seal_find_key(const struct node *n, const uint8_t id[CIPHER_ID])
+{
+    const struct seal *s = seal_of(n);
+    for (size_t i = 0; i < s->n_keys; i++)
+        if (memcmp(s->ids[i], id, CIPHER_ID) == 0)
+            return s->keys[i];
+    return NULL;
+}
+
+bool seal_get_key_id(struct node *n, uint8_t id[CIPHER_ID])
+{
+    struct secret_keys roots;
+    if (!seal_is_unsealed(n) || seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK)
+        return false;
+    memcpy(id, roots.n ? roots.items[roots.n - 1].by : seal_of(n)->ids[0], CIPHER_ID);
+    return true;
+}
+
 bool key_has_id(const uint8_t key[CIPHER_KEY], const uint8_t *by)
 {
     uint8_t id[CIPHER_ID];

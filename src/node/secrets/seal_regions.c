@@ -159,7 +159,8 @@ bool seal_check_regions(struct call *call, unsigned *polls)
     struct node *n = call->node;
     const struct secret_ask *a = call->rest->secret;
     bool rotates = a->verb == SECRET_ROTATE_ROOT;
-    if (!secrets_cluster_is_federated(n) || a->verb == SECRET_REWRAP)
+    if (!secrets_cluster_is_federated(n) || a->verb == SECRET_REWRAP ||
+        a->verb == SECRET_CONFIRM_COPY)
         return true;
     struct region_key_placement place =
         region_get_key_placement(n->machine.regions, SPAN(SECRET_SEAL));

@@ -524,10 +524,11 @@ static void change_seal(struct call *call, struct secret_work *w)
     w->step = STEP_WRITE;
     if (!seal_check_regions(call, &w->polls))
         return;
-    enum err e = a->verb == SECRET_INIT      ? seal_init(call, a, w->made)
-                 : a->verb == SECRET_MIGRATE ? seal_migrate(call, a, w->made, &detail)
-                 : a->verb == SECRET_REWRAP  ? seal_rewrap(call, &detail)
-                                             : seal_rotate_root_key(call);
+    enum err e = a->verb == SECRET_INIT           ? seal_init(call, a, w->made)
+                 : a->verb == SECRET_MIGRATE      ? seal_migrate(call, a, w->made, &detail)
+                 : a->verb == SECRET_REWRAP       ? seal_rewrap(call, &detail)
+                 : a->verb == SECRET_CONFIRM_COPY ? seal_confirm_copy(call, a->data, &detail)
+                                                  : seal_rotate_root_key(call);
     if (e != ERR_OK)
         secrets_refuse(call, e, detail);
 }
@@ -622,7 +623,8 @@ static void execute_request(struct call *call, struct secret_work *w)
     if (a->verb == SECRET_ROTATE) {
         rotate(call, w);
     } else if (a->verb == SECRET_INIT || a->verb == SECRET_ROTATE_ROOT ||
-               a->verb == SECRET_MIGRATE || a->verb == SECRET_REWRAP) {
+               a->verb == SECRET_MIGRATE || a->verb == SECRET_REWRAP ||
+               a->verb == SECRET_CONFIRM_COPY) {
         change_seal(call, w);
     } else if (a->verb == SECRET_SEAL_UP) {
         seal_node(call, w);
@@ -662,7 +664,8 @@ static void on_written(struct call *call, struct secret_work *w)
         seal_forget_replaced_keys(n);
     if (ask->verb == SECRET_MIGRATE)
         seal_on_migrated(n, ask, w->made, &a);
-    if (ask->verb == SECRET_ROTATE_ROOT || ask->verb == SECRET_REWRAP || ask->verb == SECRET_IMPORT)
+    if (ask->verb == SECRET_ROTATE_ROOT || ask->verb == SECRET_REWRAP ||
+        ask->verb == SECRET_IMPORT || ask->verb == SECRET_CONFIRM_COPY)
         seal_get_status(n, &a);
     respond(w, &a);
     for (size_t i = 0; i < a.n_names; i++)

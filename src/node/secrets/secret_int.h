@@ -165,8 +165,6 @@ enum err seal_read_config(struct node *n, struct secret_seal *out) MUST_CHECK;
 /* Appends a human-readable line on what a sealed node is waiting for. Appends nothing if the node
  * is unsealed. */
 void seal_describe_why_sealed(struct node *n, struct buf *out);
-/* True if the store has no seal, and the node has no key or KMS with which to make one. */
-bool seal_is_unconfigured(struct node *n);
 #define SEAL_KEY_ADVICE                                                                            \
     "create a key with (set -C; umask 077; head -c 32 /dev/urandom > seal.key), keep a copy of "   \
     "it, "                                                                                         \
@@ -183,6 +181,11 @@ enum err seal_init(struct call *call, const struct secret_ask *a,
                    uint8_t new_key[CIPHER_KEY]) MUST_CHECK;
 void seal_on_initialized(struct node *n, const struct secret_ask *a, uint8_t new_key[CIPHER_KEY],
                          struct secret_answer *out);
+/* Installs `key` if it is the seal key that `config` describes. Returns false if it is not. */
+bool seal_install_key_of(struct node *n, const struct secret_seal *config,
+                         const uint8_t key[CIPHER_KEY]);
+/* Returns this node's seal key with that ID, or NULL. */
+const uint8_t *seal_find_key(const struct node *n, const uint8_t id[CIPHER_ID]);
 /* Installs a seal key that an external server has decrypted. Returns ERR_SHARE if the key does not
  * match the seal. */
 enum err seal_install_key(struct node *n, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
@@ -278,6 +281,8 @@ enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t new
 void seal_on_migrated(struct node *n, const struct secret_ask *a, uint8_t new_key[CIPHER_KEY],
                       struct secret_answer *out);
 /* Re-encrypts the seal key with the newest key of the transit server or KMS. */
+/* Records that an operator has a copy of the seal key. */
+enum err seal_confirm_copy(struct call *call, struct span key_id, const char **detail) MUST_CHECK;
 enum err seal_rewrap(struct call *call, const char **detail) MUST_CHECK;
 /* Continues the call when its transit or KMS job has finished. call is NULL if it has ended. */
 void seal_on_key_encrypted(struct call *call, struct seal_job *j);

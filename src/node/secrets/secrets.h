@@ -121,6 +121,10 @@ enum err seal_unwrap_key(struct node *n, const uint8_t *by, struct span aad, str
 /* True if this node has the seal key that decrypts the root keys. Before root keys exist, having
  * any seal key is enough. */
 bool seal_is_unsealed(struct node *n);
+/* True if the store has no seal, and the node has no key or KMS with which to make one. */
+bool seal_is_unconfigured(struct node *n);
+/* Gets the ID of the seal key that opens the store's secrets. Returns false while sealed. */
+bool seal_get_key_id(struct node *n, uint8_t id[CIPHER_ID]);
 /* True if a seal key file is unreadable, or the files lack the key that opens the seal. The member
  * is then sealed, or would be after its next start, or would not start. */
 bool seal_has_bad_key_file(struct node *n);
@@ -186,6 +190,14 @@ enum { SECRETS_WHY_MAX = 800 };
  * ERR_SEALED if it is not available, ERR_SHARE if it is wrong, or ERR_CORRUPT; `why`
  * (SECRETS_WHY_MAX bytes) then has a message. */
 enum err secrets_unseal_backup(struct node *n, struct span shares, char *why) MUST_CHECK;
+
+/* Encrypts the key of a backup file with the seal key. The result, in the per-iteration arena, also
+ * has the seal's settings, so that it can be opened without the store. It is empty if the node is
+ * sealed. */
+struct span secrets_wrap_backup_key(struct node *n, const uint8_t key[CIPHER_KEY]);
+/* The reverse. It obtains the seal key, and fails, as secrets_unseal_backup does. */
+enum err secrets_unwrap_backup_key(struct node *n, struct span wrapped, struct span shares,
+                                   uint8_t key[CIPHER_KEY], char *why) MUST_CHECK;
 
 struct secrets_verify_counts {
     size_t opened, failed;

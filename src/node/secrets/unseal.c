@@ -322,9 +322,8 @@ void seal_get_status(struct node *n, struct secret_answer *out)
 
 /* ---- Shamir shares ---- */
 
-/* Installs key if it is the seal key that config describes. Returns false if it is not. */
-static bool install_key(struct node *n, const struct secret_seal *config,
-                        const uint8_t key[CIPHER_KEY])
+bool seal_install_key_of(struct node *n, const struct secret_seal *config,
+                         const uint8_t key[CIPHER_KEY])
 {
     uint8_t id[CIPHER_ID];
     cipher_id(key, id);
@@ -341,7 +340,7 @@ enum err seal_install_key(struct node *n, const uint8_t key[CIPHER_KEY])
 {
     struct secret_seal config;
     enum err e = seal_read_config(n, &config);
-    return e == ERR_OK && !install_key(n, &config, key) ? ERR_SHARE : e;
+    return e == ERR_OK && !seal_install_key_of(n, &config, key) ? ERR_SHARE : e;
 }
 
 /* Decodes a share from hexadecimal or base64. */
@@ -380,7 +379,7 @@ enum err seal_add_share(struct node *n, const struct secret_seal *config, struct
     if (duplicate || s->n_shares < (size_t)config->threshold)
         return ERR_OK;
     secret_join((const uint8_t(*)[SECRET_SHARE_BYTES])s->shares, s->n_shares, key);
-    bool good = install_key(n, config, key);
+    bool good = seal_install_key_of(n, config, key);
     cipher_wipe(key, sizeof(key));
     forget_shares(s);
     return good ? ERR_OK : ERR_SHARE;
@@ -484,7 +483,7 @@ void seal_on_initialized(struct node *n, const struct secret_ask *a, uint8_t mad
     struct secret_seal config;
     struct span *texts = ARENA_ARRAY(&n->turn, struct span, SECRET_SHARES_MAX);
     seal_wipe_keys(n);
-    if (seal_read_config(n, &config) != ERR_OK || !install_key(n, &config, made))
+    if (seal_read_config(n, &config) != ERR_OK || !seal_install_key_of(n, &config, made))
         slog(SLOG_WARN, "another seal was made at once", "type=shamir");
     make_shares(n, a, made, texts);
     cipher_wipe(made, CIPHER_KEY);

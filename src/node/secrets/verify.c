@@ -15,7 +15,7 @@ static enum err unseal_with_shares(struct node *n, const struct secret_seal *con
                                    struct span lines, char *why)
 {
     enum err e = ERR_OK;
-    while (e == ERR_OK && lines.len && !seal_is_unsealed(n)) {
+    while (e == ERR_OK && lines.len && !seal_find_key(n, config->id)) {
         size_t len = 0;
         while (len < lines.len && lines.data[len] > ' ')
             len++;
@@ -23,7 +23,7 @@ static enum err unseal_with_shares(struct node *n, const struct secret_seal *con
             e = seal_add_share(n, config, span_of(lines.data, len));
         lines = span_from(lines, len < lines.len ? len + 1 : len);
     }
-    if (e == ERR_OK && seal_is_unsealed(n))
+    if (e == ERR_OK && seal_find_key(n, config->id))
         return ERR_OK;
     snprintf(why, SECRETS_WHY_MAX, "%s",
              e == ERR_OK
@@ -51,11 +51,27 @@ static enum err unseal_externally(struct node *n, const struct secret_seal *conf
         return ERR_SEALED;
     }
     struct seal_job *j = transit_decrypt_and_wait(n, config);
-    enum err e = j->err == ERR_OK ? seal_install_key(n, j->key) : ERR_SEALED;
+    enum err e = j->err != ERR_OK                         ? ERR_SEALED
+                 : seal_install_key_of(n, config, j->key) ? ERR_OK
+                                                          : ERR_SHARE;
     cipher_wipe(j->key, sizeof(j->key));
     snprintf(why, SECRETS_WHY_MAX, "the key service did not return its seal key: %s",
              j->err == ERR_OK ? "it returned another key" : j->why);
     return e;
+}
+
+/* For a seal whose key is in none of the key files. `config` is NULL if it should be. */
+static enum err obtain_seal_key(struct node *n, const struct secret_seal *config,
+                                struct span shares, char *why)
+{
+    if (config)
+        return config->type == SECRET_SEAL_SHAMIR ? unseal_with_shares(n, config, shares, why)
+                                                  : unseal_externally(n, config, why);
+    snprintf(why, SECRETS_WHY_MAX, "%s",
+             seal_of(n)->n_keys ? "--seal-key-file does not open its seal; use the key that was "
+                                  "current when the backup was made"
+                                : "its seal needs a key: give it with --seal-key-file");
+    return seal_of(n)->n_keys ? ERR_SHARE : ERR_SEALED;
 }
 
 enum err secrets_unseal_backup(struct node *n, struct span shares, char *why)
@@ -70,14 +86,41 @@ enum err secrets_unseal_backup(struct node *n, struct span shares, char *why)
     }
     if (!roots.n || seal_is_unsealed(n))
         return ERR_OK;
-    if (e == ERR_OK)
-        return config.type == SECRET_SEAL_SHAMIR ? unseal_with_shares(n, &config, shares, why)
-                                                 : unseal_externally(n, &config, why);
-    snprintf(why, SECRETS_WHY_MAX, "%s",
-             seal_of(n)->n_keys ? "--seal-key-file does not open its seal; use the key that was "
-                                  "current when the backup was made"
-                                : "its seal needs a key: give it with --seal-key-file");
-    return seal_of(n)->n_keys ? ERR_SHARE : ERR_SEALED;
+    return obtain_seal_key(n, e == ERR_OK ? &config : NULL, shares, why);
+}
+
+/* ---- the keys of encrypted backups ---- */
+
+static struct span backup_aad(struct node *n)
+{
+    return seal_build_aad(n, SECRET_OF_BACKUP, SPAN_NONE, SPAN_NONE, 0);
+}
+
+struct span secrets_wrap_backup_key(struct node *n, const uint8_t key[CIPHER_KEY])
+{
+    uint8_t id[CIPHER_ID];
+    if (!seal_get_key_id(n, id))
+        return SPAN_NONE;
+    const struct kv_version *config = seal_find_config(n);
+    struct span box =
+        seal_encrypt(n, seal_find_key(n, id), backup_aad(n), span_of(key, CIPHER_KEY));
+    return ARENA_JOIN(&n->turn, span_of(id, sizeof(id)), box, config ? kv_value(config) : SPAN(""));
+}
+
+enum err secrets_unwrap_backup_key(struct node *n, struct span wrapped, struct span shares,
+                                   uint8_t key[CIPHER_KEY], char *why)
+{
+    struct secret_seal config;
+    struct span id, box;
+    if (!span_take(&wrapped, CIPHER_ID, &id) || !span_take(&wrapped, SECRET_WRAPPED_BYTES, &box))
+        return ERR_CORRUPT;
+    enum err e = wrapped.len ? secret_seal_read(wrapped, &config) : ERR_OK;
+    if (e == ERR_OK && !seal_find_key(n, id.data))
+        e = obtain_seal_key(n, wrapped.len ? &config : NULL, shares, why);
+    if (e != ERR_OK)
+        return e;
+    const uint8_t *by = seal_find_key(n, id.data);
+    return by ? seal_unwrap_key(n, by, backup_aad(n), box, key) : ERR_CORRUPT;
 }
 
 /* ---- decrypting ---- */

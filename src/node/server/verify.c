@@ -1,10 +1,16 @@
-/* `confman snapshot verify`: restores a backup into a temporary directory, loads that as a server
- * would, and decrypts everything that the seal protects. */
+/* The verbs of `confman snapshot` that need no server. They share the way to a backup that is in a
+ * bucket or encrypted. `verify` restores a backup into a temporary directory, loads that as a
+ * server would, and decrypts everything that the seal protects. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
+#include "io/file/file.h"
+#include "io/kms/s3.h"
+#include "io/process/process.h"
 #include "io/terminal/terminal.h"
+#include "node/backup/backup.h"
 #include "node/enroll/enroll.h"
 #include "node/mesh/mesh.h"
 #include "node/node.h"
@@ -15,7 +21,7 @@
 #include "wire/json/json.h"
 
 enum { VERIFIED, DAMAGED, USAGE, KEY_MISSING = 4, KEY_WRONG = 5 }; /* exit statuses */
-enum { FAILURES_SHOWN = 20, SHARE_FILE_BYTES_MAX = 16384 };
+enum { FAILURES_SHOWN = 20, SHARE_FILE_BYTES_MAX = 16384, COPY_BYTES = 256 << 10 };
 
 static const struct {
     const char *name;
@@ -75,16 +81,18 @@ static int verify_secrets(struct node *n, const char *file, struct span shares)
     return VERIFIED;
 }
 
-static int verify(struct node *n, const char *file, struct span shares)
+static int verify(struct node *n, const struct backup_input *in, struct span shares)
 {
     char why[STORAGE_WHY_MAX];
     struct kv_stats stats;
-    if (snapshot_rehearse_restore(file, &n->machine, why) != ERR_OK)
-        return fail(DAMAGED, NULL, why);
+    if (snapshot_rehearse_restore(in->path, &n->machine, why) != ERR_OK) {
+        snapshot_print_error(in->name, in->path, why);
+        return DAMAGED;
+    }
     kv_stats(n->machine.kv, &stats);
     printf("%-17s %lld\n%-17s %lld\n", "revision", (long long)kv_revision(n->machine.kv), "keys",
            (long long)stats.keys);
-    return verify_secrets(n, file, shares);
+    return verify_secrets(n, in->name, shares);
 }
 
 static bool read_shares(const char *path, struct buf *out)
@@ -117,43 +125,139 @@ static const char *take_option(const char *option, int *argc, char **argv)
     return path;
 }
 
-static int run(struct node *n, int argc, char **argv)
+struct command {
+    struct node *node;
+    const char *key_file, *share_file;
+    char **settings; /* the server parameters that configure the seal */
+    int n_settings;
+    struct buf shares;
+    struct backup_input input;
+};
+
+/* Collects the settings of the seal, and also removes them from the arguments unless `keep`. */
+static void find_seal_settings(struct command *c, int *argc, char **argv, bool keep)
+{
+    int kept = 0;
+    bool is_value = false;
+    for (int i = 0; i < *argc; i++) {
+        bool is_name = !is_value && (span_starts(span_text(argv[i]), SPAN("--seal-")) ||
+                                     span_starts(span_text(argv[i]), SPAN("--config")));
+        if (is_name || is_value)
+            c->settings[c->n_settings++] = argv[i];
+        if (keep || !(is_name || is_value))
+            argv[kept++] = argv[i];
+        is_value =
+            is_name && !strchr(argv[i], '=') && i + 1 < *argc && strncmp(argv[i + 1], "--", 2) != 0;
+    }
+    *argc = kept;
+}
+
+static int open_seal(struct command *c)
 {
     char why[PARAM_WHY_MAX];
-    struct buf shares;
-    const char *share_file = take_option("--share-file", &argc, argv);
-    const char *key_file = take_option("--seal-key", &argc, argv);
-    if (argc < 1 || strncmp(argv[0], "--", 2) == 0)
+    struct params *p = &c->node->params;
+    slog_set_level(SLOG_ERROR);
+    if (param_read(p, c->n_settings, c->settings, why) != ERR_OK)
+        return fail(USAGE, NULL, why);
+    if (c->key_file && (!c->key_file[0] || strlen(c->key_file) >= sizeof(p->seal_key_file)))
+        return fail(USAGE, NULL, "--seal-key needs the name of a file");
+    if (c->key_file && p->seal_key_file[0])
+        return fail(USAGE, NULL, "give --seal-key or the setting seal-key-file, not both");
+    if (c->key_file)
+        snprintf(p->seal_key_file, sizeof(p->seal_key_file), "%s", c->key_file);
+    if (!secrets_subsystem.open(c->node))
+        return fail(USAGE, NULL, "the seal options cannot be used; nothing was verified");
+    if (c->share_file && !read_shares(c->share_file, &c->shares))
+        return fail(USAGE, c->share_file, strerror(errno));
+    return 0;
+}
+
+/* Makes the plaintext of the backup readable at c->input.path. */
+static int open_input(struct command *c, const char *name)
+{
+    struct backup_input *in = &c->input;
+    if (backup_input_open(in, name) != ERR_OK)
+        return fail(DAMAGED, NULL, in->why);
+    if (!in->encrypted)
+        return 0;
+    int status = c->node->state.secrets ? 0 : open_seal(c);
+    enum err e = status ? ERR_OK : backup_input_decrypt(in, c->node, buf_all(&c->shares));
+    if (e == ERR_OK)
+        return status;
+    return fail(e == ERR_SEALED  ? KEY_MISSING
+                : e == ERR_SHARE ? KEY_WRONG
+                                 : DAMAGED,
+                NULL, in->why);
+}
+
+static int run_verify(struct command *c, int argc, char **argv)
+{
+    if (argc < 2 || strncmp(argv[1], "--", 2) == 0)
         return fail(USAGE, NULL,
                     "usage: confman snapshot verify FILE [--seal-key-file FILE | --share-file FILE "
                     "| --config-file FILE]");
-    if (param_read(&n->params, argc - 1, argv + 1, why) != ERR_OK)
-        return fail(USAGE, NULL, why);
-    if (key_file && (!key_file[0] || strlen(key_file) >= sizeof(n->params.seal_key_file)))
-        return fail(USAGE, NULL, "--seal-key needs the name of a file");
-    if (key_file && n->params.seal_key_file[0])
-        return fail(USAGE, NULL, "give --seal-key or the setting seal-key-file, not both");
-    if (key_file)
-        snprintf(n->params.seal_key_file, sizeof(n->params.seal_key_file), "%s", key_file);
-    int status;
-    buf_open(&shares, &n->alloc);
-    if (!secrets_subsystem.open(n))
-        status = fail(USAGE, NULL, "the seal options cannot be used; nothing was verified");
-    else if (share_file && !read_shares(share_file, &shares))
-        status = fail(USAGE, share_file, strerror(errno));
-    else
-        status = verify(n, argv[0], buf_all(&shares));
-    secrets_subsystem.end(n);
-    buf_close_wiped(&shares);
-    return status;
+    c->settings = argv + 2;
+    c->n_settings = argc - 2;
+    int status = open_seal(c);
+    if (!status)
+        status = open_input(c, argv[1]);
+    return status ? status : verify(c->node, &c->input, buf_all(&c->shares));
 }
 
-int node_verify_snapshot(int argc, char **argv)
+static int run_list(int argc, char **argv)
+{
+    char why[STORAGE_WHY_MAX];
+    bool json = argc == 3 && strcmp(argv[2], "--json") == 0;
+    if ((argc != 2 && !json) || !s3_is_url(argv[1]))
+        return fail(USAGE, NULL, "usage: confman snapshot list s3://BUCKET/PREFIX [--output json]");
+    return backup_print_list(argv[1], json, why) == ERR_OK ? 0 : fail(DAMAGED, argv[1], why);
+}
+
+static int copy_input(const struct backup_input *in, const char *target)
+{
+    static uint8_t piece[COPY_BYTES];
+    struct file *to;
+    uint64_t at = 0;
+    ssize_t len = 0;
+    if (file_open(target, FILE_CREATE, &to) != ERR_OK)
+        return fail(DAMAGED, NULL, file_why());
+    enum err e = ERR_OK;
+    for (; e == ERR_OK && (len = read(in->fd, piece, sizeof(piece))) > 0; at += (uint64_t)len)
+        e = file_write(to, at, span_of(piece, (size_t)len));
+    const char *why = e != ERR_OK ? file_why() : len < 0 ? strerror(errno) : NULL;
+    file_close(to);
+    return why ? fail(DAMAGED, NULL, why) : 0;
+}
+
+static int run(struct command *c, int argc, char **argv)
+{
+    bool fetches = strcmp(argv[0], "__fetch-backup") == 0;
+    if (strcmp(argv[0], "list") == 0)
+        return run_list(argc, argv);
+    if (fetches) {
+        process_end_with_reader();
+        dup2(STDOUT_FILENO, STDERR_FILENO);
+    }
+    c->share_file = take_option("--share-file", &argc, argv);
+    c->key_file = take_option("--seal-key", &argc, argv);
+    if (strcmp(argv[0], "verify") == 0)
+        return run_verify(c, argc, argv);
+    find_seal_settings(c, &argc, argv, strcmp(argv[0], "restore") == 0);
+    int status = argc < 2 || strncmp(argv[1], "--", 2) == 0 ? 0 : open_input(c, argv[1]);
+    if (status)
+        return status;
+    if (fetches)
+        return c->input.fd < 0 ? 0 : copy_input(&c->input, argv[2]);
+    return snapshot_run_command(argc, argv, c->input.path);
+}
+
+int node_run_snapshot_command(int argc, char **argv)
 {
     struct alloc heap;
-    terminal_start_escaping(); /* key names are untrusted text */
-    slog_set_level(SLOG_ERROR);
+    terminal_start_escaping(); /* the names of keys and members are untrusted text */
+    struct arena arguments;
     alloc_heap(&heap);
+    arena_open(&arguments, &heap);
     struct node *n = mem_zero(&heap, sizeof(*n));
     alloc_heap(&n->alloc);
     n->loop = loop_open(&n->alloc);
@@ -162,7 +266,15 @@ int node_verify_snapshot(int argc, char **argv)
     alloc_heap(&n->mem.json);
     jsonr_use(&n->mem.json);
     machine_open(&n->machine, &heap);
-    int status = run(n, argc, argv);
+    struct command c = { .node = n,
+                         .settings = ARENA_ARRAY(&arguments, char *, (size_t)argc),
+                         .input.fd = -1 };
+    buf_open(&c.shares, &n->alloc);
+    int status = run(&c, argc, argv);
+    secrets_subsystem.end(n);
+    backup_input_close(&c.input);
+    buf_close_wiped(&c.shares);
+    arena_close(&arguments);
     machine_close(&n->machine);
     arena_close(&n->apply);
     arena_close(&n->turn);

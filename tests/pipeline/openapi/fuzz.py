@@ -26,6 +26,7 @@ EXPECTED = {("getRegionHealth", "unhealthy")}
 # database, or another state of the seal or of a rollout.
 MAY_BE_REFUSED = set("""
     sendToStream deleteSink resumeBatch startOidcLogin finishOidcLogin startOidcLogout logIn
+    confirmSealCopy
     backChannelLogout initSeal importSeal initMesh issueCertificate cancelMemberChange
     createJoinToken revokeJoinToken joinCluster getRegionHealth explainRegionChoice getRegion
     removeRegion getRegionExposure drainRegion drillRegion sharePrefix unsharePrefix moveHome

@@ -236,12 +236,15 @@ static enum err check_seal_fields(struct reading *r, const json_t *body)
         enum secret_verb verb;
         const char *name;
         bool boolean;
-    } fields[] = { { SECRET_INIT, "shares", false },    { SECRET_INIT, "threshold", false },
-                   { SECRET_INIT, "renew", true },      { SECRET_INIT, "type", false },
-                   { SECRET_MIGRATE, "shares", false }, { SECRET_MIGRATE, "threshold", false },
-                   { SECRET_MIGRATE, "renew", true },   { SECRET_MIGRATE, "type", false },
-                   { SECRET_UNSEAL, "share", false },   { SECRET_UNSEAL, "reset", true },
-                   { SECRET_IMPORT, "config", false },  { SECRET_MIGRATE, "recovery_key", true } };
+    } fields[] = {
+        { SECRET_INIT, "shares", false },        { SECRET_INIT, "threshold", false },
+        { SECRET_INIT, "renew", true },          { SECRET_INIT, "type", false },
+        { SECRET_MIGRATE, "shares", false },     { SECRET_MIGRATE, "threshold", false },
+        { SECRET_MIGRATE, "renew", true },       { SECRET_MIGRATE, "type", false },
+        { SECRET_UNSEAL, "share", false },       { SECRET_UNSEAL, "reset", true },
+        { SECRET_IMPORT, "config", false },      { SECRET_MIGRATE, "recovery_key", true },
+        { SECRET_CONFIRM_COPY, "key_id", false }
+    };
     size_t known = 0;
     for (size_t i = 0; i < sizeof(fields) / sizeof(fields[0]); i++) {
         const json_t *value = json_object_get(body, fields[i].name);
@@ -253,10 +256,10 @@ static enum err check_seal_fields(struct reading *r, const json_t *body)
         known++;
     }
     if (known != json_object_size(body))
-        return http_refuse(
-            r->detail, ERR_BAD_REQUEST,
-            "unknown field; init takes shares, threshold and renew, migrate also "
-            "type and recovery_key, unseal share and reset, import config, and the others none");
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "unknown field; init takes shares, threshold and renew, migrate also "
+                           "type and recovery_key, unseal share and reset, import config, "
+                           "confirm-copy key_id, and the others none");
     if (r->ask->verb == SECRET_INIT && json_object_get(body, "type") &&
         !span_is(jsonr_get_text(body, "type"), "shamir"))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
@@ -282,6 +285,8 @@ static enum err read_body(struct reading *r)
         e = take_seal(r, body);
     else if (r->ask->verb == SECRET_IMPORT)
         r->ask->data = arena_copy(r->arena, jsonr_get_text(body, "config"));
+    else if (r->ask->verb == SECRET_CONFIRM_COPY)
+        r->ask->data = arena_copy(r->arena, jsonr_get_text(body, "key_id"));
     else if (r->ask->verb == SECRET_CONFIGURE || r->ask->verb == SECRET_SETTINGS_PUT)
         e = take_settings(r, body);
     else if (json_object_size(body))
@@ -307,10 +312,15 @@ static const struct {
 static const struct {
     const char *name;
     enum secret_verb verb;
-} of_seal[] = { { "init", SECRET_INIT },       { "unseal", SECRET_UNSEAL },
-                { "seal", SECRET_SEAL_UP },    { "rotate", SECRET_ROTATE_ROOT },
-                { "migrate", SECRET_MIGRATE }, { "rewrap", SECRET_REWRAP },
-                { "export", SECRET_EXPORT },   { "import", SECRET_IMPORT } };
+} of_seal[] = { { "init", SECRET_INIT },
+                { "unseal", SECRET_UNSEAL },
+                { "seal", SECRET_SEAL_UP },
+                { "rotate", SECRET_ROTATE_ROOT },
+                { "migrate", SECRET_MIGRATE },
+                { "rewrap", SECRET_REWRAP },
+                { "export", SECRET_EXPORT },
+                { "import", SECRET_IMPORT },
+                { "confirm-copy", SECRET_CONFIRM_COPY } };
 
 static enum err read_of_seal(struct reading *r)
 {
@@ -320,14 +330,14 @@ static enum err read_of_seal(struct reading *r)
     if (i == n)
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "what is done to the seal is init, unseal, seal, rotate, migrate, "
-                           "rewrap, export or import");
+                           "rewrap, export, import or confirm-copy");
     bool opens = of_seal[i].verb == SECRET_INIT || of_seal[i].verb == SECRET_UNSEAL;
     if (!opens && (r->has_prefix || !span_is(r->ask->name_space, SECRET_NAMESPACE)))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "the seal covers all secrets; remove namespace and prefix");
     r->ask->verb = of_seal[i].verb;
     bool wants_body = r->ask->verb == SECRET_INIT || r->ask->verb == SECRET_IMPORT ||
-                      r->ask->verb == SECRET_MIGRATE;
+                      r->ask->verb == SECRET_MIGRATE || r->ask->verb == SECRET_CONFIRM_COPY;
     return r->http->body.len || wants_body ? read_body(r) : ERR_OK;
 }
 
@@ -635,6 +645,7 @@ static void write_answer(struct jsonw *w, const struct secret_answer *a)
     case SECRET_MIGRATE:
     case SECRET_REWRAP:
     case SECRET_IMPORT:
+    case SECRET_CONFIRM_COPY:
         write_status(w, a);
         break;
     case SECRET_EXPORT:

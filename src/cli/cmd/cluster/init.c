@@ -299,15 +299,49 @@ static void relay_warnings(const struct init *x)
     }
 }
 
+/* Appends the settings of the seal to a command line that has `n` words. */
+static void add_seal_settings(const struct init *x, char **argv, size_t n)
+{
+    const struct setup *s = &x->setup;
+    for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
+        if (strncmp(one->name, "seal-", 5) == 0)
+            argv[n++] = arena_format(x->arena, "--%s=%s", one->name, one->value);
+}
+
+/* Downloads and decrypts the backup if necessary, so that all later steps read the same file. */
+static int fetch_backup(const struct init *x, char **path)
+{
+    char *fetched = arena_format(x->arena, "%s", setup_file_path(&x->setup, SETUP_FETCHED_FILE));
+    char *argv[SETUP_SETTINGS_MAX + 6] = { "confman", "__fetch-backup",
+                                           arena_format(x->arena, "%s", x->backup), fetched,
+                                           "--share-file=-" };
+    struct buf output;
+    struct process_filter f = { .path = PROCESS_SELF,
+                                .argv = (const char *const *)argv,
+                                .input = x->shares.len ? buf_all(&x->shares) : SPAN(""),
+                                .output = &output,
+                                .output_max = PROCESS_INPUT_MAX,
+                                .timeout_ms = INT64_MAX };
+    if (f.input.len > PROCESS_INPUT_MAX)
+        return cli_error(EXIT_USAGE, "init: --share-file is too long; give one share on each line");
+    add_seal_settings(x, argv, 5);
+    buf_open(&output, &cli_heap);
+    enum err e = process_run_and_capture_output(&f);
+    fputs(arena_take_text(x->arena, &output), stderr);
+    *path = access(fetched, F_OK) == 0
+                ? fetched
+                : arena_format(x->arena, "%s", setup_absolute_path(x->backup, x->arena));
+    return e == ERR_OK ? EXIT_DONE : cli_error(EXIT_REFUSED, "init: the backup cannot be opened");
+}
+
 /* Restores the backup. A few damaged records do not stop the restore.
  *
  * The member will have to decrypt the CA key to get its certificate. So this first runs `snapshot
  * verify`, to check that the backup can be unsealed. It skips that step if the user gave unseal key
  * shares, which the server checks later. */
-static int restore_backup(const struct init *x)
+static int restore_backup(const struct init *x, char *backup)
 {
     const struct setup *s = &x->setup;
-    char *backup = arena_format(x->arena, "%s", setup_absolute_path(x->backup, x->arena));
     char *verify[SETUP_SETTINGS_MAX + 5] = { "confman", "snapshot", "verify", backup };
     char *restore[] = { "confman",
                         "snapshot",
@@ -321,10 +355,7 @@ static int restore_backup(const struct init *x)
                         "--mark-compacted",
                         option_flag(s->o, "copy") ? "--copy" : NULL,
                         NULL };
-    size_t n = 4;
-    for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
-        if (strncmp(one->name, "seal-", 5) == 0)
-            verify[n++] = arena_format(x->arena, "--%s=%s", one->name, one->value);
+    add_seal_settings(x, verify, 4);
     int verified = x->shares.len ? EXIT_DONE : run_child(x, verify);
     if (verified != EXIT_DONE && verified != EXIT_REFUSED)
         return report_log(x, "the backup cannot be opened with this seal. If the key was replaced "
@@ -432,11 +463,15 @@ static int read_shares(struct init *x)
 
 static int build_member(struct init *x)
 {
+    char *backup = NULL;
     int status = read_shares(x);
     if (status == EXIT_DONE)
         status = create_seal_key(x);
     if (status == EXIT_DONE && x->backup)
-        status = restore_backup(x);
+        status = fetch_backup(x, &backup);
+    if (status == EXIT_DONE && backup)
+        status = restore_backup(x, backup);
+    (void)unlink(setup_file_path(&x->setup, SETUP_FETCHED_FILE));
     if (status == EXIT_DONE)
         status = start_server(x);
     if (status == EXIT_DONE)
@@ -508,6 +543,7 @@ static void print_json_result(const struct init *x, bool generated)
 static void print_result(const struct init *x, bool generated)
 {
     long long uses = jsonr_get_integer(x->token, "uses");
+    const char *url = option_text(x->setup.o, "backup-url");
     if (x->backup) {
         printf("Restored %s as the member %s in %s.\nThe CA and the users are those of the "
                "backup.\n\n",
@@ -526,14 +562,16 @@ static void print_result(const struct init *x, bool generated)
                SPAN_ARG(x->password));
     if (!x->setup.own_seal)
         printf("Keep a copy of %s, apart from the backups.\nNo backup contains it, and without it "
-               "the secrets and the CA in a backup are lost.\n\n",
+               "the secrets and the CA in a backup are lost.\nTo check the copy later, run confman "
+               "seal confirm-copy FILE.\n\n",
                setup_file_path(&x->setup, "seal.key"));
     setup_print_summary(&x->setup);
     printf("\nOnce it runs, add %lld more machine%s before %s with:\n"
-           "  confman join %s --advertise HOST\n"
+           "  confman join %s --advertise HOST%s\n"
            "For further machines, run confman join-token create.\n",
            uses, uses == 1 ? "" : "s", jsonr_get_string(x->token, "expires_at"),
-           jsonr_get_string(x->token, "token"));
+           jsonr_get_string(x->token, "token"),
+           url ? arena_format(x->arena, " --backup-url '%s'", url) : "");
 }
 
 static int report_result(const struct init *x, bool generated)
@@ -599,7 +637,8 @@ static int run_init(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_restore = {
     "restore", OPTION_TEXT, "FILE",
-    .text = "restore this backup. The original cluster must have been created with confman init",
+    .text = "restore this backup: a file, the s3:// URL of one, or the URL of a prefix for its "
+            "newest backup. The original cluster must have been created with confman init",
     .excludes = "root-password-file uses ttl ca-cert ca-key"
 };
 static const struct cli_option opt_copy = {

@@ -1,6 +1,6 @@
 /* Handles the global options of the offline commands: `snapshot status`, `snapshot verify`,
- * `snapshot restore` and `import etcd`. main.c passes these commands to the server's code. They
- * accept the server's parameters, so the CLI's table-driven parser cannot parse them. */
+ * `snapshot restore`, `snapshot list` and `import etcd`. main.c passes them to the server's code.
+ * They accept the server's parameters, so the CLI's table-driven parser cannot parse them. */
 #include <string.h>
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
@@ -36,7 +36,7 @@ bool cli_is_offline_subcommand(int argc, char **argv)
         i += length ? length : 1;
     }
     if (n >= 2 && strcmp(words[0], "snapshot") == 0)
-        return space_separated_list_contains("status verify restore", words[1]);
+        return space_separated_list_contains("status verify restore list", words[1]);
     return n == 3 && strcmp(words[0], "import") == 0 && strcmp(words[1], "etcd") == 0;
 }
 
@@ -99,7 +99,7 @@ int cli_strip_global_options(int *argc, char **argv)
             argv[n++] = argv[i];
         i += length ? length : 1;
     }
-    if (json && strcmp(argv[1], "status") != 0)
+    if (json && !space_separated_list_contains("status list", argv[1]))
         return cli_error(EXIT_USAGE, "%s %s has no JSON output; nothing was done", argv[0],
                          argv[1]);
     if (strcmp(argv[0], "snapshot") == 0)

@@ -53,6 +53,10 @@ const struct cli_option opt_peer_port = { "peer-port", OPTION_NUMBER, "PORT",
 const struct cli_option opt_metrics_port = { "metrics-port", OPTION_NUMBER, "PORT",
                                              .text = "the port for probes and metrics (default: "
                                                      "--port + 2)" };
+const struct cli_option opt_backup_url = {
+    "backup-url", OPTION_TEXT, "URL",
+    .text = "also upload the scheduled backups, encrypted, to s3://BUCKET/PREFIX"
+};
 const struct cli_option opt_set = { "set", OPTION_LIST, "NAME=VALUE",
                                     .text =
                                         "a server parameter to write to the settings file. If "
@@ -206,6 +210,8 @@ static void set_defaults(struct setup *s, const int64_t ports[3])
     setup_set_setting(s, "peer-cert-allowed-cn", TLS_MEMBER_NAME);
     setup_set_setting(s, "auto-compaction-retention", "24h");
     setup_set_setting(s, "backup-dir", setup_file_path(s, "backups"));
+    if (option_given(s->o, "backup-url"))
+        setup_set_setting(s, "backup-url", option_text(s->o, "backup-url"));
     setup_set_setting(s, "audit-log", setup_file_path(s, "audit.log"));
 }
 
@@ -214,7 +220,7 @@ static bool names_path(const char *name)
     const char *last = strrchr(name, '-');
     return (last && space_separated_list_contains("-file -dir", last)) ||
            space_separated_list_contains(
-               "audit-log seal-command seal-key-file-previous sinks geo-map "
+               "audit-log backup-command seal-command seal-key-file-previous sinks geo-map "
                "geo-database check-scripts",
                name);
 }
@@ -250,7 +256,8 @@ static int check_input_file(const char *name, const char *path)
         return e == ERR_OK ? EXIT_DONE : cli_error(EXIT_USAGE, "--set %s: %s", name, why);
     }
     if ((last && strcmp(last, "-file") == 0 && access(path, R_OK) != 0) ||
-        (strcmp(name, "seal-command") == 0 && access(path, X_OK) != 0))
+        (space_separated_list_contains("seal-command backup-command", name) &&
+         access(path, X_OK) != 0))
         return cli_error(EXIT_USAGE, "--set %s: %s: %s", name, path, strerror(errno));
     return EXIT_DONE;
 }
@@ -504,7 +511,7 @@ int setup_validate_settings(const struct setup *s, struct span seal_config)
     enum err e = process_run_and_capture_output(&f);
     const char *logged = describe_logged_problem(arena_take_text(s->arena, &output), s->arena);
     if (e != ERR_OK && logged)
-        return cli_error(EXIT_USAGE, "--set: %s", logged);
+        return cli_error(EXIT_USAGE, "%s%s", option_given(s->o, "set") ? "--set: " : "", logged);
     const char *line = strstr(f.why, ".new:"), *problem = line ? strchr(line, ' ') : NULL;
     return e == ERR_OK ? EXIT_DONE
                        : cli_error(EXIT_USAGE, "--set: %s", problem ? problem + 1 : f.why);
@@ -599,9 +606,14 @@ static void remove_if_temporary(void *context, const char *name)
         (void)unlink(setup_file_path(context, name));
 }
 
-static const char *const own_files[] = {
-    "data", "data.restore", "tls", "seal.key", "audit.log", "setup.log", (SETTINGS_FILE ".new")
-};
+static const char *const own_files[] = { "data",
+                                         "data.restore",
+                                         "tls",
+                                         "seal.key",
+                                         "audit.log",
+                                         "setup.log",
+                                         SETUP_FETCHED_FILE,
+                                         (SETTINGS_FILE ".new") };
 
 static bool remove_own_files(struct setup *s)
 {
@@ -730,8 +742,8 @@ static int prepare_directory(struct setup *s)
     int status = write_settings(s);
     if (status == EXIT_DONE && file_make_dir(setup_file_path(s, "tls")) != ERR_OK)
         return cli_error(EXIT_REFUSED, "%s", file_why());
-    return status == EXIT_DONE && option_given(s->o, "set") ? setup_validate_settings(s, SPAN_NONE)
-                                                            : status;
+    bool has_own = option_given(s->o, "set") || option_given(s->o, "backup-url");
+    return status == EXIT_DONE && has_own ? setup_validate_settings(s, SPAN_NONE) : status;
 }
 
 int setup_validate_options_and_lock_dir(struct setup *s, const struct options *o,

@@ -9,6 +9,7 @@
 #include "wire/json/json.h"
 
 #define SETUP_DEFAULT_DIR "/var/lib/confman"
+#define SETUP_FETCHED_FILE "fetched.snap" /* a backup that init has downloaded or decrypted */
 
 enum { SETUP_SETTINGS_MAX = 32 + OPTIONS_LIST_MAX };
 
@@ -33,10 +34,10 @@ struct setup {
 
 extern const struct cli_option opt_advertise, opt_member_dir, opt_member_name, opt_bind, opt_port,
     opt_peer_port, opt_metrics_port, opt_set, opt_setup_json, opt_ca_cert, opt_ca_key,
-    opt_token_uses, opt_token_ttl;
+    opt_token_uses, opt_token_ttl, opt_backup_url;
 #define SETUP_OPTIONS                                                                              \
     &opt_advertise, &opt_member_dir, &opt_member_name, &opt_bind, &opt_port, &opt_peer_port,       \
-        &opt_metrics_port, &opt_set, &opt_setup_json
+        &opt_metrics_port, &opt_backup_url, &opt_set, &opt_setup_json
 
 /* Validates the options, and claims the directory. After success, call
  * setup_unlock_dir_and_clean_up_on_error. */

@@ -307,8 +307,10 @@ static const struct cli_verb snapshot_verbs[] = {
     { "save FILE", VERB_READS, save_to_file,
       .text = "save a backup of the whole store at one revision", .options = { &opt_etcd },
       .confirms = true },
-    { "status FILE", VERB_READS, run_offline,
-      .text = "describe a backup, and verify its checksums" },
+    { "status FILE", VERB_READS, run_offline, .text = "describe a backup, and verify its checksums",
+      .options = { &opt_seal_key, &opt_share_file } },
+    { "list URL", VERB_READS, run_offline,
+      .text = "list the scheduled backups under s3://BUCKET/PREFIX, oldest first" },
     { "verify FILE", VERB_READS, run_offline,
       .text = "test-restore a backup and decrypt its secrets; accepts the server's "
               "--seal-key-file, its other seal options and --config-file. Exits with 1 if the "
@@ -319,7 +321,8 @@ static const struct cli_verb snapshot_verbs[] = {
               "member. Accepts the server's --data-dir, --name, --initial-cluster, "
               "--initial-cluster-token",
       .options = { &opt_bump_revision, &opt_mark_compacted, &opt_skip_hash_check,
-                   &opt_initial_advertise_peer_urls, &opt_copy, &opt_dry_run } },
+                   &opt_initial_advertise_peer_urls, &opt_copy, &opt_seal_key, &opt_share_file,
+                   &opt_dry_run } },
     { 0 },
 };
 
@@ -328,7 +331,8 @@ const struct cli_command snapshot_command = {
     .group = GROUP_OPERATIONS,
     .summary = "back up and restore",
     .text = "save, inspect, verify and restore backups. A backup contains the whole store at one "
-            "revision",
+            "revision. A FILE to read can also be the s3:// URL of a backup, or of a prefix for "
+            "its newest backup. An uploaded backup needs the seal key",
     .example = "confman snapshot save backup.snap",
     .verbs = snapshot_verbs,
 };

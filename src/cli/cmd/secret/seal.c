@@ -7,6 +7,7 @@
 #include "cli/output.h"
 #include "cli/request.h"
 #include "cli/table.h"
+#include "io/cipher/cipher.h"
 
 /* ---- the seal ---- */
 
@@ -182,6 +183,20 @@ static int check_kind(const struct options *o, struct cli_request *r)
     return EXIT_DONE;
 }
 
+/* Sends only the key's ID, from which the key cannot be computed. */
+static int describe_copy(const struct options *o, struct cli_request *r)
+{
+    uint8_t key[CIPHER_KEY], id[CIPHER_ID];
+    char why[CIPHER_WHY_MAX], hex[2 * CIPHER_ID + 1] = "";
+    if (cipher_key_file(o->args[1], key, why) != ERR_OK)
+        return cli_error(EXIT_USAGE, "seal confirm-copy: %s", why);
+    cipher_id(key, id);
+    cipher_wipe(key, sizeof(key));
+    hex_encode(span_of(id, sizeof(id)), hex);
+    buf_format(&r->body, "{\"key_id\":\"%s\"}", hex);
+    return EXIT_DONE;
+}
+
 /* ---- AppRoles ---- */
 
 static void name_cell(struct table *t, const json_t *name)
@@ -267,6 +282,10 @@ static const struct cli_verb seal_verbs[] = {
       .would = "migrate to a seal of kind $1; earlier keys and shares will not open the "
                "secrets",
       .per_member = true },
+    { "confirm-copy FILE", VERB_WRITES, .method = "POST", .path = "/v1/seal/confirm-copy",
+      .prepare = describe_copy, .says = "The copy is the cluster's seal key.",
+      .text = "check your copy of the seal key file, and record that it is kept off the members",
+      .would = "record that $1 is a copy of the seal key" },
     { "export", VERB_READS, .method = "POST", .path = "/v1/seal/export", .print = print_config,
       .text = "print the seal's settings, for a new region; they contain no unencrypted key" },
     { "import CONFIG", VERB_WRITES, .method = "POST", .path = "/v1/seal/import",

@@ -1,0 +1,338 @@
+/* Amazon S3 (API version 2006-03-01). libcurl 7.88 signs a URL exactly as it is given, so every
+ * query here is canonical: sorted by name, percent-encoded, and with "=" after each name. */
+#include "io/kms/s3.h"
+#include <openssl/evp.h>
+#include <stdlib.h>
+#include <strings.h>
+#include <time.h>
+#include "io/cipher/cipher.h"
+#include "io/kms/kms_int.h"
+#include "wire/xml/xml.h"
+
+enum {
+    PART_BYTES = 8 << 20, /* S3 accepts 10,000 parts of at least 5 MiB */
+    PART_TIMEOUT_MS = 300000,
+    OTHER_TIMEOUT_MS = 30000,
+    ABORT_TIMEOUT_MS = 2000,
+    CREDENTIALS_KEPT_S = 240, /* AWS replaces temporary ones five minutes before they expire */
+};
+
+struct bucket {
+    struct kms kms;
+    struct kms_call call;
+    const char *endpoint;      /* from the URL, or NULL */
+    const char *base;          /* the bucket's HTTP URL, without a final slash */
+    const char *path, *folder; /* PREFIX as given, and with a final slash unless it is empty */
+    struct aws_credentials who;
+    time_t who_s;
+    struct buf response;
+};
+
+/* ---- URLs ---- */
+
+bool s3_is_url(const char *text)
+{
+    return strncasecmp(text, "s3://", 5) == 0;
+}
+
+static bool parse_query(struct bucket *b, struct span query)
+{
+    struct kms_call *c = &b->call;
+    while (query.len) {
+        struct span text = span_cut(&query, '&'), name = span_cut(&text, '=');
+        char *value = arena_zero(&c->arena, text.len + 1);
+        percent_decode(text, (uint8_t *)value);
+        if (span_is(name, "endpoint"))
+            b->endpoint = value;
+        else if (span_is(name, "region"))
+            c->region = value;
+        else
+            return kms_fail(c, "the URL's only parameters are endpoint and region; credentials "
+                               "come from the environment, as AWS_ACCESS_KEY_ID does");
+    }
+    return kms_is_name(c->region, "-_") || kms_fail(c, "the region must be a name like eu-west-1");
+}
+
+/* Other services than AWS get the bucket in the path, which needs no DNS entry for it. So does a
+ * name with dots, which AWS's certificate does not cover. */
+static bool find_base(struct bucket *b, const char *name)
+{
+    struct kms_call *c = &b->call;
+    const char *given = kms_getenv(c, "AWS_ENDPOINT_URL", NULL);
+    given = b->endpoint ? b->endpoint : kms_getenv(c, "AWS_ENDPOINT_URL_S3", given);
+    if (given &&
+        ((strncmp(given, "http://", 7) != 0 && !fetch_allows(given)) || strpbrk(given, "@?# ")))
+        return kms_fail(c, "the endpoint must be https://HOST[:PORT] or http://HOST[:PORT]");
+    if (given || strchr(name, '.'))
+        b->base = kms_join_url(c, given ? given : kms_aws_default_endpoint(c, "s3"),
+                               arena_format(&c->arena, "/%s", name));
+    else
+        b->base = kms_join_url(
+            c, kms_aws_default_endpoint(c, arena_format(&c->arena, "%s.s3", name)), "");
+    return true;
+}
+
+static bool parse_url(struct bucket *b, const char *url)
+{
+    struct kms_call *c = &b->call;
+    struct span query = span_text(s3_is_url(url) ? url + 5 : ""), path = span_cut(&query, '?');
+    const char *name = arena_text(&c->arena, span_cut(&path, '/'));
+    b->path = arena_text(&c->arena, path);
+    b->folder = path.len ? kms_join_url(c, b->path, "/") : "";
+    const char *all = arena_format(&c->arena, "/%s", b->folder);
+    if (!kms_is_name(name, "._-"))
+        return kms_fail(c, "the URL must have the form s3://BUCKET/PREFIX");
+    if (strstr(all, "//") || strstr(all, "/./") || strstr(all, "/../") ||
+        ascii_has_control_char(path))
+        return kms_fail(c, "the prefix cannot contain //, /./, /../ or a control character");
+    c->region = kms_getenv(c, "AWS_REGION", kms_getenv(c, "AWS_DEFAULT_REGION", "us-east-1"));
+    return parse_query(b, query) && find_base(b, name);
+}
+
+/* The caller must call close_bucket, also after a failure. */
+static bool open_bucket(struct bucket *b, const struct s3 *s)
+{
+    *b = (struct bucket){ .kms = { .stop = s->stop } };
+    kms_open_call(&b->call, &b->kms);
+    buf_open(&b->response, &b->call.heap);
+    return fetch_load() ? kms_fail(&b->call, "%s", fetch_load()) : parse_url(b, s->url);
+}
+
+static bool close_bucket(struct bucket *b, struct s3 *s, bool result)
+{
+    memcpy(s->why, b->kms.why, sizeof(s->why));
+    buf_close(&b->response);
+    return kms_close_call(&b->call, result);
+}
+
+static const char *object_url(struct bucket *b, const char *name)
+{
+    struct buf url;
+    buf_open(&url, &b->call.heap);
+    buf_format(&url, "%s/", b->base);
+    percent_encode(span_text(name ? b->folder : b->path), "~/", &url);
+    percent_encode(span_text(name ? name : ""), "~", &url);
+    return arena_take_text(&b->call.arena, &url);
+}
+
+/* ---- requests ---- */
+
+/* Signs and sends a request, whose response goes to b->response. The signature covers the body, so
+ * the service rejects one that was damaged on the way. Buckets with Object Lock also want MD5. */
+static bool send_request(struct bucket *b, struct fetch *f)
+{
+    struct kms_call *c = &b->call;
+    uint8_t hash[CIPHER_HASH];
+    char hex[2 * CIPHER_HASH + 1] = "";
+    unsigned len = 0;
+    if (time(NULL) - b->who_s > CREDENTIALS_KEPT_S) {
+        c->n_secrets = 0; /* those of the earlier credentials */
+        if (!kms_aws_find_credentials(c, &b->who))
+            return false;
+        b->who_s = time(NULL);
+    }
+    cipher_hash(f->bytes, hash);
+    hex_encode(span_of(hash, sizeof(hash)), hex);
+    f->headers[f->n_headers++] = arena_format(&c->arena, "X-Amz-Content-Sha256: %s", hex);
+    if (f->bytes.data)
+        f->headers[f->n_headers++] = "Content-Type: application/octet-stream";
+    if (f->bytes.len && EVP_Digest(f->bytes.data, f->bytes.len, hash, &len, EVP_md5(), NULL) == 1)
+        f->headers[f->n_headers++] =
+            arena_format(&c->arena, "Content-MD5: %s", kms_base64(c, span_of(hash, len), false));
+    kms_aws_sign(c, &b->who, "s3", f);
+    f->plain_anywhere = true; /* only if the endpoint says so */
+    f->body = &b->response;
+    f->bytes_max = PART_BYTES;
+    f->timeout_ms = f->timeout_ms ? f->timeout_ms : OTHER_TIMEOUT_MS;
+    return kms_send(c, "S3", f);
+}
+
+/* Returns the text of the next element with this name and moves *xml past it, or returns "". A
+ * listing cannot be converted as a whole, because it repeats elements. */
+static const char *next_element(struct bucket *b, struct span *xml, const char *name)
+{
+    struct arena *a = &b->call.arena;
+    struct span open = arena_format_span(a, "<%s>", name),
+                end = arena_format_span(a, "</%s>", name);
+    const uint8_t *from = xml->len ? memmem(xml->data, xml->len, open.data, open.len) : NULL;
+    if (!from)
+        return "";
+    struct span rest = span_from(*xml, (size_t)(from - xml->data));
+    const uint8_t *to = memmem(rest.data, rest.len, end.data, end.len);
+    if (!to)
+        return "";
+    size_t len = (size_t)(to - from) + end.len;
+    *xml = span_from(rest, len);
+    kms_parse_response(&b->call, span_of(from, len));
+    return kms_field(&b->call, name);
+}
+
+static const char *response_field(struct bucket *b, const char *name)
+{
+    struct span xml = buf_all(&b->response);
+    return next_element(b, &xml, name);
+}
+
+bool s3_validate(struct s3 *s)
+{
+    struct bucket b;
+    bool good = open_bucket(&b, s);
+    return close_bucket(&b, s, good);
+}
+
+bool s3_delete(struct s3 *s, const char *name)
+{
+    struct bucket b;
+    bool good = open_bucket(&b, s) && send_request(&b, &(struct fetch){ .url = object_url(&b, name),
+                                                                        .method = "DELETE" });
+    return close_bucket(&b, s, good);
+}
+
+/* ---- listing ---- */
+
+/* Visits one page. *token is the page's continuation token, and becomes NULL after the last. */
+static bool list_page(struct bucket *b, const char *start, const char **token, s3_visitor *visit,
+                      void *context)
+{
+    struct kms_call *c = &b->call;
+    const char *from = *token, *prefix = arena_format(&c->arena, "%s%s", b->folder, start), *key;
+    struct fetch f = { .url = arena_format(
+                           &c->arena, "%s/?%s%s%sdelimiter=%%2F&list-type=2&prefix=%s", b->base,
+                           from[0] ? "continuation-token=" : "", kms_escape(c, from),
+                           from[0] ? "&" : "", kms_escape(c, prefix)) };
+    if (!send_request(b, &f))
+        return false;
+    if (!span_contains(buf_all(&b->response), SPAN("</ListBucketResult>")))
+        return kms_fail(c, "the endpoint returned no list of objects; is it an S3 service?");
+    for (struct span xml = buf_all(&b->response); (key = next_element(b, &xml, "Key"))[0];) {
+        struct span rest = xml;
+        if (span_starts(span_text(key), span_text(prefix)))
+            visit(context, key + strlen(b->folder),
+                  strtoull(next_element(b, &rest, "Size"), NULL, 10));
+    }
+    bool more = strcmp(response_field(b, "IsTruncated"), "true") == 0;
+    *token = more ? response_field(b, "NextContinuationToken") : NULL;
+    return !more || ((*token)[0] && strcmp(*token, from) != 0) ||
+           kms_fail(c, "S3 returned only a part of the list; it must support ListObjectsV2");
+}
+
+bool s3_list(struct s3 *s, const char *start, s3_visitor *visit, void *context)
+{
+    struct bucket b;
+    bool good = open_bucket(&b, s);
+    for (const char *token = ""; good && token;)
+        good = list_page(&b, start, &token, visit, context);
+    return close_bucket(&b, s, good);
+}
+
+/* ---- reading ---- */
+
+bool s3_get(struct s3 *s, const char *name, s3_consumer *consume, void *context)
+{
+    struct bucket b;
+    bool good = open_bucket(&b, s), more = true;
+    for (unsigned long long at = 0; good && more; at += PART_BYTES) {
+        struct fetch f = { .url = object_url(&b, name),
+                           .headers = { arena_format(&b.call.arena, "Range: bytes=%llu-%llu", at,
+                                                     at + PART_BYTES - 1) },
+                           .n_headers = 1,
+                           .timeout_ms = PART_TIMEOUT_MS };
+        good = send_request(&b, &f) && consume(context, buf_all(&b.response));
+        more = f.status == 206 && b.response.len == PART_BYTES;
+        good = good || f.status == 416; /* the object ended with the previous part */
+    }
+    return close_bucket(&b, s, good);
+}
+
+/* ---- writing ---- */
+
+struct upload {
+    s3_producer *produce;
+    void *context;
+    struct buf pending;
+    bool last; /* `pending` has all the remaining bytes */
+};
+
+/* Returns with more than a part pending, or with the rest of the object. */
+static bool fill(struct upload *u)
+{
+    while (!u->last && u->pending.len <= PART_BYTES)
+        if (!u->produce(u->context, &u->pending, &u->last))
+            return false;
+    return true;
+}
+
+/* Sends one part. All but the last have the same size, as Cloudflare R2 requires. */
+static bool put_part(struct bucket *b, struct upload *u, const char *url, struct fetch *f)
+{
+    size_t len = u->pending.len < PART_BYTES ? u->pending.len : PART_BYTES;
+    *f = (struct fetch){ .url = url,
+                         .method = "PUT",
+                         .bytes = span_of(u->pending.data, len),
+                         .timeout_ms = PART_TIMEOUT_MS };
+    bool good = send_request(b, f);
+    buf_consume(&u->pending, len);
+    return good;
+}
+
+static bool put_parts(struct bucket *b, struct upload *u, const char *url, const char *id)
+{
+    struct arena *a = &b->call.arena;
+    struct fetch f;
+    struct buf xml;
+    bool good = true;
+    buf_open(&xml, &b->call.heap);
+    buf_text(&xml, "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">");
+    for (int part = 1; good && u->pending.len; part++) {
+        good = put_part(b, u, arena_format(a, "%s?partNumber=%d&uploadId=%s", url, part, id), &f) &&
+               fill(u);
+        buf_format(&xml, "<Part><PartNumber>%d</PartNumber><ETag>", part);
+        xml_write_text(span_text(f.etag), &xml);
+        buf_text(&xml, "</ETag></Part>");
+    }
+    buf_text(&xml, "</CompleteMultipartUpload>");
+    f = (struct fetch){ .url = arena_format(a, "%s?uploadId=%s", url, id),
+                        .bytes = arena_take(a, &xml),
+                        .timeout_ms = PART_TIMEOUT_MS };
+    /* S3 sends the status 200 before it knows the result of this request. */
+    return good && send_request(b, &f) &&
+           (span_contains(buf_all(&b->response), SPAN("</CompleteMultipartUploadResult>")) ||
+            kms_fail(&b->call, "S3 did not complete the upload: %s", response_field(b, "Code")));
+}
+
+static bool put_multipart(struct bucket *b, struct upload *u, const char *url)
+{
+    struct kms_call *c = &b->call;
+    struct fetch f = { .url = arena_format(&c->arena, "%s?uploads=", url), .bytes = SPAN("") };
+    if (!send_request(b, &f))
+        return false;
+    const char *id = kms_escape(c, response_field(b, "UploadId"));
+    if (!id[0])
+        return kms_fail(c, "S3 returned no ID for the upload");
+    if (put_parts(b, u, url, id))
+        return true;
+    /* Abandoned parts cost money, so they are removed even if the caller is stopping. */
+    struct kms failed = b->kms;
+    b->kms.stop = NULL;
+    b->who_s = time(NULL);
+    f = (struct fetch){ .url = arena_format(&c->arena, "%s?uploadId=%s", url, id),
+                        .method = "DELETE",
+                        .timeout_ms = ABORT_TIMEOUT_MS };
+    (void)send_request(b, &f);
+    b->kms = failed;
+    return false;
+}
+
+bool s3_put(struct s3 *s, const char *name, s3_producer *produce, void *context)
+{
+    struct bucket b;
+    struct fetch f;
+    struct upload u = { .produce = produce, .context = context };
+    bool good = open_bucket(&b, s);
+    buf_open(&u.pending, &b.call.heap);
+    good = good && fill(&u) &&
+           (u.pending.len > PART_BYTES ? put_multipart(&b, &u, object_url(&b, name))
+                                       : put_part(&b, &u, object_url(&b, name), &f));
+    buf_close(&u.pending);
+    return close_bucket(&b, s, good);
+}

@@ -1,0 +1,29 @@
+/* s3: lists, reads, writes and deletes the objects in one folder of an S3-compatible bucket. It
+ * finds credentials as AWS KMS does (kms.h). Calls block, and hold one part of an object in memory.
+ *
+ * A URL is s3://BUCKET/PREFIX, optionally with ?endpoint=URL&region=NAME. As in AWS's command line,
+ * PREFIX is not percent-encoded. A `name` is relative to the folder PREFIX. */
+#pragma once
+#include "io/kms/kms.h"
+
+struct s3 {
+    const char *url;
+    const atomic_bool *stop; /* ends a call within a second; may be NULL */
+    char why[KMS_WHY_MAX];   /* set when a function returns false, unless a callback failed */
+};
+
+/* Appends some bytes of an object, and sets *last with the final ones. Returns false on failure. */
+typedef bool s3_producer(void *context, struct buf *out, bool *last);
+typedef bool s3_consumer(void *context, struct span bytes);
+typedef void s3_visitor(void *context, const char *name, uint64_t size_bytes);
+
+bool s3_is_url(const char *text);
+/* Checks the URL, without sending a request. */
+bool s3_validate(struct s3 *s);
+/* Visits the objects whose names begin with `start`, but not those in subfolders. */
+bool s3_list(struct s3 *s, const char *start, s3_visitor *visit, void *context);
+/* The object appears only once it is complete. */
+bool s3_put(struct s3 *s, const char *name, s3_producer *produce, void *context);
+/* If name is NULL, reads the object that the URL itself names. */
+bool s3_get(struct s3 *s, const char *name, s3_consumer *consume, void *context);
+bool s3_delete(struct s3 *s, const char *name);

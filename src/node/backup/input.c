@@ -1,0 +1,217 @@
+/* Turns the FILE of `confman snapshot` into a plain local file: downloads it if it is a URL, and
+ * decrypts it if it is encrypted. The temporary files have no name, so no plaintext is left behind
+ * if the command is killed. */
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <time.h>
+#include <unistd.h>
+#include "base/time.h"
+#include "node/backup/backup.h"
+#include "node/backup/upload.h"
+#include "node/host/host.h"
+#include "node/secrets/secrets.h"
+#include "wire/json/json.h"
+
+/* S3 refuses requests from a clock that is wrong by half of this. */
+enum { FUTURE_S = 1800 };
+
+static enum err fail(struct backup_input *in, enum err e, const char *why)
+{
+    snprintf(in->why, sizeof(in->why), "%s: %.900s", in->name, why);
+    return e;
+}
+
+static enum err fail_locally(struct backup_input *in, const char *why)
+{
+    snprintf(in->why, sizeof(in->why), "%s: %.400s; TMPDIR needs space for two copies of it",
+             in->name, why);
+    return ERR_IO;
+}
+
+/* Makes in->path a new, empty temporary file. Files that are open stay readable. */
+static enum err create_temporary(struct backup_input *in, struct file **out)
+{
+    const char *base = getenv("TMPDIR");
+    snprintf(in->path, sizeof(in->path), "%.400s/confman-XXXXXX", base && base[0] ? base : "/tmp");
+    int fd = mkstemp(in->path);
+    if (fd < 0)
+        return fail_locally(in, strerror(errno));
+    (void)unlink(in->path);
+    backup_input_close(in);
+    in->fd = fd;
+    snprintf(in->path, sizeof(in->path), "/proc/self/fd/%d", fd);
+    return file_open(in->path, FILE_CREATE, out) == ERR_OK ? ERR_OK : fail_locally(in, file_why());
+}
+
+/* ---- buckets ---- */
+
+static void format_url(const char *prefix, const char *name, char out[BACKUP_URL_BYTES])
+{
+    size_t query_at = strcspn(prefix, "?"), len = query_at;
+    while (prefix[len - 1] == '/')
+        len--;
+    snprintf(out, BACKUP_URL_BYTES, "%.*s/%s%s", (int)len, prefix, name, prefix + query_at);
+}
+
+static bool names_a_file(const char *url)
+{
+    size_t len = strcspn(url, "?"), suffix = strlen(BACKUP_SUFFIX);
+    return len > suffix && strncmp(url + len - suffix, BACKUP_SUFFIX, suffix) == 0;
+}
+
+/* Replaces the URL of a prefix by that of its newest backup. */
+static enum err choose_newest(struct backup_input *in, const char *prefix)
+{
+    struct s3 s = { .url = prefix };
+    struct backup_listing l;
+    const struct backup_name *newest = NULL;
+    char name[BACKUP_NAME_BYTES];
+    bool good = backup_listing_read(&l, &s), mixed = false;
+    for (size_t i = 0; good && i < l.objects.n; i++) {
+        const struct backup_name *one = &l.objects.items[i].name;
+        mixed = mixed || (newest && newest->cluster != one->cluster);
+        newest = one->at_s <= time(NULL) + FUTURE_S ? one : newest;
+    }
+    enum err e = newest ? ERR_OK
+                        : fail(in, ERR_NOT_FOUND,
+                               good ? "there is no scheduled backup under this prefix" : s.why);
+    if (newest) {
+        backup_name_format(*newest, BACKUP_SUFFIX, name);
+        format_url(prefix, name, in->name);
+        fprintf(stderr, "The newest backup is %s\n", in->name);
+    }
+    if (newest && mixed)
+        fputs("warning: the prefix also has backups of another cluster. To choose one, see confman "
+              "snapshot list\n",
+              stderr);
+    backup_listing_close(&l);
+    return e;
+}
+
+struct download {
+    struct file *to;
+    uint64_t size_bytes;
+    enum err err;
+};
+
+static bool append(void *context, struct span bytes)
+{
+    struct download *d = context;
+    d->err = file_write(d->to, d->size_bytes, bytes);
+    d->size_bytes += bytes.len;
+    return d->err == ERR_OK;
+}
+
+static enum err download(struct backup_input *in, const char *url)
+{
+    struct download d = { 0 };
+    struct s3 s = { .url = in->name };
+    enum err e = names_a_file(url) ? ERR_OK : choose_newest(in, url);
+    if (e == ERR_OK)
+        e = create_temporary(in, &d.to);
+    if (e != ERR_OK)
+        return e;
+    if (!s3_get(&s, NULL, append, &d))
+        e = d.err == ERR_OK ? fail(in, ERR_IO, s.why) : fail_locally(in, file_why());
+    file_close(d.to);
+    return e;
+}
+
+enum err backup_print_list(const char *url, bool json, char *why)
+{
+    struct s3 s = { .url = url };
+    struct backup_listing l;
+    struct buf out;
+    struct jsonw w;
+    bool good = backup_listing_read(&l, &s);
+    buf_open(&out, &l.alloc);
+    jsonw_open(&w, &out);
+    jsonw_object(&w);
+    jsonw_put_array(&w, "backups");
+    for (size_t i = 0; good && i < l.objects.n; i++) {
+        const struct backup_object *o = &l.objects.items[i];
+        char name[BACKUP_NAME_BYTES], file[BACKUP_URL_BYTES], at[RFC3339_BYTES], cluster[17];
+        backup_name_format(o->name, BACKUP_SUFFIX, name);
+        format_url(url, name, file);
+        rfc3339_format(o->name.at_s * 1000, at);
+        snprintf(cluster, sizeof(cluster), "%llx", (unsigned long long)o->name.cluster);
+        jsonw_object(&w);
+        jsonw_put_time(&w, "time", o->name.at_s * 1000);
+        jsonw_put_string(&w, "cluster", cluster);
+        jsonw_put_number(&w, "size_bytes", (int64_t)o->size_bytes);
+        jsonw_put_string(&w, "url", file);
+        jsonw_object_end(&w);
+        if (!json)
+            printf("%.19sZ  %12llu  %s\n", at, (unsigned long long)o->size_bytes, file);
+    }
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    if (good && json)
+        printf("%.*s\n", SPAN_ARG(out));
+    else if (good && !l.objects.n)
+        fputs("There is no scheduled backup under this prefix.\n", stderr);
+    snprintf(why, STORAGE_WHY_MAX, "%s", s.why);
+    buf_close(&out);
+    backup_listing_close(&l);
+    return good ? ERR_OK : ERR_IO;
+}
+
+/* ---- opening ---- */
+
+enum err backup_input_open(struct backup_input *in, const char *name)
+{
+    struct file *f;
+    struct stat st;
+    *in = (struct backup_input){ .fd = -1 };
+    snprintf(in->name, sizeof(in->name), "%s", name);
+    snprintf(in->path, sizeof(in->path), "%s", name);
+    enum err e = s3_is_url(name) ? download(in, name) : ERR_OK;
+    /* If the file cannot be opened, the code that reads it reports why. */
+    if (e == ERR_OK && stat(in->path, &st) == 0 && S_ISREG(st.st_mode) &&
+        file_open(in->path, FILE_CACHED, &f) == ERR_OK) {
+        in->encrypted = envelope_is_encrypted(f);
+        file_close(f);
+    }
+    return e;
+}
+
+enum err backup_input_decrypt(struct backup_input *in, struct node *n, struct span shares)
+{
+    char why[SECRETS_WHY_MAX] = "";
+    uint8_t key[CIPHER_KEY];
+    struct file *from, *to;
+    struct buf wrapped;
+    if (file_open(in->path, FILE_CACHED, &from) != ERR_OK)
+        return fail(in, ERR_IO, file_why());
+    buf_open(&wrapped, &n->alloc);
+    enum err e = envelope_read_header(from, &wrapped);
+    if (e == ERR_OK)
+        e = secrets_unwrap_backup_key(n, buf_all(&wrapped), shares, key, why);
+    if (e == ERR_OK && (e = create_temporary(in, &to)) == ERR_OK) {
+        e = envelope_decrypt(from, &wrapped, key, to);
+        file_close(to);
+    }
+    cipher_wipe(key, sizeof(key));
+    buf_close(&wrapped);
+    file_close(from);
+    if (e == ERR_OK || in->why[0])
+        return e;
+    if (e == ERR_SEALED || e == ERR_SHARE)
+        snprintf(in->why, sizeof(in->why), "%s is encrypted, and %s", in->name, why);
+    else if (e == ERR_CORRUPT || e == ERR_FORMAT)
+        fail(in, e,
+             e == ERR_FORMAT ? "was written by a newer version of confman; use that one"
+                             : "is damaged or truncated; use another backup");
+    else
+        fail_locally(in, file_why());
+    return e;
+}
+
+void backup_input_close(struct backup_input *in)
+{
+    if (in->fd >= 0)
+        close(in->fd);
+    in->fd = -1;
+}

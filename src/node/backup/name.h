@@ -1,0 +1,18 @@
+/* name: the names of scheduled backups, confman-CLUSTER-YYYYMMDDTHHMMSSZ.snap. */
+#pragma once
+#include <stdbool.h>
+#include <stdint.h>
+
+#define BACKUP_NAME_START "confman-"
+#define BACKUP_SUFFIX ".snap"
+
+enum { BACKUP_NAME_BYTES = 64 };
+
+struct backup_name {
+    uint64_t cluster;
+    int64_t at_s;
+};
+
+void backup_name_format(struct backup_name n, const char *suffix, char out[BACKUP_NAME_BYTES]);
+/* Accepts only what backup_name_format writes. */
+bool backup_name_parse(const char *text, const char *suffix, struct backup_name *out);

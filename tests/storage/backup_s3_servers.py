@@ -1,0 +1,94 @@
+"""Uploads to S3 servers that others wrote: MinIO, which checks signatures, and moto. For
+`make conformance`; tools/clients.sh installs both."""
+import json
+import os
+import pathlib
+import socket
+import subprocess
+import sys
+import tempfile
+import unittest
+from unittest import mock
+
+import botocore.session
+
+from lib.backups import SECONDS, confman, raw_get, raw_put
+from lib.lost_cluster import lose_and_restore_cluster
+from lib.node import ROOT, Node, free_port, wait_until
+from lib.s3 import BUCKET, REGION, environment
+
+CLIENTS = pathlib.Path(ROOT, "build/clients")
+USER, PASSWORD = "operator", "a/secret+key"
+PREFIX = "shop & co/prod+ü/"
+
+
+class Drills:
+    def serve(self, folder, port):
+        """Returns the server's command line and variables."""
+        raise NotImplementedError
+
+    def setUp(self):
+        self.top, port = self.enterContext(tempfile.TemporaryDirectory()), free_port()
+        url = "http://127.0.0.1:%d" % port
+        self.environment = environment(url, AWS_ACCESS_KEY_ID=USER, AWS_SECRET_ACCESS_KEY=PASSWORD)
+        self.enterContext(mock.patch.dict(os.environ, self.environment, clear=True))
+        command, variables = self.serve(self.top + "/server", port)
+        server = self.enterContext(subprocess.Popen(
+            command, env=dict(self.environment, HOME=self.top, **variables),
+            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+        self.addCleanup(server.kill)
+
+        def listens():
+            with socket.socket() as probe:
+                return probe.connect_ex(("127.0.0.1", port)) == 0
+        wait_until(listens, SECONDS, "the S3 server")
+        self.s3 = botocore.session.get_session().create_client("s3", REGION, endpoint_url=url)
+        self.s3.create_bucket(Bucket=BUCKET,
+                              CreateBucketConfiguration=dict(LocationConstraint=REGION))
+
+    def keys(self):
+        pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=BUCKET)
+        return [one["Key"] for page in pages for one in page.get("Contents", [])]
+
+    def test_all_machines_are_lost(self):
+        lose_and_restore_cluster(self, self.environment)
+
+    def test_parts_pages_and_retention(self):
+        url, key = "s3://%s/%s" % (BUCKET, PREFIX), pathlib.Path(self.top, "seal.key")
+        key.touch(0o600)
+        key.write_bytes(os.urandom(32))
+        others = ["%sconfman-%016x-20200101T000000Z.snap" % (PREFIX, n) for n in range(1010)]
+        for name in others:
+            self.s3.put_object(Bucket=BUCKET, Key=name, Body=b"other")
+        with Node(args=["--seal-key-file", str(key)]) as node:
+            for name in range(20):
+                raw_put(node, str(name), value := os.urandom(1 << 20))
+            node.stop()
+            node.args += ["--backup-url", url, "--backup-interval-s", "1", "--backup-keep", "2"]
+            node.start()
+            wait_until(lambda: node.rest.metric("confman_backup_uploads_total") >= 4, SECONDS,
+                       "uploads")
+            wait_until(lambda: len(self.keys()) == len(others) + 2, SECONDS, "old ones are deleted")
+            self.assertEqual(node.rest.metric("confman_backups_failed_total"), 0)
+        self.assertLessEqual(set(others), set(self.keys()))
+        self.assertGreater(json.loads(confman("snapshot", "list", url, "--json"))["backups"]
+                           [len(others)]["size_bytes"], 20 << 20)
+        restored = Node()
+        confman("snapshot", "restore", url, "--seal-key", str(key), "--data-dir", restored.data)
+        with restored:
+            self.assertEqual(raw_get(restored, "19"), value)
+
+
+@unittest.skipUnless((CLIENTS / "minio/bin/minio").exists(), "needs MinIO")
+class MinioTest(Drills, unittest.TestCase):
+    def serve(self, folder, port):
+        return ([CLIENTS / "minio/bin/minio", "server", folder, "--address", "127.0.0.1:%d" % port],
+                dict(MINIO_ROOT_USER=USER, MINIO_ROOT_PASSWORD=PASSWORD, MINIO_SITE_REGION=REGION,
+                     MINIO_BROWSER="off", MINIO_UPDATE="off"))
+
+
+@unittest.skipUnless((CLIENTS / "moto/moto").exists(), "needs moto")
+class MotoTest(Drills, unittest.TestCase):
+    def serve(self, folder, port):
+        return ([sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(port)],
+                dict(PYTHONPATH=str(CLIENTS / "moto")))
