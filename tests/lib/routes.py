@@ -547,6 +547,10 @@ CONSUL = [
     *of_consul("AGENT_SERVICES", "GET", "agent/services", None, ANY),
     *of_consul("AGENT_CHECKS", "GET", "agent/checks", None, ANY),
     *of_consul("AGENT_MAINTENANCE", "PUT", "agent/maintenance?enable=false", None, ROOT_ONLY),
+    *of_consul("AGENT_FORCE_LEAVE", "PUT", "agent/force-leave/dead", None, ROOT_ONLY,
+               ("PUT", "/v1/catalog/register", dict(
+                   Node="dead", Address="10.0.0.8",
+                   Check=dict(CheckID="serfHealth", Name="Serf", Status="critical")))),
     *of_consul("SERVICE_REGISTER", "PUT", WEB[1][4:], WEB[2], WRITE),
     *of_consul("SERVICE_DEREGISTER", "PUT GET", "agent/service/deregister/{t}", None, WRITE, WEB),
     *of_consul("SERVICE_MAINTENANCE", "PUT", "agent/service/maintenance/{t}?enable=true", None,
@@ -801,8 +805,8 @@ WITHOUT_QUORUM = Selection(
     etcd="/watch /maintenance/(status|snapshot|defragment|hash|hashkv|downgrade) "
          "/cluster/member/list",
     vault="HEALTH SEAL_STATUS LEADER UNSEAL",
-    consul="AGENT_.* SERVICE_.* CHECK_.* CATALOG_(DATACENTERS|NODE.*|SERVICE.*) HEALTH_.* "
-           "STATUS_.* EVENT_LIST QUER.*:GET",
+    consul="AGENT_(?!FORCE_LEAVE).* SERVICE_.* CHECK_.* CATALOG_(DATACENTERS|NODE.*|SERVICE.*) "
+           "HEALTH_.* STATUS_.* EVENT_LIST QUER.*:GET",
     eureka="(?!METADATA).*", flagd=".*", xds=".*", health=".*", grpc="Configs/(Get|List|Watch)",
     mcp="(?!list_secrets|propose_change|publish_draft).*")
 

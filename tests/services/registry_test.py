@@ -22,6 +22,8 @@ class PermissionTest(DiscoveryTest):
 
     def change_all(self, n):
         self.must("PUT", "agent/service/register", {"Name": "web", "Port": n, "Tags": [str(n)]})
+        self.must("PUT", "catalog/register", {"Node": "n%d" % n, "Address": "192.0.2.1",
+                                              "Check": {"Name": "c"}})
         self.must("PUT", "kv/app/a", n)
         self.must("PUT", "session/create")
         self.must("PUT", "event/fire/deploy", n)
@@ -91,6 +93,13 @@ class PermissionTest(DiscoveryTest):
         with concurrent.futures.ThreadPoolExecutor(len(writes)) as pool:
             statuses = pool.map(lambda w: {self.call(*w(n))[0] for n in range(100)}, writes)
         self.assertLessEqual(set().union(*statuses), {200, 201})
+
+
+class ContentTypeTest(DiscoveryTest):
+    def test_a_form_is_refused_for_its_content_type(self):
+        answer = self.node.rest.expect(415, "POST", "register", {"service": "web"}, headers={
+            "content-type": "application/x-www-form-urlencoded"})
+        self.assertIn("Content-Type: application/json", answer.json["detail"])
 
 
 def service(name, check="X", **more):

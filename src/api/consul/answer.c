@@ -540,18 +540,10 @@ static bool can_read_node(const struct consul_response_writer *t, const struct c
     return false;
 }
 
-static bool node_has_content(const struct catalog_agent *a)
-{
-    for (uint32_t i = 0; i < a->instances.n; i++)
-        if (!a->instances.items[i]->hidden)
-            return true;
-    return a->itself != NULL;
-}
-
 bool consul_node_is_visible_to_caller(const struct consul_response_writer *t,
                                       const struct catalog_agent *a)
 {
-    return node_has_content(a) && can_read_node(t, a);
+    return catalog_node_is_listed(a) && can_read_node(t, a);
 }
 
 static const struct catalog_agent *next_node(struct consul_response_writer *t,
@@ -859,6 +851,42 @@ uint64_t consul_keep_index_monotonic(uint64_t member_index, uint64_t client_inde
 bool consul_client_has_seen_newer_index(uint64_t response_index, uint64_t client_index)
 {
     return response_index < client_index || response_index % INDEX_STEP < client_index % INDEX_STEP;
+}
+
+bool consul_op_reads_one_node(enum consul_op op)
+{
+    return op == CONSUL_CATALOG_NODE || op == CONSUL_CATALOG_NODE_SERVICES ||
+           op == CONSUL_HEALTH_NODE;
+}
+
+/* Returns the parts of the catalog that a response to catalog/nodes or health/state depends on. */
+static unsigned parts_of_list(const struct consul_call *c, bool reads_all_nodes)
+{
+    const unsigned any = 1u << CATALOG_PASSING | 1u << CATALOG_WARNING | 1u << CATALOG_CRITICAL;
+    enum catalog_status status;
+    /* Without a permission on all nodes, the caller sees the nodes of the services it may read. */
+    unsigned parts = reads_all_nodes ? 0 : 1u << CATALOG_PART_PLACEMENT;
+    if (c->op == CONSUL_CATALOG_NODES || c->n_node_meta)
+        parts |= 1u << CATALOG_PART_NODES;
+    if (c->op == CONSUL_HEALTH_STATE)
+        parts |= catalog_parse_status(c->name, &status) ? 1u << status : any;
+    return parts;
+}
+
+bool consul_client_is_up_to_date(const struct consul_call *c, const struct catalog *catalog,
+                                 uint64_t index, bool reads_all_nodes)
+{
+    int64_t changed;
+    if (index == c->index)
+        return true;
+    if (consul_op_reads_one_node(c->op))
+        changed = catalog_node_changed_at(catalog, c->name_space, c->name);
+    else if (c->op == CONSUL_CATALOG_NODES || c->op == CONSUL_HEALTH_STATE)
+        changed =
+            catalog_parts_changed_at(catalog, c->name_space, parts_of_list(c, reads_all_nodes));
+    else
+        return false;
+    return catalog_is_unchanged_since(changed, c->index % INDEX_STEP, index % INDEX_STEP);
 }
 
 void consul_run_response_writer(struct consul_response_writer *t,

@@ -117,11 +117,12 @@ static void note_unsupported(struct consul_request_parser *r, struct span name, 
         const char *name;
         enum consul_op op; /* the route that rejects the parameter, or CONSUL_OPS for all routes */
     } rows[] = {
-        { "partition", CONSUL_OPS },      { "peer", CONSUL_OPS },
-        { "sameness-group", CONSUL_OPS }, { "node", CONSUL_EVENT_FIRE },
-        { "service", CONSUL_EVENT_FIRE }, { "tag", CONSUL_EVENT_FIRE },
-        { "near", CONSUL_QUERY_EXECUTE }, { "filter", CONSUL_QUERY_EXECUTE },
-        { "filter", CONSUL_QUERIES },     { "segment", CONSUL_AGENT_MEMBERS },
+        { "partition", CONSUL_OPS },         { "peer", CONSUL_OPS },
+        { "sameness-group", CONSUL_OPS },    { "node", CONSUL_EVENT_FIRE },
+        { "service", CONSUL_EVENT_FIRE },    { "tag", CONSUL_EVENT_FIRE },
+        { "near", CONSUL_QUERY_EXECUTE },    { "filter", CONSUL_QUERY_EXECUTE },
+        { "filter", CONSUL_QUERIES },        { "segment", CONSUL_AGENT_MEMBERS },
+        { "wan", CONSUL_AGENT_FORCE_LEAVE },
     };
     bool partition = span_is(name, "partition");
     bool all_segments = span_is(name, "segment") && span_is(value, "_all");

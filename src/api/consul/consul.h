@@ -78,6 +78,7 @@ struct consul_external_check {
 struct consul_entry {
     struct span node;
     bool skips_node, has_service;
+    bool only_if_dead; /* for agent/force-leave */
     /* The node's own record; its Consul node ID is stored in facts.more under CONSUL_NODE_ID. */
     struct catalog_record facts;
     struct consul_external_check *checks;
@@ -105,7 +106,7 @@ struct consul_entry {
 enum { CONSUL_READABLE_BYTES_MAX = 3000 };
 /* The ID of the node check that shows whether `confman agent` is alive. The agent's heartbeats keep
  * its status at "passing". On a host without an agent, the check always passes. */
-#define CONSUL_HOST_CHECK "serfHealth"
+#define CONSUL_HOST_CHECK CATALOG_HOST_CHECK
 /* True if the name is a valid node name, which can be part of a store key without escaping. */
 bool consul_is_valid_node_name(struct span name);
 /* True if `id` names the check that represents maintenance mode. Only then sets *service_id, which
@@ -229,6 +230,12 @@ uint64_t consul_keep_index_monotonic(uint64_t member_index, uint64_t client_inde
 /* True if the client has already seen newer data than this member has. `client_index` is the
  * request's ?index, and `response_index` must come from consul_keep_index_monotonic. */
 bool consul_client_has_seen_newer_index(uint64_t response_index, uint64_t client_index);
+/* True if the response is still the one that the client got with its ?index, so that a blocking
+ * query must wait. `index` is the one that the response would have now. */
+bool consul_client_is_up_to_date(const struct consul_call *c, const struct catalog *catalog,
+                                 uint64_t index, bool reads_all_nodes);
+/* True for the catalog and health reads whose path names a node. */
+bool consul_op_reads_one_node(enum consul_op op);
 /* Writes the response to a read into body. *out points into body. */
 void consul_build_read_response(const struct consul_call *c, const struct consul_view *view,
                                 struct buf *body, struct arena *arena, struct http_answer *out);

@@ -61,6 +61,7 @@ bool consul_parse_query_execute(struct consul_request_parser *r) MUST_CHECK;
 /* ---- entry.c ---- */
 
 bool consul_parse_catalog_register(struct consul_request_parser *r) MUST_CHECK;
+bool consul_parse_force_leave(struct consul_request_parser *r) MUST_CHECK;
 bool consul_parse_catalog_deregister(struct consul_request_parser *r) MUST_CHECK;
 
 /* ---- fields.c ---- */

@@ -265,3 +265,13 @@ bool consul_parse_catalog_deregister(struct consul_request_parser *r)
     out->check_id = g.service_id.len ? SPAN_NONE : g.check_id;
     return true;
 }
+
+/* A node that has left is not listed anywhere, so Consul's ?prune makes no difference. */
+bool consul_parse_force_leave(struct consul_request_parser *r)
+{
+    struct consul_call *c = r->call;
+    c->op = CONSUL_CATALOG_DEREGISTER;
+    c->entry = ARENA_NEW(r->arena, struct consul_entry);
+    *c->entry = (struct consul_entry){ .node = c->name, .only_if_dead = true };
+    return check_node_name(r, c->name);
+}

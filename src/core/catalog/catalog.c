@@ -493,6 +493,7 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
     struct catalog_instance *i = a ? find_instance(a, p->service, p->id) : NULL;
     if (i && i->record == l.record && i->health == l.health && i->maintenance == l.maintenance)
         return;
+    struct catalog_footprint before = catalog_footprint_of(c, p);
     if (l.record && catalog_decode_record(kv_value(l.record), &c->spare, &r) &&
         name_matches_key(c, &r, p)) {
         set_instance(c, p, &l, &r);
@@ -505,19 +506,23 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
             catalog_add_builtin_consul_service(c, a);
     }
     touch_all(c, p, l.revision);
+    catalog_track_change(c, p, before, l.revision);
 }
 
 void catalog_reload_instance_from_store(struct catalog *c, const struct kv *kv,
                                         const struct catalog_key_parts *p)
 {
     refresh(c, kv, p, 0);
-    touch_ns(c, catalog_find_or_add_namespace(c, p->ns))->lists = true;
+    struct catalog_ns *ns = catalog_find_or_add_namespace(c, p->ns);
+    touch_ns(c, ns)->lists = true;
+    /* A provisional value may have hidden committed changes from catalog_track_change. */
+    ns->untracked = ns->newest;
     arena_reset(&c->spare);
 }
 
 void catalog_clear_blocking_query_wake_list(struct catalog *c)
 {
-    c->touched.n = 0;
+    c->touched.n = c->touched_hosts.n = 0;
     c->turn++;
     arena_reset(&c->touched_names);
 }
@@ -641,7 +646,7 @@ static void clear(struct catalog *c)
     catalog_free_check_and_address_indexes(c);
     map_open(&c->named, c->alloc);
     map_open(&c->addressed, c->alloc);
-    c->touched.n = 0;
+    c->touched.n = c->touched_hosts.n = 0;
     c->stale.n = 0;
 }
 
@@ -654,6 +659,7 @@ void catalog_close(struct catalog *c)
     map_close(&c->named);
     map_close(&c->addressed);
     VEC_CLOSE(&c->touched, c->alloc);
+    VEC_CLOSE(&c->touched_hosts, c->alloc);
     VEC_CLOSE(&c->dues[false].v, c->alloc);
     VEC_CLOSE(&c->dues[true].v, c->alloc);
     VEC_CLOSE(&c->stale, c->alloc);

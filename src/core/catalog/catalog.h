@@ -263,6 +263,7 @@ struct catalog_agent {
     /* The record that holds the host's own checks and maintenance mode, or NULL. */
     struct catalog_instance *itself;
     const struct catalog_member *member; /* the cluster member on this host, or NULL */
+    int64_t changed; /* the revision of the last change to the host or one of its instances */
 };
 
 struct catalog_member {
@@ -307,6 +308,9 @@ struct catalog_invalidated_query {
 };
 size_t catalog_get_blocking_queries_to_wake(const struct catalog *c,
                                             const struct catalog_invalidated_query **out);
+/* Like catalog_get_blocking_queries_to_wake, for the queries about one host. Only `ns` and `agent`
+ * are set, and a host may be listed more than once. */
+size_t catalog_get_changed_hosts(const struct catalog *c, const struct catalog_key_parts **out);
 /* Clears the list of blocking queries to wake. Call it before applying provisional writes. */
 void catalog_clear_blocking_query_wake_list(struct catalog *c);
 
@@ -626,6 +630,25 @@ int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
 uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
                                       int64_t revision);
 
+/* ---- the last change of a part of a namespace; see changed.c ----
+ *
+ * These revisions are upper bounds that differ between members, so they must not be reported. */
+
+/* The bits below CATALOG_MAINTENANCE stand for the checks that have that status. */
+enum catalog_part {
+    CATALOG_PART_NODES = CATALOG_MAINTENANCE, /* which nodes exist, and their own records */
+    CATALOG_PART_PLACEMENT,                   /* which instances are on which node */
+    CATALOG_PARTS
+};
+/* `parts` is a set of bits, numbered by enum catalog_part. */
+int64_t catalog_parts_changed_at(const struct catalog *c, struct span ns, unsigned parts);
+int64_t catalog_node_changed_at(const struct catalog *c, struct span ns, struct span name);
+/* True if a response whose data last changed at `changed` was the same at the blocking-query index
+ * `seen` as at `current`. Always false if either index includes a provisional write. */
+bool catalog_is_unchanged_since(int64_t changed, uint64_t seen, uint64_t current);
+/* True if the host has a record of its own, or an instance that is not hidden. */
+bool catalog_node_is_listed(const struct catalog_agent *a);
+
 /* ---- keys ---- */
 
 /* Converts a name to lower case and percent-encodes it, for use in a store key. */
@@ -871,6 +894,16 @@ enum {
 enum err catalog_build_expire_instance_txn(const struct catalog_write_context *context,
                                            const struct catalog_instance *i, int64_t contact_ms,
                                            struct txn *out) MUST_CHECK;
+/* The ID of the node check that the heartbeats of `confman agent` keep passing. */
+#define CATALOG_HOST_CHECK "serfHealth"
+/* True if the host's CATALOG_HOST_CHECK is critical, unless the host is a cluster member. */
+bool catalog_host_is_dead(const struct catalog_agent *a, struct arena *arena);
+/* Builds the transaction that deregisters `i` if its host has been dead for `after_ms`, and else an
+ * empty one. The host's own record goes last. `watched_ms` is how long this leader has been able to
+ * receive heartbeats; a host's time as dead counts only within it. */
+enum err catalog_build_reap_txn(const struct catalog_write_context *context,
+                                const struct catalog_instance *i, int64_t after_ms,
+                                int64_t watched_ms, int64_t contact_ms, struct txn *out) MUST_CHECK;
 /* Builds a transaction that deletes a batch of old tombstones. It skips a tombstone whose revision
  * is still the blocking index of some query. Deleting that tombstone would lower the index, which
  * must never decrease. */

@@ -93,6 +93,9 @@ struct catalog_ns {
     uint64_t stored_hash; /* the hash of the service list as last written to the store */
     uint64_t listed;      /* the hash of the service list as computed from the index */
     int64_t buried;       /* revision of the newest tombstone */
+    int64_t changed[CATALOG_PARTS]; /* the revision at which each part last changed */
+    int64_t host_removed;           /* the revision at which a host last left the index */
+    int64_t untracked;              /* any part or host may have changed up to this revision */
     /* The index of this namespace's entry in catalog.touched, the list of blocking queries to wake.
      * It may be out of date, so check the entry before using it. */
     size_t touched_at;
@@ -176,6 +179,7 @@ struct catalog {
     size_t n_tags, cap_tags;
     size_t n_instances;
     VEC(struct catalog_invalidated_query) touched;
+    VEC(struct catalog_key_parts) touched_hosts;
     /* Holds the namespace and service names of the blocking queries to wake (`touched`). */
     struct arena touched_names;
     struct arena spare; /* scratch memory for parsing one record */
@@ -203,7 +207,21 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i);
 struct span catalog_find_newest_tombstone_key(const struct catalog *c,
                                               const struct catalog_key_parts *p);
 
+/* changed.c */
+/* What one instance and its host contribute to the parts of their namespace. */
+struct catalog_footprint {
+    unsigned statuses; /* a bit for each status that one of the instance's checks has */
+    bool registered, host_listed;
+    int64_t host_revision; /* of the host's own record; 0 if it has none */
+};
+struct catalog_footprint catalog_footprint_of(const struct catalog *c,
+                                              const struct catalog_key_parts *p);
+/* Records that the instance, which had the footprint `before`, has changed at `revision`. */
+void catalog_track_change(struct catalog *c, const struct catalog_key_parts *p,
+                          struct catalog_footprint before, int64_t revision);
+
 /* overlay.c */
+enum { CATALOG_INDEX_SHIFT = 8 }; /* see catalog_blocking_query_index */
 void catalog_overlay_open(struct catalog *c);
 void catalog_overlay_close(struct catalog *c);
 /* A namespace can have a key with an empty value at CATALOG_LISTS + namespace + "/floor". That

@@ -122,6 +122,51 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
     return hides && !i->hidden ? catalog_build_hide_txn(context, i, out) : ERR_OK;
 }
 
+/* ---- dead hosts ---- */
+
+/* Returns the host's CATALOG_HOST_CHECK if it is critical, or NULL. */
+static const struct catalog_check *failed_heartbeat(const struct catalog_agent *a,
+                                                    struct arena *arena)
+{
+    struct catalog_record r;
+    if (!a || a->member || !a->itself || a->itself->own < CATALOG_CRITICAL ||
+        catalog_instance_has_uncommitted_writes(a->itself))
+        return NULL;
+    catalog_read_instance_record(a->itself, arena, &r);
+    const struct catalog_check *c = catalog_record_find_check(&r, SPAN(CATALOG_HOST_CHECK));
+    return c && c->status == CATALOG_CRITICAL ? c : NULL;
+}
+
+bool catalog_host_is_dead(const struct catalog_agent *a, struct arena *arena)
+{
+    return failed_heartbeat(a, arena) != NULL;
+}
+
+enum err catalog_build_reap_txn(const struct catalog_write_context *context,
+                                const struct catalog_instance *i, int64_t after_ms,
+                                int64_t watched_ms, int64_t contact_ms, struct txn *out)
+{
+    const struct catalog_instance *host = i->agent->itself;
+    const struct catalog_check *c = failed_heartbeat(i->agent, context->arena);
+    *out = (struct txn){ .arena = context->arena };
+    /* Without a TTL, a client has set the status by hand, and no agent would register again. */
+    if (!c || !c->ttl_ms || (i == host && i->agent->instances.n))
+        return ERR_OK;
+    /* The agent may be sending its heartbeats to a member that the leader cannot reach. */
+    if (contact_ms < after_ms + c->ttl_ms)
+        after_ms += postponement_ms(NULL, contact_ms);
+    if (watched_ms < after_ms + c->ttl_ms || context->now_ms - status_since_ms(host, c) < after_ms)
+        return ERR_OK;
+    enum err e = catalog_build_deregister_txn(context, catalog_instance_id(i), out);
+    /* The transaction must fail if the agent returns first. */
+    txn_require_mod_revision(out,
+                             catalog_build_instance_store_key(CATALOG_HEALTH, context->ns,
+                                                              SPAN_NONE, context->agent, SPAN_NONE,
+                                                              context->arena),
+                             host->health ? host->health->mod_revision : 0);
+    return e;
+}
+
 /* ---- tombstones ---- */
 
 /* True if the revision of some service on a host comes from `t`, the tombstone of that host's own

@@ -36,7 +36,7 @@ struct history_entry {
 };
 
 enum { HISTORY_BYTES_MAX = 32 << 20 };
-enum { INDEX_SHIFT = 8 };
+enum { INDEX_SHIFT = CATALOG_INDEX_SHIFT };
 enum { REMOVALS_MAX = (1 << INDEX_SHIFT) - 2 };
 enum { INDEXES_PER_MEMBER = 16 };
 

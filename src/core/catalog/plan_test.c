@@ -652,3 +652,41 @@ TEST(catalog_nodes_by_name)
            !catalog_find_instance_by_address(w.c, w.x.ns, &at));
     EXPECT(teardown(&w));
 }
+
+static bool reaps(struct fixture *w, const struct catalog_instance *i, int64_t watched_ms,
+                  int64_t contact_ms)
+{
+    return catalog_build_reap_txn(&w->x, i, 5000, watched_ms, contact_ms, &w->plan) == ERR_OK &&
+           w->plan.n_ops;
+}
+
+TEST(catalog_reaps_a_host_only_after_watching_it_stay_dead)
+{
+    struct fixture w;
+    struct catalog_check heartbeat = { .id = SPAN(CATALOG_HOST_CHECK),
+                                       .type = SPAN("ttl"),
+                                       .ttl_ms = 1000 };
+    setup(&w);
+    EXPECT(add(&w, "web", "1", "") &&
+           commit(&w, catalog_build_add_check_txn(&w.x, SPAN_NONE, &heartbeat, &w.plan)));
+    const struct catalog_instance *web = get(&w, "1"), *host = web->agent->itself;
+    w.x.now_ms += 100000;
+    EXPECT(!reaps(&w, web, INT64_MAX, INT64_MAX));
+    EXPECT(update_check(&w, CATALOG_HOST_CHECK, CATALOG_CRITICAL));
+    w.x.now_ms += 4999;
+    EXPECT(!reaps(&w, web, INT64_MAX, INT64_MAX));
+    w.x.now_ms++;
+    EXPECT(!reaps(&w, web, 5999, INT64_MAX));       /* the leader is new */
+    EXPECT(!reaps(&w, web, INT64_MAX, 5999));       /* a member was unreachable */
+    EXPECT(!reaps(&w, host, INT64_MAX, INT64_MAX)); /* its instances go first */
+    EXPECT(reaps(&w, web, 6000, 6000));
+    struct txn late = w.plan;
+    EXPECT(update_check(&w, CATALOG_HOST_CHECK, CATALOG_PASSING));
+    w.plan = late;
+    EXPECT(!commit(&w, ERR_OK) && update_check(&w, CATALOG_HOST_CHECK, CATALOG_CRITICAL));
+    w.x.now_ms += 5000;
+    EXPECT(reaps(&w, web, 6000, 6000) && commit(&w, ERR_OK));
+    EXPECT(reaps(&w, host, 6000, 6000) && commit(&w, ERR_OK));
+    EXPECT(!catalog_find_agent(w.c, SPAN("default"), w.x.agent));
+    EXPECT(teardown(&w));
+}

@@ -179,20 +179,8 @@ bool consul_query_result_has_changed(const struct consul_query *q, const struct 
         return q->unready_ms || consul_query_keys_may_have_changed(q);
     if (consul_datacenter_is_gone(q))
         return true;
-    return c && (q->call.kind != CONSUL_STATE || index_for_client(q, c) != q->call.index);
-}
-
-static void wait_for_change(struct consul_query *q, int64_t wait_ms)
-{
-    bool service = consul_op_looks_up_one_service(q->call.op);
-    struct arena *turn = &q->owner->node->turn;
-    consul_suspend_blocking_query(q,
-                                  service                                       ? CONSUL_OF_SERVICE
-                                  : consul_is_unfiltered_service_list(&q->call) ? CONSUL_OF_LIST
-                                                                                : CONSUL_OF_NODES,
-                                  catalog_escape_name(q->call.name_space, turn),
-                                  service ? catalog_escape_name(q->call.name, turn) : SPAN_NONE,
-                                  wait_ms);
+    return c && (q->call.kind != CONSUL_STATE ||
+                 !consul_client_is_up_to_date(&q->call, c, index_for_client(q, c), q->reads_nodes));
 }
 
 /* Records that a client has read the catalog. The first read also arranges that all blocking
@@ -220,10 +208,13 @@ static void read_catalog(struct consul_query *q, const struct catalog *c)
     record_catalog_read(q->owner->node);
     if (behind)
         wait_ms = consul_remaining_catch_up_wait_ms(q);
-    if (!q->call.blocks || q->request.timed_out || (behind ? wait_ms <= 0 : index != q->call.index))
+    q->reads_nodes =
+        !q->request.auth_enabled || (q->call.blocks && may_read(q, q->call.name_space, SPAN_NONE));
+    if (!q->call.blocks || q->request.timed_out ||
+        (behind ? wait_ms <= 0 : !consul_client_is_up_to_date(&q->call, c, index, q->reads_nodes)))
         consul_respond_from_catalog(q, c);
     else
-        wait_for_change(q, wait_ms);
+        consul_wait_for_catalog_change(q, c, wait_ms);
 }
 
 /* ---- agent endpoints ---- */
@@ -292,7 +283,7 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
     consul_tell_agent_readable(q, &a);
     struct span hash = header_of(&a, "x-consul-contenthash");
     if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
-        wait_for_change(q, consul_remaining_blocking_wait_ms(q));
+        consul_wait_for_catalog_change(q, c, consul_remaining_blocking_wait_ms(q));
     /* Pass a read barrier before answering 404, because the instance may just have been registered
      * through another member. */
     else if (a.status != 404 || call_pass_or_await_read_barrier(&q->request, CALL_AVAILABLE))

@@ -53,7 +53,8 @@ struct consul_query {
     /* True while waiting for a read index, because this member's state is older than ?max_stale
      * allows. */
     bool confirming;
-    bool zips; /* the client accepts gzip */
+    bool reads_nodes; /* the caller of a blocking query may read every node */
+    bool zips;        /* the client accepts gzip */
     /* Hashes of the caller's permissions (auth_permissions_stamp), taken when the query began to
      * wait and when it was last checked. They reveal a change of permissions. */
     uint64_t first_permissions, last_permissions;
@@ -87,6 +88,7 @@ enum consul_topic_kind {
     CONSUL_OF_SERVICE,
     CONSUL_OF_LIST,
     CONSUL_OF_NODES,
+    CONSUL_OF_NODE,
     CONSUL_OF_KEY,
     CONSUL_OF_TREE,
 };
@@ -128,6 +130,9 @@ struct consul_blocking_queries {
 /* Suspends a blocking query. It runs again when its result may have changed, or after wait_ms. */
 void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kind kind,
                                    struct span ns, struct span name, int64_t wait_ms);
+/* Suspends a blocking query until the part of the catalog that it reads may have changed. */
+void consul_wait_for_catalog_change(struct consul_query *q, const struct catalog *c,
+                                    int64_t wait_ms);
 /* Returns how much of the client's ?wait time is left. A blocking query that wakes up and finds
  * nothing new waits again for this long. */
 int64_t consul_remaining_blocking_wait_ms(struct consul_query *q);

@@ -445,6 +445,34 @@ static void remove_node(struct call *call)
         call_refuse(&q->request, ERR_PERMISSION_DENIED);
 }
 
+/* Removes a dead node. A live one is refused, because it would lose its sessions, whereas in Consul
+ * it would only join again. */
+static void force_leave(struct call *call)
+{
+    struct consul_query *q = consul_of(call);
+    const struct catalog_agent *a = agent_of(call);
+    struct http_answer refusal;
+    if (!may_write_node(call)) {
+        call_refuse(&q->request, ERR_PERMISSION_DENIED);
+        return;
+    }
+    if (catalog_host_is_dead(a, &call->node->turn)) {
+        remove_node(call);
+        return;
+    }
+    const char *advice = a && a->member ? "is a member of the cluster; use `confman member remove`"
+                                        : "is not dead; wait until its check serfHealth is "
+                                          "critical, or use catalog/deregister";
+    if (a)
+        consul_build_formatted_text_response(&call->arena, 409, &refusal, "Node '%.*s' %s",
+                                             SPAN_ARG(q->call.name), advice);
+    else
+        consul_build_formatted_text_response(&call->arena, 500, &refusal,
+                                             "agent: No node found with name '%.*s'",
+                                             SPAN_ARG(q->call.name));
+    consul_respond(call, &refusal);
+}
+
 static void deregister(struct call *call)
 {
     struct consul_query *q = consul_of(call);
@@ -455,6 +483,8 @@ static void deregister(struct call *call)
     request.check_id = entry->check_id;
     if (check || entry->service_id.len)
         registry_submit_catalog_write(&q->writer, &request, check ? on_check_removed : on_removed);
+    else if (entry->only_if_dead)
+        force_leave(call);
     else
         remove_node(call);
 }

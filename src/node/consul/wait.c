@@ -115,6 +115,26 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
     call_suspend(&q->request, wait_ms > 0 ? consul_cap_wait_after_load(n, wait_ms) : 1);
 }
 
+void consul_wait_for_catalog_change(struct consul_query *q, const struct catalog *c,
+                                    int64_t wait_ms)
+{
+    struct arena *turn = &q->owner->node->turn;
+    enum consul_topic_kind about = CONSUL_OF_NODES;
+    struct span name = SPAN_NONE;
+    if (consul_op_looks_up_one_service(q->call.op)) {
+        about = CONSUL_OF_SERVICE;
+        name = catalog_escape_name(q->call.name, turn);
+    } else if (consul_op_reads_one_node(q->call.op)) {
+        about = CONSUL_OF_NODE;
+        /* A node has the same key in all namespaces, but only the default one has every member. */
+        name = catalog_node_name_to_key_segment(c, SPAN(CATALOG_NS), q->call.name, turn);
+    } else if (consul_is_unfiltered_service_list(&q->call)) {
+        about = CONSUL_OF_LIST;
+    }
+    consul_suspend_blocking_query(q, about, catalog_escape_name(q->call.name_space, turn), name,
+                                  wait_ms);
+}
+
 static int64_t remaining_ms(struct consul_query *q, int64_t total_ms)
 {
     int64_t now_ms = loop_now_ms(q->owner->node->loop);
@@ -242,6 +262,10 @@ void consul_wake_affected_queries(struct node *n, const struct catalog *c)
         if (list[i].nodes)
             wake_topic(n, CONSUL_OF_NODES, list[i].ns, SPAN_NONE);
     }
+    const struct catalog_key_parts *hosts;
+    count = catalog_get_changed_hosts(c, &hosts);
+    for (size_t i = 0; i < count; i++)
+        wake_topic(n, CONSUL_OF_NODE, hosts[i].ns, hosts[i].agent);
 }
 
 void consul_wake_queries_on_kv_changes(struct node *n, const struct machine_done *d)

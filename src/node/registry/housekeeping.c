@@ -1,21 +1,55 @@
 /* The leader's cleanup of the service registry, run each second. It hides and later removes
- * instances that have been critical for too long, and deletes old tombstones. It also stores a hash
- * of each namespace's list of services. Storing a new hash wakes the blocking queries on that
- * list. */
+ * instances that have been critical for too long, removes dead nodes, and deletes old tombstones.
+ * It also stores a hash of each namespace's list of services. Storing a new hash wakes the blocking
+ * queries on that list. */
 #include "node/identity/identity.h"
 #include "node/registry/partition.h"
 
 enum {
-    HOUSEKEEPING_SCANS = 5000, /* instances scanned per tick */
-    HOUSEKEEPING_WRITES = 100, /* maximum writes per tick */
+    HOUSEKEEPING_SCANS = 5000,  /* instances scanned per tick */
+    HOUSEKEEPING_WRITES = 100,  /* maximum writes per tick */
+    HOUSEKEEPING_GAP_MS = 5000, /* a longer time between two rounds counts as an outage */
 };
 
 struct round {
     struct node *node;
     struct catalog_write_context scope;
-    int64_t contact_ms;
+    int64_t contact_ms, watched_ms;
     int writes;
 };
+
+/* Proposes to remove the instance if its host has been dead for too long. Returns true if so. */
+static bool reap(struct round *r, const struct catalog_instance *i)
+{
+    struct node *n = r->node;
+    int64_t after_ms = n->params.dead_node_timeout_s * 1000;
+    struct txn t;
+    if (!after_ms ||
+        catalog_build_reap_txn(&r->scope, i, after_ms, r->watched_ms, r->contact_ms, &t) !=
+            ERR_OK ||
+        !t.n_ops || replica_propose_txn(n, &t) != ERR_OK)
+        return false;
+    r->writes++;
+    if (!i->service) {
+        replica_add_to_metric_on_commit(n, &n->metrics.dead_nodes_removed, 1);
+        replica_log_on_commit(n, SLOG_INFO, "removed a dead node", "node=%s",
+                              slog_quote(arena_text(&n->turn, i->agent->text)));
+    }
+    return true;
+}
+
+/* Returns how long this member has been cleaning up as the leader without an interruption, such as
+ * a lost quorum, a suspended machine or a step of the clock. */
+static int64_t note_round(struct node *n, int64_t now_ms)
+{
+    struct registry *d = n->state.registry;
+    if (d->rounds.term != n->header.term || now_ms < d->rounds.last_ms ||
+        now_ms - d->rounds.last_ms > HOUSEKEEPING_GAP_MS)
+        d->rounds.first_ms = now_ms;
+    d->rounds.term = n->header.term;
+    d->rounds.last_ms = now_ms;
+    return now_ms - d->rounds.first_ms;
+}
 
 static void retire(void *context, const struct catalog_instance *i)
 {
@@ -27,6 +61,8 @@ static void retire(void *context, const struct catalog_instance *i)
     r->scope.agent = i->agent->text;
     r->scope.only_hides =
         machine_is_legacy(&r->node->machine, catalog_instance_get_create_revision(i));
+    if (reap(r, i))
+        return;
     if (catalog_build_expire_instance_txn(&r->scope, i, r->contact_ms, &t) == ERR_OK && t.n_ops)
         r->writes += replica_propose_txn(r->node, &t) == ERR_OK;
 }
@@ -89,6 +125,7 @@ void registry_purge_expired_instances_step(struct node *n)
     if (!replica_clock_is_trusted(n))
         return;
     r.contact_ms = registry_all_reachable_for_ms(n);
+    r.watched_ms = note_round(n, r.scope.now_ms);
     catalog_visit_instances(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
     if (keeps_tombstones)
         return;

@@ -81,9 +81,13 @@ struct registry {
     bool state;     /* true if the store is usable; false while a checkpoint replaces it */
     bool lists_due; /* the hashes of the service lists must be recomputed */
     int64_t lists_again_ms;
-    struct buf retired;      /* where housekeeping.c continues its scan of the catalog */
-    struct alloc alloc;      /* allocator of the catalog */
-    struct networks proxies; /* --trusted-proxies */
+    struct {
+        uint64_t term;
+        int64_t first_ms, last_ms; /* Unix times */
+    } rounds;                      /* the current unbroken series of rounds of housekeeping.c */
+    struct buf retired;            /* where housekeeping.c continues its scan of the catalog */
+    struct alloc alloc;            /* allocator of the catalog */
+    struct networks proxies;       /* --trusted-proxies */
 
     /* The last known address from which this machine reaches other members. */
     struct catalog_address source;

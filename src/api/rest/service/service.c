@@ -292,6 +292,7 @@ static enum err read_body(const struct http_request *http, struct arena *arena, 
     *detail = "this route accepts no query parameters; send the fields in the body";
     if (http->query.len)
         return ERR_BAD_REQUEST;
+    *detail = "the body must be JSON, with the header Content-Type: application/json";
     if (!http_body_is_json(http))
         return ERR_MEDIA_TYPE;
     enum err e = change_body(http->body, arena, &body, detail);
