@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs what the long tests of sinks, references, imports and Kubernetes need and Debian lacks:
-# Kafka and Spring Cloud Config by Maven, Vault, Consul and Kubernetes from conda-forge,
+# Kafka and Spring Cloud Config by Maven, Vault, Consul, CoreDNS and Kubernetes from conda-forge,
 # and a verifier of Standard Webhooks by pip.
 # They go into CONFMAN_PEERS, by default build/peers. Quick when everything is there.
 set -eu
@@ -11,7 +11,7 @@ mkdir -p "$to"
     mvn -q -B -f tests/sink/pom.xml dependency:copy-dependencies -DoutputDirectory="$to/kafka"
 [ -d "$to/config" ] || mvn -q -B -f tests/sink/spring/pom.xml dependency:copy-dependencies \
     -DoutputDirectory="$to/config"
-for one in vault=2.0.1 consul=1.7.3; do
+for one in vault=2.0.1 consul=1.7.3 coredns=1.8.4; do
     name="${one%=*}"
     [ -x "$to/$name/bin/$name" ] || micromamba create -y -q -p "$to/$name" -c conda-forge "$one"
 done
