@@ -187,12 +187,12 @@ stage_conformance() {
         access/node_issuer consul/patroni_consul services/failover_postgres vault/vault_hvac \
         consul/nomad flags/flag_suite etcd/kubernetes cluster/containers rollouts/rollouts \
         regions/geo_learn services/dns_resolvers consul/consul_differ consul/consul_acl_differ \
-        flags/vendor_sdks services/sync_kubernetes; do
+        flags/vendor_sdks services/sync_kubernetes services/dns_delegation; do
         step "${script#*/}" tests/py "tests/$script.py"
     done
     for suite in sink/real_peers regions/geodns consul/consul_clients vault/vault_clients \
         vault/vault_terraform consul/consul_terraform vault/ansible_modules \
-        vault/vault_database_clients \
+        vault/vault_database_clients services/agent_consul \
         services/eureka_clients services/spring config/spring_differ sdk/spring_starter \
         cluster/release_differ vault/import_differential secrets/database_mariadb \
         storage/backup_s3_servers; do

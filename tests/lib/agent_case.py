@@ -1,14 +1,27 @@
 """A base class for tests of `confman agent`, and servers that stand around it."""
 import http.client
 import http.server
+import subprocess
 import threading
 
 from lib.agent import Agent
 from lib.discovery import SECONDS, DiscoveryTest
-from lib.node import wait_until
+from lib.node import free_port, wait_until
 
 WEB = {"web.json": {"service": {"name": "web", "port": 80}}}
 TTL_SERVICE = {"Name": "shop", "Port": 81, "Check": {"TTL": "1h", "Status": "passing"}}
+
+
+def https_options(agent):
+    """Gives the agent a TLS listener. Returns its port and certificate."""
+    port, cert, key = free_port(), agent.folder + "/cert.pem", agent.folder + "/key.pem"
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
+                    "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=root", "-addext",
+                    "subjectAltName=IP:127.0.0.1", "-out", cert, "-keyout", key],
+                   check=True, capture_output=True)
+    agent.args += ["--listen-https", "127.0.0.1:%d" % port, "--https-cert", cert,
+                   "--https-key", key]
+    return port, cert
 
 
 class Health(http.server.BaseHTTPRequestHandler):

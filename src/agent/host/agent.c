@@ -225,25 +225,81 @@ static bool read_settings(struct agent *a)
     return open_data_dir(a) && read_node(a) && open_tls(a);
 }
 
-/* Listens on the address in the option `name`, or on the default address `otherwise` if the option
- * is not given. Only loopback addresses are allowed, because anyone who can reach the agent can
- * make requests as this host. */
-static bool open_listener(struct agent *a, const char *name, const char *otherwise, int *fd)
+static bool open_listener(const char *name, const char *text, const struct tcp_address *address,
+                          int *fd)
 {
-    const char *text = option_text_or(a->options, name, otherwise);
+    char why[TCP_WHY_MAX];
+    if (tcp_listen(address, fd, why) == ERR_OK)
+        return true;
+    *fd = -1;
+    return USAGE_ERROR("--%s %s: %s", name, text, why);
+}
+
+/* Anyone who can reach --listen can make requests as this host. */
+static bool open_http(struct agent *a)
+{
+    const char *text = option_text_or(a->options, "listen", "127.0.0.1:8500");
+    struct tcp_address address;
+    bool tls;
+    if (tcp_parse(text, &address, &tls) != ERR_OK || tls || !tcp_is_loopback(&address))
+        return USAGE_ERROR("--listen must be a loopback address such as 127.0.0.1:8500, not "
+                           "\"%s\"; for containers, add --listen-https",
+                           text);
+    return open_listener("listen", text, &address, &a->http_fd);
+}
+
+static bool open_https(struct agent *a)
+{
+    const char *text = option_text(a->options, "listen-https");
+    struct tls_options o = { .any_protocol = true,
+                             .cert_file = option_text(a->options, "https-cert"),
+                             .key_file = option_text(a->options, "https-key") };
+    struct tcp_address address;
+    char why[TLS_WHY_MAX];
+    if (!text != !o.cert_file || !text != !o.key_file)
+        return USAGE_ERROR("--listen-https, --https-cert and --https-key must be given together");
+    if (!text)
+        return true;
+    if (tcp_parse(text, &address, NULL) != ERR_OK || !address.port[0])
+        return USAGE_ERROR("--listen-https must be an address such as 172.17.0.1:8501, not \"%s\"",
+                           text);
+    if (tls_context_open(&o, &a->https, why) != ERR_OK)
+        return USAGE_ERROR("--listen-https: %s", why);
+    return open_listener("listen-https", text, &address, &a->https_fd);
+}
+
+/* True for the networks of RFC 1918, RFC 3927, RFC 4193 and RFC 6598. */
+static bool is_private(const char *host)
+{
+    struct catalog_address ip;
+    const uint8_t *b = ip.bytes;
+    if (!catalog_parse_address(span_text(host), &ip))
+        return false;
+    if (ip.host == CATALOG_IPV6)
+        return (b[0] & 0xfe) == 0xfc;
+    return b[0] == 10 || (b[0] == 172 && b[1] >> 4 == 1) || (b[0] == 192 && b[1] == 168) ||
+           (b[0] == 169 && b[1] == 254) || (b[0] == 100 && b[1] >> 6 == 1);
+}
+
+/* Members see the agent's address instead of the client's, so on a public address the agent would
+ * get around their --dns-allow. */
+static bool open_dns(struct agent *a)
+{
+    const char *text = option_text_or(a->options, "listen-dns", "127.0.0.1:8600");
     struct tcp_address address;
     char why[TCP_WHY_MAX];
-    bool tls, dns = fd == &a->dns_fd;
-    if (tcp_parse(text, &address, &tls) != ERR_OK || tls || !tcp_is_loopback(&address) ||
-        (dns && !address.port[0]))
-        return USAGE_ERROR("--%s must be a loopback address such as %s, not \"%s\"", name,
-                           otherwise, text);
-    if (tcp_listen(&address, fd, why) != ERR_OK)
-        *fd = -1;
-    else if (!dns || udp_open(&cli_heap, &address, &a->udp, why) == ERR_OK)
+    bool tls;
+    if (tcp_parse(text, &address, &tls) != ERR_OK || tls || !address.port[0] ||
+        !(is_private(address.host) || tcp_is_loopback(&address)))
+        return USAGE_ERROR("--listen-dns must be a loopback or private address such as "
+                           "127.0.0.1:8600, not \"%s\"",
+                           text);
+    if (!open_listener("listen-dns", text, &address, &a->dns_fd))
+        return false;
+    if (udp_open(&cli_heap, &address, &a->udp, why) == ERR_OK)
         return true;
     a->udp = NULL;
-    return USAGE_ERROR("--%s %s: %s", name, text, why);
+    return USAGE_ERROR("--listen-dns %s: %s", text, why);
 }
 
 /* ---- running ---- */
@@ -334,10 +390,8 @@ static bool start(struct agent *a)
     arena_open(&arena, &cli_heap);
     bool ok = load(a, &why, &arena) || USAGE_ERROR("%.*s", SPAN_ARG(why));
     arena_close(&arena);
-    return ok && agent_load_saved_registrations(a) &&
-           open_listener(a, "listen", "127.0.0.1:8500", &a->http_fd) &&
-           (!a->dns_servers.n || open_listener(a, "listen-dns", "127.0.0.1:8600", &a->dns_fd)) &&
-           agent_save_registrations(a);
+    return ok && agent_load_saved_registrations(a) && open_http(a) && open_https(a) &&
+           (!a->dns_servers.n || open_dns(a)) && agent_save_registrations(a);
 }
 
 static void close_agent(struct agent *a)
@@ -356,6 +410,8 @@ static void close_agent(struct agent *a)
     checker_close(&a->checker);
     if (a->tls)
         tls_context_close(a->tls);
+    if (a->https)
+        tls_context_close(a->https);
     agent_cache_close(a);
     if (a->folder_lock)
         file_close(a->folder_lock);
@@ -369,7 +425,7 @@ int agent_run(const struct options *o, struct arena *arena)
     struct agent *a = ARENA_NEW(arena, struct agent);
     a->options = o;
     a->arena = arena;
-    a->http_fd = a->dns_fd = a->sync.lock_fd = -1;
+    a->http_fd = a->https_fd = a->dns_fd = a->sync.lock_fd = -1;
     a->reachable = true;
     (void)tcp_descriptors_max();
     process_block_signals();

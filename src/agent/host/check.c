@@ -34,7 +34,7 @@ const char *agent_validate_health_check(const struct agent *a, const struct cons
     if (span_is(d->check.type, "script"))
         return option_flag(a->options, "enable-local-script-checks")
                    ? NULL
-                   : "scripts are disabled; start the agent with --enable-local-script-checks";
+                   : "scripts are disabled; allow them with --enable-local-script-checks";
     struct arena arena;
     arena_open_small(&arena, &cli_heap);
     bool valid = checker_parse_target(&d->check, &arena, &target);
@@ -44,6 +44,38 @@ const char *agent_validate_health_check(const struct agent *a, const struct cons
                    ? "http must be a URL such as http://localhost:8080/health"
                    : "the target of a check must be HOST:PORT";
     return probe_validate_options(&options);
+}
+
+static bool is_same_ip(struct span text, const struct catalog_address *ip)
+{
+    struct catalog_address other;
+    return catalog_parse_address(text, &other) && !memcmp(&other, ip, sizeof(other));
+}
+
+/* Host names are refused and redirects are not followed, because either could lead anywhere. */
+const char *agent_confine_guest_check(const struct agent_client *c, struct consul_definition *d,
+                                      struct arena *arena)
+{
+    char text[TCP_PEER_MAX];
+    struct tcp_address peer;
+    struct probe_target target;
+    struct catalog_address ip;
+    if (!d->check.target.len || span_is(d->check.type, "alias"))
+        return NULL;
+    tcp_peer(c->fd, text);
+    if (tcp_parse(text, &peer, NULL) != ERR_OK)
+        peer.host[0] = '\0';
+    if (!checker_parse_target(&d->check, arena, &target) ||
+        !catalog_parse_address(target.host, &ip) ||
+        !(is_same_ip(span_text(peer.host), &ip) ||
+          (is_same_ip(span_text(c->agent->address), &ip) && !catalog_is_special_purpose_ip(&ip))))
+        return arena_format(arena,
+                            "a check that is registered at --listen-https must connect to the "
+                            "client's IP address, %s, or to the node's",
+                            peer.host);
+    if (span_is(d->check.type, "http"))
+        consul_disable_check_redirects(d, arena);
+    return NULL;
 }
 
 /* ---- results ---- */
@@ -57,8 +89,6 @@ static void set_status(struct agent_registration *e, enum catalog_status status,
         AGENT_LOG("check \"%.*s\" is %s", SPAN_ARG(e->is.id), catalog_status_text(status));
         e->critical_ms = loop_now_ms(e->agent->loop);
         e->status = status;
-        if (!e->is.check.target.len)
-            agent_save_ttl_check_statuses(e->agent);
     }
     e->status_unsent = true;
     buf_reset(&e->output);
@@ -262,6 +292,13 @@ static void on_ttl_expired(void *context)
     }
     set_status(e, CATALOG_CRITICAL, buf_all(&b));
     buf_close(&b);
+    agent_save_ttl_check_statuses(e->agent);
+}
+
+void agent_expire_ttl_check_in(struct agent_registration *e, int64_t ms)
+{
+    e->expires_ms = loop_wall_ms(e->agent->loop) + ms;
+    agent_set_timer(e->agent, &e->timer, ms, on_ttl_expired, e);
 }
 
 void agent_schedule_health_check(struct agent_registration *e)
@@ -269,7 +306,7 @@ void agent_schedule_health_check(struct agent_registration *e)
     if (e->is.check.target.len)
         agent_set_timer(e->agent, &e->timer, (int64_t)(loop_random() % FIRST_RUN_MS), start_run, e);
     else
-        agent_set_timer(e->agent, &e->timer, e->is.check.ttl_ms, on_ttl_expired, e);
+        agent_expire_ttl_check_in(e, e->is.check.ttl_ms);
 }
 
 void agent_set_status_of_ttl_check(struct agent_registration *e, enum catalog_status status,
@@ -277,6 +314,7 @@ void agent_set_status_of_ttl_check(struct agent_registration *e, enum catalog_st
 {
     set_status(e, status, output);
     agent_schedule_health_check(e);
+    agent_save_ttl_check_statuses(e->agent);
 }
 
 void agent_reap_critical_services(struct agent *a)

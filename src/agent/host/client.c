@@ -1,4 +1,4 @@
-/* The TCP connections of local clients, for HTTP and DNS. */
+/* The TCP connections of the agent's clients, for HTTP, HTTPS and DNS. */
 #include "agent/host/host_int.h"
 
 enum {
@@ -26,6 +26,10 @@ static void close_client(void *context)
     tcp_close(c->fd);
     if (c->http)
         http1_close(c->http);
+    if (c->tls)
+        tls_close(c->tls);
+    a->n_guests -= c->tls != NULL;
+    buf_close(&c->wire);
     buf_close(&c->in);
     buf_close(&c->out);
     *c->place = c->next;
@@ -39,21 +43,33 @@ static void close_client(void *context)
  * broken. */
 static bool flush(struct agent_client *c)
 {
-    while (c->sent < c->out.len) {
-        long n = tcp_write(c->fd, span_from(buf_all(&c->out), c->sent));
+    struct buf *out = c->tls ? &c->wire : &c->out;
+    if (c->tls && c->out.len) {
+        if (tls_write(c->tls, buf_all(&c->out), &c->wire) != ERR_OK)
+            return false;
+        buf_shrink(&c->out, 0);
+    }
+    while (c->sent < out->len) {
+        long n = tcp_write(c->fd, span_from(buf_all(out), c->sent));
         if (n < 0)
             return n == TCP_AGAIN;
         c->sent += (size_t)n;
     }
-    buf_shrink(&c->out, 0);
+    buf_shrink(out, 0);
     c->sent = 0;
     return true;
 }
 
+static bool has_output(const struct agent_client *c)
+{
+    return c->out.len || c->wire.len;
+}
+
 static void await_events(struct agent_client *c)
 {
-    bool reads = !c->input_ended && c->in.len < AHEAD_BYTES_MAX;
-    loop_change(c->agent->loop, c->fd, (reads ? LOOP_READ : 0) | (c->out.len ? LOOP_WRITE : 0));
+    bool reads = !c->input_ended && c->in.len < AHEAD_BYTES_MAX &&
+                 !(c->tls && has_output(c)); /* TLS answers some input by itself. */
+    loop_change(c->agent->loop, c->fd, (reads ? LOOP_READ : 0) | (has_output(c) ? LOOP_WRITE : 0));
     if (c->pending && !c->input_ended)
         loop_timer_clear(c->agent->loop, &c->idle);
     else
@@ -80,12 +96,12 @@ static void advance(void *context)
 {
     struct agent_client *c = context;
     bool ok = flush(c), more = true;
-    while (ok && more && c->in.len && !c->pending && !c->out.len && !c->closing) {
+    while (ok && more && c->in.len && !c->pending && !has_output(c) && !c->closing) {
         more = c->http ? agent_http_handle_next_request(c) : agent_dns_handle_next_query(c);
         ok = flush(c);
     }
-    c->closing = c->closing || (c->input_ended && !c->pending && !c->out.len);
-    if (!ok || (c->closing && !c->out.len)) {
+    c->closing = c->closing || (c->input_ended && !c->pending && !has_output(c));
+    if (!ok || (c->closing && !has_output(c))) {
         if (ok && c->http && c->in.len && !c->input_ended)
             linger(c);
         else
@@ -103,11 +119,22 @@ void agent_client_finish_response(struct agent_client *c)
     agent_set_timer(c->agent, &c->resume, 0, advance, c);
 }
 
+/* Appends the plain text of `input` to c->in. After a TLS error, only the alert is still sent. */
+static void take_input(struct agent_client *c, struct span input)
+{
+    bool ended = false;
+    if (!c->tls)
+        buf_span(&c->in, input);
+    else if (!c->closing && tls_feed(c->tls, input, &c->in, &c->wire, &ended) != ERR_OK)
+        c->closing = true;
+    c->input_ended = c->input_ended || ended;
+}
+
 static void on_ready(void *context, int fd, int events)
 {
     struct agent_client *c = context;
-    long n =
-        events & LOOP_READ ? tcp_read(fd, buf_room(&c->in, READ_BYTES), READ_BYTES) : TCP_AGAIN;
+    uint8_t input[READ_BYTES];
+    long n = events & LOOP_READ ? tcp_read(fd, input, sizeof(input)) : TCP_AGAIN;
     if (n == TCP_GONE || (events & LOOP_BROKEN) || (c->lingers && n == 0)) {
         close_client(c);
         return;
@@ -115,15 +142,28 @@ static void on_ready(void *context, int fd, int events)
     if (c->lingers)
         return;
     c->input_ended = c->input_ended || n == 0;
-    c->in.len += n > 0 ? (size_t)n : 0;
+    if (n > 0)
+        take_input(c, span_of(input, (size_t)n));
     advance(c);
 }
 
 static void set_accepting(struct agent *a, int events)
 {
     loop_change(a->loop, a->http_fd, events);
+    if (a->https_fd >= 0)
+        loop_change(a->loop, a->https_fd, events);
     if (a->dns_fd >= 0)
         loop_change(a->loop, a->dns_fd, events);
+}
+
+static struct tls *open_tls(struct agent *a)
+{
+    char why[TLS_WHY_MAX];
+    bool again;
+    if (tls_context_refresh(a->https, &again, why) != ERR_OK)
+        AGENT_LOG("--listen-https keeps its earlier certificate: %s", why);
+    a->n_guests++;
+    return tls_open(a->https, NULL);
 }
 
 static void accept_again(void *context)
@@ -148,13 +188,20 @@ static void on_connection(void *context, int listener, int events)
     }
     if (fd < 0)
         return;
+    if (listener == a->https_fd && a->n_guests == AGENT_GUESTS_MAX) {
+        a->metrics.overloads++;
+        tcp_close(fd);
+        return;
+    }
     struct agent_client *c = mem_zero(&cli_heap, sizeof(*c));
     *c = (struct agent_client){ .agent = a, .next = a->clients, .place = &a->clients, .fd = fd };
     if (c->next)
         c->next->place = &c->next;
     a->clients = c;
     a->n_clients++;
-    c->http = listener == a->http_fd ? http1_open(&cli_heap, &limits) : NULL;
+    c->http = listener != a->dns_fd ? http1_open(&cli_heap, &limits) : NULL;
+    c->tls = listener == a->https_fd ? open_tls(a) : NULL;
+    buf_open(&c->wire, &cli_heap);
     buf_open(&c->in, &cli_heap);
     buf_open(&c->out, &cli_heap);
     loop_watch(a->loop, fd, LOOP_READ, on_ready, c);
@@ -164,6 +211,8 @@ static void on_connection(void *context, int listener, int events)
 void agent_start_serving_clients(struct agent *a)
 {
     loop_watch(a->loop, a->http_fd, LOOP_READ, on_connection, a);
+    if (a->https_fd >= 0)
+        loop_watch(a->loop, a->https_fd, LOOP_READ, on_connection, a);
     if (!a->udp)
         return;
     loop_watch(a->loop, a->dns_fd, LOOP_READ, on_connection, a);
@@ -187,6 +236,7 @@ void agent_close_all_clients(struct agent *a)
     agent_dns_close(a);
     loop_timer_clear(a->loop, &a->accept_again);
     close_listener(a, &a->http_fd);
+    close_listener(a, &a->https_fd);
     close_listener(a, &a->dns_fd);
     if (a->udp && a->serving)
         loop_unwatch(a->loop, udp_fd(a->udp));

@@ -4,10 +4,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+#include "agent/host/host.h"
 #include "agent/host/host_int.h"
 #include "base/format.h"
 #include "base/hash.h"
-#include "base/text.h"
 #include "cli/options.h"
 #include "cli/user_file.h"
 #include "io/file/file.h"
@@ -271,12 +271,17 @@ static const char *definition_error(const struct loading *l, const struct loaded
                                   : agent_validate_health_check(l->agent, d, true);
 }
 
+static bool list_folder(struct loading *l, const char *folder)
+{
+    l->folder = folder;
+    return file_list(folder, note_file, l) == ERR_OK;
+}
+
 static bool read_folders(struct loading *l)
 {
     const struct option_list *folders = option_list(l->agent->options, "config-dir");
     for (int i = 0; i < folders->n; i++) {
-        l->folder = folders->items[i];
-        if (file_list(l->folder, note_file, l) != ERR_OK) {
+        if (!list_folder(l, folders->items[i])) {
             l->why = arena_format_span(l->arena, "--config-dir: %s", file_why());
             return false;
         }
@@ -293,6 +298,45 @@ static bool read_folders(struct loading *l)
             return fail_at(l, one->path, one->is->line, span_text(why));
     }
     return true;
+}
+
+static bool add_file_or_folder(struct loading *l, const char *path)
+{
+    struct stat s;
+    const char *why = NULL;
+    if (stat(path, &s) != 0)
+        why = strerror(errno);
+    else if (S_ISDIR(s.st_mode))
+        why = list_folder(l, path) ? NULL : file_why();
+    else if (ends_with(path, ".json") || ends_with(path, ".hcl"))
+        VEC_PUSH(&l->paths, &cli_heap, path);
+    else
+        why = "the agent reads only files whose names end in .json or .hcl";
+    if (why)
+        l->why = arena_format_span(l->arena, "%s: %s", path, why);
+    return !why;
+}
+
+int agent_validate(const struct options *o, struct arena *arena)
+{
+    struct agent *a = ARENA_NEW(arena, struct agent);
+    struct loading l = { .agent = a, .arena = arena };
+    size_t services = 0;
+    bool ok = true;
+    a->options = o;
+    if (!o->n_args && !option_given(o, "config-dir"))
+        return cli_error(EXIT_USAGE, "--validate needs a file, a folder or --config-dir");
+    for (int i = 0; ok && i < o->n_args; i++)
+        ok = add_file_or_folder(&l, o->args[i]);
+    ok = ok && read_folders(&l);
+    for (size_t i = 0; i < l.all.n; i++)
+        services += l.all.items[i].is->kind == CONSUL_IS_SERVICE;
+    if (ok)
+        printf("The definitions are valid. Files: %zu, services: %zu, checks: %zu.\n", l.paths.n,
+               services, l.all.n - services);
+    VEC_CLOSE(&l.paths, &cli_heap);
+    VEC_CLOSE(&l.all, &cli_heap);
+    return ok ? EXIT_DONE : cli_error(EXIT_REFUSED, "%.*s", SPAN_ARG(l.why));
 }
 
 static struct agent_registration *find_obsolete(const struct loading *l,
@@ -331,77 +375,6 @@ bool agent_load_definition_files(struct agent *a, struct span *why, struct arena
     return ok;
 }
 
-/* ---- saving the status of failing TTL checks, so that a restart does not reset it ---- */
-
-static bool is_ttl_check(const struct agent_registration *e)
-{
-    return !e->gone && e->is.kind == CONSUL_IS_CHECK && !e->is.check.target.len;
-}
-
-/* Formats the line "STATUS ID\n" that records a failing TTL check in a file. The ID is
- * percent-encoded, so a substring search for this line cannot match another check's line. */
-static struct span failure_line(const struct agent_registration *e, enum catalog_status status,
-                                struct arena *arena)
-{
-    struct buf b;
-    buf_open(&b, &cli_heap);
-    buf_text(&b, catalog_status_text(status));
-    buf_text(&b, " ");
-    percent_encode(e->is.id, ":", &b);
-    buf_text(&b, "\n");
-    return arena_take(arena, &b);
-}
-
-static const char *failures_path(const struct agent *a, struct arena *arena)
-{
-    return arena_format(arena, "%s.failed", a->saved_path);
-}
-
-static struct span read_failures(const struct agent *a, struct arena *arena)
-{
-    struct span text;
-    const char *path = failures_path(a, arena);
-    if (agent_read_file(path, arena, &text))
-        return text;
-    if (errno != ENOENT)
-        AGENT_LOG("%s: %s", path, strerror(errno));
-    return SPAN("");
-}
-
-static void restore_failures(struct agent *a, struct arena *arena)
-{
-    struct span text = read_failures(a, arena);
-    for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_registration *e = a->entries.items[i];
-        for (enum catalog_status s = CATALOG_CRITICAL; is_ttl_check(e) && s > e->status; s--) {
-            struct span line = failure_line(e, s, arena);
-            if (memmem(text.data, text.len, line.data, line.len))
-                e->status = s;
-        }
-    }
-}
-
-void agent_save_ttl_check_statuses(struct agent *a)
-{
-    struct arena arena;
-    struct buf b;
-    /* Do not save while the agent stops, because it is removing its entries. */
-    if (!a->saved_path || a->stopping)
-        return;
-    arena_open_small(&arena, &cli_heap);
-    buf_open(&b, &cli_heap);
-    for (size_t i = 0; i < a->entries.n; i++) {
-        const struct agent_registration *e = a->entries.items[i];
-        if (is_ttl_check(e) && e->status > e->is.check.initial)
-            buf_span(&b, failure_line(e, e->status, &arena));
-    }
-    const char *path = failures_path(a, &arena);
-    if (!span_equal(buf_all(&b), read_failures(a, &arena)) && !cli_replace_file(path, buf_all(&b)))
-        AGENT_LOG("cannot write %s: %s", path, strerror(errno));
-    buf_close(&b);
-    arena_close(&arena);
-}
-
 /* ---- loading and saving the entries that clients have registered ---- */
 
 /* Call this after loading the definition files, which take precedence over saved entries. */
@@ -427,7 +400,7 @@ bool agent_load_saved_registrations(struct agent *a)
             agent_registration_put(a, d, false)->unsent = d->kind != CONSUL_IS_MAINTENANCE;
         a->sync.unconfirmed = a->sync.unconfirmed || d->provisional;
     }
-    restore_failures(a, &arena);
+    agent_restore_ttl_checks(a, &arena);
     arena_close(&arena);
     return ok;
 }

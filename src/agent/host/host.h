@@ -11,3 +11,5 @@
 #include "cli/options.h"
 
 int agent_run(const struct options *o, struct arena *arena);
+/* Checks the definitions in o->args and --config-dir, as the agent would at its start. */
+int agent_validate(const struct options *o, struct arena *arena);

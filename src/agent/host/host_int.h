@@ -17,6 +17,8 @@ enum {
     /* Maximum number of local client connections. The same limit applies to queued writes and to
      * pending DNS queries. */
     AGENT_CLIENTS_MAX = 4096,
+    /* Clients of --listen-https may use only this many, so that they cannot lock the host out. */
+    AGENT_GUESTS_MAX = AGENT_CLIENTS_MAX / 2,
     AGENT_REQUEST_BYTES_MAX = 4 << 20,
     AGENT_RESPONSE_BYTES_MAX = 256 << 20,
     AGENT_FILE_BYTES_MAX = 8 << 20,
@@ -149,6 +151,10 @@ struct agent_client {
     struct agent_client *next, **place;
     int fd;
     struct buf in, out;
+    /* Set for a client of --listen-https, which the code calls a guest. `wire` holds the encrypted
+     * output. */
+    struct tls *tls;
+    struct buf wire;
     size_t sent;
     struct http1 *http; /* NULL for DNS */
     bool closing;       /* close the connection once the output is sent */
@@ -178,6 +184,9 @@ void agent_respond_unreachable(struct agent_client *c, const struct upstream_req
  * the token's cached responses, and will refuse its writes while the cluster is unreachable. */
 void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
                                         const struct http1_response *r);
+/* Fails the consistent reads in progress if no member is reachable, or if none with a quorum has
+ * answered for so long that the cluster may have ended this host's sessions. */
+void agent_fail_reads_if_cut_off(struct agent *a);
 void agent_dns_on_udp_readable(void *agent, int fd, int events);
 /* Makes the agent prefer the DNS server on the host of the member at `server_index`. */
 void agent_dns_prefer_server(struct agent *a, size_t server_index);
@@ -256,6 +265,7 @@ struct agent_registration {
      * when a member accepts a client's write with the token. */
     uint64_t refused_token;
     int64_t critical_ms; /* when the check became critical */
+    int64_t expires_ms;  /* the Unix time at which a TTL check expires */
     unsigned successes, failures;
     struct loop_timer timer;
     struct check_run *run;
@@ -288,10 +298,13 @@ bool agent_load_definition_files(struct agent *a, struct span *why, struct arena
 /* Load and save the entries in the data directory. Both functions log their errors. */
 bool agent_load_saved_registrations(struct agent *a);
 bool agent_save_registrations(struct agent *a);
-/* Saves the status of each TTL check that is worse than its initial status. Logs errors. */
-void agent_save_ttl_check_statuses(struct agent *a);
 /* Reads a whole file into the arena. On failure, returns false and sets errno. */
 bool agent_read_file(const char *path, struct arena *arena, struct span *out);
+
+/* ---- ttl.c: the results of TTL checks in the data directory; both functions log errors ---- */
+
+void agent_restore_ttl_checks(struct agent *a, struct arena *arena);
+void agent_save_ttl_check_statuses(struct agent *a);
 
 /* ---- maintenance.c: the copy of the cluster's maintenance state ---- */
 
@@ -371,7 +384,12 @@ bool agent_node_meta_differs_from_catalog(struct agent *a, struct span register_
 /* Returns why the agent cannot run the check, or NULL. */
 const char *agent_validate_health_check(const struct agent *a, const struct consul_definition *d,
                                         bool from_file);
+/* Restricts a check that a client of --listen-https registers, so that it cannot reach the ports
+ * that only the host can. Returns why the check is refused, or NULL. */
+const char *agent_confine_guest_check(const struct agent_client *c, struct consul_definition *d,
+                                      struct arena *arena);
 void agent_schedule_health_check(struct agent_registration *e);
+void agent_expire_ttl_check_in(struct agent_registration *e, int64_t ms);
 void agent_stop_health_check(struct agent_registration *e);
 void agent_set_status_of_ttl_check(struct agent_registration *e, enum catalog_status status,
                                    struct span output);
@@ -437,6 +455,8 @@ struct agent_sync {
     /* Index of the member that gets the next heartbeat while the agent searches for a member with a
      * quorum. */
     size_t next_to_query;
+    /* When a heartbeat last got a response that did not report a lost quorum. */
+    int64_t quorum_seen_ms;
     /* True if the last response to a heartbeat or to another of the agent's own requests reported
      * that there is no quorum. */
     bool lacks_quorum;
@@ -547,6 +567,8 @@ struct agent {
     int64_t ttl_ms, compare_ms;
     const char *saved_path; /* NULL without --data-dir */
     uint64_t saved_hash;
+    /* Hashes of the TTL checks' statuses, as last written and as last reported unwritable. */
+    uint64_t saved_statuses, unsaved_statuses;
     struct file *folder_lock;
 
     struct agent_servers servers, dns_servers;
@@ -556,7 +578,7 @@ struct agent {
     /* After a DNS failover, the earliest time at which queries may return to the preferred
      * member. */
     int64_t dns_follow_ms;
-    struct tls_context *tls;
+    struct tls_context *tls, *https;
     struct checker checker;
     struct worker *lookups[2];
     struct member_connection *connections;
@@ -567,13 +589,13 @@ struct agent {
     bool joined; /* the cluster has accepted this host's registration under its node name */
     bool serving, ready, stopping;
 
-    int http_fd, dns_fd, signals_fd;
+    int http_fd, https_fd, dns_fd, signals_fd;
     struct udp *udp;
     struct loop_timer accept_again, tick, stop;
     struct agent_client *clients;
     struct dns_query *queries;
     struct client_write *writes;
-    size_t n_clients, n_queries, n_writes;
+    size_t n_clients, n_guests, n_queries, n_writes;
 
     VEC(struct agent_registration *) entries;
     struct agent_sync sync;

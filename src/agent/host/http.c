@@ -392,6 +392,30 @@ static struct span without_wait(struct span query, struct arena *arena)
     return arena_take(arena, &b);
 }
 
+/* A lock's holder watches its key with consistent reads, and stops its work when they fail. That
+ * must happen before the cluster gives the lock to another host, so they do not try each member
+ * while the agent is cut off. Returns true if the request was refused. */
+static bool refuse_if_cut_off(struct api_request *q)
+{
+    const struct agent *a = q->client->agent;
+    if (q->call.consistency != CONSUL_CONSISTENT || !span_is(q->http.method, "GET") ||
+        (q->call.kind != CONSUL_KEYS && q->call.kind != CONSUL_STATE) ||
+        (a->reachable && loop_now_ms(a->loop) - a->sync.quorum_seen_ms <= a->ttl_ms))
+        return false;
+    agent_respond_text(q->client, 500,
+                       a->reachable ? SPAN("No cluster leader: no member with a quorum answers")
+                                    : SPAN("No known Consul servers: no member can be reached"));
+    free_request(q);
+    return true;
+}
+
+void agent_fail_reads_if_cut_off(struct agent *a)
+{
+    for (struct agent_client *c = a->clients; c; c = c->next)
+        if (c->pending && c->cancel == free_request)
+            (void)refuse_if_cut_off(c->pending);
+}
+
 static void pass_on(struct api_request *q, bool understood)
 {
     struct agent *a = q->client->agent;
@@ -412,14 +436,15 @@ static void pass_on(struct api_request *q, bool understood)
         q->http.query = without_wait(q->http.query, &q->arena);
     q->client->pending = q;
     q->client->cancel = free_request;
-    if (a->reachable || !respond_without_member(q))
+    if (!refuse_if_cut_off(q) && (a->reachable || !respond_without_member(q)))
         send_to_member(q);
 }
 
 /* ---- requests ---- */
 
 /* Returns the request's token. Like a member, it tries X-Consul-Token, then ?token=, then the
- * Authorization header. Without any of these, returns the agent's default token. */
+ * Authorization header. Without any of these, returns the agent's default token, which is only for
+ * the host's own processes. */
 static struct span token_of(struct api_request *q)
 {
     struct span token;
@@ -430,7 +455,7 @@ static struct span token_of(struct api_request *q)
         token.len)
         return token;
     if (!http_header_find(&q->http, "authorization", &token))
-        return q->client->agent->default_token;
+        return q->client->tls ? SPAN_NONE : q->client->agent->default_token;
     bool bearer = token.len > 7 && http_is_word(span_of(token.data, 7), "bearer ");
     return bearer ? http_trim(span_from(token, 7)) : SPAN_NONE;
 }
@@ -471,11 +496,26 @@ static enum err check_access(const struct api_request *q)
     struct gateway_access access = { .cors = "", .hosts = option_text_or(o, "host-whitelist", "") };
     struct http_header cors[GATEWAY_CORS_HEADERS];
     size_t n;
-    if (agent_is_service_or_check_write(&q->call) && !gateway_same_place(&q->http, false))
+    bool secure = q->client->tls != NULL;
+    if (agent_is_service_or_check_write(&q->call) && !gateway_same_place(&q->http, secure))
         /* Reject cross-site writes whatever their method. Some Consul routes write on GET, so a
          * link on another site could trigger them. */
         return ERR_ORIGIN;
-    return gateway_access(&access, &q->http, false, cors, &n);
+    return gateway_access(&access, &q->http, secure, cors, &n);
+}
+
+/* Returns why a client of --listen-https may not make this request, or NULL. Without a token, it
+ * would act with the agent's client certificate, and its registrations with the agent's token. The
+ * agent's own routes are refused because no member validates their token. */
+static const char *refusal_for_guest(const struct api_request *q)
+{
+    if (!q->client->tls)
+        return NULL;
+    if (is_route(q, "GET", "/metrics") || is_route(q, "PUT", "/v1/agent/reload"))
+        return "Permission denied: this path is served only at the agent's --listen address";
+    return q->token.len ? NULL
+                        : "Permission denied: requests to the agent's --listen-https address need "
+                          "a token in X-Consul-Token";
 }
 
 static void handle(struct api_request *q)
@@ -486,8 +526,11 @@ static void handle(struct api_request *q)
     bool writes = agent_is_service_or_check_write(&q->call);
     enum err access = check_access(q);
     q->token = token_of(q);
+    const char *forbidden = refusal_for_guest(q);
     if (access != ERR_OK) {
         agent_respond_text(c, err_http(access), span_text(err_text(access)));
+    } else if (forbidden) {
+        agent_respond_text(c, 403, span_text(forbidden));
     } else if (!consul_token_is_valid_header_value(q->token)) {
         agent_respond_text(c, 403, SPAN("ACL not found"));
     } else if (is_route(q, "GET", "/metrics")) {

@@ -170,14 +170,18 @@ static void compare_after_merge(void *context)
 static void on_heartbeat(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
-    if (!r)
+    if (!r) {
+        agent_fail_reads_if_cut_off(a);
         return;
+    }
     a->metrics.heartbeats += r->status == 200;
     struct span quorum = http1_response_header(r, CONSUL_QUORUM_HEADER);
     if (span_is(quorum, "false")) {
         if (!a->no_quorum)
             agent_set_timer(a, &a->sync.beat, 0, beat, a);
         agent_record_that_member_lacks_quorum(a, x->server);
+    } else {
+        a->sync.quorum_seen_ms = loop_now_ms(a->loop);
     }
     /* While no member is known to have a quorum, send each heartbeat to the next member in turn, to
      * find one that has. */
@@ -213,6 +217,9 @@ static void beat(void *context)
     int64_t ms = a->ttl_ms / 5;
     struct arena arena;
     agent_set_timer(a, &s->beat, ms < HEARTBEAT_MS ? ms : HEARTBEAT_MS, beat, a);
+    if (!a->joined) /* The agent sends no heartbeats yet, and has no sessions to lose. */
+        s->quorum_seen_ms = loop_now_ms(a->loop);
+    agent_fail_reads_if_cut_off(a);
     if (!a->joined || a->stopping || s->heartbeat.agent)
         return;
     s->heartbeat = (struct upstream_request){

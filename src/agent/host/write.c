@@ -480,6 +480,8 @@ static bool read_registration(struct client_write *w, struct span body, struct h
     }
     for (size_t i = service; i < all->n; i++) {
         const char *why = agent_validate_health_check(w->agent, &all->items[i], false);
+        if (!why && w->client->tls)
+            why = agent_confine_guest_check(w->client, &all->items[i], &w->arena);
         if (why) {
             consul_build_formatted_text_response(&w->arena, 400, refusal, "Invalid check: %s", why);
             return false;

@@ -132,6 +132,21 @@ void consul_copy_definition(const struct consul_definition *d, struct arena *are
     CHECK(decode(&s.r, v, out));
 }
 
+void consul_disable_check_redirects(struct consul_definition *d, struct arena *arena)
+{
+    struct jdoc *v, copy = { .type = JDOC_OBJECT };
+    struct jdoc_fault error;
+    CHECK(jdoc_read_large(d->json, arena, &v, &error) == ERR_OK);
+    copy.items = ARENA_ARRAY(arena, struct jdoc, v->n + 1);
+    for (uint32_t i = 0; i < v->n; i++)
+        if (!is_named(&v->items[i], "DisableRedirects", NULL))
+            copy.items[copy.n++] = v->items[i];
+    copy.items[copy.n++] =
+        (struct jdoc){ .type = JDOC_BOOL, .name = SPAN("DisableRedirects"), .truth = true };
+    struct consul_definition changed = { .kind = d->kind, .json = jdoc_serialize(&copy, arena) };
+    consul_copy_definition(&changed, arena, d);
+}
+
 static void write_maintenance(struct jsonw *w, const struct consul_definition *d)
 {
     jsonw_object(w);

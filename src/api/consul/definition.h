@@ -58,6 +58,8 @@ bool consul_parse_definitions(struct span text, enum consul_source source, struc
                               struct arena *arena, struct consul_definitions *out) MUST_CHECK;
 void consul_copy_definition(const struct consul_definition *d, struct arena *arena,
                             struct consul_definition *out);
+/* Sets DisableRedirects in the definition of an HTTP check. */
+void consul_disable_check_redirects(struct consul_definition *d, struct arena *arena);
 void consul_build_maintenance_definition(struct span service_id, struct span reason,
                                          struct span token, struct arena *arena,
                                          struct consul_definition *out);

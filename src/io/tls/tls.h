@@ -30,7 +30,7 @@ struct tls_options {
     bool ask;               /* server: clients must show a certificate, also without ca_file */
     enum tls_name named_by; /* which of a certificate's names tls_peer_name tells */
     bool skip_verify;       /* client: trust anybody */
-    bool any_protocol;      /* client: does not ask for HTTP/2 */
+    bool any_protocol;      /* negotiates no protocol, so HTTP/2 is not used */
 };
 
 /* ERR_BAD_REQUEST with the reason, TLS_WHY_MAX bytes. */

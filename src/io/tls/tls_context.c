@@ -365,10 +365,10 @@ static SSL_CTX *new_context(const struct tls_options *o)
     CHECK(SSL_CTX_set_cipher_list(ctx, own_ciphers) == 1);
     if (o->client && !o->any_protocol)
         CHECK(SSL_CTX_set_alpn_protos(ctx, protocols, 3) == 0);
-    if (!o->client) {
+    if (!o->client && !o->any_protocol)
         SSL_CTX_set_alpn_select_cb(ctx, choose, NULL);
+    if (!o->client)
         tls_enable_session_tickets(ctx);
-    }
     /* Without one, a client that shows a certificate could not resume its session. */
     CHECK(SSL_CTX_set_session_id_context(ctx, protocols, sizeof(protocols)) == 1);
     ERR_clear_error();
