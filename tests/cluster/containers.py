@@ -20,11 +20,13 @@ import urllib.request
 
 import dns.message
 import dns.query
+import yaml
 
 from lib import wan
 from lib.control_plane import ControlPlane, program
 from lib.dns_client import addresses
 from lib.node import ROOT, Node, confman_bin, wait_until
+from lib.s3 import S3
 from lib.sync import endpoint_slice
 
 CHART = os.path.join(ROOT, "contrib/helm/confman")
@@ -410,6 +412,19 @@ class HelmTest(Deployment):
                     "namespace": namespace, "verb": "watch", "group": "discovery.k8s.io",
                     "resource": "endpointslices"}}})["status"]["allowed"]
         self.plane.wait("the role", lambda: may_watch("shop") and not may_watch("default"))
+
+    def test_backups(self):
+        s3 = self.enterContext(S3(GATEWAY))
+        self.put_secret("confman-bucket", **{name: value for name, value in s3.environment().items()
+                                             if name.startswith("AWS_")})
+        values = yaml.safe_load(manual_block("backup-url").replace("example-backups", "backups"))
+        installed = self.helm("settings.backup-interval-s=1", values=values)
+        self.assertEqual(installed.returncode, 0, installed.stderr)
+        self.assertNotIn("No backups", installed.stdout)
+        members = [self.start("confman-%d" % i) for i in range(3)]
+        self.wait_ready(*members)
+        members[0].wait(lambda: any(key.startswith("confman/") for key in list(s3.objects)),
+                        "an upload")
 
     def test_chart(self):
         self.client_options = ("--cert", "/etc/confman/tls/tls.crt",

@@ -42,7 +42,7 @@ class S3:
     """`objects` maps keys to contents, and `uploads` has the unfinished multipart uploads.
     `refuses(method, query)` may return an answer that replaces the normal one."""
 
-    def __init__(self):
+    def __init__(self, host="127.0.0.1"):
         self.objects, self.uploads, self.refuses = {}, {}, lambda method, query: None
         s3 = self
 
@@ -64,8 +64,8 @@ class S3:
             def log_message(self, *unused):
                 pass
 
-        self.server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        self.url = "http://127.0.0.1:%d" % self.server.server_port
+        self.server = http.server.ThreadingHTTPServer((host, 0), Handler)
+        self.url = "http://%s:%d" % self.server.server_address
 
     def __enter__(self):
         threading.Thread(target=self.server.serve_forever, args=(0.02,), daemon=True).start()
