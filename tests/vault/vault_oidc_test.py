@@ -82,10 +82,10 @@ class LoginTest(unittest.TestCase):
     def test_disabling_the_user_ends_the_tokens_for_good(self):
         token = self.log_in(sub="hal")
         child = Client(token.port, token.write("auth/token/create")["client_token"])
-        self.server.native("POST", "users/oidc:hal?action=disable")
+        self.server.native("POST", "users/oidc:hal?action=update", disabled=True)
         self.assertEqual([one.status(SELF) for one in (token, child)], [403, 403])
         self.refused(self.begin(sub="hal"), "disabled")
-        self.server.native("POST", "users/oidc:hal?action=enable")
+        self.server.native("POST", "users/oidc:hal?action=update", disabled=False)
         again = self.log_in(sub="hal")
         self.assertEqual([one.status(SELF) for one in (token, child, again)], [403, 403, 200])
 
