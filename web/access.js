@@ -315,7 +315,7 @@ export function access(view) {
     projectLink(project),
   ];
   const roleRows = () => [
-    ...roles.filter((r) => !r.project).map(roleRow),
+    ...roles.filter((r) => !r.project && !isGroup(r)).map(roleRow),
     ...[...Map.groupBy(roles, (r) => r.project)].filter(([project]) => project).map(projectRow),
   ];
 

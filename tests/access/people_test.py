@@ -129,6 +129,31 @@ class Groups(People):
         self.browser_login(sub="bob")
         self.assertEqual(self.root("GET", "users/oidc:bob")["roles"], [])
 
+    @pytest.mark.check
+    def test_groups_end_with_the_last_token_that_lists_them(self) -> None:
+        """Keycloak and Entra ID omit the claim for a user who is in no group."""
+        self.start("--oidc-role-ttl", "0")
+        self.add_group("team", "viewer")
+        now = int(time.time())
+        for sub in "left", "stays":  # With the allowed clock skew, these last 10 seconds.
+            self.assertIn("viewer@shop", self.roles(
+                self.issuer.token(sub=sub, groups=["team"], iat=now - 300, exp=now - 50)))
+        self.roles(self.issuer.token(sub="stays", groups=["team"]))
+        token = self.issuer.token(sub="left", groups=None)
+        wait_until(lambda: self.roles(token) == [], 30, "the user leaves the group")
+        self.assertIn("viewer@shop", self.roles(self.issuer.token(sub="stays", groups=None)))
+
+    def test_a_group_s_role_cannot_be_changed(self) -> None:
+        """An owner who removes the group deletes the role, with whatever root has put into it."""
+        self.start()
+        self.add_group("team", "viewer")
+        for words in (("add", "group:oidc:new"), ("delete", "group:oidc:team", "--yes"),
+                      ("grant-permission", "group:oidc:team", "read", "a")):
+            self.assertIn("grant-role --group", self.cli("role", *words, status=1))
+        ask(self.node, "PUT", "roles/group:oidc:new", {"grants": []}, status=409, args=ROOT)
+        self.cli("project", "member", "remove", "shop", "--group", "group:oidc:team")
+        self.assertNotIn("group:", self.cli("role", "list"))
+
     def test_groups_stay_within_their_project_and_issuer(self) -> None:
         other = self.enterContext(contextlib.closing(Issuer()))
         issuers = self.folder / "issuers"
@@ -261,6 +286,8 @@ class Disabled(People):
         self.root("PUT", "service-accounts/ci", {"roles": [], "disabled": True})
         self.assertIn("service account", self.cli("user", "enable", "service:ci", status=1))
         self.cli("user", "disable", "ann", user="ann:pw", status=1)
+        self.cli("user", "grant-role", "ann", "root")
+        self.assertIn("yourself", self.cli("user", "disable", "ann", user="ann:pw", status=1))
         self.cli("user", "disable", "ann", "--dry-run")
         self.assertNotIn("disabled", self.root("GET", "users/ann"))
         user = self.root("PUT", "users/new", {"roles": ["dev"], "disabled": True})

@@ -88,6 +88,14 @@ static bool removes_last_owner(const struct machine *m, const struct request *r,
     return false;
 }
 
+/* A group's role goes with the group, which a project's owner can remove. */
+static enum err check_role_change(const struct machine *m, struct span role, struct arena *arena)
+{
+    if (auth_is_group(role))
+        return ERR_GROUP_ROLE;
+    return project_owns_role(m->kv, role, arena) ? ERR_PROJECT_OBJECT : ERR_OK;
+}
+
 enum err machine_check_projects(const struct machine *m, const struct request *r,
                                 struct arena *arena)
 {
@@ -95,14 +103,16 @@ enum err machine_check_projects(const struct machine *m, const struct request *r
     if (m->level < MACHINE_LEVEL_0_4)
         return ERR_OK;
     if (r->type >= REQUEST_ROLE_ADD && r->type <= REQUEST_ROLE_REVOKE)
-        return project_owns_role(m->kv, r->auth.role, arena) ? ERR_PROJECT_OBJECT : ERR_OK;
+        return check_role_change(m, r->auth.role, arena);
     /* A login through single sign-on must be able to take any role away. */
     if (r->auth_revision == REQUEST_BY_NODE)
         return ERR_OK;
     if (!r->goal)
         return removes_last_owner(m, r, arena) ? ERR_LAST_OWNER : ERR_OK;
-    if (r->type == REQUEST_AUTH_UPDATE && project_owns_role(m->kv, r->goal->role, arena))
-        return ERR_PROJECT_OBJECT;
+    enum err e =
+        r->type == REQUEST_AUTH_UPDATE ? check_role_change(m, r->goal->role, arena) : ERR_OK;
+    if (e != ERR_OK)
+        return e;
     if (auth_goal_plan(m->auth, r->goal, arena, &changes) != ERR_OK)
         return ERR_OK; /* The command reports that error itself. */
     for (size_t i = 0; i < changes.n; i++) {

@@ -4,8 +4,8 @@
 
 /* True if the request's goal only changes a member or key of a project that its author owns. */
 bool machine_owner_may(const struct machine *m, const struct request *r);
-/* Refuses a change of a project's role (ERR_PROJECT_OBJECT), and the removal of a project's last
- * owner (ERR_LAST_OWNER). */
+/* Refuses a change of a project's role (ERR_PROJECT_OBJECT) or a group's (ERR_GROUP_ROLE), and the
+ * removal of a project's last owner (ERR_LAST_OWNER). */
 enum err machine_check_projects(const struct machine *m, const struct request *r,
                                 struct arena *arena) MUST_CHECK;
 /* Brings roles in line with the projects and environments that a command has changed. `shared` is

@@ -149,7 +149,8 @@ static enum err update_roles(struct call *call, enum err last)
     bool no_quorum = cluster_is_leaderless(n) && !call->caller.by_login;
     int64_t ends_ms = oidc_compute_role_changes_from_claims(
         call, &p->claims, last == ERR_OK && !no_quorum, &call->arena, &p->goal);
-    oidc_plan_groups(call, &p->claims, !p->updates && !no_quorum, &call->arena, &p->goal);
+    ends_ms = bearer_sooner(ends_ms, oidc_plan_groups(call, &p->claims, !p->updates && !no_quorum,
+                                                      &call->arena, &p->goal));
     if (postpones_grants(n) && !call->caller.by_login && only_grants(n, &p->goal))
         return accept_and_cache(call, p->goal.user, SCOPE_GRANTS_POSTPONED, ends_ms);
     enum err e = last;

@@ -2,12 +2,17 @@
 #include "api/rest/access/access.h"
 #include "base/format.h"
 #include "core/txn/txn.h"
+#include "node/call/rest/project_key.h"
 #include "node/rest/rest_int.h"
 
-static const char *why_not(const struct access_request *a)
+static const char *why_not(const struct call *call)
 {
+    const struct access_request *a = call->rest->access;
     if (span_equal(a->name, AUTH_ROOT))
         return "the user root cannot be disabled; change its password instead";
+    /* The user root may have no password, so this is what keeps one administrator. */
+    if (a->disabled && span_equal(a->name, call_user_name(call)))
+        return "you cannot disable yourself; ask another administrator";
     if (span_starts(a->name, SPAN(ACCOUNT_USER_PREFIX)))
         return "this is a service account; use confman service-account set --disabled instead";
     return auth_is_group(a->name) ? "a group cannot be disabled; revoke its roles instead" : NULL;
@@ -59,8 +64,9 @@ bool users_change_disabled(struct call *call)
     if (!span_starts(a->name, SPAN(ACCOUNT_USER_PREFIX)) &&
         a->disabled == disabled_user_load(call->node->machine.kv, a->name).disabled)
         return false;
-    if (why_not(a)) {
-        call_refuse_http(call, ERR_BAD_REQUEST, why_not(a));
+    const char *why = why_not(call);
+    if (why) {
+        call_refuse_http(call, ERR_BAD_REQUEST, why);
         return true;
     }
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);

@@ -205,6 +205,8 @@ const struct cli_option opt_group_issuer = {
 const char *cli_group_name(const struct options *o, const char *group, struct arena *arena)
 {
     const char *issuer = option_text(o, "issuer");
+    if (!issuer && span_starts(span_text(group), SPAN("group:oidc"))) /* as lists show it */
+        return group;
     return arena_format(arena, "group:oidc%s%s:%s", issuer ? "-" : "", issuer ? issuer : "", group);
 }
 

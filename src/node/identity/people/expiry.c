@@ -35,8 +35,9 @@ struct confirmation confirmation_load(struct node *n, enum role_source source, s
     struct confirmation c = { .key = ARENA_JOIN(&n->turn, span_text(prefixes[source]), user) };
     const struct kv_version *v = kv_get(n->machine.kv, c.key, 0);
     struct span rest = v ? kv_value(v) : SPAN_NONE;
-    if (!number_read(span_cut(&rest, ' '), &c.at_ms) || !number_read(rest, &c.issued_s))
-        c.at_ms = c.issued_s = 0;
+    if (!number_read(span_cut(&rest, ' '), &c.at_ms) ||
+        !number_read(span_cut(&rest, ' '), &c.issued_s) || !number_read(rest, &c.until_s))
+        c.at_ms = c.issued_s = c.until_s = 0;
     return c;
 }
 
@@ -66,7 +67,8 @@ void confirmation_renew(struct node *n, struct confirmation c, bool forced)
         c.at_ms <= now_ms + OIDC_SKEW_S * 1000 && c.at_ms > now_ms - confirmation_interval_ms(n);
     if (n->machine.level >= MACHINE_LEVEL_0_4 && (forced || !recent))
         write_key(n, c.key,
-                  arena_format(&n->turn, "%lld %lld", (long long)now_ms, (long long)c.issued_s));
+                  arena_format(&n->turn, "%lld %lld %lld", (long long)now_ms, (long long)c.issued_s,
+                               (long long)c.until_s));
 }
 
 static bool is_in_map(const struct oidc *o, struct span role)

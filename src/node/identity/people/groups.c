@@ -52,31 +52,50 @@ static bool add_changes(const struct auth *auth, const struct oidc_groups *group
     return goal->n_roles + goal->n_roles_taken > before;
 }
 
-void oidc_plan_groups(const struct call *call, const struct oidc_claims *c, bool records,
-                      struct arena *arena, struct auth_goal *goal)
+/* Records a token that lists the groups. Tokens that expire close together cause one write. */
+static void confirm_groups(struct node *n, struct confirmation last, const struct oidc_claims *c,
+                           bool changes)
+{
+    bool outlives = c->expires_s > last.until_s;
+    if (c->expires_s + OIDC_SKEW_S > last.until_s)
+        last.until_s = c->expires_s + OIDC_SKEW_S;
+    confirmation_renew(n, last, changes || outlives);
+}
+
+int64_t oidc_plan_groups(const struct call *call, const struct oidc_claims *c, bool records,
+                         struct arena *arena, struct auth_goal *goal)
 {
     struct node *n = call->node;
     const struct oidc *o = oidc_get_caller_issuer(call);
     bool login = call->caller.by_login;
+    int64_t now_s = loop_wall_ms(n->loop) / 1000;
     if (records && (goal->n_roles || oidc_mapped_roles(o, FROM_MAP, goal->user, &n->turn).n))
         confirmation_renew(n, confirmation_load(n, FROM_MAP, goal->user), false);
-    /* The rules are those of oidc_roles.c: a bearer token without the claim proves nothing, and an
-     * older token of the primary issuer does not undo a newer one. */
-    if (!has_groups(n) || !(c->groups.known || login))
-        return;
+    if (!has_groups(n))
+        return 0;
     struct confirmation last = confirmation_load(n, FROM_GROUPS, goal->user);
+    struct auth_names held = oidc_mapped_roles(o, FROM_GROUPS, goal->user, &n->turn);
+    /* The rules are those of oidc_roles.c. Issuers omit the claim for some clients, but also for a
+     * user in no group. So the groups stay only while a token that listed them is valid. */
+    if (!c->groups.known && !login) {
+        if (last.until_s >= now_s)
+            return last.until_s * 1000;
+        add_changes(n->machine.auth, &c->groups, held, arena, goal);
+        return 0;
+    }
+    /* An older token of the primary issuer does not undo a newer one. */
     bool older = c->issued_s && c->issued_s < last.issued_s;
     if (older && !login && !c->groups.from_userinfo && !o->is.name[0])
-        return;
-    struct auth_names held = oidc_mapped_roles(o, FROM_GROUPS, goal->user, &n->turn);
+        return 0;
     bool changes = add_changes(n->machine.auth, &c->groups, held, arena, goal);
     /* A token that was overruled must count as outdated when it is used again. */
     if (older)
-        last.issued_s += changes && last.issued_s < loop_wall_ms(n->loop) / 1000;
+        last.issued_s += changes && last.issued_s < now_s;
     else if (c->issued_s)
         last.issued_s = c->issued_s;
     if (records && (changes || held.n))
-        confirmation_renew(n, last, changes);
+        confirm_groups(n, last, c, changes);
+    return 0;
 }
 
 bool oidc_confirm_renewal(const struct oidc *o, const struct oidc_claims *c, struct span user)
@@ -86,9 +105,10 @@ bool oidc_confirm_renewal(const struct oidc *o, const struct oidc_claims *c, str
     for (size_t i = 0; i < held.n; i++)
         if (!span_list_contains(c->groups.items, c->groups.n, held.items[i]))
             return false;
-    for (enum role_source source = 0; source < ROLE_SOURCES; source++)
-        if (oidc_mapped_roles(o, source, user, &n->turn).n)
-            confirmation_renew(n, confirmation_load(n, source, user), false);
+    if (held.n)
+        confirm_groups(n, confirmation_load(n, FROM_GROUPS, user), c, false);
+    if (oidc_mapped_roles(o, FROM_MAP, user, &n->turn).n)
+        confirmation_renew(n, confirmation_load(n, FROM_MAP, user), false);
     return true;
 }
 

@@ -20,9 +20,10 @@ const char *disabled_user_refusal(const struct node *n, struct span user, int64_
 void oidc_read_groups(const struct oidc *o, struct span claims, struct span info,
                       struct arena *arena, struct oidc_claims *c);
 /* Adds to the goal the groups that its user joins and leaves. If `records` is set, it also records
- * that the issuer has confirmed the user's roles. */
-void oidc_plan_groups(const struct call *call, const struct oidc_claims *c, bool records,
-                      struct arena *arena, struct auth_goal *goal);
+ * that the issuer has confirmed the user's roles. Returns the Unix time in milliseconds at which
+ * the result may change, or 0 if it lasts as long as the token. */
+int64_t oidc_plan_groups(const struct call *call, const struct oidc_claims *c, bool records,
+                         struct arena *arena, struct auth_goal *goal);
 /* Records a renewal's confirmation. Returns false if the user has left a group instead. */
 bool oidc_confirm_renewal(const struct oidc *o, const struct oidc_claims *c, struct span user);
 /* Makes cached tokens be verified again if groups have changed, so that new groups apply. */
@@ -31,12 +32,13 @@ void oidc_follow_groups(struct node *n);
 /* ---- expiry.c ---- */
 
 /* A token can confirm the rules of --oidc-map and say nothing about groups, so each source of roles
- * has its own record, "confman/confirmed/SOURCE/USER". The value is "MS ISSUED". */
+ * has its own record, "confman/confirmed/SOURCE/USER". The value is "MS ISSUED UNTIL". */
 enum role_source { FROM_MAP, FROM_GROUPS, ROLE_SOURCES };
 struct confirmation {
     struct span key;
     int64_t at_ms;    /* 0 if there is no record */
     int64_t issued_s; /* the "iat" of the newest token that was recorded */
+    int64_t until_s;  /* when the last token that listed the groups expires, with the skew */
 };
 struct confirmation confirmation_load(struct node *n, enum role_source source, struct span user);
 /* Stores the current time, unless the record is recent and `forced` is false. */
