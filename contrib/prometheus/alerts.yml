@@ -245,6 +245,13 @@ groups:
         annotations:
           runbook: docs/runbooks/alerts.md#confmanrotationstalled
           summary: "the rotation of {{ $labels.rotation }} is failing or paused; confman doctor says why"
+      - alert: ConfmanLeaseNotRevoked
+        expr: sum by (job) (increase(confman_vault_lease_drops_failed_total{job="confman"}[10m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/runbooks/alerts.md#confmanleasenotrevoked
+          summary: "the database account of an ended lease cannot be dropped; confman doctor says why"
       - alert: ConfmanErrors
         expr: >
           sum by (job, instance) (rate(grpc_server_handled_total{job="confman",

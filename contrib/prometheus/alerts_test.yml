@@ -216,3 +216,16 @@ tests:
             exp_annotations:
               runbook: docs/runbooks/alerts.md#confmansealed
               summary: "a is sealed and cannot serve secrets"
+  - interval: 1m
+    input_series:
+      - {series: 'confman_vault_lease_drops_failed_total{job="confman", instance="a"}', values: '0+1x20 20x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: ConfmanLeaseNotRevoked
+        exp_alerts:
+          - exp_labels: {severity: warning, job: confman}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanleasenotrevoked
+              summary: "the database account of an ended lease cannot be dropped; confman doctor says why"
+      - eval_time: 35m
+        alertname: ConfmanLeaseNotRevoked

@@ -1,7 +1,9 @@
 """Vault's database engine beside a real Vault, and under its clients; `make conformance` calls it.
 
 tools/clients.sh installs the programs."""
+import base64
 import contextlib
+import json
 import os
 import re
 import shutil
@@ -76,7 +78,7 @@ def script(db):
         yield put(config, **connection(db, **bad))
     yield put(config, **connection(db, allowed_roles="app,s*"))
     yield from ask("GET", config)
-    yield put(config, allowed_roles=["app", "s*", "t"])
+    yield put(config, allowed_roles=["app", "s*", "t"], password_authentication="scram-sha-256")
     yield from ask("GET", config) + ask("LIST", "database/config")
     yield put("database/reset/db")
     yield put("database/reset/none")
@@ -97,6 +99,9 @@ def script(db):
                                       max_ttl="2h"))):
         yield put(role + name, **fields)
         yield from ask("GET", role + name, "database/creds/" + name)
+    for form in (json.dumps([CREATE]), base64.b64encode(CREATE.encode()).decode()):
+        yield put(role + "t", creation_statements=form)
+        yield from ask("GET", "database/creds/t") + ask("GET", role + "t", why="in decoded form")
     yield from ask("LIST", role, "sys/leases/lookup/database", "sys/leases/lookup/database/creds/",
                    "sys/leases/lookup/database/cre")
     yield from ask("LIST", "sys/leases/lookup", why="shows no tokens")
@@ -108,6 +113,7 @@ def script(db):
     yield put("sys/leases/renew/LEASE", increment=600)
     yield put("sys/renew", lease_id="LEASE", increment="5h")
     yield put("sys/renew/LEASE")
+    yield put("sys/leases/renew/other", "different lease IDs", lease_id="LEASE")
     yield put("sys/leases/revoke-prefix/database/cre")
     yield put("sys/leases/lookup", lease_id="LEASE")
     yield from ask("GET", "sys/leases/count?type=irrevocable", why="`sys/leases/count`")
@@ -181,7 +187,7 @@ def test_every_difference_from_vault_is_in_the_manual(db, ours):
 
 @pytest.mark.skipif(not os.path.isdir(HVAC), reason="hvac is not installed")
 def test_hvac(db, ours, monkeypatch):
-    monkeypatch.setattr(sys, "path", [*sys.path, HVAC])
+    monkeypatch.setattr(sys, "path", [HVAC, *sys.path])
     client = pytest.importorskip("hvac").Client(ours.url, ours.token)
     engine = client.secrets.database
     client.sys.enable_secrets_engine("database")

@@ -1,6 +1,7 @@
 """Vault's database engine and sys/leases, with a real PostgreSQL.
 
 vault_database_clients.py compares them with a real Vault."""
+import base64
 import contextlib
 import json
 import shutil
@@ -153,6 +154,29 @@ def test_a_user_without_a_policy_revokes_no_other_lease(root, db):
     assert dynamic_accounts(db) == {user}
 
 
+def test_a_policy_for_the_leases_of_one_role_covers_no_others(root, db):
+    lease, user, _ = issue(root)
+    root.write("sys/policies/acl/own", policy="""path "sys/leases/revoke/database/creds/own/*" {
+        capabilities = ["update"] }""")
+    assert "different leases" in refusal(root.login("token/create", policies=["own"]), 400, "PUT",
+                                         "sys/leases/revoke/database/creds/own/x", lease_id=lease)
+    assert dynamic_accounts(db) == {user}
+    root.write("sys/leases/revoke-prefix/database/", prefix="database/")    # as hvac sends it
+    assert not dynamic_accounts(db)
+
+
+def test_statements_in_all_of_vaults_forms(root, db):
+    listed = json.dumps([CREATE, "SELECT 1"])
+    for form in (listed, base64.b64encode(listed.encode()).decode(),
+                 [base64.b64encode(CREATE.encode()).decode()], "\ufeff" + CREATE + "\r\n"):
+        root.write("database/roles/app", creation_statements=form)
+        assert db.logs_in(*issue(root)[1:])
+    assert "UTF-8" in refusal(root, 400, "PUT", "database/roles/app",
+                              creation_statements="\0".join(CREATE))
+    root.write("database/roles/app", creation_statements="SELECT '{{password}}'::int")
+    assert '"[password]"' in refusal(root, 500, "GET", "database/creds/app")
+
+
 def test_reads_are_audited_and_names_are_plain(root, db, tmp_path):
     root.write("database/roles/a.b", db_name="db", creation_statements=[CREATE])
     _, user, password = issue(root.login("token/create", policies=["reader"],
@@ -202,6 +226,23 @@ def test_a_revocation_that_keeps_failing_is_named_and_can_be_corrected_or_forced
     root.write("database/roles/app", revocation_statements=DROP)
     root.write("sys/leases/revoke", lease_id=first)
     assert not leases(root) and dynamic_accounts(db) == {kept}
+
+
+def test_a_database_that_hangs_delays_no_revocation_in_another(root, db):
+    def waiting():
+        return set(db.sql("SELECT pid FROM pg_locks WHERE NOT granted"))
+    root.write("database/config/slow", **connection(db))
+    root.write("database/roles/a", db_name="slow", creation_statements=CREATE,
+               revocation_statements=GATE + DROP)
+    slow = {issue(root, "a")[1] for _ in range(5)}
+    lease, _, _ = issue(root)
+    with closed_gate(db) as await_statement:
+        root.write("sys/leases/revoke-prefix/database/creds/a", sync=False)
+        await_statement()
+        first = waiting()
+        root.write("sys/leases/revoke", lease_id=lease)
+        assert dynamic_accounts(db) == slow and first <= waiting()
+    wait_until(lambda: not dynamic_accounts(db), 60, "the other accounts are dropped")
 
 
 def test_a_restored_cluster_waits_until_it_is_resumed(root, db):
@@ -318,3 +359,21 @@ def test_a_lease_survives_a_move_of_the_home_region(db):
         assert db.logs_in(user, password)
         old.write("sys/leases/revoke", lease_id=lease)
         assert user not in dynamic_accounts(db)
+
+
+@pytest.mark.cluster
+def test_an_account_whose_record_a_failover_has_lost_is_listed(db):
+    with Federation(eu=1, us=1) as both:
+        eu, us = both.join()
+        old, new = Client(eu.vault), Client(us.vault)
+        mount(old, db)
+        lease, known, _ = issue(old)
+        both.settle()
+        with both.without(eu):
+            _, unknown, _ = issue(old)
+            us.cli("region", "home", "confman/", "us", "--force")
+            wait_until(lambda: new.status("database/creds/app") == 200, 60, "us creates accounts")
+            said = us.cli("database", "resume", "vault/database/db")
+            assert unknown in said and known not in said
+            new.write("sys/leases/revoke", lease_id=lease)
+            assert known not in dynamic_accounts(db)

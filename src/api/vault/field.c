@@ -442,7 +442,8 @@ static bool repeats(const struct vault_route *route, json_t *given, const char *
 void vault_drop_params_duplicated_in_url(json_t *parameters, const struct vault_route *route,
                                          const char *mount, const char *name)
 {
-    static const char *const members[] = { "mount_point", "name", "role_name", "username", "path" };
+    static const char *const members[] = { "mount_point", "name", "role_name",
+                                           "username",    "path", "prefix" };
     if (route->fields[0] == '*')
         return;
     if (route->engine == VAULT_ENGINE_SYS)

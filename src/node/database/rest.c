@@ -146,7 +146,9 @@ static enum err resume_database(struct database_call *c, struct database_record 
     if (d.resumed_ms < c->node->machine.restored_ms)
         d.resumed_ms = c->node->machine.restored_ms;
     else if (database_is_paused(c->node, &d))
-        return FAIL(c, ERR_UNHEALTHY, "the cluster has not recorded its restore yet; try again");
+        return await_engine(c) ? ERR_OK
+                               : FAIL(c, ERR_UNHEALTHY,
+                                      "the cluster has not recorded its restore yet; try again");
     database_txn_put(c->node, &t, &d);
     return commit(c, &t, NULL);
 }
@@ -422,6 +424,7 @@ void databases_handle_rest(struct call *call)
                                      : database_record_key(q->database.name, &call->arena);
     c->node = call->node;
     c->arena = &call->arena;
+    c->deadline_ms = loop_now_ms(c->node->loop) + PUBLISH_WAIT_MS;
     c->resources[0] = call_acl_resource_for_key(!q->of_rotation                ? CALL_ADMIN
                                                 : q->verb == DATABASE_ASK_LIST ? CALL_USER
                                                                                : CALL_READ,

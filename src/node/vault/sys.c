@@ -5,8 +5,9 @@
 #include "node/vault/vault_int.h"
 
 /* The version reported to Vault clients. It starts with a Vault version number, because some
- * clients choose their requests by that number. */
-#define VERSION "1.13.0+confman." CONFMAN_VERSION
+ * clients choose their requests by that number. Below 1.14, Terraform's provider does not read a
+ * connection's password_authentication, and so plans a change for ever. */
+#define VERSION "1.14.0+confman." CONFMAN_VERSION
 
 enum { RANDOM_BYTES_MAX = 128 << 10 };
 

@@ -18,7 +18,9 @@ const char *vault_requested_lease_id(struct vault_work *w)
     id = VAULT_TEXT(w, "%s", id[0] ? id : w->names.name);
     if (!id[0])
         vault_fail(w, 400, "lease_id must be specified");
-    return id[0] ? id : NULL;
+    else if (w->names.name[0] && strcmp(id, w->names.name) != 0) /* A policy sees only the path. */
+        vault_fail(w, 400, "lease_id and the path name different leases");
+    return w->err == ERR_OK ? id : NULL;
 }
 
 /* Lists the leases that are being revoked too, as Vault does. */

@@ -1,5 +1,8 @@
 /* Runs database jobs for requests, and lets requests wait for the leader's jobs. */
+#include "base/text.h"
 #include "node/vault/database/database.h"
+
+#define BYTE_ORDER_MARK "\xef\xbb\xbf"
 
 enum {
     POLL_MS = 50,
@@ -72,22 +75,47 @@ void vault_sql_stop(struct vault_state *s)
     }
 }
 
+/* Vault also takes statements in base64, and as the text of a JSON list. Returns a list. */
+static json_t *decode_statements(struct vault_work *w, json_t *given)
+{
+    struct span text = jsonr_string_to_span(given);
+    struct buf b;
+    if (!json_is_string(given))
+        return vault_autorelease(w, json_pack("[O]", given));
+    buf_open(&b, w->arena->alloc);
+    bool is_base64 = base64_decode(text, false, &b);
+    struct span decoded = vault_move_buf_to_arena(w->arena, &b);
+    if (is_base64 && utf8_valid(decoded) && span_contains(decoded, SPAN(" ")))
+        text = decoded;
+    if (span_starts(text, SPAN(BYTE_ORDER_MARK)))
+        text = span_from(text, strlen(BYTE_ORDER_MARK));
+    json_t *list = vault_parse_json(w, text);
+    return json_is_array(list)
+               ? list
+               : vault_autorelease(w, json_pack("[o]", vault_json_string_from_span(text)));
+}
+
 bool vault_sql_read_statements(struct vault_work *w, const char *field, json_t *record)
 {
     json_t *given = json_object_get(w->in, field), *list = vault_autorelease(w, json_array());
+    json_t *all = vault_autorelease(w, json_array());
     size_t bytes = 0, n = json_is_array(given) ? json_array_size(given) : 1;
     if (!given)
         return true;
-    for (size_t i = 0; i < n; i++) {
-        json_t *one = json_is_array(given) ? json_array_get(given, i) : given;
+    for (size_t i = 0; i < n && i <= STATEMENTS_MAX; i++)
+        json_array_extend(
+            all, decode_statements(w, json_is_array(given) ? json_array_get(given, i) : given));
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        json_t *one = json_array_get(all, i);
         if (!json_is_string(one) || strlen(json_string_value(one)) != json_string_length(one))
-            return VAULT_BAD(w, "%s must be a string or a list of strings", field);
+            return VAULT_BAD(w, "%s must be a string or a list of strings, in UTF-8", field);
         bytes += json_string_length(one);
         if (http_trim(jsonr_string_to_span(one)).len)
             json_array_append(list, one);
     }
     json_object_set(record, field, list);
-    return (bytes <= STATEMENTS_BYTES_MAX && n <= STATEMENTS_MAX) ||
+    return (bytes <= STATEMENTS_BYTES_MAX && n <= STATEMENTS_MAX &&
+            json_array_size(all) <= STATEMENTS_MAX) ||
            VAULT_BAD(w, "%s is limited to %d strings and %d bytes", field, STATEMENTS_MAX,
                      STATEMENTS_BYTES_MAX);
 }

@@ -5,8 +5,9 @@
 #include "node/vault/database/database.h"
 
 enum {
-    SCAN_LEASES = 1000, /* per second, of live and of ended leases */
-    DROPS_MAX = 4,      /* concurrent jobs */
+    SCAN_LEASES = 1000,     /* per second, of live and of ended leases */
+    DROPS_MAX = 4,          /* concurrent jobs */
+    DROPS_PER_DATABASE = 2, /* so that a database that hangs does not hold up the others */
     RETRY_FIRST_MS = 1000,
     RETRY_MAX_MS = 300000,
     FAILURES_REPORTED = 3,
@@ -237,11 +238,29 @@ static struct drop *find_drop(struct vault_sweep *s, struct span key)
     return NULL;
 }
 
+static bool is_database_busy(const struct vault_sweep *s, json_t *lease)
+{
+    int count = 0;
+    for (const struct drop *d = s->drops; d < s->drops + DROPS_MAX; d++)
+        count +=
+            d->key && vault_field_equals(d->lease, "database", jsonr_get_string(lease, "database"));
+    return count >= DROPS_PER_DATABASE;
+}
+
+/* Returns the part of a lease's key that all leases of its role share. */
+static struct span role_folder(struct span key)
+{
+    while (key.data[key.len - 1] != '/')
+        key.len--;
+    return key;
+}
+
 /* The scan goes round, so that leases that keep failing do not starve the others. */
 static void drop_ended_accounts(struct node *n, struct vault_sweep *s)
 {
     int64_t now_ms = loop_wall_ms(n->loop);
     struct kv_page page = read_page(n, SPAN(LEASES_ENDED), buf_all(&s->ended_at));
+    struct span busy = SPAN_NONE; /* a role whose other leases need not be parsed */
     s->has_work = page.over && s->ended_at.len;
     resume_at(&s->ended_at, page.over ? SPAN_NONE : page.next);
     for (size_t i = 0; i < page.n; i++) {
@@ -252,8 +271,11 @@ static void drop_ended_accounts(struct node *n, struct vault_sweep *s)
             resume_at(&s->ended_at, key);
             return;
         }
+        if (busy.len && span_starts(key, busy))
+            continue;
         json_t *lease = vault_lease_parse(page.items[i]);
-        if (find_drop(s, key) || jsonr_get_integer(lease, "hold_ms") > now_ms ||
+        busy = is_database_busy(s, lease) ? role_folder(key) : SPAN_NONE;
+        if (busy.len || find_drop(s, key) || jsonr_get_integer(lease, "hold_ms") > now_ms ||
             jsonr_get_integer(lease, "retry_ms") > now_ms || vault_lease_why_paused(n, lease)) {
             json_decref(lease);
             continue;
