@@ -293,3 +293,13 @@ def test_mariadb(ours):
         assert db.logs_in(user, password)
         ours.write("sys/leases/revoke", lease_id=lease)
         assert user not in db.accounts()
+
+        local = "'{{name}}'@'127.0.0.1'"
+        ours.write("database/roles/app", creation_statements="CREATE USER " + local)
+        assert "revocation_statements" in ours.ask("GET", "database/creds/app")[1]["errors"][0]
+        ours.write("database/roles/app", revocation_statements="DROP USER " + local)
+        ours.write("sys/leases/revoke", lease_id=issue(ours)[0])
+        ours.write("database/roles/app", creation_statements=f"CREATE USER {local}; misspelled")
+        assert ours.status("database/creds/app") == 500
+        wait_until(lambda: not leases(ours), 60, "the half-made account is dropped")
+        assert not [name for name in db.accounts() if name.startswith("v-")]

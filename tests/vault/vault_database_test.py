@@ -98,9 +98,13 @@ def test_a_lease_ends_with_its_time_its_token_and_its_login(root, db):
                                         password="pw")["token"]))
     root.native("POST", "users/kim?action=password", password="other")
 
+    short = root.login("token/create", policies=["reader"])
+    issue(short)
+    root.write("auth/token/renew", token=short.token, increment=1)
+
     root.write("database/roles/app", default_ttl=1)
     issue(root)
-    wait_until(lambda: leases(root) == {kept[0]}, 60, "three leases have ended")
+    wait_until(lambda: leases(root) == {kept[0]}, 60, "four leases have ended")
     assert dynamic_accounts(db) == {kept[1]}
     single = root.login("token/create", policies=["reader"], num_uses=1)
     assert "used up its token" in refusal(single, 400, "GET", "database/creds/app")

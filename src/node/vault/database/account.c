@@ -229,6 +229,20 @@ static bool check_reachable(struct vault_work *w, struct creation *c,
            vault_sql_run(w, &c->probe, d, (struct database_job){ .action = DATABASE_LOGIN }, NULL);
 }
 
+/* True if the statements name a MySQL account of a host other than '%'. The built-in revocation may
+ * be unable to find it, and would then report that it is gone. */
+static bool names_other_host(json_t *statements)
+{
+    for (size_t i = 0; i < json_array_size(statements); i++)
+        for (const char *at = vault_get_string_from_array(statements, i);
+             (at = strstr(at, "}}"));) {
+            at += strspn(at, "}'\"`");
+            if (at[0] == '@' && !(at[1] && at[2] == '%' && at[3] == at[1]))
+                return true;
+        }
+    return false;
+}
+
 bool vault_handle_db_creds_request(struct vault_work *w)
 {
     struct creation *c = w->state = w->state ? w->state : ARENA_NEW(w->arena, struct creation);
@@ -246,6 +260,12 @@ bool vault_handle_db_creds_request(struct vault_work *w)
         return false;
     if (!json_array_size(json_object_get(role, "creation_statements")))
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR("empty creation statements"));
+    if (span_is(d.driver, "mysql") &&
+        !json_array_size(json_object_get(role, "revocation_statements")) &&
+        names_other_host(json_object_get(role, "creation_statements")))
+        return VAULT_BAD(
+            w,
+            "the role's accounts have a host other than '%%', so it needs revocation_statements");
     if (c->recorded)
         return start_creation(w, c, &d, role);
     return check_reachable(w, c, &d) && record_lease(w, c, &d, role, role_key);
