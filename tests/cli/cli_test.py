@@ -128,7 +128,7 @@ class CliTest(ServerTest):
         self.assertIn("config", words("c"))
         self.assertEqual(words("config", "h"), ["history"])
         self.assertEqual(words("put", "k", "v", "--le"), ["--lease"])
-        self.assertEqual(words("server", "--vault-l"), ["--vault-listen"])
+        self.assertEqual(words("server", "--vault-li"), ["--vault-listen"])
         for shell in ("zsh", "fish"):
             self.assertIn("__complete", self.cli("completion", shell))
 

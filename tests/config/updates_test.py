@@ -40,8 +40,9 @@ ROUTES = {
     "/v1/service-accounts/{name}": ("service-accounts/s", {"roles": [], "disabled": True},
                                     "roles disabled"),
 }
-# A plain key has no fields, and the GET of a region returns the state of all regions.
-EXEMPT = {"/v1/keys/{key}", "/v1/regions/{name}"}
+# A plain key has no fields, the GET of a region returns the state of all regions, and that of a
+# rotation its progress. A database needs PostgreSQL, so database_rotation_test.py sends it back.
+EXEMPT = {"/v1/keys/{key}", "/v1/regions/{name}", "/v1/rotations/{path}", "/v1/databases/{key}"}
 # These fields are writable or refused on purpose, or appear only in the response to a write or
 # to ?summary=true.
 NOT_READ_ONLY = {"change_log", "secret", "template_hash", "created", "warning", "summary",

@@ -155,6 +155,12 @@ class RotationTest(RotationCase):
         self.assertEqual(self.login(), login)
         self.node.cli.run("secret", "delete", "db").check_returncode()
 
+    def test_a_database_can_be_read_and_written_back(self):
+        read = self.node.rest.must("GET", "/v1/databases/main")
+        changed = dict(read, allow={"shop": [self.a]})
+        self.node.rest.must("PUT", "/v1/databases/main", changed)
+        self.assertEqual(self.node.rest.must("GET", "/v1/databases/main"), changed)
+
     def test_a_failing_step_is_reported_and_repeated(self):
         done = self.begin(accounts=f"{self.a},{self.b}_late")
         self.assertEqual(done.returncode, 1)

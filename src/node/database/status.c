@@ -102,13 +102,13 @@ static void write_label(struct buf *out, const char *start, struct span value)
     buf_u8(out, '"');
 }
 
-/* Only the acting leader writes these, so that an alert fires once. */
+/* Only the acting leader writes samples, so that an alert fires once. */
 void rotations_write_series(struct node *n, struct buf *out)
 {
     struct kv_range_result found = database_list_keys(n, SPAN(DATABASE_ROTATIONS));
     struct rotation r;
-    if (!found.n || !replica_is_home_region_leader(n))
-        return;
+    if (!replica_is_home_region_leader(n))
+        found.n = 0;
     buf_text(out, "# HELP confman_rotation_stalled 1 if the rotation is failing or paused\n"
                   "# TYPE confman_rotation_stalled gauge\n");
     for (size_t i = 0; i < found.n && rotation_read(kv_value(found.items[i]), &r); i++) {

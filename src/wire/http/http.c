@@ -173,6 +173,7 @@ const char *http_status_text(int status)
         { 415, "Unsupported Media Type" },
         { 421, "Misdirected Request" },
         { 422, "Unprocessable Content" },
+        { 424, "Failed Dependency" },
         { 426, "Upgrade Required" },
         { 428, "Precondition Required" },
         { 429, "Too Many Requests" },
