@@ -229,3 +229,34 @@ tests:
               summary: "the database account of an ended lease cannot be dropped; confman doctor says why"
       - eval_time: 35m
         alertname: ConfmanLeaseNotRevoked
+  # The leader changes from a to b after 10 minutes, which does not restart the alerts.
+  - interval: 1m
+    input_series:
+      - series: 'confman_rotation_waiting{job="confman", instance="a", rotation="secret/shop/db",
+          client="web/1", reason="is behind"}'
+        values: '1x9 stale'
+      - series: 'confman_rotation_waiting{job="confman", instance="b", rotation="secret/shop/db",
+          client="web/1", reason="is behind"}'
+        values: '_x10 1x10'
+      - series: 'confman_rotation_stalled{job="confman", instance="b", rotation="secret/shop/db"}'
+        values: '0x4 1x4 0x10'
+      - series: 'confman_rotation_stalled{job="confman", instance="b", rotation="admin/main"}'
+        values: '1x20'
+    alert_rule_test:
+      - {eval_time: 14m, alertname: ConfmanRotationWaiting, exp_alerts: []}
+      - eval_time: 16m
+        alertname: ConfmanRotationWaiting
+        exp_alerts:
+          - exp_labels:
+              {severity: warning, job: confman, rotation: secret/shop/db, client: web/1,
+               reason: is behind}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanrotationwaiting
+              summary: "secret/shop/db keeps its old password: web/1 is behind"
+      - eval_time: 20m
+        alertname: ConfmanRotationStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: confman, rotation: admin/main}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanrotationstalled
+              summary: "the rotation of admin/main is failing or paused; confman doctor says why"
