@@ -12,8 +12,6 @@ from lib.route_client import GRPC_PROTOCOLS
 
 HTTP_TABLES = dict(rest="rest/route.def", vault="vault/path.def", consul="consul/route.def",
                    eureka="eureka/route.def")
-# These need a real database. tests/secrets/database_rotation_test.py checks who may call them.
-NEED_A_DATABASE = {"DATABASE", "ROTATION"}
 
 
 def grpc_methods() -> set[str]:
@@ -33,8 +31,7 @@ def declared_routes() -> set[tuple[str, str, str]]:
     return {
         *((protocol, name, method) for protocol, path in HTTP_TABLES.items()
           for name, methods in routes.table("src/api/" + path, r'^[A-Z]+\((\w+), "([^"]+)"')
-          for method in re.split(",? ", methods)
-          if protocol != "rest" or name not in NEED_A_DATABASE),
+          for method in re.split(",? ", methods)),
         *(("mcp", tool, "POST") for tool in routes.table("src/api/mcp/tool.def", r"^TOOL\((\w+)")),
         *(("gateway", path, "POST") for path in routes.GRPC_OF_PATH),
         *(("grpc", path, "POST") for path in grpc_methods())}

@@ -46,6 +46,7 @@ CONFIG = ("PUT", "/v1/config/{t}?" + E, dict(value="v{n}"))
 PLAIN = ("PUT", "/v1/keys/{t}", "v{n}")
 FLAG_PUT = ("PUT", "/v1/flags/{t}?" + E, FLAG)
 SECRET = ("PUT", "/v1/secrets/{t}?namespace=team", dict(data=dict(a="v{n}")))
+ROTATION = "/v1/rotations/{t}?namespace=team"
 CHANGE = dict(key="{t}", environment="prod", value="w{n}")
 PROPOSE = ("POST", "/v1/drafts", dict(changes=[CHANGE]))
 RECORD = ("PUT", "/v1/directories/of-{t}", dict(objects=["config/prod/{t}"]))
@@ -210,7 +211,16 @@ REST = [
              dict(data=dict(b="{n}")), WRITE, SECRET),
     *of_rest("SECRET", "DELETE", "/v1/secrets/{t}?namespace=team", None, WRITE, SECRET),
     *of_rest("DATABASES", "GET HEAD", "/v1/databases", None, ROOT_ONLY),
+    *of_rest("DATABASE", "GET HEAD DELETE", "/v1/databases/main", None, ROOT_ONLY),
+    *of_rest("DATABASE", "PUT", "/v1/databases/main", dict(allow={}), ROOT_ONLY),
+    *of_rest("DATABASE", "POST", "/v1/databases/main?action=rotate", None, ROOT_ONLY),
+    *of_rest("DATABASE", "POST", "/v1/databases/main?action=resume", None, ROOT_ONLY),
     *of_rest("ROTATIONS", "GET HEAD", "/v1/rotations", None, KNOWN),
+    *of_rest("ROTATION", "GET HEAD", ROTATION, None, SHOW),
+    *of_rest("ROTATION", "PUT", ROTATION, dict(database="main", accounts=["a", "b"]), WRITE),
+    *of_rest("ROTATION", "POST", ROTATION + "&action=rotate", None, WRITE),
+    *of_rest("ROTATION", "POST", ROTATION + "&action=confirm", None, WRITE),
+    *of_rest("ROTATION", "DELETE", ROTATION, None, WRITE),
     *of_rest("CAN_I", "GET HEAD", "/v1/can-i?verb=read&resource=a", None, KNOWN),
     *of_rest("CAN_I", "GET", "/v1/can-i?user=root&verb=read&resource=a", None, ROOT_ONLY),
     *of_rest("WHO_CAN", "GET HEAD", "/v1/who-can?verb=read&resource=a", None, ROOT_ONLY),
@@ -780,7 +790,7 @@ NOT_RATE_LIMITED = Selection(
 # limits only by user.
 NO_PREFIX = Selection(
     etcd=".*", xds=".*",
-    rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS FLAG_USAGE",
+    rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS FLAG_USAGE ROTATIONS",
     vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
           "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
           "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE LEASES DB_.*CREDS")

@@ -173,9 +173,11 @@ static enum err check_unused_body(const struct http_request *http, const struct 
 {
     struct jdoc *body;
     struct jdoc_fault error;
-    if (!http->body.len || !(c->deletes || c->route == ROUTE_LOGOUT || c->route == ROUTE_BATCH) ||
-        jdoc_read(http->body, arena, &body, &error) != ERR_OK || body->type != JDOC_OBJECT ||
-        body->n == (jdoc_get(body, "dry_run") ? 1 : 0))
+    bool unused = c->deletes || c->route == ROUTE_LOGOUT || c->route == ROUTE_BATCH ||
+                  ((c->route == ROUTE_DATABASE || c->route == ROUTE_ROTATION) &&
+                   span_is(http->method, "POST"));
+    if (!http->body.len || !unused || jdoc_read(http->body, arena, &body, &error) != ERR_OK ||
+        body->type != JDOC_OBJECT || body->n == (jdoc_get(body, "dry_run") ? 1 : 0))
         return ERR_OK;
     if (c->route == ROUTE_CONFIG && body->n == 1 && jdoc_get(body, "change_log"))
         return ERR_OK;
