@@ -29,9 +29,9 @@ from lib.seal import sealed_node
 
 RULE_REFUSES = re.compile("a guard (asks|refuses)|guard_|has 0 of 1 approvals|has no environment")
 ENDS_THE_LOGIN = Selection(rest="LOGOUT.*", vault="TOKEN_REVOKE_SELF")
-# Allowed callers get an error too: the rollout has ended, an instance is down, or the flag is a
-# boolean.
-ENDS_IN_AN_ERROR = Selection(rest="ROLLOUT:POST", consul="AGENT_HEALTH_.*",
+# Allowed callers get an error too: the rollout has ended, there is no database, an instance is
+# down, or the flag is a boolean.
+ENDS_IN_AN_ERROR = Selection(rest="ROLLOUT:POST ROTATION", consul="AGENT_HEALTH_.*",
                              flagd=".*/Resolve(String|Float|Int|Object)")
 # Only sinks read this feed, and a sink has its own list of environments.
 IGNORES_THE_KEY = Selection(rest="SINK_FEED")

@@ -1,4 +1,5 @@
 """Passwords rotate in a real PostgreSQL, and the old one is retired only with proof."""
+import contextlib
 import json
 import secrets
 import shutil
@@ -10,7 +11,8 @@ import pytest
 from lib.cluster import Cluster
 from lib.databases import ADMIN, ADMIN_PASSWORD, Postgres
 from lib.events import Events
-from lib.node import confman_only, wait_until
+from lib.node import confman_only, free_port, wait_until
+from lib.regions import Federation, eventually
 from lib.seal import make_key, sealed_node
 
 
@@ -57,7 +59,8 @@ class RotationCase(unittest.TestCase):
 
     def start(self):
         node = sealed_node()
-        node.args += ["--audit-log", node.folder + "/audit.log"]
+        node.args += ["--audit-log", node.folder + "/audit.log",
+                      "--vault-listen", f"127.0.0.1:{free_port()}"]
         return self.enterContext(node)
 
     def instance(self, *args, node=None, **options):
@@ -148,6 +151,12 @@ class RotationTest(RotationCase):
         for words in ("put db password=x", "patch db username=x", "delete db", "remove db",
                       "destroy db --versions 2"):
             self.assertIn("a rotation manages", self.node.cli.run("secret", *words.split()).stderr)
+        other = dict(current_version=1, versions={"1": dict(data=dict(password="x"))})
+        for method, path, body in (
+                ("DELETE", "mounts/secret", None),
+                ("POST", "import/secret", dict(overwrite=True, secrets=dict(db=other)))):
+            self.assertIn("a rotation manages",
+                          self.node.vault_api.ask(method, "/v1/sys/" + path, body).text)
         self.node.cli.run("secret", "patch", "db", "host=other").check_returncode()
         self.assertIn("still used by", self.node.cli.run("database", "delete", "main").stderr)
         for words in "rotation stop db", "database delete main":
@@ -160,6 +169,14 @@ class RotationTest(RotationCase):
         changed = dict(read, allow={"shop": [self.a]})
         self.node.rest.must("PUT", "/v1/databases/main", changed)
         self.assertEqual(self.node.rest.must("GET", "/v1/databases/main"), changed)
+
+    def test_the_account_in_use_must_be_known(self):
+        self.node.rest.must("PUT", "/v1/secrets/db", dict(data=dict(DB_USER=self.a, DB_PW="first")))
+        self.assertIn("has no field username", self.begin().stderr)
+
+    def test_a_mariadb_url_selects_its_driver(self):
+        answer = self.node.rest.ask("PUT", "/v1/databases/main", dict(url="mariadb://127.0.0.1/?x"))
+        self.assertIn("MySQL takes tls", answer.text)
 
     def test_a_failing_step_is_reported_and_repeated(self):
         done = self.begin(accounts=f"{self.a},{self.b}_late")
@@ -228,8 +245,11 @@ class RotationTest(RotationCase):
         self.await_status(state="idle")
         saved, backup = self.login(), self.node.folder + "/backup"
         self.node.cli.run("snapshot", "save", backup).check_returncode()
+        self.assertRegex(self.node.cli.run("snapshot", "verify", backup, "--seal-key-file",
+                                           self.node.key_file).stdout, "database_logins +3")
         self.node.cli.run("rotation", "run", "db").check_returncode()
         self.await_status(state="idle", rotations=2)
+        later = self.login()
         self.node.stop()
         shutil.rmtree(self.node.data)
         self.node.cli.run("snapshot", "restore", backup, "--data-dir",
@@ -245,6 +265,7 @@ class RotationTest(RotationCase):
         self.assertEqual({"stranger", self.a, ADMIN} & {*resumed["unknown_accounts"]}, {"stranger"})
         wait_until(lambda: self.works(saved), 60, "the restored password works")
         self.await_status(state="waiting", requested=True)
+        self.assertTrue(self.works(later))
 
 
 class ClusterTest(RotationCase):
@@ -268,3 +289,60 @@ class ClusterTest(RotationCase):
         self.await_status(waiting_for=[f"member {leader.name} has not reported its instances",
                                        "shop/paused is disconnected"])
         self.assertTrue(self.works((self.a, "first")) and self.works(self.login()))
+
+
+class RegionsTest(RotationCase):
+    def start(self):
+        self.all = self.enterContext(Federation(eu=1, us=1))
+        self.eu, self.us = self.all.join()
+        eventually(lambda: all(r.get("regions")["upgraded"] for r in self.all.regions))
+        return self.eu.door
+
+    @contextlib.contextmanager
+    def two_homes(self):
+        self.all.settle()
+        with self.all.without(self.eu):
+            self.us.cli("region", "home", "confman/", "us", "--force")
+            yield
+
+    def test_only_the_home_rotates_and_it_waits_for_all_regions(self):
+        self.all.settle()
+        far = self.instance("far", node=self.us.door)
+        self.us.cli("rotation", "set", "db", "--database", "main", "--accounts",
+                    f"{self.a},{self.b}", "--grace", "0s")
+        self.await_status(waiting_for=["shop/far is behind"])
+        self.assertTrue(self.works((self.a, "first")))
+        far.apply()
+        self.await_status(state="idle")
+        self.assertFalse(self.works((self.a, "first")))
+        self.assertEqual(self.us.door.metrics()["confman_database_jobs_total"], 0)
+
+    def test_the_secret_and_the_record_come_from_different_homes(self):
+        self.begin().check_returncode()
+        self.await_status(state="idle")
+        before = self.login()
+        with self.two_homes():
+            self.eu.cli("rotation", "run", "db")
+            self.await_status(waiting_for=["region us has not reported its instances"])
+            meanwhile = self.login()
+            self.us.cli("rotation", "set", "db", "--every", "30d")
+            self.instance("behind")
+        self.node = self.us.door
+        self.await_status(state="waiting", waiting_for=["shop/behind is behind"])
+        self.assertEqual((self.status()["account"], self.login()), (self.b, before))
+        self.assertTrue(self.works(before) and self.works(meanwhile))
+
+    def test_conflicts_of_a_rotation_are_not_restored(self):
+        self.begin().check_returncode()
+        self.await_status(state="idle")
+        with self.two_homes():
+            self.eu.cli("rotation", "run", "db")
+            self.us.cli("secret", "patch", "db", "host=other")
+            self.us.cli("rotation", "set", "db", "--every", "30d")
+        conflicts = self.us.get("conflicts")["items"]
+        self.assertEqual({c["key"] for c in conflicts},
+                         {"confman/secret/secret/db", "confman/database/rotation/secret/secret/db"})
+        for c in conflicts:
+            self.assertIn("confman rotation", self.us.cli("region", "restore", c["id"], "--force",
+                                                          status=1))
+        self.assertTrue(self.works(self.login()))

@@ -129,6 +129,9 @@ struct rotation_facts {
     bool clock_is_trusted;
     bool proven;        /* every subscribed instance runs the published version */
     int64_t resumed_ms; /* of the database */
+    /* The secret lacks the active login. This happens when two homes have written, and the secret
+     * and the record have been kept from different ones. */
+    bool secret_differs;
 };
 
 enum rotation_outcome { ROTATION_OK, ROTATION_FAILED, ROTATION_LOGIN_REFUSED, ROTATION_UNKNOWN };

@@ -58,6 +58,20 @@ static struct rotation_step prepare(const struct rotation *r, const struct rotat
     return s;
 }
 
+/* Instances may be using the other account, so its password stays until they have moved. */
+static struct rotation_step publish_again(const struct rotation *r, const struct rotation_facts *f,
+                                          struct rotation_memory *m)
+{
+    if (!m->active_works)
+        return (struct rotation_step){ .action = ROTATION_NOTHING };
+    struct rotation_step s =
+        enter(r, ROTATION_PUBLISH, rotation_has_two_accounts(r) ? ROTATION_WAITING : ROTATION_IDLE);
+    s.next.requested = r->requested || r->phase == ROTATION_PREPARING;
+    s.next.published_ms = f->wall_ms;
+    m->verify_ms = 0;
+    return s;
+}
+
 static bool has_passed(const struct rotation *r, const struct rotation_facts *f, int64_t ms)
 {
     return f->clock_is_trusted && f->wall_ms - r->published_ms >= ms;
@@ -101,6 +115,8 @@ struct rotation_step rotation_next_step(const struct rotation *r, const struct r
         return (struct rotation_step){ .action = ROTATION_NOTHING };
     if (r->count && !replacing && f->now_ms >= m->verify_ms)
         return job(m, m->repair == 1 ? ROTATION_SET : ROTATION_LOGIN, r->active, true);
+    if (r->count && !replacing && f->secret_differs)
+        return publish_again(r, f, m);
     struct rotation_step s = advance(r, f, m);
     if (s.action == ROTATION_PUBLISH && rotation_has_two_accounts(r))
         m->active_works = true;

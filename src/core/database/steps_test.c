@@ -52,7 +52,7 @@ static bool chance(int percent)
 
 static void begin(uint64_t seed, const char *name, bool two)
 {
-    w = (struct world){ .prng = { seed }, .f = { 1, 1, true, false, 0 } };
+    w = (struct world){ .prng = { seed }, .f = { 1, 1, true, false, 0, false } };
     w.r = (struct rotation){ .name = span_text(name),
                              .accounts = { SPAN("a"), two ? SPAN("b") : SPAN("a") },
                              .period_ms = 1000,
@@ -100,6 +100,7 @@ static void step(void)
     if (chance(20))
         w.in_use = w.published;
     w.f.proven = w.in_use.password == w.published.password;
+    w.f.secret_differs = w.published.password != login_of(&w.r, w.r.active).password;
     struct rotation_step s = rotation_next_step(&w.r, &w.f, &w.m);
     bool faulty = s.action != ROTATION_NOTHING && chance(w.faults), crashes = faulty && chance(50);
     if (s.action == ROTATION_SET || s.action == ROTATION_LOGIN) {
@@ -181,6 +182,27 @@ TEST(rotation_repairs_the_published_password)
         for (int i = 0; i < STEPS; i++)
             step();
         EXPECT(works(w.published) && w.r.count == 1 + restored);
+    }
+}
+
+/* After two homes have written, the secret can be one rotation ahead of the record. */
+TEST(rotation_keeps_a_password_that_only_the_secret_has)
+{
+    for (uint64_t seed = 1; seed <= 100; seed++) {
+        begin(seed, "secret/n/p", true);
+        while (w.r.phase != ROTATION_WAITING)
+            step();
+        struct rotation earlier = w.r;
+        while (w.r.count < 2 || w.in_use.password != w.published.password)
+            step();
+        w.r = earlier;
+        w.faults = 30;
+        crash();
+        for (int i = 0; i < STEPS; i++) {
+            step();
+            EXPECT(works(w.published) && works(w.in_use));
+        }
+        EXPECT(w.r.count > 10);
     }
 }
 

@@ -9,6 +9,7 @@
 
 struct call;
 struct node;
+struct secrets_verify_counts;
 struct subsystem;
 
 extern const struct subsystem rotations_subsystem;
@@ -36,6 +37,9 @@ enum err database_decrypt(struct node *n, struct span database, struct span ciph
                           struct span *out) MUST_CHECK;
 /* Returns a random password in the per-iteration arena. */
 struct span database_make_password(struct node *n);
+
+/* Decrypts the passwords of all databases and rotations in a backup. */
+void database_verify_passwords(struct node *n, struct secrets_verify_counts *counts);
 
 /* True after a restore, until an administrator resumes the database. */
 bool database_is_paused(const struct node *n, const struct database_record *d);

@@ -26,6 +26,7 @@ struct task {
     char why[DATABASE_WHY_MAX];
     int slot;
     int64_t written_revision, written_ms; /* the record that the last write was planned from */
+    int64_t agreed_revision; /* at which the secret was last found to have the active login */
     uint64_t tenure;
 };
 
@@ -160,9 +161,9 @@ static enum err write_step(struct node *n, const struct database_record *d,
         rotation_txn_put(n, &txn, next);
     if (e != ERR_OK || (e = replica_propose_txn(n, &txn)) != ERR_OK)
         return e;
-    if (s->action == ROTATION_PUBLISH)
+    if (next->count > r->count)
         replica_add_to_metric_on_commit(n, &n->metrics.rotations, 1);
-    if (next->phase == r->phase)
+    if (next->phase == r->phase && s->action != ROTATION_PUBLISH)
         return ERR_OK;
     struct request request = txn_to_request(&txn, true);
     struct span values[] = { span_text(rotation_phase_name(next->phase)),
@@ -184,14 +185,32 @@ static bool may_be_lost(struct node *n, const struct kv_version *v)
                                       region_get_stable_version_vector(m->region, group), e.origin);
 }
 
+static bool secret_differs(struct node *n, struct task *t, const struct rotation *r,
+                           int64_t record_revision)
+{
+    struct span name_space, path, password;
+    if (!r->count || !rotation_get_secret(r, &name_space, &path))
+        return false;
+    const struct kv_version *v = secrets_store_get(n, secret_store_key(name_space, path, &n->turn));
+    if (v && v->mod_revision <= t->agreed_revision && record_revision <= t->agreed_revision)
+        return false;
+    bool agrees = database_decrypt(n, r->database, r->passwords[r->active], &password) == ERR_OK &&
+                  secrets_has_login(n, name_space, path, r->accounts[r->active], password);
+    wipe(password);
+    t->agreed_revision = agrees ? kv_revision(n->machine.kv) : 0;
+    return !agrees;
+}
+
 static struct rotation_step choose_step(struct node *n, struct task *t,
-                                        const struct database_record *d, const struct rotation *r)
+                                        const struct database_record *d, const struct rotation *r,
+                                        int64_t record_revision)
 {
     struct rotation_facts f = { .now_ms = loop_now_ms(n->loop),
                                 .wall_ms = loop_wall_ms(n->loop),
                                 .clock_is_trusted = replica_clock_is_trusted(n),
                                 .proven = !rotation_list_holders(n, r).n,
-                                .resumed_ms = d->resumed_ms };
+                                .resumed_ms = d->resumed_ms,
+                                .secret_differs = secret_differs(n, t, r, record_revision) };
     if (t->has_result)
         take_result(n, t, r);
     t->has_new_error = t->has_new_error && !span_is(r->error, t->error);
@@ -212,7 +231,7 @@ static void run_task(struct node *n, struct task *t, const struct kv_version *v)
         !rotation_read(kv_value(v), &r) || !database_load(n, r.database, &d) ||
         database_why_inactive(n, &d) || (rotation_is_for_admin(&r) && may_be_lost(n, v)))
         return;
-    struct rotation_step s = choose_step(n, t, &d, &r);
+    struct rotation_step s = choose_step(n, t, &d, &r, v->mod_revision);
     enum err e = ERR_OK;
     if (s.action == ROTATION_SET || s.action == ROTATION_LOGIN) {
         if (n->state.rotations->jobs < JOBS_MAX)

@@ -117,10 +117,14 @@ static enum err put_database(struct database_call *c, struct database_record d)
     struct txn t = { .arena = &c->node->turn };
     enum err e;
     d.name = given->name;
-    d.url = given->url.len ? given->url : d.url;
+    if (given->url.len) {
+        d.url = given->url;
+        d.driver = span_starts(d.url, SPAN("mysql:")) || span_starts(d.url, SPAN("mariadb:"))
+                       ? SPAN("mysql")
+                       : SPAN("postgres");
+    }
     d.user = given->user.len ? given->user : d.user;
     d.allowed = given->allowed.data ? given->allowed : d.allowed;
-    d.driver = span_starts(d.url, SPAN("mysql:")) ? SPAN("mysql") : SPAN("postgres");
     if (!d.url.len || !d.user.len || (!given->password.len && !d.password.len))
         return FAIL(c, ERR_BAD_REQUEST,
                     "a new database needs a URL, and the user and password of "

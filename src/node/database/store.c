@@ -80,6 +80,38 @@ enum err database_encrypt_new_password(struct node *n, struct span database, str
     return e;
 }
 
+static bool can_decrypt(struct node *n, struct span database, struct span ciphertext,
+                        size_t *opened)
+{
+    struct span password;
+    if (!ciphertext.len)
+        return true;
+    bool good = database_decrypt(n, database, ciphertext, &password) == ERR_OK;
+    cipher_wipe((void *)(uintptr_t)password.data, password.len);
+    *opened += good;
+    return good;
+}
+
+static bool verify_database(struct node *n, struct span name, struct span value, size_t *opened)
+{
+    struct database_record d;
+    return database_record_read(value, &d) && can_decrypt(n, name, d.password, opened);
+}
+
+static bool verify_rotation(struct node *n, struct span name, struct span value, size_t *opened)
+{
+    struct rotation r;
+    (void)name;
+    return rotation_read(value, &r) && can_decrypt(n, r.database, r.passwords[0], opened) &&
+           can_decrypt(n, r.database, r.passwords[1], opened);
+}
+
+void database_verify_passwords(struct node *n, struct secrets_verify_counts *counts)
+{
+    secrets_verify_records_under_prefix(n, SPAN(DATABASE_RECORDS), verify_database, counts);
+    secrets_verify_records_under_prefix(n, SPAN(DATABASE_ROTATIONS), verify_rotation, counts);
+}
+
 /* The journal names another cluster until the leader has recorded the restore. */
 bool database_is_paused(const struct node *n, const struct database_record *d)
 {

@@ -3,6 +3,7 @@
  * write. */
 #include "base/format.h"
 #include "core/keys/keys.h"
+#include "core/database/database.h"
 #include "core/mount/mount.h"
 #include "core/secret/secret.h"
 #include "core/txn/txn.h"
@@ -437,11 +438,14 @@ static bool is_mount_record(const struct region_conflict *c)
     return c->space == REGION_KEY && span_starts(c->key, SPAN(MOUNT_RECORDS));
 }
 
-/* Returns why a mount's record cannot be restored even with force, or NULL. */
-static const char *mount_restore_refusal(struct call *call, const struct region_conflict *c)
+/* Returns why a write cannot be restored even with force, or NULL. */
+static const char *restore_refusal(struct call *call, const struct region_conflict *c)
 {
+    if (span_starts(c->key, SPAN(DATABASE_ROTATIONS)))
+        return "restoring this write would bring back passwords that the database may no longer "
+               "have: discard the conflict, and use confman rotation set if a setting was lost";
     if (!is_mount_record(c))
-        return NULL;
+        return secrets_why_rotation_forbids(call->node, c->key);
     struct mount_table table = mount_table_read(call->node->machine.kv, &call->arena);
     const struct mount *lost = mount_decode(c->key, c->value, &call->arena);
     const struct mount *other = c->lost.deleted ? mount_find_by_path(&table, span_text(lost->path))
@@ -624,7 +628,7 @@ static void restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;
     struct span writer = remote_writer(call->node, c->key);
-    const char *refusal = mount_restore_refusal(call, c);
+    const char *refusal = restore_refusal(call, c);
     const char *objection = call->rest->regions->force ? NULL
                             : is_mount_record(c)       ? mount_restore_objection(call, c)
                                                        : secret_restore_objection(call, c);

@@ -21,24 +21,48 @@ bool secrets_is_rotated(struct node *n, const struct secret_ask *a)
     return secrets_store_get(n, rotation_record_key(name, &n->turn)) != NULL;
 }
 
+const char *secrets_why_rotation_forbids(struct node *n, struct span key)
+{
+    if (!span_starts(key, SPAN(SECRET_ROOT)))
+        return NULL;
+    struct span path = span_from(key, strlen(SECRET_ROOT)), name_space = span_cut(&path, '/');
+    struct span at =
+        rotation_record_key(rotation_name_for_secret(name_space, path, &n->turn), &n->turn);
+    bool rotated = path.len ? secrets_store_get(n, at) != NULL
+                            : kv_count(n->machine.kv, at, kv_prefix_end(at, &n->turn)) > 0;
+    return !rotated   ? NULL
+           : path.len ? "a rotation manages this secret; run confman rotation stop first"
+                      : "a rotation manages a secret of this mount; find it with confman rotation "
+                        "list, and stop it first";
+}
+
+bool secrets_has_login(struct node *n, struct span name_space, struct span path, struct span user,
+                       struct span password)
+{
+    struct span data;
+    if (secrets_peek(n, name_space, path, &data) != ERR_OK)
+        return false;
+    const struct jdoc *doc = parse(n, data);
+    bool has = span_equal(jdoc_get_text(doc, "username"), user) &&
+               span_equal(jdoc_get_text(doc, "password"), password);
+    wipe(data);
+    return has;
+}
+
 bool secrets_check_rotation(struct call *call, struct span data)
 {
     struct node *n = call->node;
     const struct secret_ask *a = call->rest->secret;
-    struct span stored = SPAN_NONE;
     if (!secrets_is_rotated(n, a))
         return true;
-    bool keeps = data.len && secrets_peek(n, a->name_space, a->path, &stored) == ERR_OK;
-    const struct jdoc *before = parse(n, stored), *after = parse(n, data);
-    keeps = keeps &&
-            span_equal(jdoc_get_text(before, "username"), jdoc_get_text(after, "username")) &&
-            span_equal(jdoc_get_text(before, "password"), jdoc_get_text(after, "password"));
-    wipe(stored);
-    if (!keeps)
-        secrets_refuse(call, ERR_DATABASE_CONFLICT,
-                       "a rotation manages the username and password of this secret; change other "
-                       "fields with confman secret patch, or run confman rotation stop first");
-    return keeps;
+    const struct jdoc *doc = parse(n, data);
+    if (doc && secrets_has_login(n, a->name_space, a->path, jdoc_get_text(doc, "username"),
+                                 jdoc_get_text(doc, "password")))
+        return true;
+    secrets_refuse(call, ERR_DATABASE_CONFLICT,
+                   "a rotation manages the username and password of this secret; change other "
+                   "fields with confman secret patch, or run confman rotation stop first");
+    return false;
 }
 
 bool secrets_peek_username(struct node *n, struct span name_space, struct span path,
@@ -48,11 +72,9 @@ bool secrets_peek_username(struct node *n, struct span name_space, struct span p
     *out = SPAN_NONE;
     if (secrets_peek(n, name_space, path, &data) != ERR_OK)
         return true;
-    const struct jdoc *doc = parse(n, data);
-    bool has_password = jdoc_get(doc, "password") != NULL;
-    *out = arena_copy(&n->turn, jdoc_get_text(doc, "username"));
+    *out = arena_copy(&n->turn, jdoc_get_text(parse(n, data), "username"));
     wipe(data);
-    return out->len || !has_password;
+    return out->len > 0;
 }
 
 enum err secrets_plan_login(struct node *n, struct txn *t, struct span name_space, struct span path,

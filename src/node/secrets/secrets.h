@@ -52,9 +52,14 @@ const char *secrets_path_error(struct node *n, struct span name_space, struct sp
 
 /* ---- rotated.c: secrets that hold the login of a database ---- */
 
-/* Gets the field "username", if any. Returns false if the secret has a password but no username. */
+/* Gets the field "username". Returns false if the secret exists but has no such field. */
 bool secrets_peek_username(struct node *n, struct span name_space, struct span path,
                            struct span *out);
+bool secrets_has_login(struct node *n, struct span name_space, struct span path, struct span user,
+                       struct span password);
+/* Returns why the record with this store key must not be replaced or deleted as a whole, or NULL.
+ * `key` may also be the prefix of a namespace's secrets. */
+const char *secrets_why_rotation_forbids(struct node *n, struct span key);
 /* Adds to `t` a new version with this login and the other fields of the newest version. */
 enum err secrets_plan_login(struct node *n, struct txn *t, struct span name_space, struct span path,
                             struct span user, struct span password, int64_t *version) MUST_CHECK;

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "io/terminal/terminal.h"
+#include "node/database/database.h"
 #include "node/enroll/enroll.h"
 #include "node/mesh/mesh.h"
 #include "node/node.h"
@@ -24,7 +25,8 @@ static const struct {
               { "secret_versions", secrets_verify_secret_versions },
               { "transit_keys", secrets_verify_transit_keys },
               { "mesh_ca_keys", mesh_verify_ca_keys_can_be_decrypted },
-              { "cluster_ca_keys", enroll_verify_ca_key_can_be_decrypted } };
+              { "cluster_ca_keys", enroll_verify_ca_key_can_be_decrypted },
+              { "database_logins", database_verify_passwords } };
 
 static int fail(int status, const char *file, const char *why)
 {

@@ -143,6 +143,8 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
             readable ? here.created_ms : vault_now_ms(w);
     if (readable && is_same(w, &im, &here))
         return "unchanged";
+    if ((why = secrets_why_rotation_forbids(w->node, span_text(key))))
+        return why;
     bool untouched = readable && marked && span_is(kv_value(marked), fingerprint(w, &here, true));
     if ((stored || marked) && !untouched && !jsonr_get_bool(w->in, "overwrite"))
         return "it was written or removed in confman; --overwrite replaces it";

@@ -663,6 +663,9 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
         return vault_check_err(w, ERR_PERMISSION_DENIED);
     if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
+    const char *rotated = secrets_why_rotation_forbids(w->node, span_text(prefix));
+    if (rotated)
+        return VAULT_BAD(w, "%s", rotated);
     vault_txn_require_unchanged(w, MOUNT_TABLE_VERSION);
     /* remove_store, called below, may delete a range that includes `prefix`. In that case do not
      * also delete `prefix` here, or its keys would count twice against the size limits of a
