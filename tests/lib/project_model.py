@@ -79,7 +79,7 @@ KINDS = dict(
         mcp=".*config.* who_runs .*_drafts? propose_change"),
     raw=Selection(etcd="/kv/(range.*|put|deleterange|txn) /watch /lock/.* /election/.* "
                        ".*/lease/(revoke|keepalive|timetolive)"),
-    secret=Selection(rest="SECRETS?", grpc="Secrets/.*", mcp="list_secrets",
+    secret=Selection(rest="SECRETS? ROTATION", grpc="Secrets/.*", mcp="list_secrets",
                      vault="UI_MOUNT DATA METADATA (UN)?DELETE DESTROY SUBKEYS"),
     service=Selection(
         rest="(DE)?REGISTER HEARTBEAT MAINTENANCE SERVICE.* SD_PROMETHEUS", mcp=".*_services?",
