@@ -33,7 +33,7 @@ REGIONAL = Selection(
          "MESH_(ADMIT|CERTIFICATE)",
     etcd="/kv/compaction .*/lease/.* /cluster/.* /maintenance/.* /lock/.* /election/.* "
          "/auth/(enable|disable|authenticate)",
-    vault="INIT (UN)?SEAL AUDIT REKEY .*WRAP CUBBYHOLE .*_LOGIN .*_TIDY "
+    vault="INIT (UN)?SEAL AUDIT REKEY .*WRAP CUBBYHOLE .*_LOGIN OIDC_(URL|CALLBACK) .*_TIDY "
           "(LEASE|OLD)_(LOOKUP|RENEW|REVOKE) "
           "(TOKEN|ACCESSOR)_(RENEW|REVOKE|CREATE).* .*_ORPHAN CREATE_BY_ROLE "
           "TRANSIT_(ENCRYPT|DATAKEY)",
