@@ -117,10 +117,14 @@ static enum err put_database(struct database_call *c, struct database_record d)
     struct txn t = { .arena = &c->node->turn };
     enum err e;
     d.name = given->name;
-    d.url = given->url.len ? given->url : d.url;
+    if (given->url.len) {
+        d.url = given->url;
+        d.driver = span_starts(d.url, SPAN("mysql:")) || span_starts(d.url, SPAN("mariadb:"))
+                       ? SPAN("mysql")
+                       : SPAN("postgres");
+    }
     d.user = given->user.len ? given->user : d.user;
     d.allowed = given->allowed.data ? given->allowed : d.allowed;
-    d.driver = span_starts(d.url, SPAN("mysql:")) ? SPAN("mysql") : SPAN("postgres");
     if (!d.url.len || !d.user.len || (!given->password.len && !d.password.len))
         return FAIL(c, ERR_BAD_REQUEST,
                     "a new database needs a URL, and the user and password of "
@@ -146,7 +150,9 @@ static enum err resume_database(struct database_call *c, struct database_record 
     if (d.resumed_ms < c->node->machine.restored_ms)
         d.resumed_ms = c->node->machine.restored_ms;
     else if (database_is_paused(c->node, &d))
-        return FAIL(c, ERR_UNHEALTHY, "the cluster has not recorded its restore yet; try again");
+        return await_engine(c) ? ERR_OK
+                               : FAIL(c, ERR_UNHEALTHY,
+                                      "the cluster has not recorded its restore yet; try again");
     database_txn_put(c->node, &t, &d);
     return commit(c, &t, NULL);
 }
@@ -422,6 +428,7 @@ void databases_handle_rest(struct call *call)
                                      : database_record_key(q->database.name, &call->arena);
     c->node = call->node;
     c->arena = &call->arena;
+    c->deadline_ms = loop_now_ms(c->node->loop) + PUBLISH_WAIT_MS;
     c->resources[0] = call_acl_resource_for_key(!q->of_rotation                ? CALL_ADMIN
                                                 : q->verb == DATABASE_ASK_LIST ? CALL_USER
                                                                                : CALL_READ,
