@@ -22,7 +22,7 @@ from lib.sink_targets import PEERS, SECONDS, Server
 MASTER = str(uuid.uuid4())
 NAMES = dict(key=["a", "a/", "a/b", "a/b/c", "a/bc", "ab", "b", "\u00ff", "\u00ffx"],
              service=["web", "web-2", "web.x", "webs", "db"], event=["up", "update", "down"],
-             query=["geo", "geo-db", "near"], node=["n1", "n2"], session=["n1", "own"])
+             query=["geo", "geo-db", "near"], node=["n1", "n2"], session=["n1", "n2"])
 QUERIES = [
     dict(Name="geo", Service=dict(Service="web", Tags=["V1", "!old"]), DNS=dict(TTL="9s")),
     dict(Name="near", Service=dict(Service="web", OnlyPassing=True, NodeMeta=dict(rack="n1"),
@@ -96,7 +96,7 @@ def add_tokens(port, rng, count):
     tokens = {MASTER: True, legacy["ID"]: True}
     for number in range(count):
         exact = number % 2 == 0
-        kinds = ["key", "key", "service", "event", "query"] + ["node", "session"] * (not exact)
+        kinds = ["key", "key", "service", "event", "query", "session"] + ["node"] * (not exact)
         role = must(port, "PUT", "acl/role", dict(
             Name="r%d" % number, Policies=[add_policy(port, rng, kinds)],
             ServiceIdentities=[dict(ServiceName="web")] * (rng.random() < .3)))
@@ -138,7 +138,14 @@ def abilities(port, token):
                     NodeMeta=dict(rack=name, change=str(uuid.uuid4())))
         can |= {("write node", name)} if does("PUT", "catalog/register", node) else set()
     can |= {("fire", name) for name in NAMES["event"] if does("PUT", "event/fire/" + name, b"")}
-    can |= {("session",)} if does("PUT", "session/create", dict(Node="n1", Checks=[])) else set()
+    for name in NAMES["session"]:
+        session = dict(Node=name, Checks=[], TTL="1h")
+        can |= {("session", name)} if does("PUT", "session/create", session) else set()
+        other = must(port, "PUT", "session/create", session)["ID"]
+        can |= {("see session", name) for path in ("list", "info/" + other)
+                for s in get("session/" + path) or [] if s["ID"] == other}
+        if does("PUT", "session/destroy/" + other, None):
+            can.add(("destroy session", name))
     for query in must(port, "GET", "query"):
         query = {k: v for k, v in query.items() if not k.endswith("Index")}
         if get("query/" + query["ID"]):
@@ -174,6 +181,8 @@ def run(default, rng, count):
             theirs, ours = abilities(consul.port, secret), abilities(node.consul_port, secret)
             assert ours == theirs if exact else ours <= theirs, (
                 default, number, "only confman", ours - theirs, "only Consul", theirs - ours)
+            kept = ("register", "session", "see session", "destroy session")
+            assert not [a for a in theirs - ours if a[0] in kept], (default, number, theirs - ours)
             total += len(ours)
         print("default %s: %d tokens have %d abilities, and none beyond Consul's"
               % (default, len(tokens), total))

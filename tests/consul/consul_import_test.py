@@ -124,7 +124,6 @@ class ImportTest(DiscoveryTest):
         upper = s.token("upper", s.policy("upper", NODES + 'service "WEB" { policy = "write" }'))
         s.paths["catalog/services"]["web"] = []
         said = self.bring("--only", "acls")
-        self.assertIn('left out: rule session "n1" write of policy web', said)
         self.assertIn('left out: rule service_prefix "" read of policy web', said)
         self.assertEqual([[self.registers(token, name) for name in ("web", "web2", "db")]
                           for token in (blind, identity, upper)],
@@ -133,6 +132,48 @@ class ImportTest(DiscoveryTest):
                           for token in (blind, seeing, identity)], [[0, 0], [1, 0], [1, 1]])
         self.assertEqual([self.call("PUT", "session/create", {}, token)[0]
                           for token in (blind, seeing)], [403, 200])
+
+    def test_a_token_registers_a_prefix_of_services_without_finding_them(self):
+        s = self.source
+        token = s.token("t", s.policy("p", '''service_prefix "web" { policy = "write" }
+            service "web-admin" { policy = "read" }'''))
+        self.bring()
+        self.assertEqual([self.registers(token, name) for name in ("web-1", "web-admin", "db")],
+                         [True, False, False])
+        self.must("PUT", "agent/service/register", dict(Name="web-2", Check=dict(TTL="1h")), token)
+        self.assertEqual(sorted(self.must("GET", "agent/services", token=token)),
+                         ["web-1", "web-2"])
+        self.assertEqual([self.finds(t, "web-2") for t in (token, self.root)], [0, 1])
+        self.assertEqual(self.must("GET", "catalog/nodes", token=token), [])
+        for path in ("check/pass/service:web-2", "service/maintenance/web-2?enable=true",
+                     "service/deregister/web-2"):
+            self.must("PUT", "agent/" + path, token=token)
+
+    def test_a_session_rule_covers_all_sessions_of_its_nodes_and_no_others(self):
+        def create(token, node):
+            return self.call("PUT", "session/create", dict(Node=node, TTL="1h"), token)
+
+        s = self.source
+        host, reader, operator = (s.token(name, s.policy(name, rules)) for name, rules in (
+            ("host", 'session "n1" { policy = "write" } key "lock" { policy = "write" }'),
+            ("reader", 'session "n1" { policy = "read" }'),
+            ("operator", 'session_prefix "" { policy = "write" }')))
+        self.assertNotIn("left out", self.bring().replace("0 left out", ""))
+        for node in ("n1", "n10"):
+            self.must("PUT", "catalog/register", dict(Node=node, Address="192.0.2.1"))
+        self.assertEqual([create(host, "n10")[0], create(reader, "n1")[0]], [403, 403])
+        own, other = create(host, "n1")[1]["ID"], create(self.root, "n10")[1]["ID"]
+        self.assertIs(self.must("PUT", "kv/lock?acquire=" + own, b"", host), True)
+        for token in (host, reader):
+            self.assertEqual([e["ID"] for e in self.must("GET", "session/list", token=token)],
+                             [own])
+        self.assertEqual([[self.call(method, "session/%s/%s" % (verb, id), token=token)[0]
+                           for token, id in ((host, own), (host, other), (reader, own))]
+                          for method, verb in (("GET", "info"), ("PUT", "renew"))],
+                         [[200, 403, 200], [200, 403, 403]])
+        self.assertEqual(self.call("PUT", "session/destroy/" + other, token=host)[0], 403)
+        self.must("PUT", "session/destroy/" + own, token=operator)
+        self.assertEqual(self.call("PUT", "session/renew/" + own, token=host)[0], 404)
 
     def test_a_node_identity_writes_only_its_node(self):
         token = self.source.token("t", NodeIdentities=[dict(NodeName="n1", Datacenter="dc1")])

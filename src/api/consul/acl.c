@@ -10,7 +10,8 @@ static const char *const kinds[ACL_KINDS] = {
 };
 static const char *const policies[ACL_POLICIES] = { "read", "list", "write", "deny" };
 
-enum level { NONE, READ, WRITE };
+/* WRITE includes reading, and WRITE_ONLY does not. */
+enum level { NONE, READ, WRITE_ONLY, WRITE };
 
 static void omit(struct consul_acl *a, const char *rule, const char *why)
 {
@@ -254,8 +255,10 @@ static struct span next_boundary(const struct regions *r, const struct span *end
 static void grant(struct consul_acl *a, struct span key, struct span end, enum level level)
 {
     bool single = end.len == key.len + 1 && span_starts(end, key) && !end.data[key.len];
-    struct auth_permission p = { level == WRITE ? AUTH_READ_WRITE : AUTH_READ, key,
-                                 single ? SPAN_NONE : end };
+    static const enum auth_right rights[] = {
+        [READ] = AUTH_READ, [WRITE_ONLY] = AUTH_WRITE, [WRITE] = AUTH_READ_WRITE
+    };
+    struct auth_permission p = { (int32_t)rights[level], key, single ? SPAN_NONE : end };
     if (level != NONE)
         VEC_PUSH(&a->permissions, a->arena->alloc, p);
 }
@@ -282,16 +285,18 @@ static void grant_regions(struct regions *r)
 
 /* ---- translating each kind of rule ---- */
 
-static void translate_keys(struct consul_acl *a)
+/* Translates the rules of a kind whose names become keys by adding the prefix `root`. */
+static void translate_keys(struct consul_acl *a, enum acl_kind kind, enum keys_prefix_id root)
 {
     struct regions out = { .acl = a };
     for (const struct acl_rule *r = a->rules.items; r < a->rules.items + a->rules.n; r++) {
-        if (r->kind != ACL_KEY)
+        if (r->kind != kind)
             continue;
-        bool hides_names = a->key_list_policy && r->prefix && r->policy == ACL_READ;
+        bool hides_names =
+            kind == ACL_KEY && a->key_list_policy && r->prefix && r->policy == ACL_READ;
         if (hides_names)
             omit_rule(a, r, "reading includes listing here; change it to list in Consul");
-        add_region(&out, ARENA_JOIN(a->arena, keys_prefix(KEYS_KV), r->name), r->prefix,
+        add_region(&out, ARENA_JOIN(a->arena, keys_prefix(root), r->name), r->prefix,
                    hides_names ? NONE : level_of(r->policy));
     }
     grant_regions(&out);
@@ -315,13 +320,13 @@ static void translate_names(struct consul_acl *a, enum acl_kind kind, enum keys_
     grant_regions(&out);
 }
 
+/* A session rule applies to all sessions of the nodes that it names, whoever has created them. The
+ * permission on the sessions' own keys adds nothing to that, but releases before 0.4 need it. */
 static void translate_sessions(struct consul_acl *a)
 {
-    enum level lowest = lowest_level(a, ACL_SESSION);
-    for (const struct acl_rule *r = a->rules.items; r < a->rules.items + a->rules.n; r++)
-        if (r->kind == ACL_SESSION && level_of(r->policy) > lowest)
-            omit_rule(a, r, "a permission on sessions holds for all nodes here");
-    grant(a, keys_prefix(KEYS_SESSION), keys_prefix_end(KEYS_SESSION), lowest);
+    translate_keys(a, ACL_SESSION, KEYS_SESSION_NODE);
+    grant(a, keys_prefix(KEYS_SESSION), keys_prefix_end(KEYS_SESSION),
+          lowest_level(a, ACL_SESSION));
 }
 
 /* Grants the access `level` on a service's store keys. The keys lie under three prefixes, for
@@ -329,14 +334,15 @@ static void translate_sessions(struct consul_acl *a)
  * namespace, such as "web/".
  *
  * If `level` is READ, only the registrations become readable, because a service lookup checks no
- * other keys. */
+ * other keys. For the same reason, WRITE_ONLY hides only the registrations. */
 static void add_catalog_region(struct regions *out, struct span rest, bool prefix, enum level level)
 {
     static const enum keys_prefix_id roots[] = { KEYS_HEALTH, KEYS_MAINTENANCE, KEYS_SERVICE };
+    enum level others = level == READ ? NONE : level == WRITE_ONLY ? WRITE : level;
     for (size_t i = 0; i < sizeof(roots) / sizeof(*roots); i++)
         add_region(out,
                    ARENA_JOIN(out->acl->arena, keys_prefix(roots[i]), SPAN(CATALOG_NS "/"), rest),
-                   prefix, level == READ && roots[i] != KEYS_SERVICE ? NONE : level);
+                   prefix, roots[i] == KEYS_SERVICE ? level : others);
 }
 
 /* Translates Consul's node rules into permissions on store keys. A node is stored like a service
@@ -366,16 +372,21 @@ static void add_nodes(struct regions *out)
  * In Consul, a token with service:write but without node:read can register the service but not look
  * it up. To reproduce this, the token is allowed all keys with the prefix "NAME/", but denied the
  * single key "NAME/". Registering works, because no instance is stored under that exact key. A
- * lookup is denied, because it needs permission on every key with the prefix. */
+ * lookup is denied, because it needs permission on every key with the prefix.
+ *
+ * A prefix rule has no such single key. It gets WRITE_ONLY, which needs cluster version 32. */
 static void add_service_rule(struct regions *out, const struct acl_rule *r, bool reads_nodes)
 {
     struct consul_acl *a = out->acl;
     enum level level = level_of(r->policy);
     struct span key =
         ARENA_JOIN(a->arena, catalog_escape_name(r->name, a->arena), span_of("/", !r->prefix));
-    if (!reads_nodes && level == WRITE && !r->prefix) {
+    if (!reads_nodes && level == WRITE) {
         omit_rule(a, r, "it allows registering, but lookups need node_prefix \"\" read");
-        add_catalog_region(out, key, false, NONE);
+        if (r->prefix)
+            level = WRITE_ONLY;
+        else
+            add_catalog_region(out, key, false, NONE);
     } else if (!reads_nodes && level != NONE) {
         omit_rule(a, r, "it also needs node_prefix \"\" read, without exceptions");
         level = NONE;
@@ -421,7 +432,7 @@ void consul_acl_translate_to_permissions(struct consul_acl *a)
 {
     merge_rules(a);
     translate_names(a, ACL_EVENT, KEYS_EVENT);
-    translate_keys(a);
+    translate_keys(a, ACL_KEY, KEYS_KV);
     translate_names(a, ACL_QUERY, KEYS_QUERY);
     translate_catalog(a);
     translate_sessions(a);

@@ -16,7 +16,8 @@ static void check_permissions(const struct consul_acl *a)
         const struct auth_permission *p = &a->permissions.items[i];
         int row = keys_find_reserved_prefix(p->key);
         CHECK(row == KEYS_EVENT || row == KEYS_HEALTH || row == KEYS_KV || row == KEYS_QUERY ||
-              row == KEYS_MAINTENANCE || row == KEYS_SERVICE || row == KEYS_SESSION);
+              row == KEYS_MAINTENANCE || row == KEYS_SERVICE || row == KEYS_SESSION ||
+              row == KEYS_SESSION_NODE);
         CHECK(span_compare(before, p->key) <= 0);
         before = p->range_end.len ? p->range_end : p->key;
         CHECK(span_compare(p->key, before) <= 0);

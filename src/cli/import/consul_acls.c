@@ -199,8 +199,8 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     return span_text(name);
 }
 
-/* Reports the Consul rules of the form `node "NAME" write` that are skipped because they would
- * match nothing in confman.
+/* Reports the Consul rules of the form `node "NAME" write` or `session "NAME" write` that would
+ * match no agent in confman.
  *
  * confman maps some node names, such as a member's name, to an IP address. It stores such a node
  * under its address, or as NAME-agent if the node runs an agent. No node is then called NAME. */
@@ -209,15 +209,17 @@ static void omit_rules_on_addresses(struct migration *m, const struct consul_acl
     struct catalog_address ip;
     for (size_t i = 0; i < a->rules.n; i++) {
         const struct acl_rule *r = &a->rules.items[i];
-        if (r->kind == ACL_NODE && !r->prefix && r->policy == ACL_WRITE &&
+        bool is_node = r->kind == ACL_NODE;
+        if ((is_node || r->kind == ACL_SESSION) && !r->prefix && r->policy == ACL_WRITE &&
             migration_node_name_to_address(m, r->name, &ip))
-            migration_skip_item(
-                m, "rule",
-                arena_format(m->arena, "node \"%.*s\" write of %s", SPAN_ARG(r->name), r->origin),
-                arena_format(m->arena,
-                             "this name stands for an address here; an agent needs "
-                             "write on the node \"%.*s" CONSUL_AGENT_SUFFIX "\"",
-                             SPAN_ARG(r->name)));
+            migration_skip_item(m, "rule",
+                                arena_format(m->arena, "%s \"%.*s\" write of %s",
+                                             is_node ? "node" : "session", SPAN_ARG(r->name),
+                                             r->origin),
+                                arena_format(m->arena,
+                                             "this name stands for an address here; an agent needs "
+                                             "write on the node \"%.*s" CONSUL_AGENT_SUFFIX "\"",
+                                             SPAN_ARG(r->name)));
     }
 }
 

@@ -280,6 +280,16 @@ static bool open_to_all(const struct machine *m, const struct request *r,
            span_equal(c->range_end, keys_prefix_end((enum keys_prefix_id)name));
 }
 
+/* Every write of an instance compares the instance's revision. A user who may put the instance can
+ * do that without the permission to read, which would also allow lookups of the service. */
+static bool guards_own_instance(const struct machine *m, const struct request *r,
+                                const struct kv_compare *c)
+{
+    return m->level >= MACHINE_LEVEL_0_4 && c->target == KV_IF_MOD && !c->range_end.len &&
+           span_starts(c->key, keys_prefix(KEYS_SERVICE)) &&
+           may(m, r, VERB_PUT, c->key, SPAN_NONE) == ERR_OK;
+}
+
 /* Both branches: which one is taken would already tell of keys. The depth is bounded where the
  * request was decoded. */
 static enum err permit_txn_body(const struct machine *m, const struct request *r,
@@ -287,7 +297,7 @@ static enum err permit_txn_body(const struct machine *m, const struct request *r
 {
     enum err e = ERR_OK;
     for (size_t i = 0; i < t->n_compares && e == ERR_OK; i++)
-        if (!open_to_all(m, r, &t->compares[i]))
+        if (!open_to_all(m, r, &t->compares[i]) && !guards_own_instance(m, r, &t->compares[i]))
             e = may(m, r, VERB_READ, t->compares[i].key, t->compares[i].range_end);
     if (e == ERR_OK)
         e = permit_ops(m, r, t->success, t->n_success);

@@ -50,10 +50,12 @@ static bool may_read(void *context, struct span ns, struct span service)
                                    service);
 }
 
+/* As in Consul, a caller who may register an instance can also read it back. */
 static bool may_read_record(void *context, struct span key)
 {
     const struct consul_query *q = context;
-    return call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_READ, key));
+    return call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_READ, key)) ||
+           call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_PUT, key));
 }
 
 enum err consul_reserve_response_memory(void *query, size_t bytes)
@@ -470,6 +472,12 @@ static const struct call_ops query_ops = {
     .run = run, .committed = committed, .refused = refused, .gone = gone
 };
 
+static const struct call_ops session_ops = { .describe = consul_describe_session_request,
+                                             .run = run,
+                                             .committed = committed,
+                                             .refused = refused,
+                                             .gone = gone };
+
 /* Maps Consul's consistency mode to an enum call_consistency. In the default mode, a blocking
  * catalog query needs no read index, because it waits for a change anyway. */
 static enum call_consistency consistency_of(const struct consul_call *c)
@@ -594,6 +602,8 @@ static void submit(struct consul_query *q)
     if (q->call.op == CONSUL_QUERY_EXECUTE || q->call.op == CONSUL_AGENT_SERVICE ||
         q->call.op == CONSUL_AGENT_HEALTH_ID)
         q->request.ops = &indirect_lookup_ops;
+    if (q->call.op >= CONSUL_SESSION_CREATE && q->call.op <= CONSUL_SESSION_INFO)
+        q->request.ops = &session_ops;
     call_submit(q->owner, &q->request);
 }
 

@@ -315,6 +315,9 @@ void consul_handle_catalog_write(struct call *call); /* handles catalog/register
 bool consul_kv_request_has_write(const struct consul_call *c);
 /* Sets the resources and consistency in q->request. */
 void consul_kv_set_resources_to_authorize(struct consul_query *q);
+/* The `describe` callback of a request about one session. Such a request needs a permission either
+ * on sessions in general, or on the sessions of that session's node. */
+enum err consul_describe_session_request(struct call_request *request);
 /* Handles a request for keys, sessions or events. */
 void consul_handle_coordination(struct consul_query *q);
 /* True if the caller has used up its fair share of the keys below `prefix`. At most `limit` such

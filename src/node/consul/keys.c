@@ -2,6 +2,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "base/text.h"
+#include "core/keys/keys.h"
 #include "node/audit/audit.h"
 #include "node/call/encode.h"
 #include "node/call/filtered_list.h"
@@ -17,13 +18,42 @@ enum {
 };
 #define FOR_EVER_S INT64_C(3153600000) /* lease of a session without a TTL: 100 years */
 
+static struct span node_of(struct consul_query *q, struct span agent)
+{
+    struct node *n = q->owner->node;
+    return consul_node_name(registry_get_catalog_if_ready(n), agent, &n->turn);
+}
+
+/* Returns the resource that stands for all sessions of a node, whoever has created them. */
+static struct call_resource sessions_of_node(enum call_verb verb, struct span node,
+                                             struct arena *arena)
+{
+    return call_acl_resource_for_key(verb, ARENA_JOIN(arena, keys_prefix(KEYS_SESSION_NODE), node));
+}
+
+static bool may_access_node_of(struct consul_query *q, enum call_verb verb,
+                               const struct consul_session *s)
+{
+    return call_may_access_list_item(
+        &q->request, sessions_of_node(verb, node_of(q, s->agent), &q->owner->node->turn));
+}
+
+static bool may_list(struct consul_query *q, const struct kv_version *v)
+{
+    struct consul_session s;
+    return call_may_access_list_item(&q->request,
+                                     call_acl_resource_for_key(CALL_READ, kv_key(v))) ||
+           (span_starts(kv_key(v), SPAN(COORDINATE_SESSIONS)) &&
+            consul_session_decode(v, &q->owner->node->turn, &s) &&
+            may_access_node_of(q, CALL_READ, &s));
+}
+
 void consul_keep_only_readable_keys(struct consul_query *q, struct kv_range_result *found,
                                     size_t limit)
 {
     size_t kept = 0;
     for (size_t i = 0; i < found->n && kept < limit; i++)
-        if (call_may_access_list_item(
-                &q->request, call_acl_resource_for_key(CALL_READ, kv_key(found->items[i]))))
+        if (may_list(q, found->items[i]))
             found->items[kept++] = found->items[i];
     found->n = kept;
 }
@@ -209,12 +239,6 @@ static void respond_with_large_tree(struct consul_query *q, const struct kv_rang
     consul_build_json_response(SPAN_NONE, &x->head);
     consul_add_meta_headers(q, index, &x->head);
     call_run_response_encoder(q->owner, &x->encoder, on_encoded, &x->head);
-}
-
-static struct span node_of(struct consul_query *q, struct span agent)
-{
-    struct node *n = q->owner->node;
-    return consul_node_name(registry_get_catalog_if_ready(n), agent, &n->turn);
 }
 
 static void encode_sessions(struct consul_query *q, const struct kv_range_result *found,
@@ -640,15 +664,14 @@ static struct span session_owner(const struct consul_query *q)
     return kv_author(kv, kv_get(kv, consul_session_store_key(q->session.id, &q->owner->arena), 0));
 }
 
-/* True if the session has no owner, the caller owns it, or the caller may delete all of "confman/".
- * Write permission on "confman/session/" is not enough, because every user of sessions has it. */
-static bool may_control_session(const struct consul_query *q)
+/* True if the session has no owner, the caller owns it, or the caller may write all sessions of its
+ * node, as an administrator may. Write permission on "confman/session/" is not enough, because
+ * every user of sessions has it. */
+static bool may_control_session(struct consul_query *q)
 {
     struct span owner = session_owner(q);
     return !owner.len || span_equal(owner, q->request.user) ||
-           call_may_access_list_item(
-               &q->request,
-               call_acl_resource_for_prefix(CALL_DELETE, SPAN("confman/"), &q->owner->arena));
+           may_access_node_of(q, CALL_PUT, &q->session);
 }
 
 static void renew_or_destroy_session(struct consul_query *q)
@@ -720,6 +743,45 @@ static void describe_ops(struct consul_query *q)
     q->request.n_resources = q->call.n_ops;
     if (!q->request.writes && q->call.consistency == CONSUL_STALE)
         q->request.consistency = CALL_LOCAL;
+}
+
+/* Returns the node of the session that the request creates or names. Returns an empty span if there
+ * is no such session. */
+static struct span node_of_request(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    const struct catalog *c = registry_get_catalog_if_ready(n);
+    struct consul_session s;
+    if (q->call.op != CONSUL_SESSION_CREATE)
+        return consul_session_get(n->machine.kv, q->call.name, &n->turn, &s) ? node_of(q, s.agent)
+                                                                             : SPAN_NONE;
+    if (!q->call.node.len)
+        return node_of(q, q->agent);
+    /* A node can have several spellings, and permissions apply to its real name. */
+    const struct catalog_agent *a = c ? catalog_find_node(c, SPAN(CATALOG_NS), q->call.node) : NULL;
+    return a ? node_of(q, a->text) : q->call.node;
+}
+
+enum err consul_describe_session_request(struct call_request *request)
+{
+    struct consul_query *q = request->context;
+    struct node *n = q->owner->node;
+    struct auth_permission part;
+    request->resources = &q->resource;
+    if (call_may_access_list_item(request, q->resource))
+        return ERR_OK;
+    struct span node = node_of_request(q);
+    struct call_resource other = sessions_of_node(q->resource.verb, node, &n->turn);
+    /* A user of any node's sessions may learn that a session has ended, or it would never create a
+     * new one. */
+    if (node.len ? call_may_access_list_item(request, other)
+                 : auth_first_readable(n->machine.auth, request->user, other.key,
+                                       keys_prefix_end(KEYS_SESSION_NODE), &n->turn, &part)) {
+        struct call_resource *granted = ARENA_NEW(&q->owner->arena, struct call_resource);
+        *granted = call_acl_resource_for_key(CALL_USER, q->resource.key);
+        request->resources = granted;
+    }
+    return ERR_OK;
 }
 
 void consul_kv_set_resources_to_authorize(struct consul_query *q)
