@@ -299,8 +299,7 @@ class ImportTest(DiscoveryTest):
         s = self.source
         s.token("t", s.policy("p", 'key_prefix "\u00ff" { policy = "write" }'))
         s.paths["kv/"] = [dict(Key="a//b ?", Flags=2 ** 64 - 1, Value=b64(b"\xff")),
-                          dict(Key="folder/", Flags=0, Value=None),
-                          dict(Key="lock", Flags=0, Value=None, Session="s")]
+                          dict(Key="folder/", Flags=0, Value=None)]
         s.instance("db-7", "192.0.2.7", "db", ("disk", "warning"))
         s.instance("host", "192.0.2.5", "web", ("serfHealth", "passing"), Address="127.0.0.1",
                    Port=s.port)
@@ -311,8 +310,8 @@ class ImportTest(DiscoveryTest):
         dry = self.report("--dry-run")
         self.assertEqual([c["kind"] for c in dry["changes"]],
                          "role account key key instance instance query".split())
-        self.assertEqual(list(dry["left_out"]), ["key lock", "instance web on dead",
-                                                 "instance proxy on db-7", "query own"])
+        self.assertEqual(list(dry["left_out"]),
+                         ["instance web on dead", "instance proxy on db-7", "query own"])
         self.assertEqual(self.report(), dict(dry, dry_run=False))
         keys = self.must("GET", "kv/?recurse")
         self.assertEqual([(e["Key"], e["Flags"], e["Value"]) for e in keys],
@@ -325,13 +324,54 @@ class ImportTest(DiscoveryTest):
             self.node.consul_port, "PUT", "/v1/agent/service/register",
             dict(Name="web", Port=81, Check=dict(TTL="1h")),
             {"X-Consul-Token": self.root, "X-Confman-Node": "host"}).status, 200)
-        self.assertIn("0 changed, 4 left out", self.bring())
+        self.assertIn("0 changed, 3 left out", self.bring())
         [web] = self.must("GET", "health/service/web")
         self.assertEqual((web["Service"]["Port"], [c["Type"] for c in web["Checks"]
                                                    if c["ServiceID"]]), (81, ["ttl"]))
         query["DNS"] = dict(TTL="5s")
         s.paths["kv/"][1]["Flags"] = 1
         self.assertIn("update key folder/\nupdate query q\n", self.bring())
+
+    def test_a_lock_has_no_holder_here_until_it_is_free_in_consul(self):
+        def acquires(key):
+            return self.must("PUT", "kv/%s?acquire=%s" % (key, session), b"mine")
+
+        s = self.source
+        s.paths["session/info/s"] = [dict(Node="db-1")]
+        s.paths["kv/"] = [dict(Key=key, Flags=7, Value=b64("db-1"), Session="s")
+                          for key in ("both", "deleted", "kept", "released")]
+        session = self.must("PUT", "session/create", {})["ID"]
+        self.assertTrue(acquires("both"))
+        self.assertRegex("\n".join(self.report()["warnings"]),
+                         "^lock both has TWO HOLDERS: db-1.*\n"
+                         "(lock [a-z]+: db-1 holds it in Consul.*second holder.*\n?){3}$")
+        self.assertEqual([acquires(key) for key in ("deleted", "kept", "released")], [False] * 3)
+        self.assertEqual(self.must("GET", "kv/kept")[0]["Value"], b64("db-1"))
+        self.assertEqual(self.report()["changes"], [])
+        s.paths["kv/"] = [dict(Key="kept", Flags=7, Value=b64("db-2"), Session="other"),
+                          dict(Key="released", Flags=7, Value=None)]
+        s.paths["acl/token/self"] = 403
+        self.assertIn("lock deleted stays held", self.bring("--dry-run"))
+        del s.paths["acl/token/self"]
+        self.assertIn("release lock deleted\nrelease lock released\n", self.bring())
+        self.assertEqual(self.call("GET", "kv/deleted")[0], 404)
+        self.assertEqual([acquires(key) for key in ("deleted", "kept", "released")],
+                         [True, False, True])
+        self.assertEqual(len(self.must("GET", "session/list")), 2)
+
+    def test_replace_deletes_the_keys_that_consul_no_longer_has(self):
+        s = self.source
+        for key in ("app/gone", "app/same", "other"):
+            self.must("PUT", "kv/" + key, b"v")
+        s.paths["kv/app%2F"] = [dict(Key="app/same", Flags=0, Value=b64("v"))]
+        replace = ("--source-prefix", "app/", "--replace")
+        self.assertIn("0 changed", self.bring(*replace[:2]))
+        self.assertIn("add them to --only", self.bring("--replace", "--only", "acls", status=2))
+        s.paths["acl/token/self"] = 403
+        self.assertIn("management token", self.bring(*replace, status=1))
+        del s.paths["acl/token/self"]
+        self.assertIn("delete key app/gone\n1 changed", self.bring(*replace))
+        self.assertEqual(self.must("GET", "kv/?keys"), ["app/same", "other"])
 
     def test_what_will_fail_later_gets_a_warning(self):
         s = self.source

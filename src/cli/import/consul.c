@@ -188,6 +188,7 @@ static void warn_about_source(struct migration *m)
     const char *warning = import_consul_acl_warning(m->source);
     const struct jdoc *self = import_try_get_from_consul(m->source, "/v1/agent/self");
     struct span name = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
+    m->sees_everything = !warning;
     if (warning)
         migration_warn(m, "%s", warning);
     if (name.len && !has_datacenter(m, name))
@@ -214,57 +215,6 @@ void migration_add_write_to_plan(struct migration *m, struct migration_write w)
     struct consul_call call;
     if (w.api != MOVE_CONSUL || migration_parse_planned_consul_write(m, &w, &call))
         VEC_PUSH(&m->writes, &cli_heap, w);
-}
-
-static void plan_key(struct migration *m, const struct jdoc *entry)
-{
-    struct span key = jdoc_get_text(entry, "Key");
-    const char *name = migration_format_field_for_display(m, entry, "Key"),
-               *path = migration_url_escape(m, key);
-    struct migration_write w = { "create",         "key", name,
-                                 MOVE_CONSUL,      "PUT", arena_format(m->arena, "/v1/kv/%s", path),
-                                 .body = SPAN_NONE };
-    struct consul_call call;
-    if (import_validate_consul_key(key)) {
-        migration_skip_item(m, "key", name, import_validate_consul_key(key));
-        return;
-    }
-    /* Skip a key that the Consul API rejects, because even reading it would fail and stop the
-     * import. */
-    if (!migration_parse_planned_consul_write(m, &w, &call))
-        return;
-    const struct jdoc *flags = jdoc_get_typed(entry, "Flags", JDOC_NUMBER);
-    struct span value = jdoc_get_text(entry, "Value");
-    const struct jdoc *found =
-        migration_fetch_from_confman_cluster(m, MOVE_CONSUL, "/v1/kv/%s", path);
-    const struct jdoc *old = found->n ? &found->items[0] : NULL;
-    struct buf b;
-    if (jdoc_get_text(entry, "Session").len || jdoc_get_text(old, "Session").len) {
-        migration_skip_item(m, "key", name, "it is a lock that a session holds");
-        return;
-    }
-    if (old && span_equal(value, jdoc_get_text(old, "Value")) &&
-        migration_json_equal(flags, jdoc_get(old, "Flags")))
-        return;
-    buf_open(&b, &cli_heap);
-    if (!flags || !base64_decode_standard_or_url(value, &b)) {
-        import_fail_with_error(m->source, key, "its entry has an unexpected form");
-    } else {
-        w.action = old ? "update" : "create";
-        w.path = arena_format(m->arena, "%s?flags=%.*s", w.path, SPAN_ARG(flags->text));
-        w.body = arena_copy(m->arena, buf_all(&b));
-        migration_add_write_to_plan(m, w);
-    }
-    buf_close(&b);
-}
-
-static void plan_keys(struct migration *m)
-{
-    const char *prefix = option_text_or(m->source->o, "source-prefix", "");
-    const struct jdoc *all = migration_fetch_from_source(
-        m, JDOC_ARRAY, "/v1/kv/%s?recurse&consistent", migration_url_escape(m, span_text(prefix)));
-    for (uint32_t i = 0; i < all->n; i++)
-        plan_key(m, &all->items[i]);
 }
 
 /* Plans the import of a prepared query. It keeps its ID, because clients can execute it by ID. */
@@ -370,10 +320,10 @@ static const struct part {
     const char *name;
     void (*plan)(struct migration *m);
 } parts[] = { { "acls", migration_add_acls_to_plan },
-              { "keys", plan_keys },
+              { "keys", migration_add_keys_to_plan },
               { "services", migration_add_services_to_plan },
               { "queries", plan_queries } };
-enum { PARTS = sizeof(parts) / sizeof(*parts) };
+enum { PART_KEYS = 1, PARTS = sizeof(parts) / sizeof(*parts) };
 
 /* ---- writing ---- */
 
@@ -396,9 +346,32 @@ static int put_raw(struct migration *m, const struct migration_write *w)
     return status;
 }
 
+/* Writes a key and locks it with a new session, which lasts until it is destroyed. */
+static int put_locked(struct migration *m, struct client *c, const struct migration_write *w,
+                      struct span *answer)
+{
+    struct jdoc_fault error;
+    struct jdoc *session;
+    int status = client_http(c, "PUT", "/v1/session/create",
+                             SPAN("{\"Name\":\"" MIGRATION_SESSION "\",\"Checks\":[],"
+                                  "\"LockDelay\":\"0s\"}"),
+                             answer);
+    if (status != EXIT_DONE || jdoc_read(*answer, m->arena, &session, &error) != ERR_OK)
+        return status == EXIT_DONE ? EXIT_UNREACHABLE : status;
+    const char *path = arena_format(m->arena, "%s&acquire=%s", w->path,
+                                    migration_url_escape(m, jdoc_get_text(session, "ID")));
+    status = client_http(c, "PUT", path, w->body, answer);
+    if (status != EXIT_DONE || span_starts(*answer, SPAN("true")))
+        return status;
+    *answer = SPAN("it cannot be locked, because a client of confman has just used the lock");
+    return EXIT_REFUSED;
+}
+
 static int send_http(struct migration *m, struct client *c, const struct migration_write *w,
                      struct span *answer)
 {
+    if (w->locks)
+        return put_locked(m, c, w, answer);
     if (w->update.len) {
         const char *path = arena_format(m->arena, "%s?action=update", w->path);
         int status = client_http(c, "POST", path, w->update, answer);
@@ -491,8 +464,8 @@ static int carry_out(struct migration *m)
 
 static int read_options(const struct options *o, struct arena *arena, bool chosen[PARTS])
 {
-    static const char *const flags[] = { "replace", "partial", "confirm",         "force",
-                                         "now",     "follow",  "until-caught-up", "overwrite" };
+    static const char *const flags[] = { "partial", "confirm",         "force",    "now",
+                                         "follow",  "until-caught-up", "overwrite" };
     static const char *const texts[] = { "environment", "below", "change-log" };
     const char *other = NULL;
     for (size_t i = 0; i < sizeof(flags) / sizeof(*flags); i++)
@@ -514,6 +487,9 @@ static int read_options(const struct options *o, struct arena *arena, bool chose
                              "import consul: --only takes acls, keys, services and queries");
         chosen[i] = true;
     }
+    if (option_flag(o, "replace") && !chosen[PART_KEYS])
+        return cli_error(EXIT_USAGE,
+                         "import consul: --replace applies to keys; add them to --only");
     return EXIT_DONE;
 }
 

@@ -147,6 +147,7 @@ static void write_key(struct jsonw *w, const char *name, struct span key)
 static struct span encode_permissions(const struct auth_permission *list, size_t n,
                                       struct arena *arena)
 {
+    static const char *const rights[AUTH_RIGHTS] = { "read", "write", "readwrite" };
     struct jsonw w;
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -155,7 +156,7 @@ static struct span encode_permissions(const struct auth_permission *list, size_t
     for (const struct auth_permission *p = list; p < list + n; p++) {
         bool prefix = span_equal(p->range_end, kv_prefix_end(p->key, arena));
         jsonw_object(&w);
-        jsonw_put_string(&w, "right", p->right == AUTH_READ ? "read" : "readwrite");
+        jsonw_put_string(&w, "right", rights[p->right]);
         write_key(&w, prefix ? "prefix" : "key", p->key);
         if (!prefix && p->range_end.len)
             write_key(&w, "range_end", p->range_end);
@@ -340,9 +341,9 @@ static void plan_account(struct migration *m, const struct token *t, const struc
     struct span body = encode_account(m, t, old);
     struct span update = exists ? encode_account_update(m, t, old) : SPAN_NONE;
     if (body.len)
-        migration_add_write_to_plan(m, (struct migration_write){ exists ? "update" : "create",
-                                                                 "account", name, MOVE_REST, "PUT",
-                                                                 path, body, update });
+        migration_add_write_to_plan(
+            m, (struct migration_write){ exists ? "update" : "create", "account", name, MOVE_REST,
+                                         "PUT", path, .body = body, .update = update });
 }
 
 static const char *name_token(struct migration *m, const struct jdoc *token)

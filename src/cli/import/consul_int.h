@@ -9,6 +9,9 @@
 #include "cli/import/import_int.h"
 #include "wire/jdoc/jdoc.h"
 
+/* The name of the sessions with which the import holds the locks that are held in Consul. */
+#define MIGRATION_SESSION "held in Consul"
+
 enum migration_api { MOVE_CONSUL, MOVE_REST, MOVE_RAW };
 
 struct migration_write {
@@ -22,6 +25,7 @@ struct migration_write {
      * instead of sending `body`. `body` is then the fallback for a server that does not support
      * that action. */
     struct span update;
+    bool locks; /* The key is to be locked by a new session named MIGRATION_SESSION. */
 };
 
 struct move_connection {
@@ -34,7 +38,8 @@ struct migration {
     struct import_session *source; /* after an error, every read returns JSON null */
     struct arena *arena;
     struct move_connection rest, consul;
-    int status; /* exit status of the first failed request to the cluster */
+    int status;           /* exit status of the first failed request to the cluster */
+    bool sees_everything; /* Consul hides nothing from the source's token. */
     VEC(struct migration_write) writes;
     json_t *left_out; /* maps "KIND NAME" to the reason why that item is not imported */
     VEC(const char *) warnings;
@@ -74,4 +79,5 @@ bool migration_node_name_to_address(struct migration *m, struct span node,
 void migration_skip_item(struct migration *m, const char *kind, const char *name, const char *why);
 
 void migration_add_acls_to_plan(struct migration *m);
+void migration_add_keys_to_plan(struct migration *m);
 void migration_add_services_to_plan(struct migration *m);

@@ -1,6 +1,7 @@
 /* Consul's keys, locks, transactions and sessions (core/coordinate). */
 #include <stdio.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "core/keys/keys.h"
 #include "node/audit/audit.h"

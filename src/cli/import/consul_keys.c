@@ -1,0 +1,166 @@
+/* Plans the import of Consul's keys and locks.
+ *
+ * A lock cannot be copied, because its holder renews its session only in Consul. If it were left
+ * out, a client of confman would acquire it too. So the import holds the lock in confman with a
+ * session of its own, until a later import finds it free in Consul. */
+#include "api/consul/consul.h"
+#include "cli/import/consul_int.h"
+#include "cli/output.h"
+
+/* Returns the ID of the import's session that locks this key of confman, or an empty span. */
+static struct span own_session(struct migration *m, const struct jdoc *entry)
+{
+    struct span id = jdoc_get_text(entry, "Session");
+    if (!id.len)
+        return id;
+    const struct jdoc *found = migration_fetch_from_confman_cluster(
+        m, MOVE_CONSUL, "/v1/session/info/%s", migration_url_escape(m, id));
+    return found->n && span_is(jdoc_get_text(&found->items[0], "Name"), MIGRATION_SESSION)
+               ? id
+               : SPAN_NONE;
+}
+
+static struct migration_write write_of(struct migration *m, const char *action, const char *method,
+                                       const struct jdoc *entry)
+{
+    const char *key = migration_url_escape(m, jdoc_get_text(entry, "Key"));
+    return (struct migration_write){
+        action,           "key",  migration_format_field_for_display(m, entry, "Key"),
+        MOVE_CONSUL,      method, arena_format(m->arena, "/v1/kv/%s", key),
+        .body = SPAN_NONE
+    };
+}
+
+static void warn_about_lock(struct migration *m, const char *name, const struct jdoc *entry,
+                            bool is_held_here)
+{
+    const struct jdoc *found = import_try_get_from_consul(
+        m->source, arena_format(m->arena, "/v1/session/info/%s",
+                                migration_url_escape(m, jdoc_get_text(entry, "Session"))));
+    const char *node = found->type == JDOC_ARRAY && found->n
+                           ? migration_format_field_for_display(m, &found->items[0], "Node")
+                           : "a client";
+    if (is_held_here)
+        migration_warn(m,
+                       "lock %s has TWO HOLDERS: %s in Consul, and a client of confman; stop one "
+                       "of them now",
+                       name, node);
+    else
+        migration_warn(m,
+                       "lock %s: %s holds it in Consul. Clients of confman wait for it, because "
+                       "they would become a second holder. Stop or pause all its users, and "
+                       "import the keys again to release it",
+                       name, node);
+}
+
+static void plan_key(struct migration *m, const struct jdoc *entry)
+{
+    struct migration_write w = write_of(m, "create", "PUT", entry);
+    struct span key = jdoc_get_text(entry, "Key"), value = jdoc_get_text(entry, "Value");
+    struct consul_call call;
+    struct buf b;
+    if (import_validate_consul_key(key)) {
+        migration_skip_item(m, "key", w.name, import_validate_consul_key(key));
+        return;
+    }
+    /* Skip a key that the Consul API rejects, because even reading it would fail and stop the
+     * import. */
+    if (!migration_parse_planned_consul_write(m, &w, &call))
+        return;
+    const struct jdoc *flags = jdoc_get_typed(entry, "Flags", JDOC_NUMBER);
+    const struct jdoc *found = migration_fetch_from_confman_cluster(m, MOVE_CONSUL, "%s", w.path);
+    const struct jdoc *old = found->n ? &found->items[0] : NULL;
+    bool locked = jdoc_get_text(entry, "Session").len,
+         locked_here = jdoc_get_text(old, "Session").len;
+    bool by_client = locked_here && !own_session(m, old).len;
+    if (locked)
+        warn_about_lock(m, w.name, entry, by_client);
+    if (by_client) {
+        migration_skip_item(m, "key", w.name, "it is a lock that a session holds");
+        return;
+    }
+    w.locks = locked && !locked_here;
+    if (old && !w.locks && span_equal(value, jdoc_get_text(old, "Value")) &&
+        migration_json_equal(flags, jdoc_get(old, "Flags")))
+        return;
+    buf_open(&b, &cli_heap);
+    if (!flags || !base64_decode_standard_or_url(value, &b)) {
+        import_fail_with_error(m->source, key, "its entry has an unexpected form");
+    } else {
+        w.action = old ? "update" : "create";
+        w.path = arena_format(m->arena, "%s?flags=%.*s", w.path, SPAN_ARG(flags->text));
+        w.body = arena_copy(m->arena, buf_all(&b));
+        migration_add_write_to_plan(m, w);
+    }
+    buf_close(&b);
+}
+
+/* Plans the release of a lock that an earlier import has taken, and that is now free in Consul. */
+static void plan_release(struct migration *m, const struct jdoc *entry, bool is_in_consul)
+{
+    struct migration_write w = write_of(m, NULL, "DELETE", entry);
+    struct span session = own_session(m, entry);
+    if (!session.len)
+        return;
+    const char *destroy =
+        arena_format(m->arena, "/v1/session/destroy/%s", migration_url_escape(m, session));
+    if (!is_in_consul && !m->sees_everything) {
+        migration_warn(m,
+                       "lock %s stays held, because Consul may hide it from this token; use a "
+                       "management token, or release it with PUT %s",
+                       w.name, destroy);
+        return;
+    }
+    if (!is_in_consul)
+        migration_add_write_to_plan(m, w);
+    migration_add_write_to_plan(m, (struct migration_write){ "release", "lock", w.name, MOVE_CONSUL,
+                                                             "PUT", destroy, .body = SPAN_NONE });
+}
+
+/* Returns a JSON object that maps the name of each key to whether it is locked. */
+static json_t *index_keys(const struct jdoc *all)
+{
+    json_t *index = json_object();
+    for (uint32_t i = 0; i < all->n; i++) {
+        struct span key = jdoc_get_text(&all->items[i], "Key");
+        if (key.len)
+            json_object_setn_new_nocheck(
+                index, (const char *)key.data, key.len,
+                json_boolean(jdoc_get_text(&all->items[i], "Session").len));
+    }
+    return index;
+}
+
+static const json_t *find_key(const json_t *index, const struct jdoc *entry)
+{
+    struct span key = jdoc_get_text(entry, "Key");
+    return json_object_getn(index, (const char *)key.data, key.len);
+}
+
+void migration_add_keys_to_plan(struct migration *m)
+{
+    const struct options *o = m->source->o;
+    const char *prefix = migration_url_escape(m, span_text(option_text_or(o, "source-prefix", "")));
+    bool replaces = option_flag(o, "replace");
+    if (replaces && !m->sees_everything && !migration_has_failed(m))
+        import_fail_with_error(m->source, SPAN("the token"),
+                               "Consul may hide keys from it, which --replace would delete; use a "
+                               "management token");
+    const struct jdoc *all =
+        migration_fetch_from_source(m, JDOC_ARRAY, "/v1/kv/%s?recurse&consistent", prefix);
+    const struct jdoc *here =
+        migration_fetch_from_confman_cluster(m, MOVE_CONSUL, "/v1/kv/%s?recurse", prefix);
+    json_t *in_consul = index_keys(all);
+    for (uint32_t i = 0; i < all->n; i++)
+        plan_key(m, &all->items[i]);
+    for (uint32_t i = 0; replaces && i < here->n; i++)
+        if (!find_key(in_consul, &here->items[i]) && !jdoc_get_text(&here->items[i], "Session").len)
+            migration_add_write_to_plan(m, write_of(m, "delete", "DELETE", &here->items[i]));
+    /* Locks are released last, so that their next holders find all keys up to date. */
+    for (uint32_t i = 0; i < here->n; i++) {
+        const json_t *locked = find_key(in_consul, &here->items[i]);
+        if (!json_is_true(locked))
+            plan_release(m, &here->items[i], locked != NULL);
+    }
+    json_decref(in_consul);
+}
