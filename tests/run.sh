@@ -187,7 +187,7 @@ stage_conformance() {
         access/node_issuer consul/patroni_consul services/failover_postgres vault/vault_hvac \
         consul/nomad flags/flag_suite etcd/kubernetes cluster/containers rollouts/rollouts \
         regions/geo_learn services/dns_resolvers consul/consul_differ consul/consul_acl_differ \
-        flags/vendor_sdks services/sync_kubernetes services/dns_delegation; do
+        flags/vendor_sdks services/sync_kubernetes consul/consul_move services/dns_delegation; do
         step "${script#*/}" tests/py "tests/$script.py"
     done
     for suite in sink/real_peers regions/geodns consul/consul_clients vault/vault_clients \

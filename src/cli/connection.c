@@ -502,3 +502,15 @@ bool connection_print_hint_to_use_context_ca(const struct options *o, const char
               o->unused_context, o->unused_context);
     return true;
 }
+
+void connection_use_consul_api(struct options *o, const char *address)
+{
+    o->endpoint = address;
+    o->user = o->password_file = o->consistency = o->failover = NULL;
+    /* Drop the TLS options for an http:// address. A member that uses TLS for its other APIs
+     * can still serve the Consul API in plaintext, for existing Consul clients. */
+    if (span_starts(span_text(o->endpoint), SPAN("http://")) && !strchr(o->endpoint, ',')) {
+        o->cacert = o->cert = o->key = NULL;
+        o->insecure_skip_verify = false;
+    }
+}

@@ -16,6 +16,9 @@ int connection_resolve_options(struct options *o, struct arena *arena);
 /* Like connection_resolve_options, for a second cluster that a command reads from. o->endpoint is a
  * list of addresses or a context's name. Environment variables are ignored. */
 int connection_resolve_source(struct options *o, struct arena *arena);
+/* Changes a copy of the options so that it reaches the Consul API of the same cluster. That API has
+ * no login, so the caller must set o->token. */
+void connection_use_consul_api(struct options *o, const char *address);
 
 /* Returns the addresses to try in turn: o->endpoint, then the other members stored in the context.
  * The other members are left out if the user or the command has chosen a specific server. */

@@ -54,7 +54,7 @@ CASES = {
 ELSEWHERE = {"run", "agent", "watch", "lock", "elect", "lease keep-alive", "service watch",
              "service sidecar", "service certificate", "sink run", "mirror", "cluster up",
              "init", "join", "reset-root", "sink verify", *NEED_A_DATABASE,
-             "sync remove", "sync kubernetes",
+             "sync remove", "sync kubernetes", "sync consul",
              "snapshot status", "snapshot verify", "snapshot restore", "snapshot list",
              "secret import",
              *("import " + kind for kind in "etcd postgres redis consul apollo nacos".split())}

@@ -346,7 +346,8 @@ class ImportTest(DiscoveryTest):
                          "^lock both has TWO HOLDERS: db-1.*\n"
                          "(lock [a-z]+: db-1 holds it in Consul.*second holder.*\n?){3}$")
         self.assertEqual([acquires(key) for key in ("deleted", "kept", "released")], [False] * 3)
-        self.assertEqual(self.must("GET", "kv/kept")[0]["Value"], b64("db-1"))
+        [kept] = self.must("GET", "kv/kept")
+        self.assertEqual((kept["Flags"], kept["Value"]), (7, b64("held in Consul")))
         self.assertEqual(self.report()["changes"], [])
         s.paths["kv/"] = [dict(Key="kept", Flags=7, Value=b64("db-2"), Session="other"),
                           dict(Key="released", Flags=7, Value=None)]

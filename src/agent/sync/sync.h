@@ -40,4 +40,5 @@ enum sync_state sync_step(struct sync *s);
 /* ---- the verbs of `confman sync` ---- */
 
 int sync_run_kubernetes(const struct options *o, struct arena *arena);
+int sync_run_consul(const struct options *o, struct arena *arena);
 int sync_run_remove(const struct options *o, struct arena *arena);

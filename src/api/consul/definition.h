@@ -14,6 +14,10 @@ enum { CONSUL_DEFINITIONS_MAX = 4096 };
  * services that are registered without an agent: a cluster member's name, and a generated name such
  * as "ip-10-0-0-5". The agent appends this suffix if its name is of either kind. */
 #define CONSUL_AGENT_SUFFIX "-agent"
+/* The field of NodeMeta that marks a node on which `confman sync consul` keeps copies. */
+#define CONSUL_COPY_META "confman-copy"
+/* The name of the check that `confman import consul` gives to an instance of a Consul agent. */
+#define CONSUL_IMPORTED_CHECK "Port of an imported instance"
 
 enum consul_definition_kind { CONSUL_IS_SERVICE, CONSUL_IS_CHECK, CONSUL_IS_MAINTENANCE };
 

@@ -528,15 +528,7 @@ int import_migrate_from_consul(struct import_session *source)
         return status;
     m.rest.options.quiet = true;
     *consul = m.rest.options;
-    consul->endpoint = option_text(source->o, "to");
-    consul->user = consul->password_file = consul->consistency = consul->failover = NULL;
-    /* Drop the TLS options if --to is an http:// address. A member that uses TLS for its other APIs
-     * can still serve the Consul API in plaintext, for existing Consul clients. */
-    if (span_starts(span_text(consul->endpoint), SPAN("http://")) &&
-        !strchr(consul->endpoint, ',')) {
-        consul->cacert = consul->cert = consul->key = NULL;
-        consul->insecure_skip_verify = false;
-    }
+    connection_use_consul_api(consul, option_text(source->o, "to"));
     m.left_out = json_object();
     m.members = catalog_open(&cli_heap);
     status = plan_and_write(&m, chosen);

@@ -2,7 +2,10 @@
  *
  * A lock cannot be copied, because its holder renews its session only in Consul. If it were left
  * out, a client of confman would acquire it too. So the import holds the lock in confman with a
- * session of its own, until a later import finds it free in Consul. */
+ * session of its own, until a later import finds it free in Consul.
+ *
+ * The value of a held lock is not copied. Patroni takes a lock away from any other session if the
+ * value is its own name. */
 #include "api/consul/consul.h"
 #include "cli/import/consul_int.h"
 #include "cli/output.h"
@@ -80,6 +83,8 @@ static void plan_key(struct migration *m, const struct jdoc *entry)
         return;
     }
     w.locks = locked && !locked_here;
+    if (locked && locked_here)
+        return;
     if (old && !w.locks && span_equal(value, jdoc_get_text(old, "Value")) &&
         migration_json_equal(flags, jdoc_get(old, "Flags")))
         return;
@@ -89,7 +94,7 @@ static void plan_key(struct migration *m, const struct jdoc *entry)
     } else {
         w.action = old ? "update" : "create";
         w.path = arena_format(m->arena, "%s?flags=%.*s", w.path, SPAN_ARG(flags->text));
-        w.body = arena_copy(m->arena, buf_all(&b));
+        w.body = locked ? SPAN(MIGRATION_SESSION) : arena_copy(m->arena, buf_all(&b));
         migration_add_write_to_plan(m, w);
     }
     buf_close(&b);

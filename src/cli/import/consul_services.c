@@ -90,7 +90,7 @@ static void write_port_check(struct migration *m, struct jsonw *w, const struct 
 {
     jsonw_put_object(w, "Check");
     jsonw_put_text(w, "CheckID", ARENA_JOIN(m->arena, SPAN("service:"), i->id));
-    jsonw_put_string(w, "Name", "Port of an imported instance");
+    jsonw_put_string(w, "Name", CONSUL_IMPORTED_CHECK);
     jsonw_put_text(w, "ServiceID", i->id);
     jsonw_put_string(w, "Status", has_check(i, "Status", "warning") ? "warning" : "passing");
     jsonw_put_object(w, "Definition");
@@ -268,7 +268,7 @@ static void plan_instance(struct migration *m, const struct jdoc *entry,
     i.has_agent = has_check(&i, "CheckID", "serfHealth");
     i.node_name = jdoc_get_text(i.node, "Node");
     i.by_address = migration_node_name_to_address(m, i.node_name, &i.ip);
-    if (is_registered(&i, existing))
+    if (is_registered(&i, existing) || jdoc_get(jdoc_get(i.node, "Meta"), CONSUL_COPY_META))
         return;
     if (i.has_agent && i.by_address && is_address(i.address, &i.ip)) {
         i.node_name = ARENA_JOIN(m->arena, i.node_name, SPAN(CONSUL_AGENT_SUFFIX));

@@ -23,12 +23,27 @@ static const struct cli_option opt_kube_context = {
     "kube-context", OPTION_TEXT, "NAME",
     .text = "the context in the kubeconfig (default: its current context)"
 };
+static const struct cli_option opt_to = { "to", OPTION_TEXT, "ADDRESS,...",
+                                          .text = "the --listen-consul addresses of the members" };
+static const struct cli_option opt_remove = {
+    "remove", OPTION_FLAG,
+    .text = "remove the copies from both sides, and exit. Stop the running sync first"
+};
+static const struct cli_option opt_remove_all = {
+    "force", OPTION_FLAG,
+    .text = "with --remove, also remove healthy instances that only Consul has"
+};
 
 static const struct cli_verb sync_verbs[] = {
     { "kubernetes NAME", VERB_WRITES, sync_run_kubernetes,
       .text = "copy the ready endpoints of Kubernetes Services, until it is stopped",
       .options = { &opt_selector, &opt_from_namespace, &opt_service_name, &opt_kubeconfig,
                    &opt_kube_context, &opt_ns } },
+    { "consul URL", VERB_WRITES, sync_run_consul,
+      .text = "copy Consul's services to confman and confman's to Consul, with their health, until "
+              "it is stopped (docs/migrate/consul.md)",
+      .options = { &opt_to, &opt_source_password_file, &opt_source_cacert, &opt_remove,
+                   &opt_remove_all } },
     { "remove NAME", VERB_WRITES, sync_run_remove,
       .text = "remove the instances that the sync NAME has registered. Stop its process first",
       .options = { &opt_ns } },
