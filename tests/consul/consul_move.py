@@ -147,7 +147,8 @@ class Host:
     def __init__(self, world, name, services=()):
         self.world, self.name, self.port, self.dns = world, name, free_port(), free_both()
         self.token = world.token(READ + """ service_prefix "" { policy = "write" }
-            key_prefix "" { policy = "write" } session "%s" { policy = "write" }""" % name)
+            key_prefix "" { policy = "write" } session "%s" { policy = "write" }
+            agent_prefix "" { policy = "read" }""" % name)
         definitions = []
         for service in services:
             port = free_port()
@@ -203,6 +204,7 @@ class DatabaseHost(Host):
         self.start_patroni()
         until(name + " runs PostgreSQL", lambda: self.sql("select 1"))
         self.start_lock()
+        until("the job runs", lambda: world.lines("holders"))
 
     def start_patroni(self):
         self.patroni = self.world.spawn(self.name + "-patroni", "setpriv", "--reuid=postgres",
@@ -243,7 +245,7 @@ class Load:
     def __init__(self, world, databases, balancer):
         self.world, self.databases, self.balancer = world, databases, balancer
         self.seen, self.ending = collections.Counter(), threading.Event()
-        self.duplicates = collections.defaultdict(list)
+        self.twice_since, self.longest_twice = {}, 0.0
         probes = [(self.look_up, "Consul", world.port),
                   (self.look_up, "confman", world.members[1].consul_port),
                   (self.request,), (self.write,)]
@@ -266,8 +268,12 @@ class Load:
             self.seen["lookups"] += 1
             if not ports:
                 self.seen["failed: empty lookup of %s in %s" % (query, side)] += 1
-            if len(ports) > len(set(ports)):
-                self.duplicates[query + " in " + side].append(time.monotonic())
+            if len(ports) == len(set(ports)):
+                self.twice_since.pop((side, query), None)
+                continue
+            self.seen["lookups with an instance twice"] += 1
+            since = self.twice_since.setdefault((side, query), time.monotonic())
+            self.longest_twice = max(self.longest_twice, time.monotonic() - since)
 
     def request(self):
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.balancer, 30)) as c:
@@ -371,8 +377,7 @@ def story(world, order):
         load.stop()
     print("%s: %.0f s, %s, holders of the lock: %s" % (
         order, time.monotonic() - began, dict(load.seen), world.lines("holders")))
-    for where, times in sorted(load.duplicates.items()):
-        print("  %d lookups of %s had an instance twice" % (len(times), where))
+    print("An instance was listed twice for at most %.2f s." % load.longest_twice)
     assert not load.seen["two primaries"] and not world.lines("overlaps")
     assert order != "guide" or not any(what.startswith("failed") for what in load.seen)
 

@@ -84,9 +84,8 @@ class SyncTest(DiscoveryTest):
         self.addCleanup(agent.close)
         agent.args += ["--token-file", agent.write("token", self.root)]
         agent.start()
-        sync.wait_for_log("Consul: web on n1-via-confman: passing")
-        # Consul declares the host dead before the service has reported to its new agent.
-        self.register(self.consul, "n1", agent="critical")
+        sync.wait_for_log("Consul: web on n1: removed")
+        # The service has not reported to its new agent yet. It is still found after later changes.
         self.register(self.consul, "n2", name="later")
         self.wait_for(self.must, ["n2-via-consul"], "later")
         self.assertEqual([self.finds(side, query="?passing") for side in (self.must, self.consul)],

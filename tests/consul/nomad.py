@@ -10,8 +10,8 @@ import sys
 import tempfile
 
 from lib.consul import consul_node
+from lib.http_client import Http
 from lib.node import ROOT, wait_until
-from lib.web import curl
 
 NOMAD = os.path.join(ROOT, "build", "clients", "bin", "nomad")
 SECONDS = 60
@@ -65,9 +65,14 @@ job "web" {
     }
     task "web" {
       driver = "raw_exec"
+      template {
+        data = "{{ key \\"web/greeting\\" }}"
+        destination = "index.html"
+      }
       config {
-        command = "/usr/bin/python3"
-        args = ["-m", "http.server", "--bind", "127.0.0.1", "${NOMAD_PORT_http}"]
+        command = "/bin/sh"
+        args = ["-c",
+                "env >variables; exec python3 -m http.server --bind 127.0.0.1 $NOMAD_PORT_http"]
       }
     }
   }
@@ -75,7 +80,25 @@ job "web" {
 """
 
 
-def story(node, folder):
+def give_token(node):
+    """Turns authentication on, and returns a token with Nomad's permissions."""
+    def confman(*words):
+        return node.cli.must(*words, "--user", "root:pw")
+
+    node.rest.post("/v3/auth/user/add", dict(name="root", password="pw"))
+    node.rest.post("/v3/auth/user/grant", dict(user="root", role="root"))
+    node.consul_api.ask("PUT", "kv/web/greeting", b"hello")
+    node.rest.post("/v3/auth/enable", {})
+    confman("role", "grant", "nomad", "--services", "default", "--verbs", "read,write")
+    confman("role", "grant-permission", "nomad", "read", "confman/kv/web/", "--prefix")
+    confman("service-account", "set", "nomad", "--roles", "nomad")
+    return confman("service-account", "key", "add", "nomad").strip()
+
+
+def story(node, folder, token):
+    def instances(query):
+        return Http(node.consul_port).ask("GET", "health/service/" + query, token=token).parsed
+
     def job(count):
         with open(os.path.join(folder, "web.nomad"), "w", encoding="ascii") as f:
             f.write(JOB % count)
@@ -84,11 +107,16 @@ def story(node, folder):
         return done.returncode == 0
 
     def passing(name="web"):
-        return len(curl(node.consul + "health/service/%s?passing" % name).json)
+        return len(instances(name + "?passing"))
 
     wait_until(lambda: passing("nomad-client") == 1, SECONDS, "Nomad registers itself")
     wait_until(lambda: job(1), SECONDS, "Nomad takes a job")
     wait_until(lambda: passing() == 1, SECONDS, "the job's service passes")
+    port = instances("web")[0]["Service"]["Port"]
+    assert Http(port).ask("GET", "/").outcome == (200, "hello"), "the template has the key"
+    assert Http(node.consul_port).ask("GET", "kv/web/greeting").status == 403
+    variables = Http(port).ask("GET", "/variables").outcome[1]
+    assert "NOMAD_PORT_http" in variables and token not in variables, "the task lacks the token"
     wait_until(lambda: job(2), SECONDS, "Nomad takes another one")
     wait_until(lambda: passing() == 2, SECONDS, "two pass")
     node.stop()
@@ -97,7 +125,7 @@ def story(node, folder):
     wait_until(lambda: job(1), SECONDS, "Nomad takes the first one again")
     wait_until(lambda: passing() == 1, SECONDS, "Nomad goes on after a restart")
     subprocess.run([NOMAD, "job", "stop", "-detach", "web"], check=True, capture_output=True)
-    wait_until(lambda: curl(node.consul + "health/service/web").json == [], SECONDS, "it is gone")
+    wait_until(lambda: instances("web") == [], SECONDS, "it is gone")
 
 
 def unmount(folder):
@@ -114,12 +142,14 @@ def alone():
     with consul_node() as node, tempfile.TemporaryDirectory() as folder:
         with open(os.path.join(folder, "agent.hcl"), "w", encoding="ascii") as f:
             f.write(AGENT % dict(folder=folder, consul=node.consul_port))
+        # Since Nomad 1.10, templates use a token from the environment, but not consul.token.
+        token = give_token(node)
         log_path = os.path.join(folder, "log")
         with open(log_path, "w", encoding="utf-8") as log, \
                 subprocess.Popen([NOMAD, "agent", "-config", f.name], stdout=log,
-                                 stderr=log) as agent:
+                                 stderr=log, env=dict(os.environ, CONSUL_HTTP_TOKEN=token)) as agent:
             try:
-                story(node, folder)
+                story(node, folder, token)
             except AssertionError:
                 with open(log_path, encoding="utf-8") as f:
                     print("".join(f.readlines()[-30:]))

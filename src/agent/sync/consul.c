@@ -4,8 +4,8 @@
  * with CONSUL_COPY_META, and are never copied back. Nothing is written unless both sides have just
  * been read completely, and additions come before removals.
  *
- * While a host changes sides, its instances have an original on both. The healthier one counts.
- * Once confman's is healthy, it replaces the one that Consul's stopped agent has left behind.
+ * If an instance has an original on both sides, the healthier one counts. When a host moves to
+ * confman, copies replace the originals that its stopped agent has left behind in Consul.
  *
  * sync_set is not used, because its instances have neither health nor nodes. */
 #include <stdio.h>
@@ -46,7 +46,7 @@ struct bridge {
     struct side sides[SIDES];
     struct plan plans[SIDES];
     struct arena scratch;
-    json_t *handovers; /* by identity_of, when the instance's handover ends */
+    json_t *handovers; /* by identity_of; see track_handover */
     json_t *refused;   /* by side and place, when a refused write is tried again */
     bool is_away, is_equal;
 };
@@ -82,7 +82,7 @@ static const json_t *find_check(const json_t *entry, const char *field, const ch
 }
 
 /* Returns the worst status of the entry's checks. An entry that is NULL counts as critical. */
-static enum catalog_status status_of(const json_t *entry, bool with_agent)
+static enum catalog_status status_of(const json_t *entry)
 {
     const json_t *checks = json_object_get(entry, "Checks");
     enum catalog_status worst = entry ? CATALOG_PASSING : CATALOG_CRITICAL, status;
@@ -90,9 +90,7 @@ static enum catalog_status status_of(const json_t *entry, bool with_agent)
         const json_t *check = json_array_get(checks, i);
         if (!catalog_parse_status(jsonr_get_text(check, "Status"), &status))
             status = CATALOG_CRITICAL;
-        if (status > worst &&
-            (with_agent || !span_is(jsonr_get_text(check, "CheckID"), CONSUL_HOST_CHECK)))
-            worst = status;
+        worst = status > worst ? status : worst;
     }
     return worst;
 }
@@ -152,8 +150,7 @@ static json_t *copy_meta(const json_t *holder)
 
 /* The notes of the copy's check hold a hash of the registration. The sides return a registration
  * in different forms, so the hash is compared instead. */
-static json_t *encode_copy(struct bridge *b, const json_t *entry, const char *suffix,
-                           enum catalog_status status)
+static json_t *encode_copy(struct bridge *b, const json_t *entry, const char *suffix)
 {
     const json_t *node = json_object_get(entry, "Node"), *from = json_object_get(entry, "Service");
     const char *id = jsonr_get_string(from, "ID"), *host = jsonr_get_string(node, "Address");
@@ -178,73 +175,79 @@ static json_t *encode_copy(struct bridge *b, const json_t *entry, const char *su
     json_object_set_new(body, "Check",
                         json_pack("{s:s+,s:s,s:s,s:s,s:s}", "CheckID", "copy:", id, "Name",
                                   "Health of the original", "ServiceID", id, "Status",
-                                  catalog_status_text(status), "Notes", notes));
+                                  catalog_status_text(status_of(entry)), "Notes", notes));
     return body;
 }
 
 /* Asks for a copy of `entry` on a side. `replaced` is removed there once the copy exists. */
-static void want(struct bridge *b, int side, const json_t *entry, enum catalog_status status,
-                 json_t *replaced)
+static void want(struct bridge *b, int side, const json_t *entry, json_t *replaced)
 {
     const char *place = place_of(b, entry, suffixes[side]);
-    json_object_set_new(b->plans[side].wanted, place,
-                        encode_copy(b, entry, suffixes[side], status));
+    json_object_set_new(b->plans[side].wanted, place, encode_copy(b, entry, suffixes[side]));
     if (replaced)
         json_object_set(b->plans[side].replaced, place, replaced);
 }
 
-/* True if `confman agent` has just replaced the agent of this instance in Consul. Consul will soon
- * declare the host dead, although the instance is as healthy as before. */
-static bool is_in_handover(struct bridge *b, const char *identity, const json_t *entry)
+static bool has_confman_agent(struct bridge *b, const json_t *entry)
 {
     const json_t *agents = b->sides[CONFMAN].agents;
     const char *node = text_of(entry, "Node", "Node");
-    if (!json_object_get(agents, node) &&
-        !json_object_get(agents, arena_format(&b->scratch, "%s" CONSUL_AGENT_SUFFIX, node))) {
-        json_object_del(b->handovers, identity);
-        return false;
-    }
-    if (!json_object_get(b->handovers, identity) && status_of(entry, true) != CATALOG_CRITICAL)
-        json_object_set_new(b->handovers, identity, json_integer(loop_lasting_ms() + HANDOVER_MS));
-    return jsonr_get_integer(b->handovers, identity) > loop_lasting_ms();
+    return json_object_get(agents, node) ||
+           json_object_get(agents, arena_format(&b->scratch, "%s" CONSUL_AGENT_SUFFIX, node));
 }
 
-/* Decides about an instance whose original is `theirs` in Consul and `ours` in confman. One of them
- * may be NULL. */
-static void decide(struct bridge *b, const char *identity, json_t *theirs, const json_t *ours)
+/* A handover begins when `confman agent` appears on the host of an instance that is healthy in
+ * Consul, which will soon declare that host dead. Returns the entry as it was at that time, or NULL
+ * if the instance is not in a handover. */
+static const json_t *track_handover(struct bridge *b, const char *identity, json_t *theirs,
+                                    const json_t *ours)
 {
-    enum catalog_status in_consul = status_of(theirs, true), here = status_of(ours, true);
-    bool has_agent = find_check(theirs, "CheckID", CONSUL_HOST_CHECK);
-    if (has_agent && here != CATALOG_CRITICAL) {
-        want(b, CONSUL, ours, here, theirs);
-    } else if (has_agent && is_in_handover(b, identity, theirs) &&
-               !find_check(ours, "Type", "maintenance")) {
-        want(b, CONSUL, theirs, status_of(theirs, false), NULL);
-        want(b, CONFMAN, theirs, status_of(theirs, false), NULL);
-    } else if (!theirs || here < in_consul) {
-        want(b, CONSUL, ours, here, NULL);
-    } else if (!ours || in_consul < here) {
-        want(b, CONFMAN, theirs, in_consul, json_object_get(b->plans[CONFMAN].imported, identity));
+    int64_t now_ms = loop_lasting_ms();
+    if (!json_object_get(b->handovers, identity) && status_of(theirs) != CATALOG_CRITICAL &&
+        find_check(theirs, "CheckID", CONSUL_HOST_CHECK) && has_confman_agent(b, theirs))
+        json_object_set_new(
+            b->handovers, identity,
+            json_pack("{s:O,s:I}", "entry", theirs, "ends_ms", (json_int_t)(now_ms + HANDOVER_MS)));
+    const json_t *handover = json_object_get(b->handovers, identity);
+    const json_t *entry = json_object_get(handover, "entry");
+    bool expired = jsonr_get_integer(handover, "ends_ms") <= now_ms;
+    /* An expired handover is remembered while Consul has the instance, so that it is not
+     * repeated. */
+    if (status_of(ours) != CATALOG_CRITICAL || find_check(ours, "Type", "maintenance") ||
+        !has_confman_agent(b, entry) || (expired && !theirs)) {
+        json_object_del(b->handovers, identity);
+        return NULL;
+    }
+    return expired ? NULL : entry;
+}
+
+static void decide(struct bridge *b, const char *identity)
+{
+    json_t *theirs = json_object_get(b->plans[CONSUL].originals, identity);
+    json_t *imported = json_object_get(b->plans[CONFMAN].imported, identity);
+    const json_t *ours = json_object_get(b->plans[CONFMAN].originals, identity);
+    const json_t *handed_over = track_handover(b, identity, theirs, ours);
+    enum catalog_status in_consul = status_of(theirs), here = status_of(ours);
+    if (handed_over) {
+        want(b, CONSUL, handed_over, theirs);
+        want(b, CONFMAN, handed_over, imported);
+    } else if (here != CATALOG_CRITICAL && find_check(theirs, "CheckID", CONSUL_HOST_CHECK)) {
+        want(b, CONSUL, ours, theirs);
+    } else if (ours && (!theirs || here < in_consul)) {
+        want(b, CONSUL, ours, NULL);
+    } else if (theirs && (!ours || in_consul < here)) {
+        want(b, CONFMAN, theirs, imported);
     }
 }
 
 static void decide_all(struct bridge *b)
 {
-    json_t *theirs = b->plans[CONSUL].originals, *ours = b->plans[CONFMAN].originals, *value;
+    json_t *all = json_copy(b->handovers), *value;
     const char *identity;
-    void *next;
-    json_object_foreach(theirs, identity, value)
-        decide(b, identity, value, json_object_get(ours, identity));
-    json_object_foreach(ours, identity, value)
-    {
-        if (!json_object_get(theirs, identity))
-            decide(b, identity, NULL, value);
-    }
-    json_object_foreach_safe(b->handovers, next, identity, value)
-    {
-        if (!json_object_get(theirs, identity))
-            json_object_del(b->handovers, identity);
-    }
+    json_object_update(all, b->plans[CONSUL].originals);
+    json_object_update(all, b->plans[CONFMAN].originals);
+    json_object_foreach(all, identity, value) decide(b, identity);
+    json_decref(all);
 }
 
 /* ---- writing ---- */
@@ -392,7 +395,7 @@ static int check_move_is_over(struct bridge *b)
     json_object_foreach(p->copies, place, copy)
     {
         const char *identity = identity_of(b, copy);
-        if (status_of(copy, true) != CATALOG_CRITICAL && !json_object_get(p->originals, identity) &&
+        if (status_of(copy) != CATALOG_CRITICAL && !json_object_get(p->originals, identity) &&
             !json_object_get(p->imported, identity))
             status = cli_error(EXIT_REFUSED, "sync consul: %s is registered only in Consul",
                                terminal_escape_single_line(place));
