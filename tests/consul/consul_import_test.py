@@ -358,7 +358,10 @@ class ImportTest(DiscoveryTest):
         self.assertEqual(self.call("GET", "kv/deleted")[0], 404)
         self.assertEqual([acquires(key) for key in ("deleted", "kept", "released")],
                          [True, False, True])
-        self.assertEqual(len(self.must("GET", "session/list")), 2)
+        self.must("DELETE", "kv/kept")
+        s.paths["kv/"] = []
+        self.bring()
+        self.assertEqual([e["ID"] for e in self.must("GET", "session/list")], [session])
 
     def test_replace_deletes_the_keys_that_consul_no_longer_has(self):
         s = self.source

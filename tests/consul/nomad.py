@@ -146,8 +146,8 @@ def alone():
         token = give_token(node)
         log_path = os.path.join(folder, "log")
         with open(log_path, "w", encoding="utf-8") as log, \
-                subprocess.Popen([NOMAD, "agent", "-config", f.name], stdout=log,
-                                 stderr=log, env=dict(os.environ, CONSUL_HTTP_TOKEN=token)) as agent:
+                subprocess.Popen([NOMAD, "agent", "-config", f.name], stdout=log, stderr=log,
+                                 env=dict(os.environ, CONSUL_HTTP_TOKEN=token)) as agent:
             try:
                 story(node, folder, token)
             except AssertionError:

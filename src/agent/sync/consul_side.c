@@ -201,21 +201,33 @@ static bool read_services(struct side *s, json_t *names, const json_t *checks, b
     return ok;
 }
 
+/* A token without permissions gets empty lists, which must not be taken for an empty catalog. The
+ * servers themselves are always registered. They are read last, because the token can lose its
+ * permissions while the other services are read. */
+static bool sees_servers(struct side *s)
+{
+    bool changed;
+    side_forget(s, CATALOG_MEMBERS);
+    bool listed = json_object_get(s->services, CATALOG_MEMBERS);
+    uint64_t stamp =
+        (uint64_t)jsonr_get_integer(json_object_get(s->services, CATALOG_MEMBERS), "stamp");
+    if (listed && !read_service(s, CATALOG_MEMBERS, stamp, &changed))
+        return false;
+    if (json_array_size(json_object_get(json_object_get(s->services, CATALOG_MEMBERS), "entries")))
+        return true;
+    snprintf(s->why, sizeof(s->why),
+             "it does not list the service \"" CATALOG_MEMBERS "\"; the token needs write on "
+             "all services and nodes");
+    json_object_clear(s->services);
+    return false;
+}
+
 bool side_read(struct side *s, bool *changed)
 {
     json_t *names = NULL, *checks = NULL;
     bool ok = side_ask(s, "/v1/health/state/any?consistent", NULL, &checks) == 200 &&
               side_ask(s, "/v1/catalog/services?consistent", NULL, &names) == 200 &&
-              read_services(s, names, checks, changed);
-    /* A token without permissions gets empty lists, which must not be taken for an empty catalog.
-     * The servers themselves are always registered. */
-    const json_t *servers = json_object_get(s->services, CATALOG_MEMBERS);
-    if (ok && !json_array_size(json_object_get(servers, "entries"))) {
-        snprintf(s->why, sizeof(s->why),
-                 "it does not list the service \"" CATALOG_MEMBERS "\"; the token needs write on "
-                 "all services and nodes");
-        ok = false;
-    }
+              read_services(s, names, checks, changed) && sees_servers(s);
     if (!ok)
         disconnect(s);
     json_decref(names);

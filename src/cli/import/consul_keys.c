@@ -10,17 +10,31 @@
 #include "cli/import/consul_int.h"
 #include "cli/output.h"
 
-/* Returns the ID of the import's session that locks this key of confman, or an empty span. */
-static struct span own_session(struct migration *m, const struct jdoc *entry)
+/* Returns the set of the IDs of the sessions that earlier imports have created. */
+static json_t *list_own_sessions(struct migration *m)
 {
-    struct span id = jdoc_get_text(entry, "Session");
-    if (!id.len)
-        return id;
-    const struct jdoc *found = migration_fetch_from_confman_cluster(
-        m, MOVE_CONSUL, "/v1/session/info/%s", migration_url_escape(m, id));
-    return found->n && span_is(jdoc_get_text(&found->items[0], "Name"), MIGRATION_SESSION)
-               ? id
-               : SPAN_NONE;
+    const struct jdoc *all =
+        migration_fetch_from_confman_cluster(m, MOVE_CONSUL, "/v1/session/list");
+    json_t *own = json_object();
+    for (uint32_t i = 0; i < all->n; i++)
+        if (span_is(jdoc_get_text(&all->items[i], "Name"), MIGRATION_SESSION))
+            json_object_set_new(own, migration_format_field_for_display(m, &all->items[i], "ID"),
+                                json_true());
+    return own;
+}
+
+static const char *session_of(struct migration *m, const struct jdoc *entry)
+{
+    return migration_format_field_for_display(m, entry, "Session");
+}
+
+static struct migration_write end_of_session(struct migration *m, const char *action,
+                                             const char *name, const char *id)
+{
+    const char *path =
+        arena_format(m->arena, "/v1/session/destroy/%s", migration_url_escape(m, span_text(id)));
+    return (struct migration_write){ action, "lock",           name, MOVE_CONSUL, "PUT",
+                                     path,   .body = SPAN_NONE };
 }
 
 static struct migration_write write_of(struct migration *m, const char *action, const char *method,
@@ -56,7 +70,7 @@ static void warn_about_lock(struct migration *m, const char *name, const struct 
                        name, node);
 }
 
-static void plan_key(struct migration *m, const struct jdoc *entry)
+static void plan_key(struct migration *m, const struct jdoc *entry, const json_t *own)
 {
     struct migration_write w = write_of(m, "create", "PUT", entry);
     struct span key = jdoc_get_text(entry, "Key"), value = jdoc_get_text(entry, "Value");
@@ -75,7 +89,7 @@ static void plan_key(struct migration *m, const struct jdoc *entry)
     const struct jdoc *old = found->n ? &found->items[0] : NULL;
     bool locked = jdoc_get_text(entry, "Session").len,
          locked_here = jdoc_get_text(old, "Session").len;
-    bool by_client = locked_here && !own_session(m, old).len;
+    bool by_client = locked_here && !json_object_get(own, session_of(m, old));
     if (locked)
         warn_about_lock(m, w.name, entry, by_client);
     if (by_client) {
@@ -104,22 +118,17 @@ static void plan_key(struct migration *m, const struct jdoc *entry)
 static void plan_release(struct migration *m, const struct jdoc *entry, bool is_in_consul)
 {
     struct migration_write w = write_of(m, NULL, "DELETE", entry);
-    struct span session = own_session(m, entry);
-    if (!session.len)
-        return;
-    const char *destroy =
-        arena_format(m->arena, "/v1/session/destroy/%s", migration_url_escape(m, session));
+    struct migration_write end = end_of_session(m, "release", w.name, session_of(m, entry));
     if (!is_in_consul && !m->sees_everything) {
         migration_warn(m,
                        "lock %s stays held, because Consul may hide it from this token; use a "
                        "management token, or release it with PUT %s",
-                       w.name, destroy);
+                       w.name, end.path);
         return;
     }
     if (!is_in_consul)
         migration_add_write_to_plan(m, w);
-    migration_add_write_to_plan(m, (struct migration_write){ "release", "lock", w.name, MOVE_CONSUL,
-                                                             "PUT", destroy, .body = SPAN_NONE });
+    migration_add_write_to_plan(m, end);
 }
 
 /* Returns a JSON object that maps the name of each key to whether it is locked. */
@@ -153,19 +162,30 @@ void migration_add_keys_to_plan(struct migration *m)
                                "management token");
     const struct jdoc *all =
         migration_fetch_from_source(m, JDOC_ARRAY, "/v1/kv/%s?recurse&consistent", prefix);
+    json_t *own = list_own_sessions(m), *value;
+    const char *id;
     const struct jdoc *here =
-        migration_fetch_from_confman_cluster(m, MOVE_CONSUL, "/v1/kv/%s?recurse", prefix);
+        replaces || json_object_size(own)
+            ? migration_fetch_from_confman_cluster(m, MOVE_CONSUL, "/v1/kv/%s?recurse", prefix)
+            : &(struct jdoc){ .type = JDOC_NULL };
     json_t *in_consul = index_keys(all);
     for (uint32_t i = 0; i < all->n; i++)
-        plan_key(m, &all->items[i]);
+        plan_key(m, &all->items[i], own);
     for (uint32_t i = 0; replaces && i < here->n; i++)
         if (!find_key(in_consul, &here->items[i]) && !jdoc_get_text(&here->items[i], "Session").len)
             migration_add_write_to_plan(m, write_of(m, "delete", "DELETE", &here->items[i]));
     /* Locks are released last, so that their next holders find all keys up to date. */
     for (uint32_t i = 0; i < here->n; i++) {
         const json_t *locked = find_key(in_consul, &here->items[i]);
-        if (!json_is_true(locked))
+        if (json_object_del(own, session_of(m, &here->items[i])) == 0 && !json_is_true(locked))
             plan_release(m, &here->items[i], locked != NULL);
     }
+    /* The remaining sessions lock nothing, because a client has deleted their keys. */
+    json_object_foreach(own, id, value)
+    {
+        if (!prefix[0])
+            migration_add_write_to_plan(m, end_of_session(m, NULL, id, id));
+    }
+    json_decref(own);
     json_decref(in_consul);
 }

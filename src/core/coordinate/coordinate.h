@@ -27,6 +27,7 @@
 #define COORDINATE_ABOUT "confman/kv-about/"
 #define COORDINATE_LOCKS "confman/kv-lock/"
 #define COORDINATE_SESSIONS "confman/session/"
+#define COORDINATE_NODES "confman/session-node/" /* has no keys, only permissions */
 
 enum {
     COORDINATE_OPS_MAX = 64, /* operations per transaction */

@@ -3,7 +3,6 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/text.h"
-#include "core/keys/keys.h"
 #include "node/audit/audit.h"
 #include "node/call/encode.h"
 #include "node/call/filtered_list.h"
@@ -29,7 +28,7 @@ static struct span node_of(struct consul_query *q, struct span agent)
 static struct call_resource sessions_of_node(enum call_verb verb, struct span node,
                                              struct arena *arena)
 {
-    return call_acl_resource_for_key(verb, ARENA_JOIN(arena, keys_prefix(KEYS_SESSION_NODE), node));
+    return call_acl_resource_for_key(verb, ARENA_JOIN(arena, SPAN(COORDINATE_NODES), node));
 }
 
 static bool may_access_node_of(struct consul_query *q, enum call_verb verb,
@@ -400,8 +399,8 @@ static void drop_deletes_before_puts(struct consul_kv_plan *p)
 {
     size_t kept = 0;
     for (size_t i = 0; i < p->n_ops; i++) {
-        const struct kv_op *op = &p->ops[i], *next = i + 1 < p->n_ops ? op + 1 : NULL;
-        bool recreates = next && op->type == KV_OP_DELETE && !op->del.range_end.len &&
+        const struct kv_op *op = &p->ops[i], *next = op + 1;
+        bool recreates = i + 1 < p->n_ops && op->type == KV_OP_DELETE && !op->del.range_end.len &&
                          next->type == KV_OP_PUT && span_equal(op->del.key, next->put.key);
         if (!recreates)
             p->ops[kept++] = *op;
@@ -777,7 +776,7 @@ enum err consul_describe_session_request(struct call_request *request)
      * new one. */
     if (node.len ? call_may_access_list_item(request, other)
                  : auth_first_readable(n->machine.auth, request->user, other.key,
-                                       keys_prefix_end(KEYS_SESSION_NODE), &n->turn, &part)) {
+                                       kv_prefix_end(other.key, &n->turn), &n->turn, &part)) {
         struct call_resource *granted = ARENA_NEW(&q->owner->arena, struct call_resource);
         *granted = call_acl_resource_for_key(CALL_USER, q->resource.key);
         request->resources = granted;

@@ -207,7 +207,8 @@ static const struct cli_verb import_verbs[] = {
                    &opt_source_cacert, &opt_source_password_file } },
     { "consul URL", VERB_WRITES, import_from_external_system,
       .text = "import Consul's keys as configs. With --to, copy ACLs, keys, services and prepared "
-              "queries to confman's Consul API instead; --replace then deletes the keys that Consul lacks",
+              "queries to confman's Consul API instead; --replace then deletes the keys that "
+              "Consul lacks",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
