@@ -64,6 +64,7 @@ class SyncTest(DiscoveryTest):
 
     def test_copies_stay_while_a_side_is_away_or_hides_its_services(self):
         self.register(self.consul, "n1")
+        self.register(self.consul, "n3", name="..")
         sync = self.start()
         self.other.stop()
         sync.wait_for_log("stay as they are until Consul answers")

@@ -109,7 +109,7 @@ int side_ask(struct side *s, const char *path, json_t *body, json_t **out)
         return 0;
     }
     if (status && status != 200)
-        snprintf(s->why, sizeof(s->why), "HTTP %d: %s", status,
+        snprintf(s->why, sizeof(s->why), "%.*s: HTTP %d: %s", (int)strcspn(path, "?"), path, status,
                  terminal_escape_single_line(arena_text(s->scratch, answer)));
     return status;
 }
@@ -162,7 +162,7 @@ static bool read_service(struct side *s, const char *name, uint64_t stamp, bool 
     percent_encode(span_text(name), "", &path);
     buf_text(&path, "?consistent");
     int status = side_ask(s, arena_take_text(s->scratch, &path), NULL, &entries);
-    /* Consul lists some names, such as "..", that nobody can look up. */
+    /* Consul lists some names, such as "a//b", that nobody can look up. */
     if (status == 301 || status == 400)
         entries = json_array();
     if (!json_is_array(entries)) {
@@ -185,10 +185,12 @@ static bool read_services(struct side *s, json_t *names, const json_t *checks, b
     bool ok = true;
     json_object_foreach(names, name, value)
     {
-        /* The order of a service's tags varies, so only their number counts. */
+        /* The order of a service's tags varies, so only their number counts. A name that has only
+         * dots cannot be part of a URL. */
         uint64_t stamp =
             (uint64_t)(jsonr_get_integer(stamps, name) ^ jsonr_get_integer(stamps, ""));
-        ok = ok && (!name[0] || read_service(s, name, stamp + json_array_size(value), changed));
+        ok = ok && (!name[strspn(name, ".")] ||
+                    read_service(s, name, stamp + json_array_size(value), changed));
     }
     json_object_foreach_safe(s->services, next, name, value)
     {
