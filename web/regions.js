@@ -341,9 +341,15 @@ async function restoreAll(writes) {
   /** @type {Map<string, {stamp?: string} | false>} */
   const restored = new Map();
   let done = 0;
+  let dropped = 0;
   for (const c of deletionsLast(writes)) {
     const earlier = restored.get(c.key);
     if (c.kind !== "key" || earlier === false) continue;
+    if (c.internal) {
+      await call("DELETE", `/v1/conflicts/${c.id}?region=*`);
+      dropped++;
+      continue;
+    }
     try {
       const force = Boolean(earlier) && !c.may_undo_revocation;
       const query = queryOf({ region: "*", force, unchanged_since: earlier?.stamp });
@@ -354,7 +360,7 @@ async function restoreAll(writes) {
       restored.set(c.key, false);
     }
   }
-  note(`Restored: ${done}. Left for review: ${writes.length - done}.`);
+  note(`Restored: ${done}. Left for review: ${writes.length - done - dropped}.`);
 }
 
 /** @param {string} region */

@@ -343,6 +343,6 @@ class RegionsTest(RotationCase):
         self.assertEqual({c["key"] for c in conflicts},
                          {"confman/secret/secret/db", "confman/database/rotation/secret/secret/db"})
         for c in conflicts:
-            self.assertIn("confman rotation", self.us.cli("region", "restore", c["id"], "--force",
-                                                          status=1))
+            self.assertIn("never restored" if c.get("internal") else "confman rotation",
+                          self.us.cli("region", "restore", c["id"], "--force", status=1))
         self.assertTrue(self.works(self.login()))

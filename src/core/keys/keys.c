@@ -1,15 +1,17 @@
 /* Looks up confman's reserved key prefixes (keys.def) and the rules that apply to each. */
 #include "core/keys/keys.h"
 #include "base/check.h"
+#include "base/text.h"
 
 const struct keys_row keys_rows[KEYS_COUNT] = {
-#define KEYS(NAME, prefix, history, who, raw, region, since, text)                                 \
+#define KEYS(NAME, prefix, history, who, raw, region, since, internal, text)                       \
     { { (const uint8_t *)(prefix), sizeof(prefix) - 1 },                                           \
       history,                                                                                     \
       KEYS_WHO_##who,                                                                              \
       since,                                                                                       \
       KEYS_REGION_##region,                                                                        \
-      KEYS_RAW_##raw },
+      KEYS_RAW_##raw,                                                                              \
+      internal },
 #include "core/keys/keys.def"
 #undef KEYS
 };
@@ -64,6 +66,25 @@ bool keys_access_rule_applies_to_key(struct span key, enum keys_access_rule rule
 {
     const struct keys_row *row = row_of(key);
     return row && row->who == rule && level >= row->since;
+}
+
+static bool matches(struct span name, struct span pattern)
+{
+    size_t fixed = pattern.len - 1;
+    if (pattern.data[fixed] == '*')
+        return span_starts(name, span_of(pattern.data, fixed));
+    if (pattern.data[0] == '*' && name.len >= fixed)
+        return span_equal(span_from(name, name.len - fixed), span_from(pattern, 1));
+    return span_equal(name, pattern);
+}
+
+bool keys_is_internal(struct span key)
+{
+    const struct keys_row *row = row_of(key);
+    for (struct span patterns = span_text(row ? row->internal : ""); patterns.len;)
+        if (matches(span_from(key, row->prefix.len), span_cut(&patterns, ' ')))
+            return true;
+    return false;
 }
 
 enum keys_protection keys_get_range_protection_level(struct span key, struct span end)

@@ -7,7 +7,7 @@
 #include "base/span.h"
 
 enum keys_prefix_id {
-#define KEYS(NAME, prefix, history, who, raw, region, since, text) KEYS_##NAME,
+#define KEYS(NAME, prefix, history, who, raw, region, since, internal, text) KEYS_##NAME,
 #include "core/keys/keys.def"
 #undef KEYS
     KEYS_COUNT
@@ -43,6 +43,7 @@ struct keys_row {
     uint8_t who, since;
     uint8_t region; /* enum keys_region */
     uint8_t raw;    /* enum keys_protection */
+    const char *internal;
 };
 extern const struct keys_row keys_rows[KEYS_COUNT];
 
@@ -76,6 +77,9 @@ int keys_find_reserved_prefix(struct span key);
 /* True if the access rule `rule` applies to the key at the given cluster version. */
 bool keys_access_rule_applies_to_key(struct span key, enum keys_access_rule rule,
                                      unsigned cluster_version);
+
+/* True if the server keeps this record for itself (see keys.def). */
+bool keys_is_internal(struct span key);
 
 /* Returns the strictest protection of any key in [key, end), whether it exists or not. As in etcd's
  * API, an empty `end` means `key` alone, and "\0" means all keys from `key` on. */

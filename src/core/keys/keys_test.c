@@ -134,3 +134,17 @@ TEST(keys_of_other_regions)
         EXPECT(row >= 0 && keys_rows[row].region == rows[i].region);
     }
 }
+
+TEST(keys_internal_records)
+{
+    EXPECT(keys_is_internal(SPAN("confman/rollout-state/1")));
+    EXPECT(keys_is_internal(SPAN("confman/fence")));
+    EXPECT(keys_is_internal(SPAN("confman/database/lease/a")));
+    EXPECT(keys_is_internal(SPAN("confman/draft/1/state")));
+    EXPECT(keys_is_internal(SPAN("confman/vault/mounts")));
+    EXPECT(!keys_is_internal(SPAN("confman/vault/mounts2")));
+    EXPECT(!keys_is_internal(SPAN("confman/database/server/a")));
+    EXPECT(!keys_is_internal(SPAN("confman/draft/1")));
+    EXPECT(!keys_is_internal(SPAN("confman/config/default/state")));
+    EXPECT(!keys_is_internal(SPAN("orders/state")));
+}

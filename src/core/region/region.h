@@ -183,6 +183,7 @@ uint64_t region_add_record_to_chain_hash(uint64_t previous_hash, struct span rec
 
 /* ---- the replication state of a state machine ---- */
 
+struct kv;
 struct kv_version;
 struct regions; /* see table.h */
 struct region_state;
@@ -356,6 +357,12 @@ struct region_conflict {
 /* Decodes the value of a conflict key. Spans point into it or the arena. May return ERR_CORRUPT. */
 enum err region_conflict_decode(struct span bytes, struct arena *arena,
                                 struct region_conflict *out) MUST_CHECK;
+
+/* True if the losing write holds nothing of a user's, so that it is discarded and never restored.
+ * It is then one of the server's own records (keys_is_internal), or the re-encryption of a secret
+ * whose versions and settings are all in `kv`. */
+bool region_conflict_is_internal(const struct kv *kv, const struct region_conflict *c,
+                                 struct arena *arena);
 
 /* Returns the value to write when the losing write of conflict `c` is restored. That is the lost
  * value, except that secret versions which have been destroyed since then stay destroyed.

@@ -3,7 +3,6 @@
  * write. */
 #include "base/format.h"
 #include "core/keys/keys.h"
-#include "core/database/database.h"
 #include "core/mount/mount.h"
 #include "core/secret/secret.h"
 #include "core/txn/txn.h"
@@ -177,6 +176,8 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
         write_summary(call, w, c->key, c->value);
     }
     jsonw_put_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
+    if (region_conflict_is_internal(call->node->machine.kv, c, &call->arena))
+        jsonw_put_bool(w, "internal", true);
     if (region_restore_may_unrevoke(c))
         jsonw_put_bool(w, "may_undo_revocation", true);
     const struct kv_version *now = is_key ? kv_get(call->node->machine.kv, c->key, 0) : NULL;
@@ -312,9 +313,6 @@ static void refuse_superseded(struct call *call)
     if (takes_operations(call->node->machine.regions, key))
         why = "this operation may have been repeated since the conflict; check the current value, "
               "and use force to apply the operation to it";
-    else if (span_starts(key, keys_prefix(KEYS_MESH_CA)))
-        why = "the region rewrites this internal record itself, and certificate revocations are "
-              "restored separately: discard the conflict";
     call_refuse_http(call, ERR_PRECONDITION, why);
 }
 
@@ -441,9 +439,6 @@ static bool is_mount_record(const struct region_conflict *c)
 /* Returns why a write cannot be restored even with force, or NULL. */
 static const char *restore_refusal(struct call *call, const struct region_conflict *c)
 {
-    if (span_starts(c->key, SPAN(DATABASE_ROTATIONS)))
-        return "restoring this write would bring back passwords that the database may no longer "
-               "have: discard the conflict, and use confman rotation set if a setting was lost";
     if (!is_mount_record(c))
         return secrets_why_rotation_forbids(call->node, c->key);
     struct mount_table table = mount_table_read(call->node->machine.kv, &call->arena);
@@ -497,12 +492,10 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
 }
 
 /* True if the conflict `c` needs no restore of its own, because restoring its Vault mount rewrites
- * the key anyway. That holds for two kinds of bookkeeping key: the mount table's internal keys, and
- * existing entries of the index of auth methods by accessor. */
+ * the key anyway. That holds for existing entries of the index of auth methods by accessor. */
 static bool is_restored_with_mount(const struct kv *kv, const struct region_conflict *c)
 {
-    return mount_key_is_internal(c->key) ||
-           (mount_is_accessor_index_key(c->key) && !c->lost.deleted && kv_get(kv, c->key, 0));
+    return mount_is_accessor_index_key(c->key) && !c->lost.deleted && kv_get(kv, c->key, 0);
 }
 
 static struct span value_to_restore(const struct machine *m, const struct conflict *c,
@@ -635,6 +628,10 @@ static void restore(struct call *call, const struct region_conflict *c)
     if (c->space != REGION_KEY) {
         call_refuse_http(call, ERR_BAD_REQUEST,
                          "users and roles cannot be restored from a conflict: change them again");
+    } else if (region_conflict_is_internal(m->kv, c, &call->arena)) {
+        call_refuse_http(call, ERR_PRECONDITION,
+                         "this is an internal record of the server, which is never restored: "
+                         "discard the conflict");
     } else if (would_replace_cluster_ca(m, c)) {
         call_refuse_http(call, ERR_PRECONDITION,
                          "restoring this write would replace the cluster CA, and lock out members "

@@ -314,7 +314,7 @@ static int review(const struct options *o, bool restore)
     move_to_front(found, SECRET_MESH, false);
     move_to_front(found, SECRET_SEAL "/", false);
     move_to_front(found, SECRET_SEAL, true);
-    size_t left = 0, all = json_array_size(found);
+    size_t left = 0, dropped = 0, all = json_array_size(found);
     if (!status && !all && !incomplete)
         cli_error(
             EXIT_DONE,
@@ -326,15 +326,21 @@ static int review(const struct options *o, bool restore)
     }
     for (size_t i = 0; !status && i < all; i++) {
         const json_t *c = json_array_get(found, i);
-        if (restore ? restore_write(o, c, outcomes, &incomplete) : discard_write(o, c, &incomplete))
+        bool drops = restore && jsonr_get_bool(c, "internal");
+        if (restore && !drops ? restore_write(o, c, outcomes, &incomplete)
+                              : discard_write(o, c, &incomplete)) {
+            dropped += drops;
             continue;
+        }
         fprintf(stderr, "left for review: %s\n",
                 terminal_escape_single_line(jsonr_get_string(c, "key")));
         left++;
     }
+    if (dropped)
+        fprintf(stderr, "internal records of the server, discarded: %zu\n", dropped);
     if (!status)
         printf(o->json ? "{\"%s\":%zu,\"left\":%zu}\n" : "%s: %zu, left: %zu\n",
-               restore ? "restored" : "discarded", all - left, left);
+               restore ? "restored" : "discarded", all - left - dropped, left);
     json_decref(found);
     json_decref(outcomes);
     return status ? status : left || incomplete;

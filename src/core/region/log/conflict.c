@@ -8,6 +8,7 @@
 #include "core/region/repair/reshare.h"
 #include "core/region/typed/typed.h"
 #include "core/secret/keyring.h"
+#include "core/secret/secret.h"
 #include "wire/json/json.h"
 
 static void write_hex(struct jsonw *w, const char *name, uint64_t v)
@@ -353,4 +354,30 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena, struct r
     out->key = arena_take(arena, &key);
     json_decref(line);
     return good ? ERR_OK : ERR_CORRUPT;
+}
+
+static bool is_mere_reencryption(const struct kv *kv, const struct region_conflict *c,
+                                 struct arena *arena)
+{
+    const struct kv_version *stored = kv_get(kv, c->key, 0);
+    if (!stored || !span_starts(c->key, keys_prefix(KEYS_SECRET)) ||
+        !(span_is(c->lost.author, "server") || span_starts(c->lost.author, SPAN("server for "))))
+        return false;
+    struct secret *now = ARENA_NEW(arena, struct secret), *lost = ARENA_NEW(arena, struct secret);
+    if (secret_read(kv_value(stored), now) != ERR_OK || secret_read(c->value, lost) != ERR_OK)
+        return false;
+    for (const struct secret_version *v = lost->versions; v < lost->versions + lost->n; v++) {
+        const struct secret_version *same = secret_find(now, v->number);
+        if (!same || same->created_ms != v->created_ms || same->deleted_ms != v->deleted_ms ||
+            same->destroyed != v->destroyed)
+            return false;
+    }
+    return secret_has_same_settings(now, lost);
+}
+
+bool region_conflict_is_internal(const struct kv *kv, const struct region_conflict *c,
+                                 struct arena *arena)
+{
+    return c->space == REGION_KEY &&
+           (keys_is_internal(c->key) || is_mere_reencryption(kv, c, arena));
 }
