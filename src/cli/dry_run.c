@@ -69,10 +69,9 @@ enum dry_run_action dry_run_classify_http(const char *method, const char *path, 
                                                 "/v1/txn", NULL };
     /* Routes on which every server release either honors or rejects ?dry_run, and never ignores
      * it. */
-    static const char *const honored[] = { "/v1/rollback",  "/v1/import",
-                                           "/v1/rollouts?", "/v1/environments/",
-                                           "/v1/regions/",  "/v1/projects/",
-                                           "/v1/promote",   NULL };
+    static const char *const honored[] = { "/v1/rollback",      "/v1/import",   "/v1/rollouts?",
+                                           "/v1/environments/", "/v1/regions/", "/v1/projects/",
+                                           "/v1/promote",       "/v1/regions:", NULL };
     static const char *const with_field[] = { "/v1/vault/sys/import/", NULL };
     if (!state.options || space_separated_list_contains("GET HEAD LIST", method) ||
         span_starts(span_text(path), SPAN(DRY_RUN_PATH_PREFIX "/")))

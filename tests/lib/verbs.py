@@ -262,6 +262,8 @@ region withdraw
 region accept-clock
 region restamp
 region rejoin
+region failover eu
+region recover
 region add eu
 snapshot save backup
 seal status

@@ -83,6 +83,8 @@ void region_warn_about_unreachable_regions(const json_t *answer);
 /* Prints the stored write conflicts that would disappear if a region failed permanently.
  * `data_loss_report` is the server's response to `region what-if-lost`. */
 int cli_print_local_conflicts(const struct options *o, const json_t *data_loss_report);
+int region_run_failover(const struct options *o, struct arena *arena);
+int region_run_recover(const struct options *o, struct arena *arena);
 int region_restore_all_conflicts(const struct options *o, struct arena *arena);
 int region_discard_all_conflicts(const struct options *o, struct arena *arena);
 void cli_print_service_instance(const json_t *instance); /* prints one instance as a line */

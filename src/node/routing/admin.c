@@ -141,6 +141,8 @@ static void run_here(struct call *call)
         regions_respond_with_status_json(call);
     else if (verb == REGIONS_WHAT_IF_LOST)
         regions_handle_loss_preview(call);
+    else if (verb == REGIONS_FAILOVER)
+        region_failover_handle_rest(call);
     else
         run_task(call);
 }
@@ -234,12 +236,16 @@ static void dispatch(struct call *call)
     const struct region_rest_request *a = call->rest->regions;
     struct node *n = call->node;
     struct routing_call_state *x = routing_get_call_state(call);
-    struct span actor = actor_of(n->machine.regions, a);
+    struct span actor = a->verb == REGIONS_FAILOVER ? a->name : actor_of(n->machine.regions, a);
     bool here = span_equal(actor, regions_local_name(n->machine.regions));
     if (!here && region_find_index_by_name(regions_current_table(n->machine.regions), actor) < 0)
         routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(actor));
+    else if (call->waiter.dry_run && a->verb >= REGIONS_FAILOVER)
+        call_answer_dry_run(call, "the plan, which ?dry_run=true returns", NULL);
     else if (call->waiter.dry_run)
         answer_dry_run(call, here);
+    else if (a->verb == REGIONS_RECOVER)
+        region_recover_handle_rest(call);
     else if (here && (replica_is_leader(n) || !replica_leader_id(n)))
         run_here(call);
     else

@@ -513,7 +513,15 @@ static void write_loser(struct call *call, const struct region_conflict *c)
         call, c, value_to_restore(&call->node->machine, call->regional->restoring, &call->arena));
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
     t->arena = &call->arena;
-    txn_require_unchanged(t, kv, c->key);
+    /* An operation such as {"add": 5} must not be applied twice, so its record goes with it. */
+    struct span record = call->regional->restoring->name;
+    bool is_operation = !c->lost.deleted && takes_operations(call->node->machine.regions, c->key);
+    if (is_operation && kv_get(kv, record, 0)) {
+        txn_require_unchanged(t, kv, record);
+        txn_delete(t, record, SPAN_NONE);
+    }
+    if (!is_operation || !call->rest->regions->force)
+        txn_require_unchanged(t, kv, c->key);
     conflict_back_up_keyring_before_restore(call, c, t);
     if (c->lost.deleted)
         txn_delete(t, c->key, SPAN_NONE);

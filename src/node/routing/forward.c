@@ -283,6 +283,65 @@ void forward_call_to_region(struct routing_call_state *routing, struct span regi
     forward_http_request_to_target_region(routing, &r, proven_user(call, &who), timeout_ms);
 }
 
+void forward_step(struct call *call, struct span region, const char *method, const char *target,
+                  struct span body, void (*answered)(struct routing_call_state *routing))
+{
+    struct routing_call_state *x = routing_get_call_state(call);
+    struct request who = { .type = REQUEST_TXN };
+    struct http_request r = { .method = span_text(method),
+                              .query = span_text(target),
+                              .body = body };
+    uint8_t hash[BEARER_HASH];
+    enum err e = login_set_request_author(call, &who);
+    if (e != ERR_OK) {
+        call_end(call, e);
+        return;
+    }
+    r.path = span_cut(&r.query, '?');
+    /* Each step is a request of its own: it shares no idempotency key, session or hop count. */
+    x->has_id = x->step_key.len > 0;
+    login_hash_secret(x->step_key, hash);
+    memcpy(x->id, hash, sizeof(x->id));
+    x->step_key = SPAN_NONE;
+    x->hops = 0;
+    x->session = (struct session_tokens){ 0 };
+    x->target =
+        span_equal(region, regions_local_name(call->node->machine.regions)) ? SPAN_NONE : region;
+    x->answered = answered;
+    forward_http_request_to_target_region(x, &r, proven_user(call, &who),
+                                          call->rest->regions->wait_ms + FORWARD_MS);
+}
+
+bool forward_step_succeeded(const struct routing_call_state *routing)
+{
+    return routing->answer && routing->answer->status / 100 == 2;
+}
+
+static bool is_never_ready(struct routing_call_state *x)
+{
+    (void)x;
+    return false;
+}
+
+static void on_paused(struct routing_call_state *x)
+{
+    if (x->call->node->state.stopping)
+        call_end(x->call, ERR_STOPPED);
+    else
+        x->answered(x);
+}
+
+void forward_pause(struct routing_call_state *routing,
+                   void (*then)(struct routing_call_state *routing))
+{
+    enum { PAUSE_MS = 100 };
+    routing->answered = then;
+    if (routing->call->node->state.federation->waiting.n >= CALLS_MAX)
+        call_end(routing->call, ERR_TOO_MANY_REQUESTS);
+    else
+        routing_wait_until(routing, is_never_ready, PAUSE_MS, on_paused);
+}
+
 /* Checks that the credential of a forwarded blocking query has not expired or been revoked. The
  * region that runs the query cannot check this, because it knows only the caller's name. */
 static enum err recheck_caller(struct call *call)

@@ -95,6 +95,7 @@ struct routing_call_state {
     bool has_id, proposed;
     uint8_t id[REGION_REQUEST_BYTES];
     struct span id_key;               /* the idempotency key that id was derived from */
+    struct span step_key;             /* the idempotency key of the next forward_step, or empty */
     bool from_here;                   /* forwarded by a member of this region */
     struct span conflict;             /* the conflict to restore in the home region */
     const struct conflict *restoring; /* The decoded conflict that this call restores. */
@@ -269,6 +270,14 @@ void forward_http_request_to_target_region(struct routing_call_state *routing,
 void forward_call_to_region(struct routing_call_state *routing, struct span region,
                             int64_t timeout_ms,
                             void (*answered)(struct routing_call_state *routing));
+/* Sends one step of a request that consists of several, on behalf of its caller. `target` is a path
+ * and a query. The step runs on this member if `region` is empty or this region's name. */
+void forward_step(struct call *call, struct span region, const char *method, const char *target,
+                  struct span body, void (*answered)(struct routing_call_state *routing));
+bool forward_step_succeeded(const struct routing_call_state *routing);
+/* Calls `then` after a moment, for a step that polls. */
+void forward_pause(struct routing_call_state *routing,
+                   void (*then)(struct routing_call_state *routing));
 void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
                          void (*done)(struct call *call, enum err e, const struct http_answer *a));
 /* Ends the forwarded blocking queries whose credential is no longer valid. */
@@ -342,7 +351,7 @@ bool mass_delete_enforce_limit_for_call(struct routing_call_state *routing, stru
                                         const struct region_verdict *verdict);
 void mass_delete_free_per_caller_counters(struct node *n);
 
-/* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
+/* ---- admin.c, status.c, traffic.c, conflicts.c, failover.c, recover.c: REST handlers ---- */
 
 /* If `e` is ERR_REGION_UNKNOWN because the request names this region after its removal, rejects the
  * call with that explanation and returns true. */
@@ -352,6 +361,8 @@ void regions_handle_loss_preview(struct call *call);
 void routing_handle_geodns_explain_request(struct call *call);
 void routing_handle_balancer_check(struct call *call);
 void region_conflicts_handle_rest(struct call *call);
+void region_failover_handle_rest(struct call *call);
+void region_recover_handle_rest(struct call *call);
 
 /* ---- conflicts_keyring.c ---- */
 

@@ -25,6 +25,8 @@ static const struct action {
       { "prefix", "policy", "regions", "webhook", "force" } },
     { ROUTE_REGIONS_ACTION, "POST", "unshare", REGIONS_UNSHARE, { "prefix" } },
     { ROUTE_REGIONS_ACTION, "POST", "home", REGIONS_HOME, { "prefix", "region", "force" } },
+    { ROUTE_REGIONS_ACTION, "POST", "failover", REGIONS_FAILOVER, { "region", "from" } },
+    { ROUTE_REGIONS_ACTION, "POST", "recover", REGIONS_RECOVER, { "from" } },
     { ROUTE_REGIONS_ACTION, "POST", "withdraw", REGIONS_WITHDRAW, { NULL } },
     { ROUTE_REGIONS_ACTION, "POST", "restamp", REGIONS_RESTAMP, { NULL } },
     { ROUTE_REGIONS_ACTION, "POST", "repair", REGIONS_REPAIR, { "region" } },
@@ -132,7 +134,8 @@ static enum err parse_scope(const struct request_parser *r, struct span value)
 static bool takes_force(enum region_verb verb)
 {
     return verb == REGIONS_REMOVE || verb == REGIONS_DRAIN || verb == REGIONS_SHARE ||
-           verb == REGIONS_RESTORE || verb == REGIONS_HOME || verb == REGIONS_REJOIN;
+           verb == REGIONS_RESTORE || verb == REGIONS_HOME || verb == REGIONS_REJOIN ||
+           verb == REGIONS_FAILOVER;
 }
 
 static enum err parse_action_param(const struct request_parser *r, struct span name,
@@ -153,7 +156,7 @@ static enum err parse_action_param(const struct request_parser *r, struct span n
     if (span_is(name, "unchanged_since") && a->verb == REGIONS_RESTORE)
         return parse_number(r, value, INT64_MAX, &a->unchanged_since,
                             "unchanged_since must be the stamp that an earlier restore returned");
-    if (span_is(name, "dry_run") && a->verb == REGIONS_ADD) {
+    if (span_is(name, "dry_run") && (a->verb == REGIONS_ADD || a->verb >= REGIONS_FAILOVER)) {
         *r->detail = "dry_run must be true or false";
         return query_parse_bool(value, &a->dry_run);
     }
@@ -212,6 +215,8 @@ static enum err read_body_fields(const struct request_parser *r, const struct jd
     if (e == ERR_OK)
         e = change_text(body, "region", REGION_NAME_MAX, r->arena, &a->name, r->detail);
     if (e == ERR_OK)
+        e = change_text(body, "from", REGION_NAME_MAX, r->arena, &a->from, r->detail);
+    if (e == ERR_OK)
         e = change_text(body, "policy", REGION_NAME_MAX, r->arena, &policy, r->detail);
     if (e == ERR_OK)
         e = change_text(body, "webhook", REGION_URL_MAX, r->arena, &a->webhook, r->detail);
@@ -265,6 +270,8 @@ enum err rest_parse_regions_request(const struct http_request *http, struct aren
         return e;
     *detail = NULL;
     a->wait_ms += a->drill_s * 1000;
-    bool named = c->route == ROUTE_REGION || a->verb == REGIONS_HOME;
+    bool named = c->route == ROUTE_REGION || a->verb == REGIONS_HOME || a->verb == REGIONS_FAILOVER;
+    if (a->from.len && !region_name_is_valid(a->from))
+        return ERR_REGION_NAME;
     return named && !region_name_is_valid(a->name) ? ERR_REGION_NAME : ERR_OK;
 }

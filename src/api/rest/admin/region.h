@@ -29,6 +29,8 @@ enum region_verb {
     REGIONS_WITHDRAW,
     REGIONS_ACCEPT_CLOCK,
     REGIONS_RESTAMP,
+    REGIONS_FAILOVER, /* this verb and the next are sequences of other requests */
+    REGIONS_RECOVER,
 };
 
 enum {
@@ -50,6 +52,8 @@ enum conflict_scope { CONFLICTS_HERE, CONFLICTS_ANY, CONFLICTS_ALL };
 struct region_rest_request {
     enum region_verb verb;
     struct span name; /* a region name or a conflict id */
+    /* The region whose prefixes REGIONS_FAILOVER moves, or whose side REGIONS_RECOVER keeps. */
+    struct span from;
     /* The key prefix to share, to move to another home region, or to filter conflicts by. */
     struct span prefix;
     struct span *list; /* Peer addresses for REGIONS_ADD, or region names for REGIONS_SHARE. */

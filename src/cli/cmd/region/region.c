@@ -330,6 +330,9 @@ static const struct cli_option opt_rejoin_from = {
     .text = "after a split, selects which side's data to keep. Give "
             "the name of any region on that side"
 };
+static const struct cli_option opt_failover_from = {
+    "from", OPTION_TEXT, "NAME", .text = "move the prefixes of this region, and of no other"
+};
 static const struct cli_option opt_rejoin_force = {
     "force", OPTION_FLAG,
     .text = "make this standby cluster the region's active cluster, even if the old cluster still "
@@ -356,6 +359,17 @@ static const struct cli_option opt_region = {
 static const struct cli_verb region_verbs[] = {
     { "status", VERB_READS, .method = "GET", .path = "/v1/regions", .print = print_status,
       .text = "show the regions with their lag, shared prefixes and alarms" },
+    { "failover TO", VERB_WRITES, region_run_failover, .method = "POST",
+      .path = "/v1/regions:failover?force", .body = "{region=$1, from}", .confirms = true,
+      .text = "make TO the home of every prefix of a lost region, after showing what may be lost. "
+              "If no region is lost, TO takes over from the home of confman/, and nothing is lost",
+      .options = { &opt_failover_from, &opt_home_force, &opt_dry_run },
+      .risk = "Writes that the old home has not replicated will need a review." },
+    { "recover", VERB_WRITES, region_run_recover, .method = "POST", .path = "/v1/regions:recover",
+      .body = "{from}", .confirms = true,
+      .text = "bring this region back, add lost increments to their counters, and offer lost "
+              "configs and flags as drafts",
+      .options = { &opt_rejoin_from, &opt_dry_run } },
     { "add NAME", VERB_WRITES, .method = "PUT", .path = "/v1/regions/$1?dry_run",
       .body = "{peers=--peer}?", .print = print_done, .patient = true,
       .text = "make this cluster the first region and call it NAME, or add the cluster at --peer "

@@ -1,0 +1,132 @@
+/* `confman region failover` and `recover`. The server does the work; these show its plan, ask, and
+ * print its report. */
+#include <string.h>
+#include "cli/cmd/cmd.h"
+#include "cli/dry_run.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "cli/request.h"
+
+static void print_each(const json_t *a, const char *list, const char *line)
+{
+    const json_t *items = json_object_get(a, list);
+    for (size_t i = 0; i < json_array_size(items); i++) {
+        json_t *item = json_array_get(items, i);
+        json_t *fields = json_is_string(item) ? json_pack("{sO}", "name", item) : json_incref(item);
+        print_template(line, fields);
+        json_decref(fields);
+    }
+}
+
+static size_t count(const json_t *a, const char *list)
+{
+    return json_array_size(json_object_get(a, list));
+}
+
+/* Sends the verb's request. A preview is never printed as JSON, unless it is all that was asked. */
+static int ask(const struct options *o, struct arena *arena, bool preview, json_t **out)
+{
+    struct options sender = *o;
+    struct cli_request r;
+    int status = request_open(o, arena, &r);
+    *out = NULL;
+    sender.patient = true;
+    path_query(&r.path, "dry_run", preview ? "true" : NULL);
+    if (status == EXIT_DONE)
+        status = door_read(&sender, "POST", &r.path, buf_all(&r.body), out);
+    request_close(&r);
+    if (status == EXIT_DONE && o->json && preview == option_flag(o, "dry-run")) {
+        door_print(*out, false);
+        putchar('\n');
+    }
+    return status;
+}
+
+static void print_plan(const json_t *a)
+{
+    print_each(a, "moves", "moves: {prefix} from {from}\n");
+    print_each(a, "at_risk",
+               "may be lost: what {region} has written in the last {silent_ms} ms, and {behind} "
+               "earlier transactions\n");
+    if (count(a, "at_risk"))
+        puts("  If its disks survive, confman region recover brings those writes back.");
+    print_each(a, "rollouts", "continues: rollout {id} ({state}) by {started_by} {change_log}\n");
+    print_each(a, "schedules", "continues: draft {id}, scheduled for {publish_at}: {title}\n");
+    print_each(a, "not_shared",
+               "cannot move: {name} is not shared with this region; if its home is lost, fail over "
+               "to a region that shares it\n");
+    fflush(stdout);
+}
+
+int region_run_failover(const struct options *o, struct arena *arena)
+{
+    json_t *a = NULL;
+    bool dry = option_flag(o, "dry-run");
+    int status = ask(o, arena, true, &a);
+    if (status == EXIT_DONE && (!o->json || cli_needs_confirmation(o)))
+        print_plan(a);
+    if (status == EXIT_DONE && !dry && count(a, "moves") && cli_needs_confirmation(o))
+        status = cli_prompt_confirmation(o);
+    /* Without a plan to confirm, a second request could make moves that nobody has seen. */
+    if (status == EXIT_DONE && !dry && count(a, "moves")) {
+        json_decref(a);
+        status = ask(o, arena, false, &a);
+    } else if (status == EXIT_DONE && !dry && o->json) {
+        json_object_set_new(a, "dry_run", json_false());
+        door_print(a, false);
+        putchar('\n');
+    }
+    if (status == EXIT_DONE && !o->json)
+        print_template(!count(a, "moves") ? "Nothing to move to {region}.\n"
+                       : dry              ? "Dry run: nothing was moved to {region}.\n"
+                                          : "{region} is the home now.\n",
+                       a);
+    json_decref(a);
+    return status;
+}
+
+static void print_recovery(const json_t *a)
+{
+    bool dry = jsonr_get_bool(a, "dry_run");
+    if (strcmp(jsonr_get_string(a, "rejoin"), "none") != 0)
+        print_template(dry ? "{region} would rejoin ({rejoin}). Its unreplicated writes are not "
+                             "counted below.\n"
+                           : "{region} has rejoined (it was {rejoin}).\n",
+                       a);
+    print_template(dry ? "Dry run. Conflicts to drop: {dropped}, to add to counters: {added}, to "
+                         "offer in drafts: {drafted}, to leave: {left}\n"
+                       : "Conflicts dropped: {dropped}, added to counters: {added}, offered in "
+                         "drafts: {drafted}, left: {left}\n",
+                   a);
+    print_each(a, "drafts", "review: confman draft get {id}   # {environment}: {title}\n");
+    print_each(a, "refused", "left: {key}: {why}\n");
+    if (jsonr_get_integer(a, "left"))
+        puts("review: confman region conflicts");
+    print_each(a, "removed", "{name} is removed. To bring it back, run this command there.\n");
+}
+
+int region_run_recover(const struct options *o, struct arena *arena)
+{
+    json_t *a = NULL;
+    bool dry = option_flag(o, "dry-run");
+    int status = !dry && cli_needs_confirmation(o) ? ask(o, arena, true, &a) : EXIT_DONE;
+    if (status == EXIT_DONE && span_is(jsonr_get_text(a, "rejoin"), "split")) {
+        fputs("The regions are split. This region will take the state of the other side, and its "
+              "own writes will be offered for review.\n",
+              stderr);
+        status = cli_prompt_confirmation(o);
+    }
+    json_decref(a);
+    if (status != EXIT_DONE)
+        return status;
+    status = ask(o, arena, dry, &a);
+    if (status == EXIT_DONE && !o->json)
+        print_recovery(a);
+    region_warn_about_unreachable_regions(a);
+    if (status == EXIT_DONE && count(a, "unreachable"))
+        status =
+            cli_error(EXIT_REFUSED, "the recovery is incomplete, and counters wait for it; run "
+                                    "the command again when all regions are up or removed");
+    json_decref(a);
+    return status;
+}

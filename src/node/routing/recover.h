@@ -1,0 +1,56 @@
+/* recover: the state of one POST /v1/regions:recover, which lives in the call's arena. */
+#pragma once
+#include "node/routing/routing_int.h"
+#include "wire/jdoc/jdoc.h"
+
+enum { RECOVERY_DRAFT_CHANGES_MAX = 100 };
+
+/* What becomes of a conflict. All but RECOVER_LEAVE end with its deletion. */
+enum lost_write_fate {
+    RECOVER_LEAVE,   /* it needs an operator's decision */
+    RECOVER_DROP,    /* it is internal, already in effect, or was replaced by a later lost write */
+    RECOVER_ADD,     /* it is added to its counter */
+    RECOVER_DRAFT,   /* it is yet to be proposed in a draft */
+    RECOVER_DRAFTED, /* a draft has it */
+    RECOVER_FATES
+};
+
+struct lost_write {
+    const struct jdoc *conflict; /* as /v1/conflicts lists it */
+    struct span id, key;
+    uint32_t holders; /* the regions that store the conflict, as bits of recovery.regions */
+    enum lost_write_fate fate;
+    bool alone;          /* it gets a draft of its own */
+    struct span refusal; /* why it could not be drafted or added */
+};
+
+struct conflict_page {
+    const struct jdoc *items;
+    size_t region;
+    const struct conflict_page *next;
+};
+
+struct recovery {
+    struct work work;
+    const char *rejoin; /* the kind of rejoin, for the report */
+    int64_t rejoined_ms;
+    struct span regions[REGIONS_MAX];
+    size_t n_regions;
+    uint32_t away; /* the regions that did not answer */
+    size_t at;     /* the region or write that the current step is about */
+    const struct conflict_page *pages;
+    struct lost_write *writes; /* oldest first */
+    size_t n_writes;
+    struct lost_write *batch[RECOVERY_DRAFT_CHANGES_MAX]; /* those of the draft being proposed */
+    size_t n_batch;
+    const struct jdoc **drafts; /* the responses to the proposals */
+    size_t n_drafts;
+};
+
+/* Merges r->pages into r->writes, and decides the fate of each. */
+void recovery_plan(struct recovery *r, const struct machine *m, struct arena *arena);
+/* Fills r->batch, and returns the body of the request to *target that proposes it. Returns an empty
+ * span if nothing is left to propose. */
+struct span recovery_next_draft(struct recovery *r, struct arena *arena, const char **target);
+/* Leaves a write that was refused for review, with the writes that it would have replaced. */
+void recovery_leave_key(struct recovery *r, struct lost_write *refused, struct span why);

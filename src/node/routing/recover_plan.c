@@ -1,0 +1,228 @@
+/* Decides what a recovery does with each conflict, and builds the drafts that offer lost configs
+ * and flags for review. */
+#include <stdlib.h>
+#include "base/format.h"
+#include "base/number.h"
+#include "base/text.h"
+#include "core/config/config.h"
+#include "core/keys/keys.h"
+#include "node/routing/recover.h"
+
+/* The change log of the drafts, by which a later run recognizes them. */
+#define CHANGE_LOG "Recovered from a conflict between regions"
+
+static struct span loser(const struct lost_write *w, const char *field)
+{
+    return jdoc_get_text(jdoc_get(w->conflict, "lost"), field);
+}
+
+static bool is_same_json(const struct jdoc *a, const struct jdoc *b)
+{
+    uint64_t steps = 0;
+    return a && b ? jdoc_compare(a, b, &steps, UINT64_MAX) == 0 : a == b;
+}
+
+/* The parts of a config's or a flag's store key. `kind` is NULL for other keys. */
+struct subject {
+    const char *kind;
+    struct span environment, name;
+};
+
+static struct subject subject_of(struct span key)
+{
+    bool is_flag = span_starts(key, keys_prefix(KEYS_FLAG));
+    struct span prefix = keys_prefix(is_flag ? KEYS_FLAG : KEYS_CONFIG);
+    if (!span_starts(key, prefix))
+        return (struct subject){ 0 };
+    struct subject s = { .kind = is_flag ? "flag" : "config", .name = span_from(key, prefix.len) };
+    s.environment = span_cut(&s.name, '/');
+    return s;
+}
+
+/* ---- the plan ---- */
+
+static int compare_ids(const void *a, const void *b)
+{
+    return span_compare(((const struct lost_write *)a)->id, ((const struct lost_write *)b)->id);
+}
+
+static int compare_keys(const void *a, const void *b)
+{
+    int order =
+        span_compare(((const struct lost_write *)a)->key, ((const struct lost_write *)b)->key);
+    return order ? order : compare_ids(a, b);
+}
+
+/* Leaves r->writes sorted by key, and then by age. */
+static void merge_pages(struct recovery *r, struct arena *arena)
+{
+    size_t n = 0;
+    for (const struct conflict_page *p = r->pages; p; p = p->next)
+        n += p->items->n;
+    r->writes = ARENA_ARRAY(arena, struct lost_write, n + 1);
+    r->drafts = ARENA_ARRAY(arena, const struct jdoc *, n + 1);
+    n = 0;
+    for (const struct conflict_page *p = r->pages; p; p = p->next)
+        for (uint32_t i = 0; i < p->items->n; i++)
+            r->writes[n++] = (struct lost_write){ .conflict = &p->items->items[i],
+                                                  .id = jdoc_get_text(&p->items->items[i], "id"),
+                                                  .key = jdoc_get_text(&p->items->items[i], "key"),
+                                                  .holders = UINT32_C(1) << p->region };
+    qsort(r->writes, n, sizeof(*r->writes), compare_keys);
+    for (size_t i = 0; i < n; i++)
+        if (r->n_writes && span_equal(r->writes[r->n_writes - 1].id, r->writes[i].id))
+            r->writes[r->n_writes - 1].holders |= r->writes[i].holders;
+        else
+            r->writes[r->n_writes++] = r->writes[i];
+}
+
+static bool is_in_effect(const struct jdoc *conflict)
+{
+    const struct jdoc *now = jdoc_get(conflict, "current");
+    return is_same_json(jdoc_get(now, "value"), jdoc_get(conflict, "value")) &&
+           is_same_json(jdoc_get(now, "type"), jdoc_get(conflict, "type"));
+}
+
+static enum lost_write_fate fate_of(const struct recovery *r, const struct machine *m,
+                                    const struct lost_write *w)
+{
+    const struct region_table *t = regions_current_table(m->regions);
+    const struct region_prefix_rule *rule =
+        t ? region_get_prefix_rule(t, region_get_key_placement(m->regions, w->key).rule) : NULL;
+    if (jdoc_get_bool(w->conflict, "internal"))
+        return RECOVER_DROP;
+    if (!span_is(jdoc_get_text(w->conflict, "kind"), "key"))
+        return RECOVER_LEAVE;
+    /* A region that did not answer may have the conflict too, and would offer it a second time. */
+    if (rule && (rule->type == REGION_TYPE_COUNTER || rule->type == REGION_TYPE_BOUNDED))
+        return !r->away && span_is(jdoc_get_text(w->conflict, "why"), "expelled") &&
+                       span_starts(jdoc_get_text(w->conflict, "value"), SPAN("{\"add\":"))
+                   ? RECOVER_ADD
+                   : RECOVER_LEAVE;
+    if (!subject_of(w->key).kind)
+        return RECOVER_LEAVE;
+    for (const struct lost_write *later = w + 1;
+         later < r->writes + r->n_writes && span_equal(later->key, w->key); later++)
+        if (span_equal(loser(later, "region"), loser(w, "region")))
+            return RECOVER_DROP;
+    return is_in_effect(w->conflict) ? RECOVER_DROP : RECOVER_DRAFT;
+}
+
+/* A conflict's ID starts with the timestamp of its write. */
+static int64_t written_ms(const struct lost_write *w, struct arena *arena)
+{
+    return region_hlc_ms(strtoull(arena_text(arena, w->id), NULL, 16));
+}
+
+/* Marks the writes that the draft offers. An interrupted run has proposed it, and has not deleted
+ * their conflicts. The draft's state does not matter: a rejected one is not proposed again. */
+static void mark_drafted(struct recovery *r, const struct draft *d, struct arena *arena)
+{
+    struct change_set *c = ARENA_NEW(arena, struct change_set);
+    draft_parse_changes(c, d, arena);
+    for (struct lost_write *w = r->writes; w < r->writes + r->n_writes; w++)
+        for (size_t i = 0; w->fate == RECOVER_DRAFT && i < c->n && i < d->changes->n; i++)
+            if (span_equal(c->items[i].key, w->key) &&
+                kv_updated_ms(d->record) >= written_ms(w, arena) &&
+                is_same_json(jdoc_get(&d->changes->items[i], "value"),
+                             jdoc_get(w->conflict, "value")))
+                w->fate = RECOVER_DRAFTED;
+}
+
+static void mark_all_drafted(struct recovery *r, const struct kv *kv, struct arena *arena)
+{
+    struct span prefix = keys_prefix(KEYS_DRAFT);
+    struct kv_page page;
+    struct arena scratch;
+    CHECK(kv_page(kv, prefix, keys_prefix_end(KEYS_DRAFT), kv_revision(kv), DRAFT_KEYS_MAX, arena,
+                  &page) == ERR_OK);
+    arena_open(&scratch, arena->alloc);
+    for (size_t i = 0; i < page.n; i++) {
+        struct draft d;
+        int64_t id;
+        if (number_read(span_from(kv_key(page.items[i]), prefix.len), &id) &&
+            draft_find(kv, id, &scratch, &d) && span_is(d.log, CHANGE_LOG))
+            mark_drafted(r, &d, &scratch);
+        arena_reset(&scratch);
+    }
+    arena_close(&scratch);
+}
+
+void recovery_plan(struct recovery *r, const struct machine *m, struct arena *arena)
+{
+    merge_pages(r, arena);
+    for (struct lost_write *w = r->writes; w < r->writes + r->n_writes; w++)
+        w->fate = fate_of(r, m, w);
+    qsort(r->writes, r->n_writes, sizeof(*r->writes), compare_ids);
+    if (r->n_writes)
+        mark_all_drafted(r, m->kv, arena);
+}
+
+void recovery_leave_key(struct recovery *r, struct lost_write *refused, struct span why)
+{
+    for (struct lost_write *w = r->writes; w < refused; w++)
+        if (w->fate == RECOVER_DROP && w->holders && span_equal(w->key, refused->key))
+            w->fate = RECOVER_LEAVE;
+    refused->fate = RECOVER_LEAVE;
+    refused->refusal = why.len ? why : SPAN("refused");
+}
+
+/* ---- drafts ---- */
+
+/* A draft has what one author wrote in one region and environment. */
+static bool belong_together(const struct lost_write *a, const struct lost_write *b)
+{
+    return !a->alone && !b->alone && span_equal(loser(a, "region"), loser(b, "region")) &&
+           span_equal(loser(a, "author"), loser(b, "author")) &&
+           span_equal(subject_of(a->key).environment, subject_of(b->key).environment);
+}
+
+static void write_change(struct jsonw *w, const struct lost_write *x)
+{
+    const struct jdoc *value = jdoc_get(x->conflict, "value");
+    struct subject s = subject_of(x->key);
+    jsonw_object(w);
+    jsonw_put_string(w, "op", value ? "set" : "delete");
+    jsonw_put_string(w, "kind", s.kind);
+    jsonw_put_text(w, "key", s.name);
+    if (value && span_starts(x->key, keys_prefix(KEYS_CONFIG)))
+        jsonw_put_text(w, "type", jdoc_get_text(x->conflict, "type"));
+    if (value) {
+        jsonw_name(w, "value");
+        config_write_jdoc_as_json(w, value);
+    }
+    jsonw_object_end(w);
+}
+
+struct span recovery_next_draft(struct recovery *r, struct arena *arena, const char **target)
+{
+    enum { AUTHOR_SHOWN_MAX = 100 };
+    struct buf text;
+    struct jsonw w;
+    r->n_batch = 0;
+    for (struct lost_write *x = r->writes; x < r->writes + r->n_writes; x++)
+        if (x->fate == RECOVER_DRAFT && r->n_batch < RECOVERY_DRAFT_CHANGES_MAX &&
+            (!r->n_batch || belong_together(r->batch[0], x)))
+            r->batch[r->n_batch++] = x;
+    if (!r->n_batch)
+        return SPAN_NONE;
+    struct span author = loser(r->batch[0], "author");
+    buf_open(&text, arena->alloc);
+    buf_text(&text, "/v1/drafts?environment=");
+    percent_encode(subject_of(r->batch[0]->key).environment, "", &text);
+    *target = arena_take_text(arena, &text);
+    buf_open(&text, arena->alloc);
+    jsonw_open(&w, &text);
+    jsonw_object(&w);
+    jsonw_put_string(
+        &w, "title",
+        arena_format(arena, "Lost in %.*s, written by %.*s", SPAN_ARG(loser(r->batch[0], "region")),
+                     SPAN_ARG(author.len > AUTHOR_SHOWN_MAX ? SPAN("a user") : author)));
+    jsonw_put_string(&w, "change_log", CHANGE_LOG);
+    jsonw_put_array(&w, "changes");
+    for (size_t i = 0; i < r->n_batch; i++)
+        write_change(&w, r->batch[i]);
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    return arena_take(arena, &text);
+}

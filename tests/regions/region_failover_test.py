@@ -1,0 +1,138 @@
+"""`region failover` and `region recover`: the two commands of the runbook for a lost region."""
+import concurrent.futures
+import json
+import unittest
+
+import pytest
+
+from lib.node import confman_only
+from lib.regions import Federation, eventually
+
+pytestmark = [pytest.mark.cluster, pytest.mark.check]
+
+
+def report(region, *words, status=0):
+    output = region.cli("region", *words, "--output", "json", status=status)
+    return json.loads(output.splitlines()[0])
+
+
+def homes(region):
+    return {p["prefix"]: p["home"] for p in region.get("regions")["prefixes"] if "home" in p}
+
+
+def flag(variant):
+    return dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant=variant)
+
+
+@confman_only
+class LostRegion(unittest.TestCase):
+    def setUp(self):
+        self.all = self.enterContext(Federation(eu=1, us=1, ap=1))
+        self.eu, self.us, self.ap = self.all.join()
+        eventually(lambda: all(r.get("regions")["upgraded"] for r in self.all.regions))
+
+    def conflicts(self):
+        return sorted({c["key"] for r in self.all.regions for c in r.get("conflicts")["items"]})
+
+    def offered(self, draft):
+        return {c["key"]: c.get("value") for c in self.us.get(f"drafts/{draft['id']}")["changes"]}
+
+    def test_failover_and_back(self):
+        eu, us, ap = self.all.regions
+        eu.cli("region", "share", "orders/", "home")
+        eu.cli("region", "share", "people/", "home", "eu", "ap")
+        ap.cli("region", "share", "asia/", "home")
+        draft = eu.do("POST", "drafts", dict(title="Later", changes=[dict(key="d", value=1)])).json
+        eu.cli("draft", "schedule", str(draft["id"]), "2099-01-01T00:00:00Z")
+        self.all.settle()
+        with self.all.without(eu):
+            for value in "first", "last":
+                eu.do("PUT", "config/a", dict(value=value))
+            eu.do("PUT", "config/n", dict(value=12345678901234567890))
+            eu.do("POST", "txn", dict(changes=[dict(kind="flag", key="f", value=flag("on"))]))
+            eu.do("PUT", "keys/orders/1", "lost")
+            plan = ap.cli("region", "failover", "us", "--dry-run")
+            for line in ("confman/ from eu", "orders/ from eu", "may be lost: what eu", "Later",
+                         "cannot move: people/"):
+                self.assertIn(line, plan)
+            self.assertEqual(homes(us)["confman/"], "eu")
+            self.assertIn("us is the home now", ap.cli("region", "failover", "us"))
+            self.assertEqual(homes(us), {"confman/": "us", "orders/": "us", "asia/": "ap"})
+            self.assertEqual(report(us, "failover", "us")["moves"], [])
+            for key in "a", "n":
+                us.do("PUT", "config/" + key, dict(value="new"))
+            us.do("POST", "txn", dict(changes=[dict(kind="flag", key="f", value=flag("off"))]))
+            us.do("PUT", "keys/orders/1", "new")
+
+        self.assertEqual(report(eu, "recover", "--dry-run")["drafted"], 3)
+        done = report(eu, "recover")
+        self.assertEqual([self.offered(d) for d in done["drafts"]],
+                         [dict(a="last", n=12345678901234567890, f=flag("on"))])
+        self.assertEqual((done["left"], self.conflicts()), (1, ["orders/1"]))
+        self.assertEqual(us.get("config/a")["value"], "new")
+        self.assertEqual(report(us, "recover")["drafts"], [])
+        us.cli("draft", "publish", str(done["drafts"][0]["id"]))
+        self.assertEqual(us.get("config/a")["value"], "last")
+
+        back = report(us, "failover", "eu")
+        self.assertEqual(back["at_risk"], [])
+        self.assertEqual(homes(eu), {"confman/": "eu", "orders/": "eu", "people/": "eu",
+                                     "asia/": "ap"})
+        self.assertIn("Nothing to move", us.cli("region", "failover", "eu"))
+        us.cli("region", "failover", "eu", "--from", "mars", status=1)
+
+    def test_a_split_is_repaired_by_concurrent_runs(self):
+        eu, us, ap = self.all.regions
+        eu.cli("region", "share", "hits/", "counter")
+        eu.cli("value", "increase", "hits/a", "1")
+        eu.do("PUT", "config/gone", dict(value=1))
+        self.all.settle()
+        for other in us, ap:
+            self.all.proxy.tell("cut", eu.door.number, other.door.number)
+            self.all.proxy.tell("cut", other.door.number, eu.door.number)
+        us.cli("region", "remove", "eu", "--force")
+        eu.ask("DELETE", "regions/us?force=true&wait_ms=4000")
+        eu.cli("region", "remove", "ap", "--force")
+        for region, amount in (eu, 10), (eu, 20), (us, 100):
+            region.cli("value", "increase", "hits/a", str(amount))
+        eu.do("DELETE", "config/gone")
+        eu.do("PUT", "config/port", dict(value="http"))
+        eu.do("PUT", "config/fine", dict(value=2))
+        us.do("PUT", "schemas/port", dict(type="integer"))
+        self.all.proxy.tell("heal")
+        for region in eu, us:
+            eventually(lambda r=region: "ALARM split" in r.cli("region", "status"))
+        self.assertIn("run the command in eu", us.cli("region", "recover", status=1))
+
+        eu.cli("region", "rejoin")
+        self.all.settle()
+        # A run that was interrupted after its first draft.
+        us.do("POST", "drafts", dict(change_log="Recovered from a conflict between regions",
+                                     changes=[dict(key="fine", value=2)]))
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            runs = list(pool.map(lambda r: report(r, "recover"), self.all.regions))
+        self.all.settle()
+        for region in self.all.regions:
+            eventually(lambda r=region: r.cli("value", "get", "hits/a").strip() == "131")
+        drafts = [self.offered(d) for run in runs for d in run["drafts"]]
+        self.assertEqual(drafts, [dict(gone=None)])
+        self.assertEqual(self.conflicts(), ["confman/config/default/port"])
+        self.assertIn("left: confman/config/default/port: ", eu.cli("region", "recover"))
+
+    def test_a_removed_region_comes_back(self):
+        eu, us, ap = self.all.regions
+        eu.cli("region", "share", "hits/", "counter")
+        self.all.settle()
+        for other in us, ap:
+            self.all.proxy.tell("cut", eu.door.number, other.door.number)
+            self.all.proxy.tell("cut", other.door.number, eu.door.number)
+        eu.cli("value", "increase", "hits/a", "5")
+        eu.do("PUT", "config/k", dict(value=1))
+        us.cli("region", "remove", "eu", "--force")
+        self.assertEqual(report(us, "recover")["removed"], ["eu"])
+        self.all.proxy.tell("heal")
+        done = report(eu, "recover")
+        self.assertEqual((done["added"], done["left"], done["removed"]), (1, 0, []))
+        self.assertEqual([self.offered(d) for d in done["drafts"]], [dict(k=1)])
+        self.assertEqual(eu.cli("value", "get", "hits/a").strip(), "5")
+        self.assertEqual(self.conflicts(), [])
