@@ -344,6 +344,7 @@ ifndef AGAINST
 	@tests/py tests/perf/vault.py
 	@tests/py tests/perf/region_speed.py
 	@tests/py tests/perf/counters.py
+	@tests/py tests/perf/shards.py
 	@tests/py tests/perf/projects.py
 	@tests/py tests/perf/large.py
 	@tests/py tests/perf/growth.py

@@ -1,6 +1,10 @@
 /* Protects against mass deletion. If a user's deletions within one minute exceed both 1,000 keys
  * and a tenth of a replication group's keys, the user must confirm the number of keys. Each member
- * counts only the requests that it receives. */
+ * counts only the requests that it receives.
+ *
+ * Earlier deletions of plain keys count only as far as their prefixes have shrunk, so a queue is
+ * not limited. The sizes come from the store and not from requests, because a queue's producers are
+ * often other users on other members, and its consumers often try to delete the same key. */
 #include "base/hash.h"
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
@@ -17,6 +21,14 @@ struct deleter {
     uint64_t who;
     int64_t second;
     uint32_t counts[WINDOW_S];
+};
+
+/* The fewest keys that a prefix had in the previous window, and so far in the current one. Keys
+ * above `least_before` are new, and deleting them does not shrink the prefix. */
+struct prefix_size {
+    int64_t least_before, least;
+    uint32_t samples;
+    bool started;
 };
 
 /* Finds or creates the deletion counters for `who`, a hash of the user and the replication group.
@@ -55,6 +67,58 @@ static int64_t group_size(struct node *n, uint32_t group)
     return keys;
 }
 
+/* Returns the size record of a rule of the current region table. The record starts once this region
+ * can write the prefix, because the keys that arrive before then are not new. */
+static struct prefix_size *size_of(struct node *n, const struct region_table *t, size_t rule)
+{
+    struct federation *f = n->state.federation;
+    if (f->sizes_epoch != t->epoch)
+        f->sizes.n = 0;
+    f->sizes_epoch = t->epoch;
+    while (f->sizes.n <= rule)
+        VEC_PUSH(&f->sizes, &n->alloc, (struct prefix_size){ 0 });
+    struct prefix_size *s = &f->sizes.items[rule];
+    struct span prefix = t->rules[rule].prefix;
+    bool writable = cluster_can_serve_reads(n) &&
+                    region_get_key_placement(n->machine.regions, prefix).may == REGION_WRITABLE;
+    if (!writable || !s->started) {
+        int64_t keys = count_below(n, prefix);
+        *s = (struct prefix_size){ .least_before = keys, .least = keys, .started = writable };
+    }
+    return s;
+}
+
+void mass_delete_sample_prefix_sizes(struct node *n)
+{
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    for (size_t i = 0; t && i < t->n_rules; i++) {
+        struct prefix_size *s = size_of(n, t, i);
+        int64_t keys = count_below(n, t->rules[i].prefix);
+        s->least = keys < s->least ? keys : s->least;
+        if (++s->samples % WINDOW_S == 0) {
+            s->least_before = s->least;
+            s->least = keys;
+        }
+    }
+}
+
+/* Returns how many of a user's `recent` deletions count against the write. Under "confman/" all of
+ * them do, because the server creates keys of its own there. */
+static int64_t net_of_creations(struct node *n, const struct region_verdict *v, int64_t recent)
+{
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    int64_t shrunk = 0;
+    if (!v->key.len || keys_is_reserved(v->key))
+        return recent;
+    for (size_t i = 0; i < t->n_rules; i++) {
+        if (t->rules[i].group != v->group || span_is(t->rules[i].prefix, "confman/"))
+            continue;
+        int64_t lost = size_of(n, t, i)->least_before - count_below(n, t->rules[i].prefix);
+        shrunk += lost > 0 ? lost : 0;
+    }
+    return shrunk < recent ? shrunk : recent;
+}
+
 int64_t mass_delete_get_confirmed_key_count(const struct call *call)
 {
     if (call->rest && call->rest->confirm_deletions)
@@ -77,6 +141,7 @@ bool mass_delete_enforce_limit_for_call(struct routing_call_state *routing, stru
     for (int i = 0; i < WINDOW_S; i++)
         recent += d->counts[i];
     recent = recent > counted ? recent - counted : 0;
+    recent = net_of_creations(n, verdict, recent);
     if (recent + count <= REGION_DELETIONS_FREE ||
         recent + count <= (group_size(n, verdict->group) + recent) / DELETIONS_DIVISOR) {
         if (verdict->err == ERR_OK && !routing->call->waiter.dry_run) {
@@ -97,6 +162,7 @@ bool mass_delete_enforce_limit_for_call(struct routing_call_state *routing, stru
 void mass_delete_free_per_caller_counters(struct node *n)
 {
     struct federation *f = n->state.federation;
+    VEC_CLOSE(&f->sizes, &n->alloc);
     if (f->deleters)
         mem_free(&n->alloc, f->deleters, DELETERS_MAX * sizeof(*f->deleters));
 }

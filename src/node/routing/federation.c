@@ -129,6 +129,7 @@ static void tick(struct node *n)
     routing_set_caught_up_flag_if_ready(n);
     forward_reject_if_partitioned(n);
     flag_overrides_reconcile(n);
+    mass_delete_sample_prefix_sizes(n);
 }
 
 static void end(struct node *n)

@@ -15,20 +15,17 @@ static struct region_key_placement place_of(const struct routing_call_state *x)
 static void refuse_absent(struct call *call, struct span key)
 {
     const struct regions *regions = call->node->machine.regions;
-    const struct region_table *t = regions_current_table(regions);
-    struct region_key_placement place = region_get_key_placement(regions, key.len ? key : HOME_KEY);
-    struct buf names;
-    buf_open(&names, &call->node->alloc);
-    for (size_t i = 0; i < t->n_regions; i++)
-        if (region_is_in_replication_group(t, t->regions[i].name, place.group))
-            buf_format(&names, "%s%.*s", names.len ? ", " : "", TEXT(t->regions[i].name));
-    if (names.len)
-        routing_reject_call(call, ERR_REGION_ABSENT, "%.*s is kept in: %s", TEXT(place.rule),
-                            arena_text(&call->arena, buf_all(&names)));
-    else
-        routing_reject_call(call, ERR_REGION_ABSENT, "all regions that kept %.*s were removed",
-                            TEXT(place.rule));
-    buf_close(&names);
+    const char *text = region_explain_absent_key(regions, key.len ? key : HOME_KEY, &call->arena);
+    routing_reject_with_text(call, ERR_REGION_ABSENT, text);
+}
+
+/* Refuses a request if any part of it needs a prefix that this region has given up. The region's
+ * own store would answer that the keys do not exist. */
+static bool refuse_given_up(const struct routing_call_state *x)
+{
+    if (x->given_up.len)
+        refuse_absent(x->call, x->given_up);
+    return x->given_up.len > 0;
 }
 
 /* Rejects a write because a region is drained. If the key has a home region, the error names that
@@ -381,6 +378,7 @@ static void classify_rest(struct routing_call_state *x)
     const struct rest_call *c = x->call->rest;
     x->reads = !rest_request_modifies_state(c, &x->call->http);
     x->forwardable = !x->reads || wants_home(x->call);
+    x->given_up = SPAN_NONE;
     if (rest_route_accesses_home_region_data(c))
         session_record_access_to_key_range(x, HOME_KEY, SPAN_NONE);
     else if (rest_is_raw_kv_request(c))
@@ -418,7 +416,7 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
     if ((!x->groups && !x->absent && !x->key.len && !call_requires_global_quorum(call)) ||
         !routing_caller_is_authenticated(call))
         return false;
-    if (refuse_mixed_rest(x) || shed(call))
+    if (refuse_given_up(x) || refuse_mixed_rest(x) || shed(call))
         return true;
     routing_set_global_quorum_requirement(x, NULL);
     x->go_on = go_on;
@@ -532,7 +530,7 @@ __attribute__((noinline)) static bool classify_and_route(struct call *call, stru
     x->reads = probe.reads;
     x->forwardable = probe.forwardable;
     audit_save_request_keys(call, r);
-    if (routing_reject_mixed_regions(x, r))
+    if (refuse_given_up(&probe) || routing_reject_mixed_regions(x, r))
         return true;
     assign_request_id(x, &(struct http_request){ .path = span_text(call->method->path) });
     if (!global && runs_without_checks(x))

@@ -55,6 +55,9 @@ struct federation {
     VEC(struct override_delivery *) deliveries;
     /* Deletion counters for the mass-deletion limit; NULL until a shared key is deleted. */
     struct deleter *deleters;
+    /* Indexed like the prefix rules of the region table that has the epoch `sizes_epoch`. */
+    VEC(struct prefix_size) sizes;
+    uint64_t sizes_epoch;
 };
 
 /* A call's region-related state, allocated in its arena. */
@@ -69,6 +72,8 @@ struct routing_call_state {
     uint32_t absent;
     /* One of the request's keys that is replicated between regions; empty if there is none. */
     struct span key;
+    /* An accessed prefix that this region has given up. Valid until the region table changes. */
+    struct span given_up;
     bool arriving; /* the call accesses a prefix that another region is about to share */
     /* True if the call has a session token and accesses a newly shared prefix whose existing keys
      * have not all reached this region yet. */
@@ -349,6 +354,7 @@ bool conflict_webhook_url_is_allowed(struct span webhook, struct arena *arena);
 int64_t mass_delete_get_confirmed_key_count(const struct call *call);
 bool mass_delete_enforce_limit_for_call(struct routing_call_state *routing, struct span user,
                                         const struct region_verdict *verdict);
+void mass_delete_sample_prefix_sizes(struct node *n); /* call every second */
 void mass_delete_free_per_caller_counters(struct node *n);
 
 /* ---- admin.c, status.c, traffic.c, conflicts.c, failover.c, recover.c: REST handlers ---- */

@@ -135,6 +135,9 @@ void session_record_access_to_key_range(struct routing_call_state *routing, stru
     const struct region_table *t = table_of(routing);
     if (track_one_key(routing, key) && !routing->key.len)
         routing->key = arena_copy(&routing->call->arena, key);
+    if (!routing->given_up.len)
+        routing->given_up =
+            region_find_given_up_prefix(routing->call->node->machine.regions, key, range_end);
     if (!t || !range_end.len)
         return;
     for (size_t i = 0; i < t->n_rules; i++)

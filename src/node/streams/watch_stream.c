@@ -220,10 +220,11 @@ static bool is_in_scope(struct watch_stream *s, const struct watch_batch *batch)
 }
 
 /* Sends as many events as the queue allows. The watcher falls behind for the rest. */
-static void send_events(struct watch_stream *s, const struct watch_batch *batch,
+static void send_events(struct watch_stream *s, const struct watch_batch *matched,
                         struct etcd_events *alike)
 {
     struct node *n = s->node;
+    const struct watch_batch stored = watch_batch_omit_given_up(n, matched), *batch = &stored;
     if (s->scope.id && !is_in_scope(s, batch))
         return;
     for (size_t at = 0, count; at < batch->n && !s->ends; at += count) {
@@ -593,8 +594,9 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
         s->unreadable |= 1U << s->next_id;
         e = ERR_OK;
     }
-    if (e == ERR_OK && s->etcd && key_is_stored_elsewhere(s->node, r->key))
-        return err_native_text(ERR_REGION_ABSENT);
+    const char *absent = s->etcd ? range_explain_if_absent(s->node, r->key, r->range_end) : NULL;
+    if (e == ERR_OK && absent)
+        return absent;
     /* An etcd stream carries many watches, so only the new watch is refused. */
     if (e == ERR_OK && s->etcd && call_admit_stream(s->call, request) != ERR_OK)
         return "rpc error: code = ResourceExhausted desc = etcdserver: too many requests";
@@ -911,15 +913,16 @@ static void end_absent_watchers(struct watch_stream *s)
         int64_t id = w->id;
         next = w->link[1];
         watch_range(w, &key, &range_end);
-        if (!key_is_stored_elsewhere(n, key))
+        const char *absent = range_explain_if_absent(n, key, range_end);
+        if (!absent)
             continue;
         if (!s->etcd) {
             call_end(s->call, ERR_REGION_ABSENT);
             return;
         }
         remove_watcher(s, w);
-        etcd_watch_canceled(&n->header, kv_revision(n->machine.kv), id, 0, false,
-                            err_native_text(ERR_REGION_ABSENT), call_message_begin(s->call));
+        etcd_watch_canceled(&n->header, kv_revision(n->machine.kv), id, 0, false, absent,
+                            call_message_begin(s->call));
         call_message_end(s->call);
     }
     answer_progress(s);

@@ -11,6 +11,7 @@
  *
  * Anti-entropy also copies the superseded moves. A region that catches up this way skips the
  * records that carried them, and would otherwise never get them. */
+#include "base/format.h"
 #include "core/region/table/table_int.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
@@ -188,6 +189,44 @@ struct region_key_placement region_get_key_placement(const struct regions *r, st
         (r->drained == REGION_DRAIN_ALL || !is_published_while_drained(r, key)))
         out.may = REGION_DRAINED;
     return out;
+}
+
+static bool is_given_up(const struct regions *r, const struct region_prefix_rule *rule)
+{
+    return rule->kind == REGION_HOME && rule->previous_group &&
+           region_is_in_replication_group(&r->now.table, name_of(&r->self), rule->previous_group) &&
+           !region_is_in_replication_group(&r->now.table, name_of(&r->self), rule->group);
+}
+
+struct span region_find_given_up_prefix(const struct regions *r, struct span key,
+                                        struct span range_end)
+{
+    const struct region_table *t = regions_current_table(r);
+    if (!t || !t->cut)
+        return SPAN_NONE;
+    const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
+    if (rule && is_given_up(r, rule))
+        return rule->prefix;
+    for (rule = t->rules; range_end.len && rule < t->rules + t->n_rules; rule++)
+        if (span_compare(key, rule->prefix) < 0 && span_compare(rule->prefix, range_end) < 0 &&
+            is_given_up(r, rule))
+            return rule->prefix;
+    return SPAN_NONE;
+}
+
+const char *region_explain_absent_key(const struct regions *r, struct span key, struct arena *arena)
+{
+    const struct region_table *t = &r->now.table;
+    struct region_key_placement place = region_get_key_placement(r, key);
+    const char *names = "", *text = err_text(ERR_REGION_ABSENT);
+    for (size_t i = 0; i < t->n_regions; i++)
+        if (region_is_in_replication_group(t, t->regions[i].name, place.group))
+            names = arena_format(arena, "%s%s%.*s", names, names[0] ? ", " : "",
+                                 SPAN_ARG(t->regions[i].name));
+    if (names[0])
+        return arena_format(arena, "%s (%.*s is kept in: %s)", text, SPAN_ARG(place.rule), names);
+    return arena_format(arena, "%s (all regions that kept %.*s were removed)", text,
+                        SPAN_ARG(place.rule));
 }
 
 bool region_proposed_table_replicates_key(const struct regions *r, struct span key,

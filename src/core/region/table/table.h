@@ -268,6 +268,14 @@ struct region_key_placement {
 };
 
 struct region_key_placement region_get_key_placement(const struct regions *r, struct span key);
+/* Returns a prefix with the policy "home" that overlaps the range, and that this region stored
+ * until it was taken off the prefix's list. Returns an empty span if there is none. A range without
+ * an end asks for whatever this region stores, so only its first key counts. */
+struct span region_find_given_up_prefix(const struct regions *r, struct span key,
+                                        struct span range_end);
+/* Returns the message for ERR_REGION_ABSENT, which names the regions that store the key. */
+const char *region_explain_absent_key(const struct regions *r, struct span key,
+                                      struct arena *arena);
 
 /* ---- applying handovers and takeovers of a prefix's home region ---- */
 
