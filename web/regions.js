@@ -259,6 +259,101 @@ const moveHome = (p, self) => {
   });
 };
 
+/** @type {(plan: any) => any[]} */
+const failoverPlan = (plan) => [
+  plan.moves.length ? null : hint(`There is nothing to move to ${plan.region}.`),
+  plan.moves.map((/** @type {any} */ m) => h("p", {}, `${m.prefix} moves from ${m.from}.`)),
+  plan.at_risk.map((/** @type {any} */ r) =>
+    banner(
+      "warn",
+      `May be lost: what ${r.region} has written in the last ${duration(r.silent_ms)}, and ` +
+        `${plural(r.behind, "earlier write")}. If its disks survive, Recover brings them back.`,
+    ),
+  ),
+  plan.not_shared.map((/** @type {string} */ prefix) =>
+    banner("warn", `${prefix} cannot move, because ${plan.region} does not share it.`),
+  ),
+  plan.rollouts.map((/** @type {any} */ r) => hint(`Rollout ${r.id} (${r.state}) continues.`)),
+  plan.schedules.map((/** @type {any} */ d) =>
+    h("p", {}, `Draft ${d.id}, ${d.title}, stays scheduled for `, clock(d.publish_at, true)),
+  ),
+];
+
+/** @type {(names: string[], self: string) => Promise<any>} */
+const failOver = async (names, self) => {
+  const to = select("", names, self);
+  const plan = await dialog({
+    title: "Fail over",
+    body: field(
+      "New home",
+      to,
+      "It takes every prefix of a lost region. If none is lost, it takes over without loss.",
+    ),
+    action: "Preview",
+    submit: () => call("POST", "/v1/regions:failover?dry_run=true", { region: to.value }),
+  });
+  if (!plan) return;
+  await dialog({
+    title: `Fail over to ${plan.region}`,
+    body: failoverPlan(plan),
+    action: plan.moves.length ? "Move" : undefined,
+    danger: plan.at_risk.length > 0,
+    submit: async () => {
+      await call("POST", "/v1/regions:failover", { region: plan.region });
+      note(`${plan.region} is the home now.`);
+    },
+  });
+};
+
+/** @type {(done: any) => any[]} */
+const recoveryReport = (done) => [
+  h(
+    "p",
+    {},
+    `Conflicts dropped: ${done.dropped}. Added to counters: ${done.added}. ` +
+      `Offered in drafts: ${done.drafted}. Left for review: ${done.left}.`,
+  ),
+  done.drafts.map((/** @type {any} */ d) =>
+    h("a", { href: `#/drafts?id=${d.id}` }, `Draft ${d.id} in ${d.environment}: ${d.title}`),
+  ),
+  done.refused.map((/** @type {any} */ x) => hint(`${x.key}: ${x.why}`)),
+  done.unreachable.map((/** @type {string} */ x) =>
+    banner("warn", `No answer from ${x}. Recover again when it is up or removed.`),
+  ),
+  done.removed.map((/** @type {string} */ x) =>
+    hint(`${x} is removed. To bring it back, use Recover there.`),
+  ),
+];
+
+/** @param {any} status */
+async function recover(status) {
+  const split = status.alarms.some((/** @type {any} */ a) => a.kind === "split");
+  const done = await dialog({
+    title: `Recover ${status.self}`,
+    body: [
+      split ? banner("warn", `${status.self} will take the state of the split's other side.`) : null,
+      hint(
+        "This region rejoins if it must. Lost increments are added to their counters, and lost " +
+          "configs and flags become drafts. Other writes stay in the list of conflicts.",
+      ),
+    ],
+    action: "Recover now",
+    submit: () => call("POST", "/v1/regions:recover", {}),
+  });
+  if (done) await dialog({ title: "Recovery", body: recoveryReport(done), cancel: "Close" });
+}
+
+/** @type {(status: any, read: () => any) => any[]} */
+const outageButtons = (status, read) => {
+  const names = status.regions.map((/** @type {any} */ r) => r.name);
+  return status.epoch && mayAll()
+    ? [
+        button("Fail over", () => failOver(names, status.self).then(read)),
+        button("Recover", () => recover(status).then(read)),
+      ]
+    : [];
+};
+
 /** @type {(side: any) => string} */
 const valueOf = (side) =>
   side?.value === undefined
@@ -588,6 +683,7 @@ export function regions(view) {
         head(
           "Regions",
           status.self && `You are in ${status.self}`,
+          ...outageButtons(status, read),
           status.epoch ? addButton("Add region", add) : null,
         ),
       );

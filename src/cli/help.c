@@ -241,6 +241,22 @@ static void print_verbs(const struct cli_command *c, const struct selection *s)
     putchar('\n');
 }
 
+/* Takes the expert verbs out of a selection of several, and writes their names to `names`. */
+static void set_expert_verbs_aside(struct selection *s, char names[LINE_BYTES])
+{
+    int kept = 0;
+    for (int i = 0; i < s->n; i++) {
+        const struct cli_verb *v = s->verbs[i];
+        size_t len = strlen(names);
+        if (v->expert && s->n > 1)
+            snprintf(names + len, LINE_BYTES - len, "%s%.*s", len ? ", " : "", verb_name_length(v),
+                     v->usage);
+        else
+            s->verbs[kept++] = v;
+    }
+    s->n = kept;
+}
+
 void help_print_command(const struct cli_command *c, const char *const *words, int n)
 {
     if (!c->verbs) {
@@ -252,6 +268,8 @@ void help_print_command(const struct cli_command *c, const char *const *words, i
     struct selection s = select_verbs(c, words, n);
     while (!s.n)
         s = select_verbs(c, words, --n);
+    char experts[LINE_BYTES] = "";
+    set_expert_verbs_aside(&s, experts);
     if (n && s.n == 1) {
         print_title(c, s.verbs[0]->usage, s.verbs[0]->text);
     } else {
@@ -264,6 +282,12 @@ void help_print_command(const struct cli_command *c, const char *const *words, i
         printf("  %s\n  On a terminal it asks first.\n\n", s.verbs[0]->risk);
     if (s.n > 1)
         print_verbs(c, &s);
+    if (experts[0]) {
+        terminal_print_heading("Expert verbs");
+        printf("  ");
+        wrap(experts, 2, 2);
+        printf("  confman %s VERB --help describes each.\n\n", c->name);
+    }
     print_options("Options", &s);
     if (!c->offline)
         print_globals(&s);

@@ -37,7 +37,8 @@ LOST_PASSWORD = ("runbooks/root-password.md", "Steps")
 LOST_PASSWORD_BY_HAND = ("runbooks/root-password.md", "In a cluster that was set up by hand")
 SEALED_AND_EXPIRED = ("runbooks/sealed.md", "If its certificate has expired")
 CORRUPT = ("runbooks/corruption.md", "Replace it")
-REGION_AWAY = ("runbooks/lost-region.md", "If it will come back")
+REGION_AWAY = ("runbooks/lost-region.md", "Make writes work again")
+REGION_BACK = ("runbooks/lost-region.md", "When the region is back")
 REGION_GONE = ("runbooks/lost-region.md", "If it is gone for good")
 BACKUPS = ("operate/backup.md", "Take a backup")
 
@@ -197,9 +198,10 @@ class Production(unittest.TestCase):
     def lose_region(self, host, lost):
         for other in lost:
             other.stop(signal.SIGKILL)
-        self.follow(host, manual.commands(*REGION_AWAY, "--force"))
+        self.follow(host, manual.commands(*REGION_AWAY, "failover"))
         host.run("confman config set app/port 8081")
         self.follow(host, manual.commands(*REGION_GONE, "--force"))
+        self.assertIn("eu is removed", self.follow(host, manual.commands(*REGION_BACK, "recover")))
         self.assertEqual([r["name"] for r in self.ask(host, "region status")["regions"]], ["us"])
         self.assert_has_secret(host)
 

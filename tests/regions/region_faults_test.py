@@ -748,7 +748,7 @@ class Homes(Regions):
         alarm(eu, "away")
         refusal = eu.cli("region", "home", "confman/", "us", status=1)
         self.assertIn("eu cannot reach us", refusal)
-        self.assertIn("confman region home confman/ us --force", refusal)
+        self.assertIn("confman region failover us --from eu --force", refusal)
         self.assertNotIn("region remove", refusal)
 
     def test_a_home_moves_by_itself_only_when_a_majority_misses_it(self):

@@ -291,7 +291,7 @@ class Standby(unittest.TestCase):
             alarm(us, "away")
             us.cli("region", "remove", "eu", "--force")
         alarm(eu, "removed")
-        self.assertIn("run confman region rejoin there",
+        self.assertIn("run confman region recover there",
                       us.cli("region", "rejoin", "--from", "eu", status=1))
         eu.cli("region", "rejoin", "--from", "us")
         f.settle()

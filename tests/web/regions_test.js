@@ -35,6 +35,26 @@ module.exports = {
     await close(page);
   },
 
+  async regions_fail_over_and_recover() {
+    const page = await open("#/regions", {}, BASE);
+    for (const [from, to] of [
+      ["eu", "ap"],
+      ["ap", "eu"],
+    ]) {
+      await page.hit("Fail over");
+      await page.getByLabel("New home").selectOption(to);
+      await page.hit("Preview");
+      await page.see(`confman/ moves from ${from}.`);
+      await accessible(page);
+      await page.hit("Move");
+      await page.see(`${to} is the home now.`);
+    }
+    await page.hit("Recover");
+    await page.hit("Recover now");
+    await page.see("Offered in drafts: 0.");
+    await close(page);
+  },
+
   async regions_are_not_added_twice() {
     const page = await open("#/regions", {}, BASE);
     await page.hit("Add region");

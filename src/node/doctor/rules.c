@@ -600,7 +600,7 @@ static void check_settings(struct doctor_report *r)
     if (lacks_ca && r->cluster->region_removed)
         add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, NULL,
             "This region was removed, so it no longer has the cluster CA")
-            ->action = "Members cannot renew their certificates. Run confman region rejoin, or "
+            ->action = "Members cannot renew their certificates. Run confman region recover, or "
                        "supply certificates yourself and remove --managed-tls-dir.";
     else if (lacks_ca)
         add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, NULL, "The cluster CA is missing or damaged")

@@ -78,7 +78,7 @@ static void run(struct call_request *request)
     enum err e = verbs[c->args->verb].run(c);
     if (e == ERR_CLUSTER_CA_NONE && regions_local_region_removal_reason(c->node->machine.regions))
         c->detail = "this region was removed, so it no longer has the cluster CA; run the command "
-                    "in another region, or confman region rejoin here";
+                    "in another region, or confman region recover here";
     else if (e == ERR_CLUSTER_CA_NONE &&
              region_check_configs_complete(c->node->machine.region) != ERR_OK)
         c->detail = "this region is joining; if the others have a cluster CA, it has not arrived "

@@ -61,7 +61,7 @@ static bool fail_interrupted_drain(struct replication *r, struct region_admin_ta
     enum writer_retirement_reason removal = regions_local_region_removal_reason(regions);
     if (removal && removal != REGION_END_LEFT) {
         EXPLAIN(t, "this region was expelled, so the others may lack its last writes. To recover "
-                   "them as conflicts, run here: confman region rejoin");
+                   "them, run here: confman region recover");
         region_task_finish(t, ERR_REGION_ABSENT);
     } else if (!removal && !regions_local_region_is_drained(regions)) {
         EXPLAIN(t, "the drain was undone by a rejoin, and this region accepts writes again");
@@ -231,7 +231,7 @@ static bool end_needless_rejoin(struct replication *r, struct region_admin_task_
     } else if (region_find_index_by_name(table, x->name) < 0) {
         EXPLAIN(t,
                 "nothing was changed, because %s was removed. To bring it back, run confman "
-                "region rejoin there. If it has removed this region too, restore the link, wait "
+                "region recover there. If it has removed this region too, restore the link, wait "
                 "for the alarm split, and run this command again",
                 x->channel.name);
         region_task_finish(t, ERR_REGION_UNKNOWN);
@@ -402,7 +402,7 @@ static void explain_refused_move(struct replication *r, struct region_admin_task
     if (drained)
         EXPLAIN(t,
                 "%.*s is drained and cannot become the home. To undo the drain, run there: "
-                "confman region rejoin",
+                "confman region recover",
                 SPAN_ARG(target));
     else if (region_find_nearest_relay_region(r, target, 0))
         region_format_unreachable_error(r, "", target, t->detail);
@@ -410,9 +410,8 @@ static void explain_refused_move(struct replication *r, struct region_admin_task
         EXPLAIN(t,
                 "%.*s cannot reach %.*s, so the home was not moved. Bring that region back, or "
                 "repair the link. If it is %.*s that is cut off, run: "
-                "confman region home %.*s %.*s --force",
-                SPAN_ARG(own), SPAN_ARG(target), SPAN_ARG(own), SPAN_ARG(t->task.prefix),
-                SPAN_ARG(target));
+                "confman region failover %.*s --from %.*s --force",
+                SPAN_ARG(own), SPAN_ARG(target), SPAN_ARG(own), SPAN_ARG(target), SPAN_ARG(own));
 }
 
 static void home_begin(struct replication *r, struct region_admin_task_run *t)

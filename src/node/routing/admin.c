@@ -37,8 +37,8 @@ bool routing_reject_if_removed(struct call *call, enum err e)
         return false;
     call_refuse_http(
         call, e,
-        "this region was removed from the federation. To bring it back, and recover "
-        "as conflicts any writes that the others lack, run here: confman region rejoin");
+        "this region was removed from the federation. To bring it back with the writes that the "
+        "others lack, run here: confman region recover");
     return true;
 }
 

@@ -43,7 +43,7 @@ void routing_reject_write_to_drained_region(struct call *call, struct span key)
     buf_open(&b, &call->node->alloc);
     buf_format(&b,
                "the drained region is %.*s, the home of %.*s; move the home with confman "
-               "region home %.*s REGION, or undo the drain with confman region rejoin in %.*s",
+               "region home %.*s REGION, or undo the drain with confman region recover in %.*s",
                TEXT(place.home), TEXT(place.rule), TEXT(place.rule), TEXT(place.home));
     const char *text = arena_take_text(&call->arena, &b);
     if (call->method || call_vault(call))

@@ -145,7 +145,8 @@ static const char *const error_meanings[ERR_COUNT] = {
                           "registry writes to commit later. Restore the quorum."),
     [ERR_FLAG_OVERRIDES_FULL] =
         ("While the home region is unavailable, a region can switch off at most 1000 flags "
-         "locally. Bring the home region back, or choose another with `confman region home`."),
+         "locally. Bring the home region back, or choose another with `confman region "
+         "failover`."),
     [ERR_SCHEMA_VIOLATED] =
         "The value does not match its schema. The `errors` field lists the violations.",
     [ERR_SCHEMA_INVALID] = ("The JSON Schema is invalid, or uses an unsupported feature. The "
