@@ -331,7 +331,7 @@ async function recover(status) {
   const done = await dialog({
     title: `Recover ${status.self}`,
     body: [
-      split ? banner("warn", `${status.self} will take the state of the split's other side.`) : null,
+      split ? banner("warn", `${status.self} will take the other side's state.`) : null,
       hint(
         "This region rejoins if it must. Lost increments are added to their counters, and lost " +
           "configs and flags become drafts. Other writes stay in the list of conflicts.",

@@ -44,6 +44,7 @@ class LostRegion(unittest.TestCase):
         ap.cli("region", "share", "asia/", "home")
         draft = eu.do("POST", "drafts", dict(title="Later", changes=[dict(key="d", value=1)])).json
         eu.cli("draft", "schedule", str(draft["id"]), "2099-01-01T00:00:00Z")
+        eu.do("POST", "rollouts?force=true", dict(changes=[dict(key="r", value=1)], bake_s=3600))
         self.all.settle()
         with self.all.without(eu):
             for value in "first", "last":
@@ -53,7 +54,7 @@ class LostRegion(unittest.TestCase):
             eu.do("PUT", "keys/orders/1", "lost")
             plan = ap.cli("region", "failover", "us", "--dry-run")
             for line in ("confman/ from eu", "orders/ from eu", "may be lost: what eu", "Later",
-                         "cannot move: people/"):
+                         "continues: rollout", "cannot move: people/"):
                 self.assertIn(line, plan)
             self.assertEqual(homes(us)["confman/"], "eu")
             self.assertIn("us is the home now", ap.cli("region", "failover", "us"))
