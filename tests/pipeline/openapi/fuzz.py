@@ -30,6 +30,7 @@ MAY_BE_REFUSED = set("""
     backChannelLogout initSeal importSeal initMesh issueCertificate cancelMemberChange
     createJoinToken revokeJoinToken joinCluster getRegionHealth explainRegionChoice getRegion
     removeRegion getRegionExposure drainRegion drillRegion sharePrefix unsharePrefix moveHome
+    failOver recoverRegion
     repairRegion rejoinRegion withdrawRegionChange acceptRegionClock restampRegion getConflict
     restoreConflict discardConflict getClusterTrust getClusterCa finishClusterCaRotation unseal
     rewrapSeal exportSeal renewMeshIssuer startRollout pauseRollout resumeRollout approveRollout
