@@ -60,17 +60,22 @@ static void plan(struct call *call, struct failover *f)
     const struct region_table *t = regions_current_table(n->machine.regions);
     struct span self = regions_local_name(n->machine.regions), source = source_of(call);
     f->moves = ARENA_ARRAY(&call->arena, struct move, t->n_rules);
-    for (size_t i = 0; i < 2 * t->n_rules; i++) {
-        const struct region_prefix_rule *rule = &t->rules[i % t->n_rules];
+    for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++) {
         struct span from = holder_of(n, rule);
-        bool first = span_equal(rule->prefix, KEYS_RESERVED) == !source.len;
-        if (first != (i < t->n_rules) || rule->kind != REGION_HOME || span_equal(from, self) ||
-            !region_is_in_replication_group(t, self, rule->group) ||
-            !(source.len ? span_equal(from, source) : is_lost(n, from)))
-            continue;
-        f->moves[f->n_moves++] =
-            (struct move){ arena_copy(&call->arena, rule->prefix), arena_copy(&call->arena, from),
-                           call->rest->regions->force || is_lost(n, from) };
+        if (rule->kind == REGION_HOME && !span_equal(from, self) &&
+            region_is_in_replication_group(t, self, rule->group) &&
+            (source.len ? span_equal(from, source) : is_lost(n, from)))
+            f->moves[f->n_moves++] =
+                (struct move){ arena_copy(&call->arena, rule->prefix),
+                               arena_copy(&call->arena, from),
+                               call->rest->regions->force || is_lost(n, from) };
+    }
+    for (struct move *m = f->moves; m < f->moves + f->n_moves; m++) {
+        struct move *place = &f->moves[source.len ? f->n_moves - 1 : 0], other = *place;
+        if (span_equal(m->prefix, KEYS_RESERVED)) {
+            *place = *m;
+            *m = other;
+        }
     }
 }
 
