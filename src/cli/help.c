@@ -156,7 +156,7 @@ static void each_option(const struct selection *s, option_printer *print)
         for (int k = 0; k < VERB_OPTIONS_MAX && s->verbs[i]->options[k]; k++) {
             const struct cli_option *option = s->verbs[i]->options[k];
             int first = 0;
-            while (!declares(s->verbs[first], option))
+            while (first < i && !declares(s->verbs[first], option))
                 first++;
             if (first < i)
                 continue;
