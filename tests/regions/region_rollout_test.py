@@ -146,8 +146,8 @@ def test_two_homes_agree_on_how_a_rollout_ended() -> None:
 
     # What the old and the new home do, and the final states of the rollout and the draft.
     cases = [("abort", "pause", "undone", None), ("abort", "pause", "undone", "failed"),
-             ("abort", "finish", "done", "published"), ("finish", "pause", "done", "published"),
-             ("finish", "abort", "done", "published"), ("pause", "pause", "paused", "rolling"),
+             ("abort", "finish", "undone", "failed"), ("finish", "pause", "done", "published"),
+             ("finish", "abort", "undone", "failed"), ("pause", "pause", "paused", "rolling"),
              ("finish", "overwrite", "undone", "failed")]
     with Federation(args=QUICK, eu=1, us=1) as federation:
         eu, us = federation.join()

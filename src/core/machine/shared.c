@@ -25,6 +25,7 @@ static struct region_features features_of(unsigned level)
         .saves_anti_entropy_losers = level >= MACHINE_LEVEL_HIDDEN,
         .crdt_puts_await_copy = level >= MACHINE_LEVEL_CRDT_COPIES,
         .keeps_superseded_home_moves = level >= MACHINE_LEVEL_HOME_UNDO,
+        .stops = level >= MACHINE_LEVEL_0_4,
     };
 }
 

@@ -139,4 +139,9 @@ struct region_features {
      * remembered until all regions have the winning one. If the replication record of the
      * winning move is discarded, the losing move takes effect again (table/home.c). */
     bool keeps_superseded_home_moves;
+    /* Enables the rules of cluster version 32.
+     *
+     * - Stopping a flag, rollout or draft wins against concurrent writes (stop.c).
+     * - A counter's lost total is restored as its writer's total, so it counts only once. */
+    bool stops;
 };

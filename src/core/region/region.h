@@ -353,6 +353,12 @@ struct region_conflict {
     /* True if the conflict is about a secret that another region had already removed when the
      * conflict was recorded. This is the saved result of region_conflict_is_for_deleted_secret. */
     bool after_removal;
+    /* For a counter: the running total of the writer whose additions were lost. `serial` counts
+     * that writer's additions, and is 0 if the conflict only has an operation to repeat. */
+    struct region_total {
+        uint64_t writer, serial;
+        int64_t amount;
+    } total;
 };
 /* Decodes the value of a conflict key. Spans point into it or the arena. May return ERR_CORRUPT. */
 enum err region_conflict_decode(struct span bytes, struct arena *arena,
@@ -363,6 +369,10 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena,
  * whose versions and settings are all in `kv`. */
 bool region_conflict_is_internal(const struct kv *kv, const struct region_conflict *c,
                                  struct arena *arena);
+
+/* True if the counter `key` already includes this total of its writer, or a later one. */
+bool region_counter_has_total(const struct region_state *s, struct span key,
+                              struct region_total total, struct arena *arena);
 
 /* Returns the value to write when the losing write of conflict `c` is restored. That is the lost
  * value, except that secret versions which have been destroyed since then stay destroyed.

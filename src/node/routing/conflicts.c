@@ -2,6 +2,7 @@
  * the conflicts of keys that it may read, and restore or discard those of keys that it may
  * write. */
 #include "base/format.h"
+#include "core/flagset/flagset.h"
 #include "core/keys/keys.h"
 #include "core/mount/mount.h"
 #include "core/secret/secret.h"
@@ -78,6 +79,22 @@ static bool holds_copy_of_winner(const struct machine *m, const struct region_co
            span_equal(kv_author(m->kv, first), c->won.author);
 }
 
+/* True if a write to the key is an operation such as {"add": 1}, and does not replace its value. */
+static bool takes_operations(const struct regions *regions, struct span key)
+{
+    const struct region_table *t = regions ? regions_current_table(regions) : NULL;
+    const struct region_prefix_rule *rule =
+        t ? region_get_prefix_rule(t, region_get_key_placement(regions, key).rule) : NULL;
+    return rule && (rule->type == REGION_TYPE_COUNTER || rule->type == REGION_TYPE_BOUNDED ||
+                    rule->type == REGION_TYPE_SET);
+}
+
+/* True if the conflict is restored as a writer's total in a counter, which is always safe. */
+static bool restores_total(const struct machine *m, const struct region_conflict *c)
+{
+    return c->total.serial && m->level >= MACHINE_LEVEL_0_4 && takes_operations(m->regions, c->key);
+}
+
 /* True if the key still holds the write that won the conflict. If the winner was a deletion, its
  * tombstone need not exist, because tombstones are eventually dropped.
  *
@@ -86,6 +103,8 @@ static bool holds_copy_of_winner(const struct machine *m, const struct region_co
 static bool winner_is_current(const struct machine *m, const struct region_conflict *c)
 {
     struct region_key_metadata now = region_get_key_replication_metadata(m->region, c->key);
+    if (restores_total(m, c))
+        return true;
     if (!now.version)
         return c->won.deleted || !c->won.number;
     if (holds_copy_of_winner(m, c))
@@ -295,16 +314,6 @@ static void discard(struct call *call, struct conflict *c)
     call_submit(call, request);
 }
 
-/* True if a write to the key is an operation such as {"add": 1}, and does not replace its value. */
-static bool takes_operations(const struct regions *regions, struct span key)
-{
-    const struct region_table *t = regions ? regions_current_table(regions) : NULL;
-    const struct region_prefix_rule *rule =
-        t ? region_get_prefix_rule(t, region_get_key_placement(regions, key).rule) : NULL;
-    return rule && (rule->type == REGION_TYPE_COUNTER || rule->type == REGION_TYPE_BOUNDED ||
-                    rule->type == REGION_TYPE_SET);
-}
-
 static void refuse_superseded(struct call *call)
 {
     struct span key = call->regional->restoring->of.key;
@@ -491,17 +500,31 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
                                      .value = span_text(m->store) } };
 }
 
-/* True if the conflict `c` needs no restore of its own, because restoring its Vault mount rewrites
- * the key anyway. That holds for existing entries of the index of auth methods by accessor. */
-static bool is_restored_with_mount(const struct kv *kv, const struct region_conflict *c)
+/* True if restoring another conflict covers `c`. That holds for a counter's total that is already
+ * counted, and for existing entries of the index of auth methods, which come with their mount. */
+static bool is_restored_otherwise(struct call *call, const struct region_conflict *c)
 {
-    return mount_is_accessor_index_key(c->key) && !c->lost.deleted && kv_get(kv, c->key, 0);
+    const struct machine *m = &call->node->machine;
+    if (restores_total(m, c))
+        return region_counter_has_total(m->region, c->key, c->total, &call->arena);
+    return mount_is_accessor_index_key(c->key) && !c->lost.deleted && kv_get(m->kv, c->key, 0);
 }
 
 static struct span value_to_restore(const struct machine *m, const struct conflict *c,
                                     struct arena *arena)
 {
-    const struct kv_version *stored = kv_get(m->kv, c->name, 0);
+    const struct kv_version *stored = kv_get(m->kv, c->name, 0), *now = kv_get(m->kv, c->of.key, 0);
+    const struct region_total *t = &c->of.total;
+    if (restores_total(m, &c->of))
+        return arena_format_span(arena, "{\"restore\":[\"%016llx\",%llu,%lld]}",
+                                 (unsigned long long)t->writer, (unsigned long long)t->serial,
+                                 (long long)t->amount);
+    /* The write's author did not know that the flag is off now. */
+    struct span off = now && span_starts(c->of.key, keys_prefix(KEYS_FLAG))
+                          ? flagset_keep_kill_switch(kv_value(now), c->of.value, arena)
+                          : SPAN_NONE;
+    if (off.len)
+        return off;
     return region_conflict_restore_value(m->region, &c->of,
                                          stored ? kv_create_revision(stored) : INT64_MAX, arena);
 }
@@ -520,7 +543,7 @@ static void write_loser(struct call *call, const struct region_conflict *c)
         txn_require_unchanged(t, kv, record);
         txn_delete(t, record, SPAN_NONE);
     }
-    if (!is_operation || !call->rest->regions->force)
+    if (!is_operation || !(call->rest->regions->force || restores_total(&call->node->machine, c)))
         txn_require_unchanged(t, kv, c->key);
     conflict_back_up_keyring_before_restore(call, c, t);
     if (c->lost.deleted)
@@ -648,7 +671,7 @@ static void restore(struct call *call, const struct region_conflict *c)
         call_refuse_http(call, ERR_PRECONDITION,
                          "restoring this removal would erase the recreated secret in a later "
                          "conflict: discard the conflict that you do not want");
-    } else if (is_restored_with_mount(m->kv, c)) {
+    } else if (is_restored_otherwise(call, c)) {
         discard(call, (struct conflict *)call->work);
     } else if (!call->rest->regions->force && region_restore_may_unrevoke(c)) {
         call_refuse_http(call, ERR_PRECONDITION,

@@ -12,11 +12,12 @@
  *
  * If a Vault mount or AppRole is deleted, its marker makes the home region delete the keys below it
  * too (parent.h). A marker may also hold an edit that made a Vault record stricter (restriction.h),
- * which the home region applies. */
+ * which the home region applies. Stops of flags, rollouts and drafts use markers too (stop.c). */
 #include "base/format.h"
 #include "core/mount/mount.h"
 #include "core/policy/policy.h"
 #include "core/region/access/grant.h"
+#include "core/region/access/marker.h"
 #include "core/region/access/mount_marker.h"
 #include "core/region/access/parent.h"
 #include "core/region/access/restriction.h"
@@ -27,25 +28,6 @@ enum { MARKER_BYTES_MAX = 256 << 10 };
 /* A flag in the field `space` of a revocation marker (struct marker). With this flag, the marker
  * has the opposite meaning: it records that revoked access was deliberately granted again. */
 enum { REGRANTED = 0x80 };
-
-/* A decoded revocation marker: a replicated tombstone whose name records that one piece of access
- * was revoked, such as a user's role.
- *
- * The name consists of the marker prefix, the kind of the affected object (`space`: key, user or
- * role), that object's length-prefixed name, the id of the revoked access (`grant`), and the
- * revoking region's writer id. A new password hash or a restriction (restriction.h) may follow. */
-struct marker {
-    uint8_t space;
-    /* The store key, user or role that the revocation changed. Empty if a role was deleted,
-     * because that affects all users. */
-    struct span key;
-    uint64_t grant;
-    struct span replacement;
-};
-
-struct items {
-    VEC(struct non_kv_item *) list;
-};
 
 bool region_is_revocation_marker(struct span key)
 {
@@ -69,7 +51,7 @@ static bool is_tracked(const struct region_state *s, uint8_t space, struct span 
            (space == REGION_KEY && acl_key_can_have_restrictions(s, key));
 }
 
-static bool marker_read(const struct non_kv_item *x, struct marker *out)
+bool marker_read(const struct non_kv_item *x, struct marker *out)
 {
     struct decoder in = { .rest = span_from(span_of(x->bytes, x->key_len),
                                             keys_prefix(KEYS_REVOCATION).len) };
@@ -102,8 +84,8 @@ static void collect_item(void *context, struct alloc *alloc, struct non_kv_item 
 
 /* Appends to `out` the markers that record which access was revoked from one user, role or key. If
  * `grant` is not NULL, it selects a single item of access, such as membership in one role. */
-static void find_markers(const struct region_state *s, uint8_t space, struct span key,
-                         const uint64_t *grant, struct items *out)
+void marker_find(const struct region_state *s, uint8_t space, struct span key,
+                 const uint64_t *grant, struct items *out)
 {
     struct buf prefix;
     buf_open(&prefix, s->alloc);
@@ -118,13 +100,13 @@ static void find_markers_for(const struct region_state *s, const struct region_e
                              struct items *out)
 {
     struct arena arena;
-    find_markers(s, e->space, e->key, NULL, out);
+    marker_find(s, e->space, e->key, NULL, out);
     if (e->space == REGION_USER)
-        find_markers(s, REGION_USER, SPAN_NONE, NULL, out);
+        marker_find(s, REGION_USER, SPAN_NONE, NULL, out);
     arena_open_small(&arena, s->alloc);
     struct span mount = mount_build_acl_restriction_key(s, e, &arena);
     if (mount.len)
-        find_markers(s, REGION_KEY, mount, NULL, out);
+        marker_find(s, REGION_KEY, mount, NULL, out);
     arena_close(&arena);
 }
 
@@ -132,7 +114,7 @@ bool region_deletion_wins(const struct region_state *s, const struct region_entr
 {
     struct items found = { 0 };
     if (is_tracked(s, e->space, e->key))
-        find_markers(s, e->space, e->key, &(uint64_t){ GRANT_EXISTS }, &found);
+        marker_find(s, e->space, e->key, &(uint64_t){ GRANT_EXISTS }, &found);
     bool deletes = false;
     for (size_t i = 0; i < found.list.n; i++)
         deletes =
@@ -164,7 +146,7 @@ static struct span marker_name(struct region_state *s, const struct marker *m, u
     return arena_take(&s->out, &name);
 }
 
-static void add_marker(struct region_state *s, const struct marker *m)
+void marker_add(struct region_state *s, const struct marker *m)
 {
     struct span name = marker_name(s, m, s->table->origin);
     VEC_PUSH(&s->markers, s->alloc, name);
@@ -184,16 +166,16 @@ struct change {
  * - The marker of a deleted role, because it still applies to other users.
  * - The marker for the deletion of `e` itself, so that a recreated `e` cannot get its old password
  *   or keys back. */
-static void note_grant(struct region_state *s, const struct region_entry *e, uint64_t id)
+void marker_note_grant(struct region_state *s, const struct region_entry *e, uint64_t id)
 {
     struct items found = { 0 };
-    find_markers(s, e->space, e->key, &id, &found);
+    marker_find(s, e->space, e->key, &id, &found);
     for (size_t i = 0; id != GRANT_EXISTS && i < found.list.n; i++)
         non_kv_item_remove(s, found.list.items[i]);
     if (e->space == REGION_USER)
-        find_markers(s, REGION_USER, SPAN_NONE, &id, &found);
+        marker_find(s, REGION_USER, SPAN_NONE, &id, &found);
     if (found.list.n)
-        add_marker(s, &(struct marker){ e->space | REGRANTED, e->key, id, SPAN_NONE });
+        marker_add(s, &(struct marker){ e->space | REGRANTED, e->key, id, SPAN_NONE });
     VEC_CLOSE(&found.list, s->alloc);
 }
 
@@ -201,12 +183,12 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
 {
     const struct change *c = context;
     if (!revoked) {
-        note_grant(c->state, c->entry, id);
+        marker_note_grant(c->state, c->entry, id);
         return;
     }
-    add_marker(c->state, &(struct marker){ c->entry->space, c->entry->key, id, replacement });
+    marker_add(c->state, &(struct marker){ c->entry->space, c->entry->key, id, replacement });
     if (id == GRANT_EXISTS && c->entry->space == REGION_ROLE)
-        add_marker(c->state,
+        marker_add(c->state,
                    &(struct marker){ .space = REGION_USER,
                                      .grant = grant_id_for_role_membership(c->entry->key) });
 }
@@ -232,17 +214,17 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
         if (marker_read(found.list.items[i], &m) && is_restriction(s, &m) &&
             acl_restriction_is_violated_by_entry(s, &is, m.replacement) &&
             !acl_restriction_is_violated_by_entry(s, &was, m.replacement))
-            add_marker(s, &(struct marker){ m.space | REGRANTED, after->key, m.grant, SPAN_NONE });
+            marker_add(s, &(struct marker){ m.space | REGRANTED, after->key, m.grant, SPAN_NONE });
     VEC_CLOSE(&found.list, s->alloc);
     acl_restriction_checker_clear_cache(&was);
     acl_restriction_checker_clear_cache(&is);
     m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
                          acl_encode_restriction_made_by_write(s, before, after, arena) };
     if (m.replacement.len)
-        add_marker(s, &m);
+        marker_add(s, &m);
     m.key = mount_build_acl_restriction_key(s, after, arena);
     if (m.replacement.len && m.key.len && !mount_is_from_remount(before, after))
-        add_marker(s, &m);
+        marker_add(s, &m);
 }
 
 /* Queues the marker that tells other regions that a Vault mount or AppRole was deleted (parent.h).
@@ -251,7 +233,7 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
  * later records. */
 static void add_parent_marker(struct region_state *s, struct revocation_parent p)
 {
-    add_marker(s, &(struct marker){ REGION_KEY, p.key, p.grant, SPAN_NONE });
+    marker_add(s, &(struct marker){ REGION_KEY, p.key, p.grant, SPAN_NONE });
     struct span name = s->markers.items[s->markers.n - 1];
     memmove(s->markers.items + 1, s->markers.items, (s->markers.n - 1) * sizeof(name));
     s->markers.items[0] = name;
@@ -271,7 +253,7 @@ void revocation_queue_markers(struct region_state *s, const struct region_entry 
         note_restrictions(s, before, after, &arena);
     if (s->features.cascading_deletes && is_secret(after) && before->there == THERE_VALUE &&
         after->there == THERE_DELETED)
-        add_marker(s, &(struct marker){ REGION_KEY, after->key,
+        marker_add(s, &(struct marker){ REGION_KEY, after->key,
                                         secret_compute_grant_id_for_settings(before, &arena),
                                         SPAN_NONE });
     if (s->features.cascading_deletes && revocation_find_disabled_mount(s, after, &arena, &mount))
@@ -315,12 +297,12 @@ void region_replicate_user_and_role_changes(struct region_state *s, uint64_t hlc
 
 /* ---- enforcing markers ---- */
 
-static bool was_regranted(const struct region_state *s, const struct region_entry *e,
+bool marker_was_regranted(const struct region_state *s, const struct region_entry *e,
                           uint64_t grant, uint64_t after_hlc)
 {
     struct items found = { 0 };
     bool regranted = false;
-    find_markers(s, e->space | REGRANTED, e->key, &grant, &found);
+    marker_find(s, e->space | REGRANTED, e->key, &grant, &found);
     for (size_t i = 0; i < found.list.n; i++)
         regranted = regranted || found.list.items[i]->stamp.hlc > after_hlc;
     VEC_CLOSE(&found.list, s->alloc);
@@ -358,14 +340,14 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
  *
  * Case 2 applies only until all regions have the revocation. After that the writer may have dropped
  * `marker`, and would not know that a REGRANTED marker is needed. */
-static bool applies(const struct region_state *s, const struct region_entry *e,
+bool marker_applies(const struct region_state *s, const struct region_entry *e,
                     const struct region_entry *marker, uint64_t grant,
                     const struct version_vector *before)
 {
     return was_unseen(s, e, marker, before) ||
            (e->origin != marker->origin &&
             !entry_is_in_vector(marker, &s->groups[AUTH_GROUP].stable) &&
-            !was_regranted(s, e, grant, marker->hlc));
+            !marker_was_regranted(s, e, grant, marker->hlc));
 }
 
 static void find_parent_markers(const struct region_state *s, const struct region_entry *e,
@@ -377,7 +359,7 @@ static void find_parent_markers(const struct region_state *s, const struct regio
         return;
     arena_open_small(&arena, s->alloc);
     for (size_t i = revocation_find_owning_mount_or_approle(e, &arena, parents); i-- > 0;)
-        find_markers(s, REGION_KEY, parents[i].key, &parents[i].grant, out);
+        marker_find(s, REGION_KEY, parents[i].key, &parents[i].grant, out);
     arena_close(&arena);
 }
 
@@ -457,7 +439,7 @@ static void reserve_policy_name(struct region_state *s, const struct region_entr
 /* Applies a revocation of access, recorded in `cause`, to the stored entry `lost`. Replaces `lost`
  * with `next`, a version of that entry without the revoked access. The change is replicated as a
  * new write of this region, with the revocation's time and author. */
-static void overwrite(struct region_state *s, const struct region_entry *lost,
+void marker_overwrite(struct region_state *s, const struct region_entry *lost,
                       struct region_entry *next, const struct region_entry *cause)
 {
     struct region_write_info about = { cause->time_ms, cause->author, SPAN_NONE };
@@ -513,7 +495,7 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
         struct region_entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
         if (!marker_read(markers.list.items[i], &m) ||
             (marker.fate ? !foresee || marker.fate != FATE_REVIEW
-                         : !applies(s, e, &marker, m.grant, before)))
+                         : !marker_applies(s, e, &marker, m.grant, before)))
             continue;
         if (is_restriction(s, &m)) {
             if (!acl_restriction_is_violated_by_entry(s, &check, m.replacement))
@@ -544,7 +526,7 @@ bool secret_has_writers_marker(const struct region_state *s, const struct region
     struct items markers = { 0 };
     bool marked = false;
     if (is_secret(e))
-        find_markers(s, e->space, e->key, NULL, &markers);
+        marker_find(s, e->space, e->key, NULL, &markers);
     for (size_t i = 0; !marked && i < markers.list.n; i++)
         marked = region_entry_from_non_kv_item(s, markers.list.items[i]).origin == e->origin;
     VEC_CLOSE(&markers.list, s->alloc);
@@ -565,7 +547,7 @@ void revocation_erase_versions(const struct region_state *s, struct region_entry
     for (size_t i = 0; i < markers.list.n; i++) {
         struct region_entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
         if (marker_read(markers.list.items[i], &m) && !marker.fate &&
-            applies(s, loser, &marker, m.grant, NULL))
+            marker_applies(s, loser, &marker, m.grant, NULL))
             map_set(&revoked, m.grant, &no_replacement);
     }
     grants_remove_revoked_from_entry(loser, &revoked, false, arena);
@@ -608,6 +590,10 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
 {
     struct region_entry e = find_entry_in_force(s, space, key), next = e, cause = { 0 };
     struct arena arena;
+    if (stop_is_tracked(s, space, key)) {
+        stop_enforce(s, key, before);
+        return;
+    }
     if (e.there != THERE_VALUE || e.fate)
         return;
     arena_open_small(&arena, s->alloc);
@@ -634,7 +620,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     if (orphan && deleted.grant == GRANT_CONTENTS)
         add_parent_marker(s, deleted);
     if (orphan || changed) {
-        overwrite(s, &e, &next, &cause);
+        marker_overwrite(s, &e, &next, &cause);
         if (e.origin &&
             (!is_secret(&e) || (orphan && region_entry_grants_any_access(&lost, &arena))))
             conflict_save_revoked_write(s, &lost, &next, cause.origin);
@@ -664,7 +650,7 @@ static void create_key(struct region_state *s, struct span key, const char *valu
 {
     struct region_entry e = { .key = key, .there = THERE_VALUE, .value = span_text(value) };
     if (!kv_get(s->kv, key, 0))
-        overwrite(s, &(struct region_entry){ .key = key }, &e, cause);
+        marker_overwrite(s, &(struct region_entry){ .key = key }, &e, cause);
 }
 
 /* Applies a replicated restriction, such as a lowered TTL, to a built-in Vault auth method that has
@@ -680,7 +666,7 @@ static void enforce_on_built_in_mount(struct region_state *s, struct span key, s
         return;
     const struct mount *m = mount_decode(e.key, e.value, arena);
     create_key(s, mount_build_accessor_index_key(m, arena), m->store, &cause);
-    overwrite(s, &e, &next, &cause);
+    marker_overwrite(s, &e, &next, &cause);
     create_key(s, arena_format_span(arena, MOUNT_STORES "%s", m->store), m->path, &cause);
 }
 
@@ -700,7 +686,7 @@ static void enforce_on_mount(struct region_state *s, struct span key,
 }
 
 /* Enforces the revocation marker `x`: removes the revoked access from every key, user and role that
- * the marker applies to.
+ * the marker applies to. Outside the home region, it only updates the conflicts for a stop.
  *
  * The function may collect pointers to user items, and then rewrite those users. The pointers stay
  * valid meanwhile, because a replaced item is not freed until the next command. */
@@ -709,7 +695,8 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
 {
     struct items users = { 0 };
     struct marker m;
-    if (!x || !marker_read(x, &m))
+    if (!x || !marker_read(x, &m) ||
+        !(revocation_is_enforced_by_local_region(s) || stop_is_tracked(s, m.space, m.key)))
         return;
     if (m.space == REGION_KEY)
         enforce_on_children(s, (struct revocation_parent){ m.key, m.grant }, before);
@@ -756,6 +743,8 @@ bool revocation_is_home_enforcement_pending(const struct region_state *s,
 static bool has_grant(const struct region_state *s, struct acl_restriction_checker *c,
                       const struct marker *m)
 {
+    if (stop_is_tracked(s, m->space, m->key))
+        return m->grant == GRANT_RUNS && !stop_holds(s, c->entry);
     return is_restriction(s, m) ? acl_restriction_is_violated_by_entry(s, c, m->replacement)
                                 : region_entry_contains_access_grant(
                                       c->entry, m->grant, s->features.cascading_deletes, s->alloc);
@@ -822,7 +811,7 @@ void revocation_remove_grants(struct region_state *s, uint64_t writer_id,
         uint8_t space = op->kind == REGION_OP_USER ? REGION_USER : REGION_ROLE;
         space = is_auth ? space : REGION_KEY;
         struct span key = is_auth ? op->auth.name : op->put.key;
-        bool tracked = is_tracked(s, space, key);
+        bool tracked = is_tracked(s, space, key) || stop_is_tracked(s, space, key);
         if (!tracked && !(home && s->features.cascading_deletes && keys_is_reserved(key)))
             continue;
         struct region_entry e = region_find_replicated_entry_by_key(s, space, key);
@@ -831,13 +820,12 @@ void revocation_remove_grants(struct region_state *s, uint64_t writer_id,
         if (home)
             enforce_on_entry(s, space, key, NULL);
     }
-    if (home)
-        enforce_new_markers(s, writer_id, r);
+    enforce_new_markers(s, writer_id, r);
 }
 
 /* True if the revocation `marker` will be resent because its replication record was discarded.
  *
- * A marker that disables a Vault mount or tightens a Vault setting is resent only if the other
+ * A marker that disables a Vault mount, tightens a Vault setting or is a stop is resent only if the other
  * regions lack it. After a rollback of our disk they may already have it, and a user may since have
  * undone its change. Resending the marker would then delete the mount's new data, or tighten the
  * setting again. */
@@ -849,7 +837,8 @@ bool revocation_awaits_resend(const struct region_state *s, struct span marker)
         return false;
     const struct non_kv_item *x = non_kv_item_find(s, REGION_KEY, marker);
     if (!s->features.cascading_deletes || !x || !marker_read(x, &m) ||
-        (m.grant != GRANT_CONTENTS && !is_restriction(s, &m)))
+        (m.grant != GRANT_CONTENTS && !is_restriction(s, &m) &&
+         !stop_is_tracked(s, m.space, m.key)))
         return true;
     const struct region_retired_writer *end =
         region_find_retired_writer_id(state_table(s), AUTH_GROUP, e.origin);
@@ -884,6 +873,11 @@ void revocation_enforce_and_resend(struct region_state *s, const struct version_
         region_is_replication_paused(s, AUTH_GROUP))
         return;
     non_kv_items_visit(s, REGION_KEY, keys_prefix(KEYS_REVOCATION), collect_item, &markers);
+    /* A resent marker no longer shows what its writer knew, so stops come first. */
+    struct marker m;
+    for (size_t i = 0; i < markers.list.n; i++)
+        if (marker_read(markers.list.items[i], &m) && stop_is_tracked(s, m.space, m.key))
+            stop_enforce(s, m.key, before);
     reissue_markers(s, &markers);
     denylist_resend(s);
     for (size_t i = 0; revocation_is_enforced_by_local_region(s) && i < markers.list.n; i++)

@@ -114,6 +114,22 @@ static struct span conflict_key(const struct region_entry *stored, const struct 
                              lost->number, hash);
 }
 
+/* If `lost` is the exact amount that a counter has lost, writes the total that it stems from. */
+static void write_total(const struct region_state *s, struct jsonw *w,
+                        const struct region_entry *stored, const struct region_entry *lost)
+{
+    struct crdt_part p;
+    struct span key;
+    if (!s->features.stops || stored->space != REGION_PART ||
+        !crdt_decode_part_from_entry(stored, &key, &p) ||
+        region_get_crdt_type_of_key(s->table, key) != REGION_TYPE_COUNTER ||
+        !span_starts(lost->value, SPAN("{\"add\"")))
+        return;
+    write_hex(w, "writer", p.origin);
+    jsonw_put_number(w, "serial", (int64_t)p.serial);
+    jsonw_put_number(w, "total", p.amount);
+}
+
 /* Builds the stored record of a conflict between the writes `lost` and `won`. `winner` is the
  * writer id of the region to show as the winner.
  *
@@ -147,6 +163,7 @@ static struct region_entry make_conflict(const struct region_state *s, uint32_t 
     jsonw_put_number(&w, "type", lost->type);
     write_writer(s, &w, "lost", lost, lost->origin);
     write_writer(s, &w, "won", won, winner);
+    write_total(s, &w, stored, lost);
     if (s->features.erases_destroyed_secrets && span_starts(lost->key, keys_prefix(KEYS_SECRET)))
         jsonw_put_number(&w, "recorded_ms",
                          s->command_ms ? s->command_ms : region_hlc_ms(s->last_hlc));
@@ -345,6 +362,10 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena, struct r
     out->type = (uint8_t)jsonr_get_integer(line, "type");
     out->recorded_ms = jsonr_get_integer(line, "recorded_ms");
     out->after_removal = jsonr_get_bool(line, "after_removal");
+    if (hex_of(line, "writer", &out->total.writer)) {
+        out->total.serial = (uint64_t)jsonr_get_integer(line, "serial");
+        out->total.amount = jsonr_get_integer(line, "total");
+    }
     out->why = text_of(line, "why", arena);
     out->value = span_from(bytes, len + 1);
     bool good = base64_decode(text_of(line, "key_base64", arena), false, &key) && key.len &&

@@ -1,4 +1,5 @@
 /* Turns this region's writes into replication records. */
+#include "core/region/access/marker.h"
 #include "core/region/repair/reshare.h"
 #include "core/region/typed/typed.h"
 
@@ -155,6 +156,7 @@ void region_replicate_local_write(struct region_state *s, const struct kv_change
                                              ? region_entry_from_kv_version(s, changes[i].prev)
                                              : (struct region_entry){ 0 };
             revocation_queue_markers(s, &before, &e);
+            stop_queue_markers(s, changes, n, i);
         }
         if (v->tombstone)
             non_kv_item_add(s, s->writing, &e, s->stamp);

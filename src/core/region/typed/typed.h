@@ -29,6 +29,9 @@ enum crdt_tag {
     TAG_VALUE = 'v', /* one writer's value for the key, kept until a later write replaces it */
 };
 
+/* The `value` of a TAG_TOTAL part that was restored from a conflict, on behalf of its writer. */
+#define TOTAL_RESTORED "restored"
+
 /* One part of a CRDT value, such as a set element or one region's total in a counter. Each part is
  * replicated as a separate entry:
  * - The entry's key encodes the key that clients use, plus `tag`, `text`, `id` and `origin`.

@@ -270,7 +270,12 @@ bool crdt_loser_to_operation(struct region_state *s, struct region_entry *loser,
     if (p.gone && ((kept.gone && !may_exist_elsewhere) || was_replaced(s, key, &p, loser)))
         return false;
     uint8_t type = region_get_crdt_type_of_key(s->table, key);
-    bool exact = continues_winner(s, loser, winner);
+    /* A restored total is a true state of its writer's total, whichever region has stamped it. */
+    bool restored = s->features.stops && type == REGION_TYPE_COUNTER &&
+                    (span_is(p.value, TOTAL_RESTORED) || span_is(kept.value, TOTAL_RESTORED));
+    if (restored && kept.serial >= p.serial)
+        return false;
+    bool exact = restored || continues_winner(s, loser, winner);
     bool deletes = p.tag == TAG_RESET || (p.gone && p.tag != TAG_MEMBER);
     loser->space = REGION_KEY;
     loser->key = key;

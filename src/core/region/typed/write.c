@@ -1,6 +1,7 @@
 /* Evaluates writes to CRDT keys. The value of such a put is an operation, such as {"add": 1}. It is
  * evaluated before the transaction runs and replaced by the merged value, so that permissions,
  * quotas, compares and watches work as for any put. */
+#include <stdlib.h>
 #include "core/region/repair/reshare.h"
 #include "core/region/typed/typed.h"
 #include "wire/jdoc/jdoc.h"
@@ -37,9 +38,48 @@ static enum err add_to_part(struct crdt_part *p, int64_t amount)
 
 /* ---- counters ---- */
 
+static bool has_total(const struct crdt *t, struct region_total total)
+{
+    for (const struct crdt_part *p = t->parts; p < t->parts + t->n; p++)
+        if ((p->tag == TAG_RESET ? p->id : p->origin) == total.writer && p->serial >= total.serial)
+            return true;
+    return false;
+}
+
+bool region_counter_has_total(const struct region_state *s, struct span key,
+                              struct region_total total, struct arena *arena)
+{
+    return s && has_total(crdt_load_state_of_key(s, key, arena), total);
+}
+
+/* Evaluates {"restore": [WRITER, SERIAL, AMOUNT]}, which brings back a retired writer's running
+ * total. Unlike an addition, it does no harm to restore a total twice, or after an earlier one. */
+static enum err plan_restore(struct operation *o, const struct jdoc *list)
+{
+    const struct region_table *t = state_table(o->s);
+    int64_t serial, amount;
+    if (!jdoc_is(list, JDOC_ARRAY) || list->n != 3 || !jdoc_is(&list->items[0], JDOC_STRING) ||
+        !amount_of(&list->items[1], &serial) || !amount_of(&list->items[2], &amount) || serial < 1)
+        return ERR_REGION_TYPE;
+    struct region_total total = { strtoull(arena_text(o->t->arena, list->items[0].text), NULL, 16),
+                                  (uint64_t)serial, amount };
+    uint32_t group = region_find_prefix_rule_for_key(o->s->table, o->t->key)->group;
+    if (!region_find_retired_writer_id(t, group, total.writer) || has_total(o->t, total))
+        return ERR_PRECONDITION;
+    struct crdt_part *p = crdt_find_or_add_part_for_update(
+        o->t, (struct crdt_part){ .tag = TAG_TOTAL, .origin = total.writer });
+    p->value = SPAN(TOTAL_RESTORED);
+    p->serial = total.serial - 1;
+    p->amount = 0;
+    return add_to_part(p, amount);
+}
+
 static enum err plan_count(struct operation *o)
 {
     int64_t amount;
+    const struct jdoc *restore = jdoc_get(o->body, "restore");
+    if (restore && o->body->n == 1 && o->s->features.stops && o->t->type == REGION_TYPE_COUNTER)
+        return plan_restore(o, restore);
     if (o->body->n != 1 || !amount_of(jdoc_get(o->body, "add"), &amount))
         return ERR_REGION_TYPE;
     if (o->t->type == REGION_TYPE_BOUNDED && amount < 0 &&
