@@ -1,0 +1,228 @@
+"""Random losses and splits of three regions, repaired with `region failover` and `region recover`.
+
+After each recovery every stop holds, the counters are exact, and every acknowledged write is
+present, in a draft or in a conflict. RECOVER_SEED and RECOVER_ROUNDS choose the run."""
+import collections
+import datetime
+import os
+import random
+import re
+import subprocess
+import time
+
+import pytest
+
+from lib.fleet import QUICK, Program
+from lib.node import confman_bin
+from lib.regions import Federation, eventually
+
+pytestmark = [pytest.mark.cluster, pytest.mark.soak, pytest.mark.timeout(7200)]
+
+FAULTS = ("cut", "crash", "removal", "split")
+
+
+def succeeds(region, *words):
+    return subprocess.run([confman_bin(), *words, "--endpoint", region.door.endpoint,
+                           "--timeout", "30"], capture_output=True).returncode == 0
+
+
+def set_flag(region, name, note):
+    value = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on",
+                 metadata=dict(note=note))
+    return region.ask("POST", "txn", dict(changes=[dict(kind="flag", key=name, value=value)]))
+
+
+def schedule(region, draft, seconds):
+    at = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=seconds)
+    return region.ask("POST", draft + ":schedule", dict(at=at.strftime("%Y-%m-%dT%H:%M:%S.%fZ")))
+
+
+class Round:
+    """One fault, with its own flags, drafts, rollouts and keys."""
+
+    def __init__(self, world, number):
+        self.world, self.random, self.regions = world, world.random, world.federation.regions
+        self.names = [f"r{number}x{i}" for i in range(3)]
+        home = world.home()
+        self.drafts, self.rollouts = {}, {}
+        self.stops, self.writes, self.secrets = set(), [], []
+        for name in self.names:
+            assert set_flag(home, name, "first").status == 200
+            for kind in "draft", "rollout":
+                home.do("PUT", f"config/{name}/{kind}", dict(value="old"))
+            self.drafts[name] = "drafts/%d" % home.do("POST", "drafts", dict(
+                changes=[dict(key=name + "/draft", value="new")])).json["id"]
+            assert schedule(home, self.drafts[name], 3600).status < 300
+            self.rollouts[name] = "rollouts/%d" % home.do("POST", "rollouts", dict(
+                changes=[dict(key=name + "/rollout", value="new")], bake_s=600,
+                waves=[{}])).json["id"]
+        self.put_secret(home, self.names[0])
+        world.federation.settle()
+
+    def stopped(self, acknowledged, kind, name):
+        if acknowledged:
+            self.stops.add((kind, name))
+
+    def disable_flag(self, region, name):
+        self.stopped(succeeds(region, "flag", "disable", name), "flag", name)
+
+    def edit_flag(self, region, name):
+        if ("flag", name) not in self.stops or self.is_on(region, name):
+            set_flag(region, name, self.world.unique())
+
+    def cancel_draft(self, region, name):
+        self.stopped(succeeds(region, "draft", "cancel", self.drafts[name][7:]), "draft", name)
+
+    def reject_draft(self, region, name):
+        self.stopped(succeeds(region, "draft", "reject", self.drafts[name][7:]), "draft", name)
+
+    def publish_draft(self, region, name):
+        draft = self.drafts[name]
+        if region.get(draft)["state"] == "scheduled" and schedule(region, draft, 0.5).status < 300:
+            self.finish(lambda: region.get(draft)["state"] != "scheduled")
+
+    def abort_rollout(self, region, name):
+        answer = region.ask("POST", self.rollouts[name] + ":abort", {})
+        self.stopped(answer.status < 300, "rollout", name)
+
+    def finish_rollout(self, region, name):
+        self.finish(lambda: region.ask("POST", self.rollouts[name] + ":next", {}).status >= 300)
+
+    def finish(self, is_over):
+        """A home that cannot write never finishes, which is no fault."""
+        deadline = time.monotonic() + 3
+        while not is_over() and time.monotonic() < deadline:
+            time.sleep(0.05)
+
+    def put_config(self, region, name):
+        value = self.world.unique()
+        if region.ask("PUT", f"config/{name}/value", dict(value=value)).status < 300:
+            # A region's later write replaces its earlier one.
+            self.writes = [w for w in self.writes if w[:2] != (region, name)]
+            self.writes.append((region, name, value))
+
+    def put_secret(self, region, name):
+        path = f"{name}/{self.world.unique()}"
+        if succeeds(region, "secret", "put", path, "password=" + path):
+            self.secrets.append(path)
+
+    def rotate_secrets(self, region, _):
+        self.world.counts["key rotations"] += succeeds(region, "secret", "rotate")
+
+    def work(self, homes, counting):
+        """Writes in each of the homes, and counts in the other regions too."""
+        actions = [self.disable_flag, self.edit_flag, self.cancel_draft, self.reject_draft,
+                   self.publish_draft, self.publish_draft, self.abort_rollout, self.finish_rollout,
+                   self.finish_rollout, self.put_config, self.put_config, self.put_secret,
+                   self.rotate_secrets]
+        for _ in range(10 * len(homes)):
+            self.random.choice(actions)(self.random.choice(homes), self.random.choice(self.names))
+            self.world.count(self.random.choice(counting))
+
+    def is_on(self, region, name):
+        return "true" in region.cli("flag", "eval", name).split()[:2]
+
+    def holds(self, region, kind, name):
+        if kind == "flag":
+            return not self.is_on(region, name)
+        states = ("open", "rejected") if kind == "draft" else ("undone",)
+        path = (self.drafts if kind == "draft" else self.rollouts)[name]
+        return region.get(path)["state"] in states and region.get(
+            f"config/{name}/{kind}?stable=true")["value"] == "old"
+
+    def check(self):
+        home, counts = self.world.home(), self.world.counts
+        conflicts = home.get("conflicts?region=*&limit=1000")["items"]
+        assert not [c for c in conflicts if c.get("internal")]
+        offered = [change.get("value") for d in home.get("drafts?limit=1000")["items"]
+                   for change in home.get(f"drafts/{d['id']}")["changes"]]
+        for region in self.regions:
+            for kind, name in self.stops:
+                eventually(lambda: self.holds(region, kind, name), f"{kind} {name} is stopped")
+            for key, total in self.world.totals.items():
+                assert region.ask("GET", "keys/" + key).body == b"%d" % total, (region.name, key)
+        counts.update(kind + " stops" for kind, _ in self.stops)
+        for _, name, value in self.writes:
+            places = dict(present=[home.ask("GET", f"config/{name}/value").json.get("value")],
+                          drafted=offered, conflict=[c.get("value") for c in conflicts])
+            found = [place for place, values in places.items() if value in values]
+            assert found, (name, value)
+            counts["configs " + found[0]] += 1
+        for path in self.secrets:
+            present = succeeds(home, "secret", "get", path)
+            assert present or any(c["key"].endswith("/" + path) for c in conflicts), path
+            counts["secrets " + ("present" if present else "conflict")] += 1
+        for name in self.names:
+            home.ask("POST", self.rollouts[name] + ":abort", {})
+        for draft in home.get("drafts?limit=1000")["items"]:
+            home.ask("DELETE", f"drafts/{draft['id']}")
+
+
+class World:
+    def __init__(self, federation, seed):
+        self.federation, self.random = federation, random.Random(seed)
+        self.counts, self.totals, self.serial = collections.Counter(), collections.Counter(), 0
+
+    def unique(self):
+        self.serial += 1
+        return f"v{self.serial}"
+
+    def home(self):
+        prefixes = self.federation.regions[0].get("regions")["prefixes"]
+        name, = (p["home"] for p in prefixes if p["prefix"] == "confman/")
+        return next(r for r in self.federation.regions if r.name == name)
+
+    def count(self, region):
+        key, amount = self.random.choice(["n/a", "n/b"]), self.random.randint(1, 100)
+        status = region.ask("PUT", "keys/" + key, '{"add": %d}' % amount).status
+        assert status != 504
+        if status < 300:
+            self.totals[key] += amount
+            self.counts["increments"] += 1
+
+    def play(self, number):
+        fault, one = self.random.choice(FAULTS), Round(self, number)
+        lost, proxy = self.home(), self.federation.proxy
+        rest = [r for r in self.federation.regions if r is not lost]
+        self.random.shuffle(rest)
+        print(f"round {number}: {fault} of {lost.name}, to {rest[0].name}", flush=True)
+        self.counts[fault] += 1
+        for other in rest:
+            proxy.tell("cut", lost.door.number, other.door.number)
+            proxy.tell("cut", other.door.number, lost.door.number)
+        if fault == "crash":
+            one.work([lost], [lost])
+            lost.door.kill()
+        rest[0].cli("region", "failover", rest[0].name)
+        if fault in ("removal", "split"):
+            rest[0].cli("region", "remove", lost.name, "--force")
+        if fault == "split":
+            lost.ask("DELETE", f"regions/{rest[0].name}?force=true&wait_ms=4000")
+            lost.cli("region", "remove", rest[1].name, "--force")
+        alive = [] if fault == "crash" else [lost]
+        one.work(alive + rest[:1], alive + rest)
+        proxy.tell("heal")
+        if fault == "crash":
+            lost.door.start().wait_ready()
+        if fault in ("removal", "split"):
+            eventually(lambda: re.search("ALARM (split|removed)", lost.cli("region", "status")))
+        eventually(lambda: succeeds(lost, "region", "recover"), "the recovery is complete")
+        self.federation.settle()
+        one.check()
+
+
+def test_two_commands_repair_random_losses_and_splits() -> None:
+    seed = int(os.environ.get("RECOVER_SEED", time.time()))
+    print("RECOVER_SEED=%d" % seed)
+    with Federation(args=QUICK, eu=1, us=1, ap=1) as federation:
+        regions = federation.join()
+        eventually(lambda: all(r.get("regions")["upgraded"] for r in regions))
+        regions[0].cli("region", "share", "n/", "counter")
+        for region in regions:
+            client = Program([region.door.endpoint], "default", "shop; host=" + region.name)
+            federation.callback(client.close)
+        world = World(federation, seed)
+        for number in range(int(os.environ.get("RECOVER_ROUNDS", 50))):
+            world.play(number)
+        print(dict(sorted(world.counts.items())))
+        assert all(world.counts[c] for c in ("increments", "flag stops", "secrets present"))
