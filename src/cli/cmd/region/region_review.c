@@ -295,6 +295,15 @@ static int add_hidden_conflicts(const struct options *o, json_t *found, bool *in
     return status;
 }
 
+static void print_review(const struct options *o, bool restore, size_t done, size_t dropped,
+                         size_t left)
+{
+    if (dropped)
+        fprintf(stderr, "internal records of the server, discarded: %zu\n", dropped);
+    printf(o->json ? "{\"%s\":%zu,\"left\":%zu}\n" : "%s: %zu, left: %zu\n",
+           restore ? "restored" : "discarded", done, left);
+}
+
 static int review(const struct options *o, bool restore)
 {
     if (!is_known_reason(option_text_or(o, "reason", "moved")))
@@ -336,11 +345,8 @@ static int review(const struct options *o, bool restore)
                 terminal_escape_single_line(jsonr_get_string(c, "key")));
         left++;
     }
-    if (dropped)
-        fprintf(stderr, "internal records of the server, discarded: %zu\n", dropped);
     if (!status)
-        printf(o->json ? "{\"%s\":%zu,\"left\":%zu}\n" : "%s: %zu, left: %zu\n",
-               restore ? "restored" : "discarded", all - left - dropped, left);
+        print_review(o, restore, all - left - dropped, dropped, left);
     json_decref(found);
     json_decref(outcomes);
     return status ? status : left || incomplete;

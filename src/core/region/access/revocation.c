@@ -825,10 +825,10 @@ void revocation_remove_grants(struct region_state *s, uint64_t writer_id,
 
 /* True if the revocation `marker` will be resent because its replication record was discarded.
  *
- * A marker that disables a Vault mount, tightens a Vault setting or is a stop is resent only if the other
- * regions lack it. After a rollback of our disk they may already have it, and a user may since have
- * undone its change. Resending the marker would then delete the mount's new data, or tighten the
- * setting again. */
+ * A marker that disables a Vault mount, tightens a Vault setting or is a stop is resent only if the
+ * other regions lack it. After a rollback of our disk they may already have it, and a user may have
+ * undone its change since. Resending the marker would then delete the mount's new data, or repeat
+ * the change. */
 bool revocation_awaits_resend(const struct region_state *s, struct span marker)
 {
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, marker);

@@ -256,6 +256,21 @@ static bool continues_winner(const struct region_state *s, const struct region_e
     return won->origin == lost->origin;
 }
 
+/* A restored total is a true state of its writer's total, whichever region has stamped it. */
+static bool is_restored_total(const struct region_state *s, const struct crdt_part *p)
+{
+    return s->features.stops && p->tag == TAG_TOTAL && span_is(p->value, TOTAL_RESTORED);
+}
+
+static bool needs_review(const struct region_state *s, const struct crdt_part *lost,
+                         const struct crdt_part *kept)
+{
+    if (is_restored_total(s, lost) || is_restored_total(s, kept))
+        return lost->serial > kept->serial;
+    return lost->tag == TAG_TRANSFER ? s->features.data_loss_recovery
+                                     : lost->tag != TAG_EXISTS || lost->gone;
+}
+
 bool crdt_loser_to_operation(struct region_state *s, struct region_entry *loser,
                              const struct region_entry *winner, bool may_exist_elsewhere)
 {
@@ -263,18 +278,12 @@ bool crdt_loser_to_operation(struct region_state *s, struct region_entry *loser,
     struct span key;
     struct jsonw w;
     if (!crdt_decode_part_from_entry(winner, &key, &kept) ||
-        !crdt_decode_part_from_entry(loser, &key, &p) ||
-        (p.tag == TAG_TRANSFER && !s->features.data_loss_recovery) ||
-        (p.tag == TAG_EXISTS && !p.gone))
+        !crdt_decode_part_from_entry(loser, &key, &p) || !needs_review(s, &p, &kept))
         return false;
     if (p.gone && ((kept.gone && !may_exist_elsewhere) || was_replaced(s, key, &p, loser)))
         return false;
     uint8_t type = region_get_crdt_type_of_key(s->table, key);
-    /* A restored total is a true state of its writer's total, whichever region has stamped it. */
-    bool restored = s->features.stops && type == REGION_TYPE_COUNTER &&
-                    (span_is(p.value, TOTAL_RESTORED) || span_is(kept.value, TOTAL_RESTORED));
-    if (restored && kept.serial >= p.serial)
-        return false;
+    bool restored = is_restored_total(s, &p) || is_restored_total(s, &kept);
     bool exact = restored || continues_winner(s, loser, winner);
     bool deletes = p.tag == TAG_RESET || (p.gone && p.tag != TAG_MEMBER);
     loser->space = REGION_KEY;
