@@ -85,6 +85,15 @@ def test_a_queue_passes_and_a_deleting_loop_stops(both: Federation) -> None:
         assert 900 <= delete_each(api, numbered(b"orders/old/", OLD_KEYS)) < 2100
 
 
+def test_parallel_deletions_stop(both: Federation) -> None:
+    second = both.regions[1]
+    with contextlib.closing(second.door.api()) as api:
+        calls = [api.DeleteRange.future(pb.DeleteRangeRequest(
+            key=b"orders/old/%02d" % i, range_end=b"orders/old/%02d~" % i), timeout=PATIENCE)
+            for i in range(OLD_KEYS // 100)]
+        assert 1000 <= sum(call.result().deleted for call in calls if not call.exception()) <= 2000
+
+
 def etcdctl(region: Region, *words: str, text: str = "") -> str:
     """Returns the output of a command that must fail."""
     done = subprocess.run(["etcdctl", "--endpoints", region.door.endpoint, "--command-timeout",
@@ -101,27 +110,35 @@ def test_the_first_cluster_gives_up_its_copy_and_gets_it_back(both: Federation) 
     with contextlib.closing(first.door.api()) as api:
         asked: queue.Queue[object] = queue.Queue()
         stream = api.Watch(iter(asked.get, None), timeout=3 * PATIENCE)
-        for key, end in (b"orders/", b"orders0"), (b"orders", b"ordert"), (b"d", b"\0"):
+        for key, end in (b"orders/", b"orders0"), (b"orders", b"ordert"):
             asked.put(pb.WatchRequest(create_request=dict(key=key, range_end=end)))
             assert next(stream).created
         run_manual(both, "## Give up the first cluster's copy")
-        for answer in next(stream), next(stream):
-            assert not answer.events and NAMES_THE_SHARD in answer.cancel_reason
+        answer = next(stream)
+        assert not answer.events and NAMES_THE_SHARD in answer.cancel_reason
         eventually(lambda: stored_keys(first) == [b"local"])
-        # The watch of all keys continues, and has seen no deletions.
-        put(api, [b"local"])
-        assert [event.kv.key for event in next(stream).events] == [b"local"]
+        # Wider ranges and watches follow what the cluster holds.
+        put(api, [b"orders-local"])
+        events: list[Any] = []
+        while len(events) < OLD_KEYS + 2:
+            events += next(stream).events
+        assert [event.kv.key for event in events if event.kv.version] == [b"orders-local"]
+        wider = dict(key=b"orders", range_end=b"ordert")
+        assert [kv.key for kv in api.Range(pb.RangeRequest(**wider)).kvs] == [b"orders-local"]
+        assert first.count("orders") == 1
+        asked.put(pb.WatchRequest(create_request=wider))
+        answer = next(stream)
+        assert answer.created and not answer.canceled
         asked.put(None)
         stream.cancel()
-    for command in ("get orders/ready", "get --prefix orders/", "get --prefix orders", "get a z",
-                    "put orders/new v", "del orders/ready", "del --prefix orders",
-                    "watch orders/ready", "watch --prefix orders"):
+    for command in ("get orders/ready", "get --prefix orders/", "put orders/new v",
+                    "del orders/ready", "del --prefix orders/", "watch orders/ready"):
         assert NAMES_THE_SHARD in etcdctl(first, *command.split()), command
     for operation in "put local changed", "get other/k":
         txn = f'version("orders/ready") = "0"\n\n{operation}\n\n\n'
         assert NAMES_THE_SHARD in etcdctl(first, "txn", text=txn), operation
     for method, path in (("GET", "keys/orders/ready"), ("PUT", "keys/orders/new"),
-                         ("GET", "keys?prefix=orders"), ("DELETE", "keys/orders/ready")):
+                         ("GET", "keys?prefix=orders/"), ("DELETE", "keys/orders/ready")):
         answer = first.ask(method, path, "v" if method == "PUT" else None)
         assert answer.status == 421 and NAMES_THE_SHARD in answer.json["detail"], (method, path)
     eventually(lambda: second.ask("PUT", "keys/orders/later", "v").status < 300)

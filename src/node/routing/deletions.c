@@ -27,6 +27,8 @@ struct deleter {
  * above `least_before` are new, and deleting them does not shrink the prefix. */
 struct prefix_size {
     int64_t least_before, least;
+    /* Deletions admitted while the store was at `revision`. Parallel requests must see them. */
+    int64_t pending, revision;
     uint32_t samples;
     bool started;
 };
@@ -85,6 +87,9 @@ static struct prefix_size *size_of(struct node *n, const struct region_table *t,
         int64_t keys = count_below(n, prefix);
         *s = (struct prefix_size){ .least_before = keys, .least = keys, .started = writable };
     }
+    if (s->revision != kv_revision(n->machine.kv))
+        s->pending = 0;
+    s->revision = kv_revision(n->machine.kv);
     return s;
 }
 
@@ -113,10 +118,19 @@ static int64_t net_of_creations(struct node *n, const struct region_verdict *v, 
     for (size_t i = 0; i < t->n_rules; i++) {
         if (t->rules[i].group != v->group || span_is(t->rules[i].prefix, "confman/"))
             continue;
-        int64_t lost = size_of(n, t, i)->least_before - count_below(n, t->rules[i].prefix);
+        const struct prefix_size *s = size_of(n, t, i);
+        int64_t lost = s->least_before + s->pending - count_below(n, t->rules[i].prefix);
         shrunk += lost > 0 ? lost : 0;
     }
     return shrunk < recent ? shrunk : recent;
+}
+
+static void add_pending(struct node *n, struct span key, int64_t count)
+{
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    for (size_t i = 0; i < t->n_rules; i++)
+        if (span_starts(key, t->rules[i].prefix))
+            size_of(n, t, i)->pending += count;
 }
 
 int64_t mass_delete_get_confirmed_key_count(const struct call *call)
@@ -146,6 +160,7 @@ bool mass_delete_enforce_limit_for_call(struct routing_call_state *routing, stru
         recent + count <= (group_size(n, verdict->group) + recent) / DELETIONS_DIVISOR) {
         if (verdict->err == ERR_OK && !routing->call->waiter.dry_run) {
             d->counts[d->second % WINDOW_S] += (uint32_t)(count - counted);
+            add_pending(n, verdict->key, count - counted);
             routing->counted_deletions = count;
             routing->counted_key = key;
         }

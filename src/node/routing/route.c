@@ -19,8 +19,8 @@ static void refuse_absent(struct call *call, struct span key)
     routing_reject_with_text(call, ERR_REGION_ABSENT, text);
 }
 
-/* Refuses a request if any part of it needs a prefix that this region has given up. The region's
- * own store would answer that the keys do not exist. */
+/* Refuses a request if one of its keys or ranges lies within a prefix that this region has given
+ * up. A transaction would otherwise compare such a key as if it did not exist. */
 static bool refuse_given_up(const struct routing_call_state *x)
 {
     if (x->given_up.len)

@@ -83,33 +83,11 @@ static void close(struct node *n)
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
-const char *range_explain_if_absent(struct node *n, struct span key, struct span range_end)
+const char *key_explain_if_absent(struct node *n, struct span key)
 {
     const struct regions *r = n->machine.regions;
-    if (r && region_get_key_placement(r, key).may == REGION_ABSENT)
-        return region_explain_absent_key(r, key, &n->turn);
-    struct span prefix = region_find_given_up_prefix(r, key, range_end);
-    return prefix.len ? region_explain_absent_key(r, prefix, &n->turn) : NULL;
-}
-
-static bool is_given_up(const struct node *n, const struct kv_change *c)
-{
-    return region_find_given_up_prefix(n->machine.regions, kv_key(c->now), SPAN_NONE).len > 0;
-}
-
-struct watch_batch watch_batch_omit_given_up(struct node *n, const struct watch_batch *batch)
-{
-    size_t omitted = 0;
-    for (size_t i = 0; n->machine.regions && i < batch->n; i++)
-        omitted += is_given_up(n, batch->changes[i]);
-    if (!omitted)
-        return *batch;
-    struct watch_batch kept = { .watcher = batch->watcher };
-    kept.changes = ARENA_ARRAY(&n->turn, const struct kv_change *, batch->n);
-    for (size_t i = 0; i < batch->n; i++)
-        if (!is_given_up(n, batch->changes[i]))
-            kept.changes[kept.n++] = batch->changes[i];
-    return kept;
+    bool absent = r && region_get_key_placement(r, key).may == REGION_ABSENT;
+    return absent ? region_explain_absent_key(r, key, &n->turn) : NULL;
 }
 
 /* Ends the streams on prefixes that this region no longer shares. The region will delete its copy,

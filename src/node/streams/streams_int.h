@@ -96,12 +96,8 @@ void watch_stream_end_if_ahead_of_store(struct node *n);
  * the heartbeat may have been delayed, so its index may be outdated. */
 bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
 void watch_stream_stop_all(struct node *n, enum err e); /* ends every stream */
-/* If other regions store keys of the range in place of this one, returns a message that names them.
- * Otherwise returns NULL. */
-const char *range_explain_if_absent(struct node *n, struct span key, struct span range_end);
-/* Returns the batch without the changes to prefixes that this region has given up. A watch of all
- * keys must not report the removal of this region's copy as deletions. */
-struct watch_batch watch_batch_omit_given_up(struct node *n, const struct watch_batch *batch);
+/* If only other regions store the key, returns a message that names them, or else NULL. */
+const char *key_explain_if_absent(struct node *n, struct span key);
 /* Ends the watches on keys that are replicated among other regions but not to this one. */
 void watch_stream_end_absent(struct node *n);
 

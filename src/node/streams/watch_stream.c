@@ -220,11 +220,10 @@ static bool is_in_scope(struct watch_stream *s, const struct watch_batch *batch)
 }
 
 /* Sends as many events as the queue allows. The watcher falls behind for the rest. */
-static void send_events(struct watch_stream *s, const struct watch_batch *matched,
+static void send_events(struct watch_stream *s, const struct watch_batch *batch,
                         struct etcd_events *alike)
 {
     struct node *n = s->node;
-    const struct watch_batch stored = watch_batch_omit_given_up(n, matched), *batch = &stored;
     if (s->scope.id && !is_in_scope(s, batch))
         return;
     for (size_t at = 0, count; at < batch->n && !s->ends; at += count) {
@@ -594,7 +593,7 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
         s->unreadable |= 1U << s->next_id;
         e = ERR_OK;
     }
-    const char *absent = s->etcd ? range_explain_if_absent(s->node, r->key, r->range_end) : NULL;
+    const char *absent = s->etcd ? key_explain_if_absent(s->node, r->key) : NULL;
     if (e == ERR_OK && absent)
         return absent;
     /* An etcd stream carries many watches, so only the new watch is refused. */
@@ -913,7 +912,7 @@ static void end_absent_watchers(struct watch_stream *s)
         int64_t id = w->id;
         next = w->link[1];
         watch_range(w, &key, &range_end);
-        const char *absent = range_explain_if_absent(n, key, range_end);
+        const char *absent = key_explain_if_absent(n, key);
         if (!absent)
             continue;
         if (!s->etcd) {

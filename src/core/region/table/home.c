@@ -191,27 +191,15 @@ struct region_key_placement region_get_key_placement(const struct regions *r, st
     return out;
 }
 
-static bool is_given_up(const struct regions *r, const struct region_prefix_rule *rule)
-{
-    return rule->kind == REGION_HOME && rule->previous_group &&
-           region_is_in_replication_group(&r->now.table, name_of(&r->self), rule->previous_group) &&
-           !region_is_in_replication_group(&r->now.table, name_of(&r->self), rule->group);
-}
-
 struct span region_find_given_up_prefix(const struct regions *r, struct span key,
                                         struct span range_end)
 {
-    const struct region_table *t = regions_current_table(r);
-    if (!t || !t->cut)
-        return SPAN_NONE;
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
-    if (rule && is_given_up(r, rule))
-        return rule->prefix;
-    for (rule = t->rules; range_end.len && rule < t->rules + t->n_rules; rule++)
-        if (span_compare(key, rule->prefix) < 0 && span_compare(rule->prefix, range_end) < 0 &&
-            is_given_up(r, rule))
-            return rule->prefix;
-    return SPAN_NONE;
+    bool given_up =
+        rule && rule->kind == REGION_HOME && rule->previous_group &&
+        region_is_in_replication_group(&r->now.table, name_of(&r->self), rule->previous_group) &&
+        !region_is_in_replication_group(&r->now.table, name_of(&r->self), rule->group);
+    return given_up && region_range_ends_within(range_end, rule->prefix) ? rule->prefix : SPAN_NONE;
 }
 
 const char *region_explain_absent_key(const struct regions *r, struct span key, struct arena *arena)

@@ -268,9 +268,8 @@ struct region_key_placement {
 };
 
 struct region_key_placement region_get_key_placement(const struct regions *r, struct span key);
-/* Returns a prefix with the policy "home" that overlaps the range, and that this region stored
- * until it was taken off the prefix's list. Returns an empty span if there is none. A range without
- * an end asks for whatever this region stores, so only its first key counts. */
+/* Returns the prefix with the policy "home" that contains the whole range, if this region stored it
+ * until it was taken off the prefix's list. Otherwise returns an empty span. */
 struct span region_find_given_up_prefix(const struct regions *r, struct span key,
                                         struct span range_end);
 /* Returns the message for ERR_REGION_ABSENT, which names the regions that store the key. */

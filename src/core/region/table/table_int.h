@@ -224,3 +224,5 @@ bool region_prefix_is_in_replication_group(const struct regions *r, const struct
  * - The prefix holds plain values rather than CRDTs. */
 bool region_proposed_table_replicates_key(const struct regions *r, struct span key,
                                           bool *shared_by_this_region);
+/* True if a range that begins within the prefix also ends within it, or exactly at its end. */
+bool region_range_ends_within(struct span end, struct span prefix);

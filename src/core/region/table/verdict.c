@@ -3,6 +3,7 @@
  *
  * A write may mix shared and region-local keys. A mixed write cannot be forwarded to the home
  * region, because it would change that region's local keys instead of ours. */
+#include "core/region/table/table_int.h"
 #include "core/region/typed/typed.h"
 
 struct check {
@@ -113,8 +114,7 @@ static bool open_ended(struct span end)
     return end.len == 1 && end.data[0] == 0;
 }
 
-/* True if a range that begins within the prefix also ends within it, or exactly at its end. */
-static bool ends_within(struct span end, struct span prefix)
+bool region_range_ends_within(struct span end, struct span prefix)
 {
     size_t n = prefix.len;
     return !end.len || span_starts(end, prefix) ||
@@ -162,7 +162,7 @@ static void check_delete(struct check *j, const struct kv_delete *d)
         if (rule == &t->rules[i] || span_compare(j->prefix, d->key) > 0)
             kv_scan(j->state->kv, rule == &t->rules[i] ? d->key : j->prefix, 0, visit_shared, j);
     }
-    bool within = rule && ends_within(d->range_end, rule->prefix);
+    bool within = rule && region_range_ends_within(d->range_end, rule->prefix);
     /* A deleted range inside a shared prefix counts as a write to that prefix even if the scan
      * found no keys. The home region may have keys in the range that have not arrived here yet. */
     if (j->out->ops == before && within)
@@ -179,7 +179,7 @@ static void check_read(struct check *j, const struct kv_range *r)
 {
     struct region_key_placement place = region_get_key_placement(j->state->table, r->key);
     if (place.may == REGION_ABSENT && !regions_local_region_removal_reason(j->state->table) &&
-        ends_within(r->range_end, place.rule))
+        region_range_ends_within(r->range_end, place.rule))
         refuse(j, ERR_REGION_ABSENT, r->key);
 }
 
