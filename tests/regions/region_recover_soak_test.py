@@ -45,7 +45,7 @@ class Round:
         self.names = [f"r{number}x{i}" for i in range(3)]
         home = world.home()
         self.drafts, self.rollouts = {}, {}
-        self.stops, self.writes, self.secrets = set(), [], []
+        self.stops, self.writes, self.secrets, self.log = set(), [], [], []
         for name in self.names:
             assert set_flag(home, name, "first").status == 200
             for kind in "draft", "rollout":
@@ -116,7 +116,9 @@ class Round:
                    self.finish_rollout, self.put_config, self.put_config, self.put_secret,
                    self.rotate_secrets]
         for _ in range(10 * len(homes)):
-            self.random.choice(actions)(self.random.choice(homes), self.random.choice(self.names))
+            action, home, name = map(self.random.choice, (actions, homes, self.names))
+            self.log.append(f"{home.name}: {action.__name__} {name}")
+            action(home, name)
             self.world.count(self.random.choice(counting))
 
     def is_on(self, region, name):
@@ -208,7 +210,11 @@ class World:
             eventually(lambda: re.search("ALARM (split|removed)", lost.cli("region", "status")))
         eventually(lambda: succeeds(lost, "region", "recover"), "the recovery is complete")
         self.federation.settle()
-        one.check()
+        try:
+            one.check()
+        except AssertionError:
+            print(*one.log, *map(self.home().get, ("rollouts?limit=3", "drafts")), sep="\n")
+            raise
 
 
 def test_two_commands_repair_random_losses_and_splits() -> None:

@@ -181,3 +181,5 @@ def test_two_homes_agree_on_how_a_rollout_ended() -> None:
             eventually(lambda: region.get(outdated)["state"] == "undone")
             assert region.get(f"drafts/{edited}")["state"] == "failed"
         eventually(lambda: not {"k0", "k1"} & set(client.values))
+        # The tick that adopted a completion must not have revived an aborted rollout.
+        assert [us.get(path)["state"] for path in paths] == [case[2] for case in cases]

@@ -38,14 +38,21 @@ static struct kv_range_result unchecked_conflicts(struct node *n)
 
 /* `final` is the transaction that completed the rollout. Returns true if it is still the last write
  * of at least one of the rollout's keys. Writes are matched by their wall clock time, because a
- * deleted key has no replication metadata to compare. */
+ * deleted key has no replication metadata to compare. A stop that undoes the transaction as it
+ * arrives has the same time, so the value must match too. */
 static bool has_value_in_effect(const struct kv *kv, const struct rollout *r,
                                 const struct region_writer *final)
 {
     const struct kv_version *v;
-    for (size_t i = 0; i < r->plan.n_changes; i++)
-        if (kv_versions(kv, r->plan.changes[i].key, 0, &v, 1) && kv_updated_ms(v) == final->time_ms)
+    struct keys_buffer buffer;
+    for (size_t i = 0; i < r->plan.n_changes; i++) {
+        struct span key = r->plan.changes[i].key;
+        const struct kv_version *staged =
+            kv_get(kv, rollout_build_staged_value_key(r->id, false, key, &buffer), 0);
+        if (kv_versions(kv, key, 0, &v, 1) && kv_updated_ms(v) == final->time_ms &&
+            (staged ? !v->tombstone && span_equal(kv_value(v), kv_value(staged)) : v->tombstone))
             return true;
+    }
     return false;
 }
 
