@@ -80,5 +80,5 @@ def lose_and_restore_cluster(test, environment):
     for machine in new:
         test.assertEqual(machine.root("secret", "get", "db").stdout, "password=kept\n")
     listed = json.loads(new[0].run("snapshot", "list", URL, "--json").stdout)["backups"]
-    test.assertEqual(len({backup["cluster"] for backup in listed}), 2)
+    test.assertEqual(len({backup["series"] for backup in listed}), 2)
     test.assertFalse(os.path.exists(new[0].path("fetched.snap")))

@@ -15,7 +15,8 @@ from lib.cloud_kms import ARN, SECRET, Aws
 from lib.cluster import Cluster
 from lib.node import Node, confman_only, free_port, wait_until
 from lib.s3 import S3, error
-from lib.seal import make_key
+from lib.seal import make_key, seal_args, write_private
+from lib.transit import Transit
 
 DAMAGED, KEY_MISSING, KEY_WRONG = 1, 4, 5
 PREFIX = "shop & co/prod+ü/"
@@ -99,10 +100,12 @@ class UploadTest(UploadCase):
                           for key in (others[0], *ours, others[2])])
         done = attempt("snapshot", "verify", URL.rstrip("/"), "--seal-key", self.key)
         self.assertIn(ours[-1] + " restores, and all", done.stdout)
-        self.assertIn("backups of another cluster", done.stderr)
+        self.assertIn("backups of several clusters", done.stderr)
         self.assertIn("revision", confman("snapshot", "status", "--seal-key-file", self.key,
                                           listed[1]["url"]))
-        node = self.restored(URL, "--seal-key", self.key)
+        self.fails(DAMAGED, "several clusters", "snapshot", "restore", URL, "--seal-key", self.key,
+                   "--data-dir", str(self.top / "data"))
+        node = self.restored(listed[2]["url"], "--seal-key", self.key)
         self.assertFalse([title for title in findings(node) if "only on the members" in title])
         self.assertEqual(raw_get(node, "plain"), b"readable-value")
         self.assertIn("hunter2", ask(node, "secret", "get", "db"))
@@ -121,9 +124,7 @@ class UploadTest(UploadCase):
     def test_settings_that_cannot_work_are_refused(self):
         server = ["server", "--data-dir", str(self.top / "data"), "--listen",
                   "127.0.0.1:%d" % free_port()]
-        for text, args in (("backup-unencrypted", ["--backup-url", URL]),
-                           ("seal-key-file", ["--backup-command", "/bin/true"]),
-                           ("s3://BUCKET/PREFIX", ["--backup-url", "backups/prod"]),
+        for text, args in (("s3://BUCKET/PREFIX", ["--backup-url", "backups/prod"]),
                            ("s3://BUCKET/PREFIX", ["--backup-url", "s3://id:secret@backups"]),
                            ("only parameters", ["--backup-url", URL + "?access_key=1"]),
                            ("the endpoint must", ["--backup-url", URL + "?endpoint=127.0.0.1:9"]),
@@ -164,7 +165,32 @@ class SlowUploadTest(UploadCase):
     def test_unencrypted_by_choice(self):
         with Node(args=["--backup-url", URL, "--backup-unencrypted"]) as node:
             wait_until(lambda: node.rest.metric(UPLOADS), SECONDS, "an upload")
-        self.assertIn("revision", confman("snapshot", "status", URL))
+        self.fails(0, "is not encrypted", "snapshot", "status", URL)
+
+    def test_a_cluster_that_starts_empty_again_leaves_the_old_backups(self):
+        with Cluster(1, args=self.args + OFTEN + ["--backup-keep", "1"]) as cluster:
+            member = cluster.leader()
+            await_fresh_upload(member)
+            member.stop()
+            old = set(self.s3.objects)
+            member.wipe()
+            member.start().wait_ready()
+            await_fresh_upload(member)
+        self.assertLess(old, set(self.s3.objects))
+        self.fails(DAMAGED, "several clusters", "snapshot", "restore", URL, "--seal-key", self.key,
+                   "--data-dir", str(self.top / "data"))
+
+    def test_a_new_seal_key_opens_the_newest_backup(self):
+        transit = Transit()
+        self.addCleanup(transit.close)
+        write_private(str(self.top / "token"), "any")
+        seal = seal_args(transit.url, "--seal-transit-token-file", str(self.top / "token"))
+        with Node(args=self.args + seal) as node:
+            wait_until(lambda: node.rest.metric(UPLOADS), SECONDS, "an upload")
+            ask(node, "secret", "put", "db", "password=hunter2")
+            ask(node, "seal", "migrate", "transit", "--yes")
+            wait_until(lambda: node.rest.metric(UPLOADS) > 1, SECONDS, "another upload")
+        self.assertIn("secret_versions   1", confman("snapshot", "verify", URL, *seal))
 
     def test_a_large_backup_goes_in_parts(self):
         with Node(args=self.args[:2]) as node:
@@ -202,12 +228,14 @@ class SlowUploadTest(UploadCase):
             wait_until(lambda: findings(first).get(title) == "warning", SECONDS, title)
 
     def test_shares_open_a_backup(self):
-        with Node() as node:
+        with Node(args=["--backup-url", URL]) as node:
+            await_failure(node, "backup-unencrypted")
             shares = re.findall(r"share \d +(\w+)",
                                 ask(node, "seal", "init", "--shares", "3", "--threshold", "2"))
             ask(node, "secret", "put", "db", "password=hunter2")
-            node.kill()     # The seal is then in the log, and in no checkpoint.
-            node.args = ["--backup-url", URL]
+            await_recovery(node)
+            node.stop()
+            self.s3.objects.clear()
             node.start()
             await_failure(node, "is sealed, so it cannot encrypt")
             self.assertEqual(self.s3.objects, {})

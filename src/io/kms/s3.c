@@ -227,12 +227,12 @@ bool s3_list(struct s3 *s, const char *start, s3_visitor *visit, void *context)
 
 /* ---- reading ---- */
 
-bool s3_get(struct s3 *s, const char *name, s3_consumer *consume, void *context)
+bool s3_get(struct s3 *s, s3_consumer *consume, void *context)
 {
     struct bucket b;
     bool good = open_bucket(&b, s), more = true;
     for (unsigned long long at = 0; good && more; at += PART_BYTES) {
-        struct fetch f = { .url = object_url(&b, name),
+        struct fetch f = { .url = object_url(&b, NULL),
                            .headers = { arena_format(&b.call.arena, "Range: bytes=%llu-%llu", at,
                                                      at + PART_BYTES - 1) },
                            .n_headers = 1,

@@ -24,6 +24,6 @@ bool s3_validate(struct s3 *s);
 bool s3_list(struct s3 *s, const char *start, s3_visitor *visit, void *context);
 /* The object appears only once it is complete. */
 bool s3_put(struct s3 *s, const char *name, s3_producer *produce, void *context);
-/* If name is NULL, reads the object that the URL itself names. */
-bool s3_get(struct s3 *s, const char *name, s3_consumer *consume, void *context);
+/* Reads the object that the URL itself names. */
+bool s3_get(struct s3 *s, s3_consumer *consume, void *context);
 bool s3_delete(struct s3 *s, const char *name);

@@ -5,9 +5,8 @@
  * folder or bucket is the only record of its backups, so a restart or a new leader needs no other
  * state. A program cannot be asked, so it gets a backup when a member first leads.
  *
- * If the
- * folder shares a disk with the data directory and space is short, old backups are deleted early.
- * If that is not enough, the new backup is skipped. */
+ * If the folder shares a disk with the data directory and space is short, old backups are deleted
+ * early. If that is not enough, the new backup is skipped. */
 #include "node/backup/backup.h"
 #include <errno.h>
 #include <stdio.h>
@@ -23,10 +22,6 @@
 #include "node/replica/replica.h"
 #include "node/secrets/secrets.h"
 
-#define NO_SEAL                                                                                    \
-    "backup-url and backup-command need a seal key. Set seal-key-file or another kind of seal "    \
-    "(docs/secrets/seal.md), or allow plain backups with backup-unencrypted"
-
 enum {
     BACKUP_SCAN_S = 60, /* maximum time between folder scans; also the retry delay */
     /* Disk space that backups leave free for the log, in addition to the space for a checkpoint. */
@@ -41,15 +36,16 @@ struct schedule {
     int64_t look_ms, began_ms;
     int64_t newest_s;
     bool busy, failed;
-    bool was_sealed; /* the last attempt failed for lack of the seal key */
-    bool skipped;    /* the last attempt failed for lack of space */
+    bool was_blocked; /* the last attempt failed because of why_blocked */
+    bool outdated;    /* the seal key has been replaced since the newest upload */
+    bool skipped;     /* the last attempt failed for lack of space */
     /* The read barrier that must complete before the due backup can start, or 0 if none. */
     uint64_t barrier;
     /* Arguments and results of the running job. */
     struct backup_folder folder; /* `dir` is NULL if the destination is that of `upload` */
     struct backup_upload upload;
     struct buf header;
-    uint8_t seal_id[CIPHER_ID]; /* of the seal key that opens the header */
+    uint8_t seal_id[CIPHER_ID]; /* of the seal key that was seen last; zeros before that */
     struct storage_source source;
     int64_t now_s, found_s, interval_s;
     uint64_t wanted_bytes; /* free space needed on the data directory's disk */
@@ -134,6 +130,7 @@ static void upload_done(struct job *job)
     char name[BACKUP_NAME_BYTES];
     if (b->err == ERR_OK) {
         b->newest_s = b->now_s;
+        b->outdated = false;
         b->node->metrics.backup_uploads++;
         backup_name_format(b->upload.name, BACKUP_SUFFIX, name);
         slog(SLOG_INFO, "uploaded a backup", "to=%s file=%s", b->setting, name);
@@ -149,15 +146,46 @@ static bool encrypts(const struct schedule *b)
     return !b->folder.dir && !b->node->params.backup_unencrypted;
 }
 
-/* Creates the key of the next upload. Returns false if this member has no seal key. */
-static bool create_key(struct schedule *b)
+/* Returns why this member cannot make the backup now, or NULL. */
+static const char *why_blocked(const struct schedule *b)
 {
+    if (!b->folder.dir && b->node->machine.level < MACHINE_LEVEL_0_4)
+        return "uploads need cluster version 32; upgrade all members";
+    if (!encrypts(b) || seal_is_unsealed(b->node))
+        return NULL;
+    return seal_is_unconfigured(b->node)
+               ? "uploads are encrypted with the seal key, and there is none. Set up a seal "
+                 "(docs/secrets/seal.md), or allow plain backups with backup-unencrypted"
+               : "this member is sealed, so it cannot encrypt the backup";
+}
+
+/* The ID in the names of uploads. A cluster that has lost its disks and starts empty with the same
+ * initial-cluster gets its old cluster ID again. It must neither delete the old backups nor pass
+ * for their source, so the time at which it reached cluster version 32 is mixed in. */
+static uint64_t series_of(const struct node *n)
+{
+    return n->header.cluster_id ^ (uint64_t)n->machine.usage_since_ms;
+}
+
+/* A new seal key makes an upload due, so that the current key opens the newest backup. */
+static void follow_seal_key(struct schedule *b)
+{
+    static const uint8_t none[CIPHER_ID];
+    uint8_t id[CIPHER_ID];
+    if (!encrypts(b) || !seal_get_key_id(b->node, id) || memcmp(id, b->seal_id, sizeof(id)) == 0)
+        return;
+    b->outdated = memcmp(b->seal_id, none, sizeof(none)) != 0;
+    b->look_ms = 0;
+    memcpy(b->seal_id, id, sizeof(id));
+}
+
+static void create_key(struct schedule *b)
+{
+    follow_seal_key(b);
     cipher_random(b->upload.key, sizeof(b->upload.key));
-    struct span wrapped = secrets_wrap_backup_key(b->node, b->upload.key);
     buf_reset(&b->header);
-    envelope_write_header(wrapped, &b->header);
+    envelope_write_header(secrets_wrap_backup_key(b->node, b->upload.key), &b->header);
     b->upload.header = buf_all(&b->header);
-    return wrapped.len && seal_get_key_id(b->node, b->seal_id);
 }
 
 /* A backup must not need one seal key for its header, and another for its secrets. */
@@ -210,7 +238,7 @@ static void scan_done(struct job *job)
     struct schedule *b = (struct schedule *)job;
     log_deletions(b);
     b->newest_s = b->found_s;
-    if (b->err == ERR_OK && b->now_s - b->newest_s >= b->interval_s) {
+    if (b->err == ERR_OK && (b->outdated || b->now_s - b->newest_s >= b->interval_s)) {
         b->barrier = read_barrier_begin(b->node);
         node_schedule_immediate_loop_iteration(b->node);
     } else {
@@ -230,13 +258,14 @@ static void begin_when_current(struct schedule *b)
         b->busy = false;
     } else if (!n->state.backups->awaits_checkpoint && read_barrier_has_passed(n, b->barrier)) {
         b->barrier = 0;
-        b->was_sealed = encrypts(b) && !create_key(b);
-        if (b->was_sealed) {
-            fail_attempt(b, seal_is_unconfigured(n)
-                                ? NO_SEAL
-                                : "this member is sealed, so it cannot encrypt the backup");
+        b->was_blocked = why_blocked(b) != NULL;
+        if (b->was_blocked) {
+            fail_attempt(b, why_blocked(b));
             return;
         }
+        if (encrypts(b))
+            create_key(b);
+        b->upload.name.cluster = series_of(n);
         n->state.backups->awaits_checkpoint = b;
         download_open_checkpoint(n, on_checkpoint);
     }
@@ -269,7 +298,9 @@ static void upkeep_done(struct job *job)
 /* A bucket is asked only when a backup may be due, because each request costs money. */
 static bool may_be_due(const struct schedule *b, int64_t now_s)
 {
-    return b->folder.dir || b->failed || b->newest_s > now_s ||
+    if (!b->folder.dir && !replica_cluster_version_is_settled(b->node))
+        return false;
+    return b->folder.dir || b->failed || b->outdated || b->newest_s > now_s ||
            now_s - b->newest_s >= b->node->params.backup_interval_s;
 }
 
@@ -284,8 +315,10 @@ static void tick_schedule(struct schedule *b)
     struct node *n = b->node;
     int64_t now_s = loop_wall_ms(n->loop) / 1000;
     uint64_t size = n->mem.store->used, member_bytes = size + BACKUP_LEAVES_BYTES;
-    if (b->was_sealed && seal_is_unsealed(n)) {
-        b->was_sealed = false;
+    if (replica_is_caught_up_leader(n))
+        follow_seal_key(b);
+    if (b->was_blocked && !why_blocked(b)) {
+        b->was_blocked = false;
         b->look_ms = 0;
     }
     /* Do not back up a new region that is still waiting for its data. The empty backup would
@@ -296,7 +329,8 @@ static void tick_schedule(struct schedule *b)
         return;
     b->busy = true;
     b->began_ms = loop_now_ms(n->loop);
-    b->now_s = b->upload.name.at_s = now_s;
+    b->now_s = now_s;
+    b->upload.name = (struct backup_name){ series_of(n), now_s };
     b->upload.reserved_bytes = member_bytes;
     /* Keep the known time of the newest backup in case the folder scan fails. A successful scan
      * overwrites found_s. */
@@ -373,23 +407,13 @@ static bool check_settings(struct node *n)
     return true;
 }
 
-/* A seal in shares is recorded only in the store, which may not be complete yet. If a member starts
- * in doubt and there is no seal, the backups become overdue instead. */
-static bool can_encrypt(struct node *n)
-{
-    bool joins = (n->params.join[0] || n->params.auto_join) && !n->machine.applied_index;
-    bool in_doubt = joins || replica_log_may_create_seal(n);
-    return !uploads(&n->params) || n->params.backup_unencrypted || in_doubt ||
-           !seal_is_unconfigured(n) || slog_failure("backups cannot be encrypted", NO_SEAL);
-}
-
 static struct schedule *add_schedule(struct node *n, const char *setting)
 {
     struct schedule *b = &n->state.backups->schedules[n->state.backups->n++];
     b->node = n;
     b->setting = setting;
     b->folder.data_dir = b->upload.data_dir = n->params.data_dir;
-    b->folder.cluster = b->upload.name.cluster = n->header.cluster_id;
+    b->folder.cluster = n->header.cluster_id;
     b->upload.cancelled = &b->folder.cancelled;
     b->upload.why = b->folder.why;
     buf_open(&b->header, &n->alloc);
@@ -408,8 +432,6 @@ static bool start_backups(struct node *n)
     const struct params *p = &n->params;
     if ((!p->backup_dir[0] && !uploads(p)) || node_is_copy(n))
         return true;
-    if (!can_encrypt(n))
-        return false;
     if (p->backup_command[0] && access(p->backup_command, X_OK) != 0)
         return slog_failure("backup-command must be the path of a program, without arguments",
                             strerror(errno));

@@ -26,8 +26,9 @@ struct backup_input {
 };
 
 /* Opens a file, the s3:// URL of one, or the URL of a prefix, which stands for its newest backup.
+ * A caller that `restores` gets an error if several clusters have used the prefix.
  * The caller closes the input, also after a failure. */
-enum err backup_input_open(struct backup_input *in, const char *name) MUST_CHECK;
+enum err backup_input_open(struct backup_input *in, const char *name, bool restores) MUST_CHECK;
 /* Replaces an encrypted input by its plaintext, with the seal settings of `n` or with `shares`.
  * Returns ERR_SEALED if the seal key is missing, and ERR_SHARE if it is wrong. */
 enum err backup_input_decrypt(struct backup_input *in, struct node *n,

@@ -167,17 +167,13 @@ static enum err copy(struct backup_folder *f, const struct storage_source *sourc
     return e == ERR_OK ? e : storage_format_system_error(e, f->why);
 }
 
-/* Verifies a backup by reading it back from the disk, bypassing the page cache (see FILE_READ). */
-static enum err verify(struct backup_folder *f, const char *path)
+enum err backup_verify_and_close(struct storage_load *l, const atomic_bool *cancelled, char *why)
 {
-    struct storage_load l;
     struct span piece;
-    enum err e = storage_open_checkpoint_file(&l, path, f->why);
-    if (e != ERR_OK)
-        return e;
+    enum err e = ERR_OK;
     while (e == ERR_OK)
-        e = f->cancelled ? ERR_STOPPED : storage_read_checkpoint_piece(&l, &piece, f->why);
-    storage_close_checkpoint(&l);
+        e = *cancelled ? ERR_STOPPED : storage_read_checkpoint_piece(l, &piece, why);
+    storage_close_checkpoint(l);
     return e == ERR_END ? ERR_OK : e;
 }
 
@@ -185,13 +181,15 @@ enum err backup_folder_create_backup(struct backup_folder *f, const struct stora
                                      int64_t now_s)
 {
     char part[STORAGE_PATH_MAX];
+    struct storage_load l;
     path_of(f, now_s, PARTIAL_SUFFIX, part);
     path_of(f, now_s, BACKUP_SUFFIX, f->path);
     enum err e = prune(f, PARTIAL_SUFFIX, now_s, 0, NULL); /* leftovers of a killed process */
     if (e == ERR_OK)
         e = copy(f, source, part);
-    if (e == ERR_OK)
-        e = verify(f, part);
+    /* This reads the copy back from the disk, bypassing the page cache (see FILE_READ). */
+    if (e == ERR_OK && (e = storage_open_checkpoint_file(&l, part, f->why)) == ERR_OK)
+        e = backup_verify_and_close(&l, &f->cancelled, f->why);
     if (e != ERR_OK) {
         enum err left = file_remove(part);
         (void)left; /* ignore errors: the next attempt removes the file */

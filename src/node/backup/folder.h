@@ -26,6 +26,9 @@ bool backup_folder_is_remote(const struct backup_folder *f);
  * backups to *deleted. */
 enum err backup_folder_free_up_space(struct backup_folder *f, int64_t now_s, uint64_t wanted_bytes,
                                      bool may_delete, size_t *deleted) MUST_CHECK;
+/* Reads a checkpoint to its end, which checks its sums. */
+enum err backup_verify_and_close(struct storage_load *l, const atomic_bool *cancelled,
+                                 char *why) MUST_CHECK;
 /* Copies the checkpoint and verifies the copy. Only then does it give the file its final name and
  * delete old backups. */
 enum err backup_folder_create_backup(struct backup_folder *f, const struct storage_source *source,

@@ -14,6 +14,10 @@
 #include "node/secrets/secrets.h"
 #include "wire/json/json.h"
 
+#define MIXED                                                                                      \
+    "the prefix has backups of several clusters, so the newest may be the wrong one. Choose one "  \
+    "with confman snapshot list, and give its URL"
+
 /* S3 refuses requests from a clock that is wrong by half of this. */
 enum { FUTURE_S = 1800 };
 
@@ -62,32 +66,30 @@ static bool names_a_file(const char *url)
 }
 
 /* Replaces the URL of a prefix by that of its newest backup. */
-static enum err choose_newest(struct backup_input *in, const char *prefix)
+static enum err choose_newest(struct backup_input *in, const char *prefix, bool restores)
 {
     struct s3 s = { .url = prefix };
     struct backup_listing l;
-    const struct backup_name *newest = NULL;
+    struct backup_name newest = { 0 };
     char name[BACKUP_NAME_BYTES];
     bool good = backup_listing_read(&l, &s), mixed = false;
     for (size_t i = 0; good && i < l.objects.n; i++) {
-        const struct backup_name *one = &l.objects.items[i].name;
-        mixed = mixed || (newest && newest->cluster != one->cluster);
-        newest = one->at_s <= time(NULL) + FUTURE_S ? one : newest;
+        struct backup_name one = l.objects.items[i].name;
+        mixed = mixed || one.cluster != l.objects.items[0].name.cluster;
+        newest = one.at_s <= time(NULL) + FUTURE_S ? one : newest;
     }
-    enum err e = newest ? ERR_OK
-                        : fail(in, ERR_NOT_FOUND,
-                               good ? "there is no scheduled backup under this prefix" : s.why);
-    if (newest) {
-        backup_name_format(*newest, BACKUP_SUFFIX, name);
-        format_url(prefix, name, in->name);
-        fprintf(stderr, "The newest backup is %s\n", in->name);
-    }
-    if (newest && mixed)
-        fputs("warning: the prefix also has backups of another cluster. To choose one, see confman "
-              "snapshot list\n",
-              stderr);
     backup_listing_close(&l);
-    return e;
+    if (!newest.at_s)
+        return fail(in, ERR_NOT_FOUND,
+                    good ? "there is no scheduled backup under this prefix" : s.why);
+    if (mixed && restores)
+        return fail(in, ERR_BAD_REQUEST, MIXED);
+    if (mixed)
+        fputs("warning: " MIXED "\n", stderr);
+    backup_name_format(newest, BACKUP_SUFFIX, name);
+    format_url(prefix, name, in->name);
+    fprintf(stderr, "The newest backup is %s\n", in->name);
+    return ERR_OK;
 }
 
 struct download {
@@ -104,16 +106,16 @@ static bool append(void *context, struct span bytes)
     return d->err == ERR_OK;
 }
 
-static enum err download(struct backup_input *in, const char *url)
+static enum err download(struct backup_input *in, const char *url, bool restores)
 {
     struct download d = { 0 };
     struct s3 s = { .url = in->name };
-    enum err e = names_a_file(url) ? ERR_OK : choose_newest(in, url);
+    enum err e = names_a_file(url) ? ERR_OK : choose_newest(in, url, restores);
     if (e == ERR_OK)
         e = create_temporary(in, &d.to);
     if (e != ERR_OK)
         return e;
-    if (!s3_get(&s, NULL, append, &d))
+    if (!s3_get(&s, append, &d))
         e = d.err == ERR_OK ? fail(in, ERR_IO, s.why) : fail_locally(in, file_why());
     file_close(d.to);
     return e;
@@ -132,14 +134,14 @@ enum err backup_print_list(const char *url, bool json, char *why)
     jsonw_put_array(&w, "backups");
     for (size_t i = 0; good && i < l.objects.n; i++) {
         const struct backup_object *o = &l.objects.items[i];
-        char name[BACKUP_NAME_BYTES], file[BACKUP_URL_BYTES], at[RFC3339_BYTES], cluster[17];
+        char name[BACKUP_NAME_BYTES], file[BACKUP_URL_BYTES], at[RFC3339_BYTES], series[17];
         backup_name_format(o->name, BACKUP_SUFFIX, name);
         format_url(url, name, file);
         rfc3339_format(o->name.at_s * 1000, at);
-        snprintf(cluster, sizeof(cluster), "%llx", (unsigned long long)o->name.cluster);
+        snprintf(series, sizeof(series), "%016llx", (unsigned long long)o->name.cluster);
         jsonw_object(&w);
         jsonw_put_time(&w, "time", o->name.at_s * 1000);
-        jsonw_put_string(&w, "cluster", cluster);
+        jsonw_put_string(&w, "series", series);
         jsonw_put_number(&w, "size_bytes", (int64_t)o->size_bytes);
         jsonw_put_string(&w, "url", file);
         jsonw_object_end(&w);
@@ -160,20 +162,24 @@ enum err backup_print_list(const char *url, bool json, char *why)
 
 /* ---- opening ---- */
 
-enum err backup_input_open(struct backup_input *in, const char *name)
+enum err backup_input_open(struct backup_input *in, const char *name, bool restores)
 {
     struct file *f;
     struct stat st;
     *in = (struct backup_input){ .fd = -1 };
     snprintf(in->name, sizeof(in->name), "%s", name);
     snprintf(in->path, sizeof(in->path), "%s", name);
-    enum err e = s3_is_url(name) ? download(in, name) : ERR_OK;
+    enum err e = s3_is_url(name) ? download(in, name, restores) : ERR_OK;
     /* If the file cannot be opened, the code that reads it reports why. */
     if (e == ERR_OK && stat(in->path, &st) == 0 && S_ISREG(st.st_mode) &&
         file_open(in->path, FILE_CACHED, &f) == ERR_OK) {
         in->encrypted = envelope_is_encrypted(f);
         file_close(f);
     }
+    if (e == ERR_OK && s3_is_url(name) && !in->encrypted)
+        fputs("warning: the backup is not encrypted, so anyone who can write to the bucket could "
+              "have made it\n",
+              stderr);
     return e;
 }
 

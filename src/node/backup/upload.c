@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "io/process/process.h"
+#include "node/backup/folder.h"
 
 /* The folder in the data directory that holds a backup while backup-command runs. */
 #define OUTGOING "outgoing"
@@ -113,19 +114,6 @@ static bool read_chunk(void *context, struct buf *out, bool *last)
     return true;
 }
 
-static enum err verify(struct backup_upload *u, const struct storage_source *source)
-{
-    struct storage_load l;
-    struct span piece;
-    enum err e = storage_load_outgoing_checkpoint(&l, source, u->why);
-    if (e != ERR_OK)
-        return e;
-    while (e == ERR_OK)
-        e = *u->cancelled ? ERR_STOPPED : storage_read_checkpoint_piece(&l, &piece, u->why);
-    storage_close_checkpoint(&l);
-    return e == ERR_END ? ERR_OK : e;
-}
-
 /* ---- the operator's program ---- */
 
 static void remove_outgoing(void *folder, const char *name)
@@ -191,7 +179,10 @@ enum err backup_upload_send(struct backup_upload *u, const struct storage_source
     struct s3 s = { .url = u->url, .stop = u->cancelled };
     char name[BACKUP_NAME_BYTES];
     backup_name_format(u->name, BACKUP_SUFFIX, name);
-    enum err e = verify(u, source);
+    struct storage_load l;
+    enum err e = storage_load_outgoing_checkpoint(&l, source, u->why);
+    if (e == ERR_OK)
+        e = backup_verify_and_close(&l, u->cancelled, u->why);
     if (e != ERR_OK)
         return e;
     if (u->command)

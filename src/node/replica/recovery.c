@@ -1,6 +1,5 @@
 /* Recovery at startup: loads the checkpoint into the state machine and the log into Raft. */
 #include <stdio.h>
-#include "core/keys/keys.h"
 #include "io/process/process.h"
 #include "node/replica/replica_int.h"
 
@@ -108,14 +107,6 @@ static void scan_auth_entries(struct recovered *r)
     }
 }
 
-static bool log_mentions_seal(const struct recovered *r)
-{
-    for (size_t i = 0; i < r->entries.n; i++)
-        if (span_contains(r->entries.items[i].data, keys_prefix(KEYS_SEAL)))
-            return true;
-    return false;
-}
-
 static enum err read_disk(struct recovered *r, char *why)
 {
     struct node *n = r->node;
@@ -162,7 +153,6 @@ bool recovery_load_data_dir(struct node *n, struct raft_member *members, size_t 
              (long long)kv_revision(n->machine.kv),
              (long long)((loop_clock_us() - start_us) / 1000));
         scan_auth_entries(&r);
-        n->state.replica->log_mentioned_seal = log_mentions_seal(&r);
         n->state.replica->records_last = r.start.snapshot_index + r.entries.n;
         struct raft_event event = { .type = RAFT_START, .start = &r.start };
         e = proposer_step_raft_and_update(n, &event);

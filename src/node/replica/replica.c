@@ -71,11 +71,6 @@ uint64_t replica_last_index_at_startup(const struct node *n)
     return n->state.replica->ready_index;
 }
 
-bool replica_log_may_create_seal(const struct node *n)
-{
-    return n->state.replica->log_mentioned_seal;
-}
-
 bool replica_auth_was_enabled_at_startup(const struct node *n)
 {
     return n->state.replica->auth_enabled_at_startup;

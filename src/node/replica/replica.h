@@ -199,8 +199,6 @@ uint64_t replica_last_index_at_startup(const struct node *n);
 /* True once this member no longer expects the leader to raise the cluster version. A newly started
  * member reports "not ready" until then. Once true, the result stays true. */
 bool replica_cluster_version_is_settled(const struct node *n);
-/* False if no log entry that was read at startup, and awaits being applied, can create a seal. */
-bool replica_log_may_create_seal(const struct node *n);
 /* True if the checkpoint and log that were read at startup leave authentication enabled. */
 bool replica_auth_was_enabled_at_startup(const struct node *n);
 

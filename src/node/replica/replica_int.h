@@ -237,7 +237,6 @@ struct replica {
     uint64_t auth_change_index;
     /* True if authentication is enabled after applying the checkpoint and log found at startup. */
     bool auth_enabled_at_startup;
-    bool log_mentioned_seal;
     uint64_t ready_index;    /* index of the last log entry that this member had at startup */
     uint64_t log_bytes_read; /* size of the entries after the checkpoint at startup */
     struct compactor compactor;

@@ -175,10 +175,10 @@ static int open_seal(struct command *c)
 }
 
 /* Makes the plaintext of the backup readable at c->input.path. */
-static int open_input(struct command *c, const char *name)
+static int open_input(struct command *c, const char *name, bool restores)
 {
     struct backup_input *in = &c->input;
-    if (backup_input_open(in, name) != ERR_OK)
+    if (backup_input_open(in, name, restores) != ERR_OK)
         return fail(DAMAGED, NULL, in->why);
     if (!in->encrypted)
         return 0;
@@ -202,7 +202,7 @@ static int run_verify(struct command *c, int argc, char **argv)
     c->n_settings = argc - 2;
     int status = open_seal(c);
     if (!status)
-        status = open_input(c, argv[1]);
+        status = open_input(c, argv[1], false);
     return status ? status : verify(c->node, &c->input, buf_all(&c->shares));
 }
 
@@ -244,8 +244,11 @@ static int run(struct command *c, int argc, char **argv)
     c->key_file = take_option("--seal-key", &argc, argv);
     if (strcmp(argv[0], "verify") == 0)
         return run_verify(c, argc, argv);
-    find_seal_settings(c, &argc, argv, strcmp(argv[0], "restore") == 0);
-    int status = argc < 2 || strncmp(argv[1], "--", 2) == 0 ? 0 : open_input(c, argv[1]);
+    bool restores = strcmp(argv[0], "restore") == 0;
+    find_seal_settings(c, &argc, argv, restores);
+    int status = argc < 2 || strncmp(argv[1], "--", 2) == 0
+                     ? 0
+                     : open_input(c, argv[1], restores || fetches);
     if (status)
         return status;
     if (fetches)
