@@ -109,13 +109,23 @@ static bool is_identifier(const char *usage_word)
     return space_separated_list_contains(identifiers, word);
 }
 
+/* True if the colon is part of a name of a kind that confman forms itself, such as "oidc:ann", and
+ * the verb takes no password. Any other text after a colon may be a password, given by mistake. */
+static bool is_qualified_name(const struct options *o, const char *argument)
+{
+    struct span rest = span_text(argument), kind = span_cut(&rest, ':');
+    return !space_separated_list_contains("add passwd", o->args[0]) &&
+           (span_is(kind, "oidc") || span_starts(kind, SPAN("oidc-")) || span_is(kind, "group") ||
+            span_is(kind, "service"));
+}
+
 /* Returns how many bytes of an argument may be shown in an error message. This cuts off the
  * password in NAME:PASSWORD and a secret's value in FIELD=VALUE. */
 static int public_length(const struct options *o, const char *argument)
 {
     enum { ARGUMENT_SHOWN_MAX = 200 };
     const char *ends = "\n";
-    if (strcmp(o->of->name, "user") == 0)
+    if (strcmp(o->of->name, "user") == 0 && !is_qualified_name(o, argument))
         ends = ":\n";
     else if (strcmp(o->of->name, "secret") == 0)
         ends = "=\n";
@@ -124,12 +134,13 @@ static int public_length(const struct options *o, const char *argument)
 }
 
 /* True if an error message would show only a part of the user name `argument`. Messages hide
- * everything after a colon, because it could be a password. For example, the name "service:ci" is
- * cut to "service". The exception is a command that accepts NAME:PASSWORD: the hidden text is then
+ * everything after a colon, because it could be a password. For example, the name "team:ci" is
+ * cut to "team". The exception is a command that accepts NAME:PASSWORD: the hidden text is then
  * really a password, so the name is complete. */
 static bool is_cut_name(const struct options *o, const char *argument)
 {
     return strcmp(o->of->name, "user") == 0 && strchr(argument, ':') &&
+           !is_qualified_name(o, argument) &&
            (!space_separated_list_contains("add passwd", o->args[0]) ||
             given_value(o, "new-password-file") || option_flag(o, "no-password"));
 }

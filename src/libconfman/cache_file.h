@@ -8,6 +8,6 @@
  * free *out with confman_list_free. `environment` may be NULL, as for a copy. */
 bool cache_file_list(struct confman *client, const char *path, const char *environment,
                      const char *prefix, struct confman_list **out);
-/* Returns the environment of an intact file whose prefix starts with `stem`, "" if the file has no
- * prefix or names no environment, and otherwise NULL. */
+/* Returns the environment of an intact file whose prefix starts with `stem` or "application/".
+ * Returns "" if it has another prefix or names no environment, and NULL without such a file. */
 const char *cache_file_environment(const char *path, const char *stem, struct arena *arena);

@@ -206,13 +206,14 @@ const char *cache_file_environment(const char *path, const char *stem, struct ar
     struct span text;
     char why[CONFMAN_TEXT_MAX];
     arena_open(&scratch, arena->alloc);
-    bool ok = kept_read(path, &scratch, &text, why) && text.data &&
-              cache_read(text, &scratch, &c, why);
+    bool ok =
+        kept_read(path, &scratch, &text, why) && text.data && cache_read(text, &scratch, &c, why);
     const char *environment = NULL;
-    if (ok && (!c.prefix.len || span_starts(c.environment, SPAN(KEY_LABEL))))
-        environment = "";
-    else if (ok && span_starts(c.prefix, span_text(stem)))
+    if (ok && !span_starts(c.environment, SPAN(KEY_LABEL)) &&
+        (span_starts(c.prefix, span_text(stem)) || span_starts(c.prefix, SPAN("application/"))))
         environment = arena_text(arena, c.environment);
+    else if (ok)
+        environment = "";
     arena_close(&scratch);
     return environment;
 }

@@ -279,6 +279,52 @@ class Disabled(People):
         self.approve(draft, later)
         self.assertEqual(self.approvals(draft), 1)
 
+    def command_line_login(self, **claims: Any) -> tuple[int, str]:
+        """Returns the exit status of confman login, and the text that the browser shows."""
+        self.issuer.claims = claims
+        wait_until(lambda: ask(self.node, "GET", "login/oidc").status == 302, 20,
+                   "the issuer is known")
+        with subprocess.Popen([confman_bin(), "login", "--endpoint", self.node.url], text=True,
+                              env={"HOME": str(self.folder)}, stdout=subprocess.DEVNULL,
+                              stderr=subprocess.PIPE) as login:
+            assert login.stderr
+            url = next(line for line in login.stderr if line.startswith("http")).strip()
+            page = curl(curl(url).headers["location"]).text
+            return login.wait(), page
+
+    def test_a_person_who_never_logged_in(self) -> None:
+        self.start()
+        self.add_group("team", "approver")
+        self.assertIn("user get oidc:frank: ", self.cli("user", "get", "oidc:frank", status=1))
+        for words in ("enable", "oidc:frank"), ("disable", "oidc-none:frank"), ("disable", "oidc:"):
+            self.assertIn("not found", self.cli("user", *words, status=1))
+        self.cli("user", "disable", "oidc:frank", "--dry-run")
+        self.assertIn("nobody has logged in as oidc:frank",
+                      self.cli("user", "disable", "oidc:frank"))
+        self.assertEqual(self.cli("user", "disable", "oidc:frank"), "the user is disabled\n")
+        self.assertIn("oidc:frank is disabled", self.cli("user", "list"))
+        self.assertEqual(self.status(self.issuer.token(sub="frank", groups=["team"])), 401)
+        claims = {"sub": "frank", "groups": ["team"], "iat": int(time.time()) + 30}
+        self.assertEqual(self.command_line_login(**claims),
+                         (1, "You are not logged in: the terminal says why.\n"))
+        self.cli("user", "enable", "oidc:frank")
+        self.assertEqual(self.command_line_login(**claims),
+                         (0, "You are logged in. This page may be closed.\n"))
+        self.assertIn("approver@shop", self.roles(self.issuer.token(**claims)))
+
+    def test_a_void_approval_is_not_recorded(self) -> None:
+        self.start("--audit-log", str(self.folder / "audit"))
+        self.add_group("team", "approver")
+        draft = self.approved_draft(self.issuer.token(sub="bob", groups=["team"]))
+        self.cli("user", "disable", "oidc:bob")
+        self.approve(draft, self.issuer.token(sub="cyd", groups=["team"]))
+        self.cli("draft", "publish", draft.split("/")[1])
+        wait_until(lambda: '"approvers":["oidc:cyd"]' in self.cli("audit"), 60, "the audit record")
+        self.cli("user", "enable", "oidc:bob")
+        self.cli("user", "disable", "oidc:cyd")  # This approval did count.
+        history = self.cli("config", "history", "shop/a", "-e", "prod", "--output", "json")
+        self.assertIn('"approvers":["oidc:cyd"]', history)
+
     def test_what_is_refused(self) -> None:
         self.start()
         self.assertIn("root cannot be disabled", self.cli("user", "disable", "root", status=1))

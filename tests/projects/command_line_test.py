@@ -246,6 +246,19 @@ class ShortNames(CliTest):
         self.type("staging", "run %s -- true" % down, 3, project="")
         self.assertIn("give --project and -e", self.type("ci", "run -- true", 1, project=""))
 
+    def test_a_key_makes_the_prefix_of_run_a_short_name(self):
+        self.type("developer", "config set db/host h -e staging")
+        down = "--timeout 200ms --endpoint 127.0.0.1:%d" % free_port()
+        line = ("run --prefix %s --cache-file %s %s -- sh -c 'echo $HOST; until [ -s %s ]; "
+                "do sleep 0.1; done'")
+        for cache, prefix, host in (("c1", "db/", "h"), ("c2", "shop/db/", "h"),
+                                    ("c3", "application/", "")):
+            for options in "", down:
+                self.assertEqual(self.type("staging", line % (prefix, cache, options, cache),
+                                           project=""), host + "\n")
+        self.assertIn("needs read on db/",
+                      self.type("staging", "run --prefix db/ --project '' -- true", 1, project=""))
+
     def test_an_account_that_only_looks_like_a_key(self):
         self.type("root", "config set plain 1", project="")
         self.type("root", "service-account set old--job --roles root")
@@ -255,6 +268,11 @@ class ShortNames(CliTest):
         # With -e default, the file is like that of an earlier release.
         for options in ("-e default", down, "", down):
             self.assertEqual(self.type(key, line % options, project=""), "1\n", options)
+        self.type("root", "config set job/plain 2", project="")
+        os.remove(os.path.join(self.node.folder, "c"))
+        for options in "", down:
+            self.assertEqual(self.type(key, line % ("-e default --prefix job/ " + options),
+                                       project=""), "2\n")
 
 
 def test_a_key_selects_its_project_without_authentication():

@@ -92,6 +92,22 @@ class ImportAccessTest(unittest.TestCase):
             self.source.approle(name, "wide", name)
         self.check(outcomes)
 
+    def test_a_dry_run_and_a_repeated_import_agree_with_the_import(self):
+        self.source.approle("a", "wide", "Other", "wide", token_bound_cidrs=["10.0.0.0/8", "::1"])
+        for name, most in dict(plain=0, tuned=3).items():
+            self.source.paths["sys/mounts"][name + "/"] = dict(
+                type="kv", options=dict(version="2"), config={})
+            self.source.paths[name + "/config"] = dict(max_versions=most)
+        planned = self.run_import("--dry-run")
+        self.assertIn("settings: 0 created, 1 updated, 1 unchanged", planned)
+        self.assertEqual(self.run_import() + "This was a dry run: nothing was written.\n",
+                         planned.replace("In auth/jwt/ (1):\n", ""))
+        self.source.paths[ROLE + "a"]["token_bound_cidrs"].reverse()
+        self.assertIn("roles: 0 created, 0 updated, 1 unchanged", self.run_import())
+        for policies in ["wide"], ["wide", "other", "more"]:
+            self.source.paths[ROLE + "a"]["token_policies"] = policies
+            self.assertIn("role/a: it differs", self.run_import())
+
     def test_the_default_policy_counts(self):
         self.source.policy("default", rule("x/{{identity.groups.names.a.id}}", "deny"))
         self.source.approle("with", "wide")

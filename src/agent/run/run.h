@@ -6,8 +6,8 @@
 
 int run_run(const struct options *o, struct arena *arena);
 
-/* Returns the environment of --cache-file if it holds configs of this project, "" if a run without
- * a project wrote it, or else NULL. */
+/* Returns the environment of --cache-file if it holds configs of this project, "" if it holds
+ * others, and NULL if there is no intact file. */
 const char *run_cached_environment(const struct options *o, const char *project,
                                    struct arena *arena);
 

@@ -136,14 +136,6 @@ static void load_record_of_key(struct options *o, struct arena *arena)
 
 /* ---- the record for confman run, which also starts during an outage ---- */
 
-/* Returns the project of the caller's key, unless --prefix asks for the configs of another. */
-static const char *implied_project(const struct options *o, struct arena *arena)
-{
-    const char *name = arena_text(arena, credentials_key_project(o));
-    const char *prefix = option_text(o, "prefix");
-    return name[0] && (!prefix || starts_with(prefix, name, '/')) ? name : NULL;
-}
-
 /* Like libconfman, keeps trying for the length of --timeout, unless there is a cache to use. */
 static int list_for_run(const struct options *o, bool has_cache, json_t **list)
 {
@@ -161,11 +153,11 @@ static int list_for_run(const struct options *o, bool has_cache, json_t **list)
 
 static int load_record_for_run(struct options *o, struct arena *arena)
 {
-    const char *name = o->project ? o->project : implied_project(o, arena);
-    const char *cached = name ? run_cached_environment(o, name, arena) : NULL;
+    const char *name = o->project ? o->project : arena_text(arena, credentials_key_project(o));
     json_t *list;
-    if (!name)
+    if (!name[0])
         return EXIT_DONE;
+    const char *cached = run_cached_environment(o, name, arena);
     int status = list_for_run(o, cached != NULL, &list);
     o->project_record = find_project(list, name);
     bool failed = status != EXIT_DONE && jsonr_get_integer(list, "status") != 404;

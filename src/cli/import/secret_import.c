@@ -4,7 +4,9 @@
  * An item that cannot be copied is reported with the reason, and the import continues. The import
  * can be repeated: identical items are not written again. */
 #include <stdlib.h>
+#include <strings.h>
 #include <unistd.h>
+#include "api/vault/vault.h"
 #include "base/format.h"
 #include "cli/client.h"
 #include "cli/door.h"
@@ -215,18 +217,42 @@ static bool is_unset(const json_t *v)
                    !json_object_size(v);
 }
 
+/* True if `list` has every item of `items`, but for blank ones, which confman does not store. */
+static bool has_items(json_t *list, const json_t *items, bool ignores_case)
+{
+    for (size_t i = 0; i < json_array_size(items); i++) {
+        const char *item = json_string_value(json_array_get(items, i));
+        bool found = item && !item[0];
+        for (size_t k = 0; item && !found && k < json_array_size(list); k++)
+            found = (ignores_case ? strcasecmp : strcmp)(item,
+                                                         vault_get_string_from_array(list, k)) == 0;
+        if (!found)
+            return false;
+    }
+    return true;
+}
+
+/* Every list in a setting is a set. The names of policies ignore case. */
+static bool is_same_setting(const char *name, json_t *a, json_t *b)
+{
+    bool policies = strstr(name, "policies") != NULL;
+    if (json_equal(a, b) || (is_unset(a) && is_unset(b)))
+        return true;
+    return json_is_array(a) && json_is_array(b) && has_items(a, b, policies) &&
+           has_items(b, a, policies);
+}
+
 bool import_settings_differ(json_t *here, json_t *there)
 {
     const char *name;
     json_t *wanted;
     json_object_foreach(there, name, wanted)
     {
-        const json_t *held = json_object_get(here, name);
         /* Vault repeats some token_ fields under their former names. */
         char current[64];
         snprintf(current, sizeof(current), "token_%s", name);
         if (!json_object_get(there, current) && strcmp(name, "name") != 0 &&
-            !json_equal(held, wanted) && !(is_unset(held) && is_unset(wanted)))
+            !is_same_setting(name, json_object_get(here, name), wanted))
             return true;
     }
     return false;
@@ -255,12 +281,15 @@ bool import_sync(struct import *im, const char *kind, const char *path, json_t *
     return done;
 }
 
-/* Copies the settings in `there` to confman, and releases that object. */
+/* Copies the settings in `there` to confman, and releases that object. A mount's settings exist as
+ * soon as the mount does, so they are never new, although a dry run has not created the mount. */
 static void sync_settings(struct import *im, const char *kind, const char *path, json_t *there)
 {
     json_t *here;
-    if (import_read_target(im, path, &here))
+    if (import_read_target(im, path, &here)) {
+        here = here || strcmp(kind, "settings") != 0 ? here : json_object();
         import_sync(im, kind, path, here, there);
+    }
     json_decref(here);
     json_decref(there);
 }
@@ -572,7 +601,7 @@ static void compare_issuers(struct import *im, const char *path, const json_t *t
     bool same = here || client_http_status(im->client) == 404;
     for (size_t i = 0; here && i < sizeof(names) / sizeof(*names); i++) {
         json_t *held = json_object_get(here, names[i]), *wanted = json_object_get(there, names[i]);
-        same = same && (json_equal(held, wanted) || (is_unset(held) && is_unset(wanted)));
+        same = same && is_same_setting(names[i], held, wanted);
     }
     if (!same)
         import_block_logins(im, im->mount,

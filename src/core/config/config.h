@@ -805,9 +805,9 @@ bool draft_find_requested(const struct change_set *c, const struct kv *kv, struc
 /* Loads the draft's comments and reviews, oldest first. */
 void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena);
 /* Returns the users who approved the draft's last edit, each once. It leaves out an author whose
- * approval could not count. */
-struct span *draft_list_approvers(const struct kv *kv, struct draft *d, struct arena *arena,
-                                  size_t *n);
+ * approval could not count, and a user who was disabled between the approval and published_ms. */
+struct span *draft_list_approvers(const struct kv *kv, struct draft *d, int64_t published_ms,
+                                  struct arena *arena, size_t *n);
 struct span draft_author(const struct kv *kv, const struct kv_version *v);
 /* Writes the field "earlier_authors": the authors of the draft's earlier edits, plus `extra_author`
  * if that is not empty. Writes nothing if there are none. */

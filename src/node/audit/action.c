@@ -189,7 +189,7 @@ static void load_draft(struct action *a, bool publishes)
         return;
     a->author = draft_author(a->kv, d.record);
     if (publishes)
-        a->approvers = draft_list_approvers(a->kv, &d, a->arena, &a->n_approvers);
+        a->approvers = draft_list_approvers(a->kv, &d, INT64_MAX, a->arena, &a->n_approvers);
     add_list(a, d.changes, d.environment);
 }
 

@@ -456,6 +456,8 @@ void oidc_continue_backchannel_logout(struct call *call);
 
 /* Returns why the group (auth_is_group) cannot be given a role, or NULL. */
 const char *oidc_group_error(const struct node *n, struct span name, struct arena *arena);
+bool oidc_is_user_name(const struct node *n,
+                       struct span name); /* of one of this server's issuers */
 /* True if the user or service account is disabled. Its roles then grant no permissions, not even
  * for work that it scheduled, started or approved earlier. */
 bool user_is_disabled(struct node *n, struct span user);

@@ -203,14 +203,14 @@ static enum err check_role_exists(struct call *call, const char **detail)
     if (auth_role_permissions(call->node->machine.auth, a->goal.role, &call->arena, &unused) ==
         ERR_OK)
         return ERR_OK;
-    a->creates_role = a->verb == ACCESS_ROLE_GRANT;
+    a->creates = a->verb == ACCESS_ROLE_GRANT;
     *detail = NULL;
     return a->verb == ACCESS_ROLE_REVOKE || a->must_exist ? ERR_ROLE_NOT_FOUND : ERR_OK;
 }
 
 static enum err check_user_exists(struct call *call, const char **detail)
 {
-    const struct access_request *a = call->rest->access;
+    struct access_request *a = call->rest->access;
     struct auth_names unused;
     *detail = NULL;
     if (a->verb != ACCESS_USER_SET)
@@ -222,7 +222,11 @@ static enum err check_user_exists(struct call *call, const char **detail)
     if (!a->must_exist || (!a->keeps_disabled && !a->disabled && !a->goal.n_roles &&
                            disabled_user_load(call->node->machine.kv, a->name).disabled))
         return ERR_OK;
-    return auth_user_roles(call->node->machine.auth, a->name, &call->arena, &unused);
+    enum err e = auth_user_roles(call->node->machine.auth, a->name, &call->arena, &unused);
+    /* A person's first login would create the user, so disabling must not wait for that. */
+    a->creates = e != ERR_OK && a->disabled && oidc_is_user_name(call->node, a->name);
+    a->must_exist = !a->creates;
+    return a->creates ? ERR_OK : e;
 }
 
 static enum err check_revocation(struct call *call, const char **detail)

@@ -708,7 +708,7 @@ static void requested_role_write(struct jsonw *w, const struct auth *auth,
     struct project_role of;
     jsonw_object(w);
     bool derived = role_name_write(w, call->world->machine, a->name, arena, &of);
-    jsonw_put_bool_if_set(w, "created", a->creates_role);
+    jsonw_put_bool_if_set(w, "created", a->creates);
     const char *warning = a->revoked ? access_revocation_warning(a, auth, arena) : NULL;
     if (warning)
         jsonw_put_string(w, "warning", warning);
@@ -729,7 +729,7 @@ static void roles_of(struct jsonw *w, const struct auth *auth, struct span user,
     jsonw_array_end(w);
 }
 
-static void user_write(struct jsonw *w, const struct machine *m, struct span user,
+static void user_write(struct jsonw *w, const struct machine *m, struct span user, bool created,
                        struct arena *arena)
 {
     const struct auth *auth = m->auth;
@@ -740,6 +740,7 @@ static void user_write(struct jsonw *w, const struct machine *m, struct span use
     if (auth_user_secret(auth, user, &hash, &no_password) && no_password)
         jsonw_put_bool(w, "no_password", true);
     jsonw_put_bool_if_set(w, "disabled", disabled_user_load(m->kv, user).disabled);
+    jsonw_put_bool_if_set(w, "created", created);
     roles_of(w, auth, user, arena);
     jsonw_object_end(w);
 }
@@ -761,7 +762,7 @@ static void list_write(struct jsonw *w, const struct rest_call *call, const stru
         if (!rest_key_is_within_current_page(window, names.items[i]))
             continue;
         if (users)
-            user_write(w, call->world->machine, names.items[i], arena);
+            user_write(w, call->world->machine, names.items[i], false, arena);
         else
             role_write(w, call->world->machine, names.items[i], false, arena);
     }
@@ -899,7 +900,7 @@ void rest_respond_access(const struct rest_call *call, const struct access_facts
         break;
     case ACCESS_USER:
     case ACCESS_USER_SET:
-        user_write(&w, call->world->machine, a->name, arena);
+        user_write(&w, call->world->machine, a->name, a->creates, arena);
         break;
     case ACCESS_USER_PASSWORD:
     case ACCESS_USER_OWN_PASSWORD:
@@ -914,7 +915,7 @@ void rest_respond_access(const struct rest_call *call, const struct access_facts
         jsonw_object_end(&w);
         break;
     case ACCESS_ACCOUNT_SET:
-        user_write(&w, call->world->machine, a->goal.user, arena);
+        user_write(&w, call->world->machine, a->goal.user, false, arena);
         break;
     case ACCESS_ACCOUNT_DROP:
     case ACCESS_ACCOUNT_DELETE:

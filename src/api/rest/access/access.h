@@ -64,8 +64,9 @@ struct access_request {
     /* True if the user, role or service account must exist already. Set for a partial update,
      * unless its body has "create": true. */
     bool must_exist;
-    /* Set by the node if the request grants a permission to a role that does not exist yet. */
-    bool creates_role;
+    /* Set by the node if the request grants a permission to a role, or disables a user of single
+     * sign-on, that does not exist yet. */
+    bool creates;
     /* The following fields are for service accounts. */
     const struct span *listed_keys; /* the API key IDs in a PUT's "keys" field; NULL if absent */
     size_t n_listed_keys;

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
@@ -35,6 +36,7 @@ struct flow {
     bool by_server;
     struct buf state, verifier, back;
     int listener;
+    int browser;  /* the connection that brought the issuer's answer, or -1 */
     bool refused; /* the issuer redirected the browser with an error instead of a code */
 };
 
@@ -142,7 +144,17 @@ static bool read_code(struct flow *f, struct span head, struct span *code)
     return ours && has_code;
 }
 
-/* Serves one connection from the browser. Returns true if the request carried the code. */
+static void answer_browser(int fd, const char *status, const char *text, struct arena *arena)
+{
+    (void)tcp_write(
+        fd, span_text(arena_format(
+                arena, "HTTP/1.1 %s\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n%s\n",
+                status, text)));
+    tcp_close(fd);
+}
+
+/* Reads one request from the browser. Returns true if it carried the code. The request with the
+ * issuer's answer stays open, because only the exchange of the code decides the login. */
 static bool serve_callback(struct flow *f, int fd, struct span *code)
 {
     char head[HEAD_BYTES_MAX];
@@ -157,14 +169,11 @@ static bool serve_callback(struct flow *f, int fd, struct span *code)
             break;
     }
     bool good = read_code(f, span_of(head, len), code);
-    static const char yes[] = "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\nconnection: close\r\n"
-                              "\r\nYou are logged in. This page may be closed.\n";
-    static const char no[] = "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: "
-                             "close\r\n\r\nThis request does not match the pending login.\n";
-    static const char refused[] = "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\nconnection: "
-                                  "close\r\n\r\nYou are not logged in: the terminal says why.\n";
-    (void)tcp_write(fd, good ? SPAN(yes) : f->refused ? SPAN(refused) : SPAN(no));
-    tcp_close(fd);
+    if (good || f->refused)
+        f->browser = fd;
+    else
+        answer_browser(fd, "400 Bad Request", "This request does not match the pending login.",
+                       f->arena);
     return good;
 }
 
@@ -351,7 +360,7 @@ static bool is_headless_ssh(void)
 int login_with_oidc_issuer(const struct options *o, const json_t *method, struct arena *arena,
                            struct span *token)
 {
-    struct flow f = { .o = o, .arena = arena, .listener = -1 };
+    struct flow f = { .o = o, .arena = arena, .listener = -1, .browser = -1 };
     struct span code;
     f.issuer = json_string_value(json_object_get(method, "issuer"));
     f.client = json_string_value(json_object_get(method, "client_id"));
@@ -379,6 +388,11 @@ int login_with_oidc_issuer(const struct options *o, const json_t *method, struct
         status = wait_for_code(&f, &code);
     if (status == EXIT_DONE)
         status = f.by_server ? exchange_by_server(&f, code, token) : exchange(&f, code, token);
+    if (f.browser >= 0)
+        answer_browser(f.browser, "200 OK",
+                       status == EXIT_DONE ? "You are logged in. This page may be closed."
+                                           : "You are not logged in: the terminal says why.",
+                       arena);
     if (f.listener >= 0)
         tcp_close(f.listener);
     buf_close(&f.state);

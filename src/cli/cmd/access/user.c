@@ -268,6 +268,15 @@ static int write_disabled(const struct options *o, struct cli_request *r)
     return EXIT_DONE;
 }
 
+static void warn_if_unknown(const json_t *user)
+{
+    if (jsonr_get_bool(user, "created"))
+        cli_error(EXIT_DONE,
+                  "warning: nobody has logged in as %s, and now nobody can; if you expected a "
+                  "known user, check the name with confman user list",
+                  terminal_escape_single_line(jsonr_get_string(user, "name")));
+}
+
 /* ---- changing the caller's own password ---- */
 
 static void own_body(struct span old, struct span fresh, struct buf *b)
@@ -347,7 +356,7 @@ static const struct cli_verb user_verbs[] = {
     { "delete NAME", VERB_DESTROYS, user_delete, .text = "delete a user",
       .would = "delete user $1 with its password and role grants" },
     { "disable NAME", VERB_WRITES, .method = "POST", .path = "/v1/users/$1?action=update",
-      .prepare = write_disabled, .says = "the user is disabled",
+      .prepare = write_disabled, .print = warn_if_unknown, .says = "the user is disabled",
       .text = "block a user, and end the user's sessions, tokens, streams and approvals",
       .would = "disable user $1" },
     { "enable NAME", VERB_WRITES, .method = "POST", .path = "/v1/users/$1?action=update",

@@ -289,14 +289,16 @@ size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
     return n;
 }
 
-struct span *draft_list_approvers(const struct kv *kv, struct draft *d, struct arena *arena,
-                                  size_t *n)
+struct span *draft_list_approvers(const struct kv *kv, struct draft *d, int64_t published_ms,
+                                  struct arena *arena, size_t *n)
 {
     draft_load_events(kv, d, arena);
     struct span *names = ARENA_ARRAY(arena, struct span, d->n_events + 1);
     *n = 0;
     for (const struct draft_event *v = d->events; v < d->events + d->n_events; v++)
         if (span_is(v->type, "approve") && is_for_current_edit(v, d) &&
+            (!was_disabled_since(kv, v) ||
+             disabled_user_load(kv, v->by).disabled_ms >= published_ms) &&
             (v->author_too || !is_author(kv, d, v->by)) && !span_list_contains(names, *n, v->by))
             names[(*n)++] = v->by;
     return names;

@@ -52,6 +52,7 @@ static void load_drafts(struct origins *o, const struct kv *kv, struct arena *sc
             continue;
         struct origin *origin = ARENA_NEW(&o->arena, struct origin);
         origin->draft = id;
+        origin->at_ms = kv_updated_ms(found.items[i]);
         map_set(&o->by_write, write_id(found.items[i]), origin);
     }
 }
@@ -134,7 +135,7 @@ void origin_write_json(struct jsonw *w, const struct origin *origin, const struc
     if (kv_version(d.record) > 1 && !draft_find(kv, d.id, arena, &d))
         return;
     size_t n;
-    const struct span *approvers = draft_list_approvers(kv, &d, arena, &n);
+    const struct span *approvers = draft_list_approvers(kv, &d, origin->at_ms, arena, &n);
     jsonw_put_number(w, "draft", d.id);
     jsonw_put_text(w, "author", draft_author(kv, d.record));
     jsonw_put_array(w, "approvers");

@@ -12,7 +12,7 @@ enum { ORIGIN_WRITES_MAX = 200000 };
 
 struct origin {
     int64_t draft, batch;    /* each is 0 if there is none */
-    int64_t revision, at_ms; /* of a batch's first step */
+    int64_t revision, at_ms; /* of a batch's first step; at_ms also of a draft's publication */
     size_t seen;             /* a counter for the caller */
 };
 

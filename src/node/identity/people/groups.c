@@ -120,6 +120,13 @@ void oidc_follow_groups(struct node *n)
     i->group_changes = auth_group_changes(n->machine.auth);
 }
 
+bool oidc_is_user_name(const struct node *n, struct span name)
+{
+    struct span person = name;
+    span_cut(&person, ':');
+    return person.len && oidc_issuer_of_user(n, name);
+}
+
 const char *oidc_group_error(const struct node *n, struct span name, struct arena *arena)
 {
     struct span user = span_from(name, sizeof(AUTH_GROUP_PREFIX) - 1), group = user;
