@@ -1,12 +1,12 @@
 // The rotations of database passwords: their state in the list of secrets and on a secret's page.
 import { h, button, clock, dialog, note, sentence, since } from "./dom.js";
 import { call, peek, queryOf } from "./http.js";
-import { banner, cut, facts, group, hint, line, stated, update } from "./parts.js";
+import { banner, card, cut, facts, group, hint, line, stated, table, update } from "./parts.js";
 import { may, secretKey } from "./rights.js";
 import { escapePath } from "./store.js";
 
 /**
- * @typedef {{namespace: string, path: string, database: string, accounts: string[],
+ * @typedef {{name: string, namespace: string, path: string, database: string, accounts: string[],
  *   account?: string, state: string, rotations: number, rotated?: string, next?: string,
  *   grace_ends?: string, error?: string, waiting_for?: string[]}} Rotation
  */
@@ -82,6 +82,20 @@ function details(r, changed) {
         waiting && button("Confirm retirement…", () => confirmRetirement(r).then(changed)),
       ),
   );
+}
+
+/** Returns a card with Vault's static roles, or null if the user sees none. */
+export async function staticRoles() {
+  /** @type {Rotation[]} */
+  const all = (await peek("/v1/rotations"))?.rotations ?? [];
+  const rows = all
+    .filter((r) => r.name.startsWith("vault/"))
+    .map((r) => {
+      const [tone, text] = summaryOf(r);
+      return [cut(r.name, "mono"), r.account ?? "None yet", stated(tone, r.error ?? text)];
+    });
+  if (!rows.length) return null;
+  return card("Static roles", table("Static roles", ["Rotation", "Account", "State"], rows));
 }
 
 /**

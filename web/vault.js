@@ -1,4 +1,4 @@
-// The Vault view: ACL policies, which can be edited here, and the mounts.
+// The Vault view: ACL policies, which can be edited here, the mounts and the static roles.
 import { h, dialog, field, note, complain, plural } from "./dom.js";
 import { call } from "./http.js";
 import {
@@ -13,6 +13,7 @@ import {
   link,
   cut,
 } from "./parts.js";
+import { staticRoles } from "./rotations.js";
 import { address } from "./view.js";
 
 const EXAMPLE = 'path "secret/data/shop/*" {\n  capabilities = ["read"]\n}\n';
@@ -99,6 +100,7 @@ export function vault(view) {
       const [policies, engines, methods] = await Promise.all(
         ["policy", "mounts", "auth"].map((path) => ask("GET", path)),
       );
+      const roles = await staticRoles();
       /** @type {string[]} */
       const names = policies.keys;
       const rows = names.filter((name) => name !== "root").map(row);
@@ -112,6 +114,7 @@ export function vault(view) {
           mounts("Secrets engines", engines),
           mounts("Auth methods", methods),
         ),
+        ...(roles ? [roles] : []),
       );
     } catch (e) {
       update(body, card("", failure(e, "Vault's policies and mounts")));

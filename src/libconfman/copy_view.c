@@ -75,7 +75,7 @@ void resolved_view_reload_after_error(struct confman_copy *copy, const struct to
     copy->too_large = span_is(code, err_code(ERR_VIEW_TOO_LARGE));
     follow_reload(copy);
     if (copy->too_large || span_is(code, err_code(ERR_SEALED)) ||
-        span_is(code, err_code(ERR_AUDIT_FAILING)))
+        span_is(code, err_code(ERR_AUDIT_FAILING)) || span_is(code, err_code(ERR_ROTATION_PAUSED)))
         return;
     error_set(&error, CONFMAN_UNAVAILABLE, "%.*s", SPAN_ARG(utf8_truncate(t->detail, 200)));
     copy_failed(copy, &error);

@@ -3,7 +3,7 @@ import subprocess
 
 from lib import database_jobs as jobs
 from lib.database_jobs import DROP, SET_PASSWORD
-from lib.databases import MariaDB
+from lib.databases import ADMIN, ADMIN_PASSWORD, MariaDB
 from lib.seal import sealed_node
 
 
@@ -18,6 +18,13 @@ class MariaDBTest(jobs.DriverCase):
 
     def test_rotation(self):
         self.rotate_through(self.enterContext(sealed_node()))
+
+    def test_resume_lists_no_account_of_the_system(self):
+        self.database.add_account("stranger", "x")
+        rest = self.enterContext(sealed_node()).rest
+        rest.put("databases/main", dict(url=self.database.url, user=ADMIN, password=ADMIN_PASSWORD))
+        listed = rest.post("databases/main?action=resume", {})["unknown_accounts"]
+        self.assertEqual({"stranger", "root", "mariadb.sys", ADMIN} & {*listed}, {"stranger"})
 
     def test_forms_of_the_url(self):
         url = self.database.url

@@ -94,11 +94,14 @@ class RotationTest(RotationCase):
         self.node.rest.set_config("app/url", "${secret:secret/db#password}")
         fast, slow = self.instance("fast"), self.instance("slow", uses=())
         self.instance("unrelated", uses=(), prefix="other/")
-        self.assertIn(f"account {self.b} in version 2", self.begin().stdout)
+        said = self.begin().stdout
+        self.assertIn(f"account {self.b} in version 2", said)
+        self.assertNotIn("has not reported", said)
         self.assertEqual(self.node.rest.must("GET", "/v1/secrets/db")["data"]["host"], "h")
         second = self.login()
         fast.apply()
         self.await_status(waiting_for=["shop/slow is behind"])
+        self.assertIn("may still use the old", self.node.cli.run("rotation", "stop", "db").stderr)
         self.assertIn("is requested", self.node.cli.run("rotation", "run", "db").stdout)
         self.assertTrue(self.works((self.a, "first")) and self.works(second))
         slow.apply()
@@ -161,6 +164,7 @@ class RotationTest(RotationCase):
         self.assertIn("still used by", self.node.cli.run("database", "delete", "main").stderr)
         for words in "rotation stop db", "database delete main":
             self.node.cli.run(*words.split()).check_returncode()
+        self.assertEqual(self.node.cli.run("rotation", "get", "db").stderr.count("; see "), 1)
         self.assertEqual(self.login(), login)
         self.node.cli.run("secret", "delete", "db").check_returncode()
 
@@ -195,6 +199,7 @@ class RotationTest(RotationCase):
         self.node.rest.must("PUT", "/v1/databases/main", dict(user=admin, password="known"))
         self.node.cli.run("database", "rotate", "main").check_returncode()
         self.assertFalse(self.works((admin, "known")))
+        self.assertEqual(self.node.rest.metric("confman_rotations_total"), 0)
         self.assertIn("administrative account", self.begin(accounts=admin).stderr)
         self.begin().check_returncode()
 
@@ -207,7 +212,7 @@ class RotationTest(RotationCase):
         self.await_status(waiting_for=[])
         before = state()
         for words in ("database set main --allow a=b", "database rotate main", "rotation run db",
-                      "database resume main", "rotation confirm db", "rotation stop db"):
+                      "database resume main", "rotation confirm db", "rotation stop db --force"):
             self.assertIn("would", self.node.cli.run(*words.split(), "--dry-run").stdout)
         self.assertEqual(self.node.cli.run("database", "delete", "main", "--dry-run").returncode, 1)
         self.assertEqual(state(), before)
@@ -239,31 +244,78 @@ class RotationTest(RotationCase):
             dev.expect(403, method, path + query)
         self.assertEqual([len(who.must("GET", "/v1/rotations")["rotations"])
                           for who in (owner, dev)], [1, 0])
+        root = self.node.rest.using(user="root:p")
+        root.must("PUT", "/v1/databases/main", dict(allow={"shop/prod": [self.a, self.b]}))
+        withdrawal = dict(allow={"shop/prod": [self.a], "shop/dev": [self.b]})
+        self.assertIn(f"shop/prod/db uses account {self.b}",
+                      root.ask("PUT", "/v1/databases/main", withdrawal).text)
+        owner.must("DELETE", path + "&force=true")
+        root.must("PUT", "/v1/databases/main", withdrawal)
+
+    def add_static_role(self):
+        """Adds a second connection to the same server. Returns the role's account."""
+        account, vault = self.a + "_static", self.node.vault_api
+        self.database.add_account(account, "first")
+        vault.must("POST", "/v1/sys/mounts/database", dict(type="database"))
+        vault.must("POST", "/v1/database/config/shop", dict(
+            plugin_name="postgresql-database-plugin", connection_url=self.database.url,
+            username=ADMIN, password=ADMIN_PASSWORD, allowed_roles="*"))
+        vault.must("POST", "/v1/database/static-roles/app",
+                   dict(db_name="shop", username=account, rotation_period="1h"))
+        return account
+
+    def test_what_root_and_a_reader_see(self):
+        account, cli = self.add_static_role(), self.node.cli
+        self.begin(accounts=f"{self.a},missing")
+        for words in ("user add root:p", "user grant-role root root", "user add reader:p",
+                      "role add reader", "user grant-role reader reader",
+                      "role grant-permission reader read confman/ --prefix", "auth enable"):
+            cli.run(*words.split()).check_returncode()
+        seen = cli.run("rotation", "list", user="root:p").stdout
+        self.assertIn(f"vault/database/app: idle, database vault/database/shop, account {account}",
+                      seen)
+        self.assertIn("cannot set the password of missing: ", seen)
+        seen = self.node.rest.using(user="reader:p").must("GET", "/v1/rotations")["rotations"]
+        self.assertEqual([r.get("error") for r in seen], ["cannot set the password of missing"])
 
     def test_a_restored_cluster_pauses_until_it_is_resumed(self):
+        static = self.add_static_role()
+        self.node.rest.set_config("app/url", "${secret:secret/db#password}")
         self.begin().check_returncode()
         self.await_status(state="idle")
         saved, backup = self.login(), self.node.folder + "/backup"
         self.node.cli.run("snapshot", "save", backup).check_returncode()
         self.assertRegex(self.node.cli.run("snapshot", "verify", backup, "--seal-key-file",
-                                           self.node.key_file).stdout, "database_logins +3")
+                                           self.node.key_file).stdout, "database_logins +5")
         self.node.cli.run("rotation", "run", "db").check_returncode()
         self.await_status(state="idle", rotations=2)
         later = self.login()
         self.node.stop()
         shutil.rmtree(self.node.data)
-        self.node.cli.run("snapshot", "restore", backup, "--data-dir",
-                          self.node.data).check_returncode()
+        self.assertIn("confman database resume", self.node.cli.run(
+            "snapshot", "restore", backup, "--data-dir", self.node.data).stdout)
         self.node.start()
         self.await_status(state="paused")
         self.assertIn("is paused", self.node.cli.run("rotation", "run", "db").stderr)
         self.assertFalse(self.works(saved))
+        self.assertIn("confman database resume main", self.node.cli.run("doctor").stdout)
+        for client, path in ((self.node.rest, "secrets/db"), (self.node.vault_api, "secret/data/db"),
+                             (self.node.vault_api, "database/static-creds/app")):
+            answer = client.ask("GET", "/v1/" + path)
+            self.assertEqual((answer.status, "database resume" in answer.text), (503, True), path)
+        viewer = self.instance("viewer", uses=(), prefix="other/")
+        viewer.say(type="subscribe", id=2, prefix="app/", resolve=True)
+        self.assertEqual(viewer.next("error")["code"], "rotation_paused")
+        self.assertIn("resume first", self.node.cli.run("rotation", "stop", "db").stderr)
         self.database.add_account("stranger", "x")
+        self.database.sql("CREATE ROLE boss LOGIN SUPERUSER")
         wait_until(lambda: self.node.cli.run("database", "resume", "main").returncode == 0, 60,
                    "the database is resumed")
-        resumed = self.node.rest.must("POST", "/v1/databases/main?action=resume")
-        self.assertEqual({"stranger", self.a, ADMIN} & {*resumed["unknown_accounts"]}, {"stranger"})
-        wait_until(lambda: self.works(saved), 60, "the restored password works")
+        self.assertEqual((self.works(saved), self.login()), (True, saved))
+        resumed = self.node.rest.must("POST", "/v1/databases/vault/database/shop?action=resume")
+        self.assertEqual({"stranger", "boss", self.a, static, ADMIN}
+                         & {*resumed["unknown_accounts"]}, {"stranger"})
+        self.node.vault_api.must("GET", "/v1/database/static-creds/app")
         self.await_status(state="waiting", requested=True)
         self.assertTrue(self.works(later))
 

@@ -38,6 +38,9 @@ module.exports = {
       await page.hit("Confirm retirement…");
       await page.hit("Retire");
       await fact("Step", "Idle");
+
+      await page.visit("#/vault");
+      await page.locator("tr", { hasText: "vault/database/app" }).getByText("Next:").waitFor();
     } finally {
       await client.close();
     }

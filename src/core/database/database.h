@@ -181,6 +181,7 @@ enum holder_state {
     HOLDER_NO_ANSWER,
     HOLDER_STARTING,
     HOLDER_TOO_MANY,
+    HOLDER_ASKED, /* the first report about a new password is on its way */
     HOLDER_STATES
 };
 

@@ -57,6 +57,7 @@ const char *holder_state_text(enum holder_state state)
         [HOLDER_NO_ANSWER] = "has not reported its instances",
         [HOLDER_STARTING] = "has just started",
         [HOLDER_TOO_MANY] = "has too many instances to list",
+        [HOLDER_ASKED] = "is checking which instances run the new version",
     };
     return texts[state];
 }

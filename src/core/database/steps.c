@@ -30,8 +30,9 @@ static struct rotation_step enter(const struct rotation *r, enum rotation_action
 }
 
 /* After a restore, the database has later passwords than the record, and instances may still use
- * them. The check of the active password sets it again. The other account is changed only once all
- * instances run the restored version, and then a rotation replaces the restored password. */
+ * them. The check of the active password sets it again, and only then does this step release it to
+ * clients. The other account is changed only once all instances run the restored version, and then
+ * a rotation replaces the restored password. */
 static struct rotation_step resume(const struct rotation *r, const struct rotation_facts *f)
 {
     bool waits = r->count && rotation_has_two_accounts(r);
@@ -101,21 +102,23 @@ struct rotation_step rotation_next_step(const struct rotation *r, const struct r
                                         struct rotation_memory *m)
 {
     uint64_t stamp = hash_bytes(r->passwords[!r->active], r->phase);
-    bool replacing = r->phase == ROTATION_PREPARING && !rotation_has_two_accounts(r);
+    /* A single account has no login to check while its password is being replaced. */
+    bool has_login = r->count && (r->phase != ROTATION_PREPARING || rotation_has_two_accounts(r));
+    bool resuming = r->resumed_ms != f->resumed_ms;
     m->job = ROTATION_NOTHING;
     m->job_verifies = false;
     if (stamp != m->stamp) {
         m->stamp = stamp;
         m->progress = m->repair = 0;
     }
-    if (r->resumed_ms != f->resumed_ms)
+    if (resuming && (!has_login || m->active_works))
         return resume(r, f);
     /* A request clears the error, and so ends the wait. */
     if (r->error.len && f->now_ms < m->retry_ms)
         return (struct rotation_step){ .action = ROTATION_NOTHING };
-    if (r->count && !replacing && f->now_ms >= m->verify_ms)
+    if (resuming || (has_login && f->now_ms >= m->verify_ms))
         return job(m, m->repair == 1 ? ROTATION_SET : ROTATION_LOGIN, r->active, true);
-    if (r->count && !replacing && f->secret_differs)
+    if (has_login && f->secret_differs)
         return publish_again(r, f, m);
     struct rotation_step s = advance(r, f, m);
     if (s.action == ROTATION_PUBLISH && rotation_has_two_accounts(r))

@@ -176,8 +176,10 @@ TEST(rotation_repairs_the_published_password)
         w.f.resumed_ms = restored;
         if (restored)
             crash();
-        for (int i = 0; i < (restored ? 10 : ROTATION_VERIFY_MS / 100 + 10); i++)
+        for (int i = 0; i < (restored ? 10 : ROTATION_VERIFY_MS / 100 + 10); i++) {
             step();
+            EXPECT(!w.r.resumed_ms || works(w.published));
+        }
         EXPECT(works(w.published) && w.r.count == 1);
         for (int i = 0; i < STEPS; i++)
             step();

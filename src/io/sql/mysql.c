@@ -131,8 +131,10 @@ static bool act_mysql(struct sql_session *s)
         return false;
     if (action == DATABASE_LIST_ACCOUNTS)
         return RUN(s,
-                   "SELECT DISTINCT User FROM mysql.user WHERE LOCATE('%s', User) = 1 "
-                   "AND User <> '' AND Host <> '' AND LOCATE(CHAR(10), User) = 0 ORDER BY 1",
+                   "SELECT User FROM mysql.user WHERE LOCATE('%s', User) = 1 "
+                   "AND User <> '' AND Host <> '' AND LOCATE(CHAR(10), User) = 0 "
+                   "AND LOCATE('mysql.', User) <> 1 AND User <> 'mariadb.sys' "
+                   "GROUP BY User HAVING SUM(Super_priv = 'Y') = 0 ORDER BY 1",
                    name);
     if (!find_accounts(s, name, action == DATABASE_DROP ? "" : identified, &accounts))
         return false;

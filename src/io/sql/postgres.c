@@ -175,7 +175,7 @@ static bool run_action(struct sql_session *s, const struct quoted *q)
     if (action == DATABASE_LIST_ACCOUNTS)
         return RUN(s,
                    "SELECT rolname FROM pg_roles WHERE rolcanlogin AND strpos(rolname, %s) = 1 "
-                   "AND strpos(rolname, chr(10)) = 0 ORDER BY 1",
+                   "AND NOT rolsuper AND strpos(rolname, chr(10)) = 0 ORDER BY 1",
                    q->literal);
     if (action == DATABASE_DROP) {
         if (!RUN(s, "SELECT 1 FROM pg_roles WHERE rolname = %s", q->literal))

@@ -13,7 +13,7 @@ enum database_action {
     DATABASE_CREATE,       /* by default, an account without privileges */
     DATABASE_RENEW,        /* by default, sets the expiration in PostgreSQL and nothing in MySQL */
     DATABASE_DROP,         /* succeeds, without running statements, if the account does not exist */
-    DATABASE_LIST_ACCOUNTS /* those that can log in and whose names start with `account` */
+    DATABASE_LIST_ACCOUNTS /* logins whose names start with `account`, except superusers */
 };
 
 enum {

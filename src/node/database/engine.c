@@ -161,7 +161,7 @@ static enum err write_step(struct node *n, const struct database_record *d,
         rotation_txn_put(n, &txn, next);
     if (e != ERR_OK || (e = replica_propose_txn(n, &txn)) != ERR_OK)
         return e;
-    if (next->count > r->count)
+    if (next->count > r->count && !rotation_is_for_admin(r))
         replica_add_to_metric_on_commit(n, &n->metrics.rotations, 1);
     if (next->phase == r->phase && s->action != ROTATION_PUBLISH)
         return ERR_OK;

@@ -45,6 +45,40 @@ static const char *already_managed(struct node *n, struct span database, struct 
              : NULL;
 }
 
+static bool allows_below(const struct database_record *d, struct span secret, struct span account)
+{
+    for (size_t i = 1; i <= secret.len; i++)
+        if ((i == secret.len || secret.data[i] == '/') &&
+            database_allows(d, span_of(secret.data, i), account))
+            return true;
+    return false;
+}
+
+/* A rotation would go on publishing passwords after the withdrawal of what allowed it. */
+static const char *check_withdrawals(struct node *n, struct txn *t,
+                                     const struct database_record *before,
+                                     const struct database_record *after)
+{
+    struct kv_range_result found = database_list_keys(n, SPAN(DATABASE_ROTATIONS));
+    struct span name_space, path;
+    struct rotation r;
+    for (size_t i = 0; i < found.n; i++) {
+        if (!rotation_read(kv_value(found.items[i]), &r) || !span_equal(r.database, after->name) ||
+            !rotation_get_secret(&r, &name_space, &path))
+            continue;
+        struct span secret = ARENA_JOIN(&n->turn, name_space, SPAN("/"), path);
+        for (int k = 0; k < 2; k++)
+            if (allows_below(before, secret, r.accounts[k]) &&
+                !allows_below(after, secret, r.accounts[k]))
+                return TEXT(n,
+                            "the rotation of secret %.*s uses account %.*s; keep it in --allow, "
+                            "or run confman rotation stop first",
+                            SPAN_ARG(secret), SPAN_ARG(r.accounts[k]));
+    }
+    txn_require_no_put_in_prefix(t, n->machine.kv, SPAN(DATABASE_ROTATIONS));
+    return NULL;
+}
+
 const char *database_plan_put(struct node *n, struct txn *t, const struct database_record *d)
 {
     struct database_record next = *d, before;
@@ -56,6 +90,9 @@ const char *database_plan_put(struct node *n, struct txn *t, const struct databa
         return why;
     if (!exists && database_list_keys(n, SPAN(DATABASE_RECORDS)).n >= DATABASES_MAX)
         return "a cluster has at most 1,000 databases; delete one first";
+    if (exists && !span_equal(before.allowed, d->allowed) &&
+        (why = check_withdrawals(n, t, &before, d)))
+        return why;
     /* A new login takes the place of an unfinished rotation of the old one. */
     if (exists && !(span_equal(before.password, d->password) && span_equal(before.user, d->user)) &&
         rotation_load(n, rotation_name_for_admin(d->name, &n->turn), &admin))

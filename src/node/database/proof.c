@@ -282,7 +282,7 @@ static void add_region(struct node *n, const struct rotation *r, struct span reg
                    region_staleness_ms(n, region, group) > REPORTS_STALE_MS);
     struct holder whole = { .name = region.len ? ARENA_JOIN(&n->turn, SPAN("region "), region)
                                                : SPAN("the cluster"),
-                            .state = HOLDER_NO_ANSWER };
+                            .state = silent ? HOLDER_NO_ANSWER : HOLDER_ASKED };
     struct holders listed;
     if (silent || !v || !rotation_report_read(kv_value(v), r->published_ms, &n->turn, &listed))
         listed = (struct holders){ &whole, 1 };

@@ -1,5 +1,7 @@
 /* Executes the REST calls about databases and the rotations of secrets. */
 #include "api/rest/secret/database.h"
+#include "base/hash.h"
+#include "base/map.h"
 #include "base/text.h"
 #include "node/call/pipeline.h"
 #include "node/database/database_int.h"
@@ -157,6 +159,50 @@ static enum err resume_database(struct database_call *c, struct database_record 
     return commit(c, &t, NULL);
 }
 
+/* True while the engine is still setting a restored password of the database. */
+static bool is_resuming(struct node *n, const struct database_record *d)
+{
+    struct kv_range_result found = database_list_keys(n, SPAN(DATABASE_ROTATIONS));
+    struct rotation r;
+    for (size_t i = 0; i < found.n; i++)
+        if (rotation_read(kv_value(found.items[i]), &r) && span_equal(r.database, d->name) &&
+            secrets_withholds_login(n, &r))
+            return true;
+    return false;
+}
+
+/* Several databases may be on one server, so an account that any of them names is known. */
+static void write_unknown_accounts(struct database_call *c, struct jsonw *w)
+{
+    struct kv_range_result managed = database_list_keys(c->node, SPAN(DATABASE_ACCOUNTS));
+    struct kv_range_result databases = database_list_keys(c->node, SPAN(DATABASE_RECORDS));
+    struct database_record d;
+    struct map known;
+    map_open(&known, &c->node->alloc);
+    for (size_t i = 0; i < managed.n; i++) {
+        struct span account = kv_key(managed.items[i]);
+        span_cut(&account, ' ');
+        map_set(&known, hash_bytes(account, 0), c);
+    }
+    for (size_t i = 0; i < databases.n; i++) {
+        if (!database_record_read(kv_value(databases.items[i]), &d))
+            continue;
+        map_set(&known, hash_bytes(d.user, 0), c);
+        while (d.allowed.len) {
+            span_cut(&d.allowed, '=');
+            map_set(&known, hash_bytes(span_cut(&d.allowed, '\n'), 0), c);
+        }
+    }
+    jsonw_put_array(w, "unknown_accounts");
+    for (struct span rest = c->accounts; rest.len;) {
+        struct span account = span_cut(&rest, '\n');
+        if (!map_get(&known, hash_bytes(account, 0)))
+            jsonw_text(w, account);
+    }
+    jsonw_array_end(w);
+    map_close(&known);
+}
+
 static enum err answer_database(struct database_call *c, const struct database_record *d)
 {
     struct node *n = c->node;
@@ -169,18 +215,15 @@ static enum err answer_database(struct database_call *c, const struct database_r
                     "the password of %.*s has not changed yet, and the server keeps trying%s%.*s",
                     SPAN_ARG(d->user), r.error.len ? ": " : "", SPAN_ARG(r.error));
     }
+    if (c->asked->verb == DATABASE_ASK_RESUME && is_resuming(n, d))
+        return await_engine(c) ? ERR_OK
+                               : FAIL(c, ERR_DATABASE_FAILED,
+                                      "a restored password does not work yet, and the server keeps "
+                                      "trying; see confman rotation list");
     struct jsonw *w = http_begin_json_response(c->arena);
     rest_write_database(d, database_is_paused(n, d), w);
-    if (c->asked->verb != DATABASE_ASK_RESUME)
-        return finish(c, w);
-    jsonw_put_array(w, "unknown_accounts");
-    for (struct span rest = c->accounts; rest.len;) {
-        struct span account = span_cut(&rest, '\n');
-        if (!span_equal(account, d->user) &&
-            !kv_get(n->machine.kv, database_account_key(d->name, account, &n->turn), 0))
-            jsonw_text(w, account);
-    }
-    jsonw_array_end(w);
+    if (c->asked->verb == DATABASE_ASK_RESUME)
+        write_unknown_accounts(c, w);
     return finish(c, w);
 }
 
@@ -310,26 +353,58 @@ static enum err put_rotation(struct database_call *c, const struct rotation *sto
     return commit(c, &t, refusal);
 }
 
+/* The database's own message may name its host, so mere readers of the secret do not get it. */
+static void write_rotation(struct database_call *c, struct rotation r, struct span key,
+                           struct jsonw *w)
+{
+    struct span error = r.error;
+    if (key.len && !may(c, call_acl_resource_for_key(CALL_PUT, key)))
+        r.error = span_cut(&error, ':');
+    rotation_write_json(c->node, &r, w);
+}
+
+/* Only root sees the rotations without a secret, such as Vault's static roles. */
 static enum err list_rotations(struct database_call *c)
 {
     struct node *n = c->node;
-    struct span only = c->asked->name_space, name_space, path;
+    struct span only = c->asked->name_space;
     struct kv_range_result found = database_list_keys(n, SPAN(DATABASE_ROTATIONS));
     struct jsonw *w = http_begin_json_response(c->arena);
     struct rotation r;
     jsonw_put_array(w, "rotations");
-    for (size_t i = 0; i < found.n; i++)
-        if (rotation_read(kv_value(found.items[i]), &r) &&
-            rotation_get_secret(&r, &name_space, &path) &&
-            (!only.len || span_equal(only, name_space)) &&
-            may(c, call_acl_resource_for_key(CALL_READ,
-                                             secret_store_key(name_space, path, &n->turn)))) {
+    for (size_t i = 0; i < found.n; i++) {
+        struct span name_space = SPAN_NONE, path, key = SPAN_NONE;
+        if (!rotation_read(kv_value(found.items[i]), &r))
+            continue;
+        if (rotation_get_secret(&r, &name_space, &path))
+            key = secret_store_key(name_space, path, &n->turn);
+        if ((!only.len || span_equal(only, name_space)) &&
+            may(c, call_acl_resource_for_key(key.len ? CALL_READ : CALL_ADMIN, key))) {
             jsonw_object(w);
-            rotation_write_json(n, &r, w);
+            write_rotation(c, r, key, w);
             jsonw_object_end(w);
         }
+    }
     jsonw_array_end(w);
     return finish(c, w);
+}
+
+static const char *why_not_stop(const struct database_call *c, const struct rotation *r)
+{
+    /* The next password of a single account may be set already, and only the record has it. */
+    if (r->phase == ROTATION_PREPARING && !rotation_has_two_accounts(r) && !r->error.len &&
+        !secrets_withholds_login(c->node, r))
+        return "the password is being changed; try again";
+    if (c->asked->force)
+        return NULL;
+    if (secrets_withholds_login(c->node, r))
+        return "applications would get a password from the backup, which may no longer work; run "
+               "confman database resume first, or use --force";
+    if (r->phase == ROTATION_WAITING && !r->confirmed)
+        return "instances may still use the old password, which would never be retired, and which "
+               "a new rotation would replace at once; wait until confman rotation get shows idle, "
+               "or use --force";
+    return NULL;
 }
 
 static enum err run_rotation(struct database_call *c)
@@ -342,13 +417,13 @@ static enum err run_rotation(struct database_call *c)
     if (verb == DATABASE_ASK_PUT && !c->written)
         return put_rotation(c, exists ? &r : NULL);
     if (!exists)
-        return FAIL(c, ERR_NOT_FOUND, "this secret is not rotated; see confman rotation list");
+        return FAIL(c, ERR_NOT_FOUND, "this secret is not rotated");
     if (verb == DATABASE_ASK_GET || c->written) {
         if (r.count < c->awaited_count && !r.error.len && r.phase != ROTATION_WAITING &&
             await_engine(c))
             return ERR_OK;
         struct jsonw *w = http_begin_json_response(c->arena);
-        rotation_write_json(n, &r, w);
+        write_rotation(c, r, c->resources[0].key, w);
         return finish(c, w);
     }
     if (verb == DATABASE_ASK_ROTATE) {
@@ -357,10 +432,7 @@ static enum err run_rotation(struct database_call *c)
     }
     if (verb == DATABASE_ASK_DELETE) {
         rotation_plan_delete(n, &t, &r);
-        /* The next password of a single account may be set already, and only the record has it. */
-        bool loses =
-            r.phase == ROTATION_PREPARING && !rotation_has_two_accounts(&r) && !r.error.len;
-        return commit(c, &t, loses ? "the password is being changed; try again" : NULL);
+        return commit(c, &t, why_not_stop(c, &r));
     }
     r.confirmed = true;
     rotation_txn_put(n, &t, &r);

@@ -23,8 +23,9 @@ void rotation_write_json(struct node *n, const struct rotation *r, struct jsonw 
     struct span name_space = SPAN_NONE, path = SPAN_NONE;
     struct holders holders = rotation_list_holders(n, r);
     rotation_get_secret(r, &name_space, &path);
-    jsonw_put_text(w, "namespace", name_space);
-    jsonw_put_text(w, "path", path);
+    jsonw_put_text(w, "name", r->name);
+    jsonw_put_text_if_set(w, "namespace", name_space);
+    jsonw_put_text_if_set(w, "path", path);
     jsonw_put_text(w, "database", r->database);
     jsonw_put_texts(w, "accounts", r->accounts, rotation_has_two_accounts(r) ? 2 : 1);
     jsonw_put_number(w, "every_seconds", r->period_ms / 1000);
@@ -71,7 +72,9 @@ const char *rotation_find_problem(struct node *n, const struct rotation *r, cons
         *action =
             arena_format(&n->turn, "If the original cluster is gone: confman database resume %.*s",
                          SPAN_ARG(r->database));
-        return "is paused, because the cluster was restored from a backup";
+        return secrets_withholds_login(n, r)
+                   ? "is paused after a restore, and applications cannot read its password"
+                   : "is paused, because the cluster was restored from a backup";
     }
     if (r->error.len) {
         *action = "Check the database and its accounts. The step is repeated until it succeeds.";
@@ -116,7 +119,8 @@ void rotations_write_series(struct node *n, struct buf *out)
         buf_format(out, "} %d\n", r.error.len || is_paused(n, &r));
     }
     buf_text(out, "# HELP confman_rotation_waiting 1 for a client that keeps an old password "
-                  "valid\n# TYPE confman_rotation_waiting gauge\n");
+                  "valid; a client that is only late counts after a minute\n# TYPE "
+                  "confman_rotation_waiting gauge\n");
     for (size_t i = 0; i < found.n && rotation_read(kv_value(found.items[i]), &r); i++) {
         struct holders holders = overdue_holders(n, &r);
         for (size_t k = 0; k < holders.n; k++) {

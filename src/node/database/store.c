@@ -112,11 +112,9 @@ void database_verify_passwords(struct node *n, struct secrets_verify_counts *cou
     secrets_verify_records_under_prefix(n, SPAN(DATABASE_ROTATIONS), verify_rotation, counts);
 }
 
-/* The journal names another cluster until the leader has recorded the restore. */
 bool database_is_paused(const struct node *n, const struct database_record *d)
 {
-    uint64_t recorded = journal_get_cluster_id(n->machine.journal);
-    return n->machine.restored_ms > d->resumed_ms || (recorded && recorded != n->header.cluster_id);
+    return node_was_restored_after(n, d->resumed_ms);
 }
 
 const char *database_why_inactive(struct node *n, const struct database_record *d)

@@ -242,3 +242,11 @@ static inline bool node_is_copy(const struct node *n)
 {
     return cluster_id_is_test_copy(n->header.cluster_id);
 }
+
+/* True if the cluster was restored from a backup after this time. The journal names another cluster
+ * until the leader has recorded the restore. */
+static inline bool node_was_restored_after(const struct node *n, int64_t wall_ms)
+{
+    uint64_t recorded = journal_get_cluster_id(n->machine.journal);
+    return n->machine.restored_ms > wall_ms || (recorded && recorded != n->header.cluster_id);
+}

@@ -264,6 +264,9 @@ static void print_result(const struct machine *m, const struct params *p,
            (long long)kv_revision(m->kv), words->bump ? ", compacted there" : "");
     if (words->copy)
         printf("This is a test copy: " COPY_OMITS " stay off.\n");
+    else if (kv_count(m->kv, SPAN("confman/database/server/"), SPAN("confman/database/server0")))
+        printf("The backup has databases. Their rotated passwords are withheld until you run, for "
+               "each in confman database list: confman database resume NAME\n");
     print_token_warning(m);
     if (m->regions)
         printf("This is a backup of a region. Later writes that reached no other region are lost, "

@@ -155,7 +155,13 @@ void metric_print_markdown(void)
         "gauge | always 1; the label has the ID or version |\n"
         "| `process_cpu_seconds_total` | counter | user and system CPU time |\n"
         "| `confman_peer_refused_total` | counter by reason | peer connections refused |\n"
-        "| `confman_oidc_faults_total` | counter by reason | OIDC tokens and logins refused |\n");
+        "| `confman_oidc_faults_total` | counter by reason | OIDC tokens and logins refused |\n"
+        "| `confman_rotation_stalled` | gauge by rotation | 1 if the rotation is failing or "
+        "paused; "
+        "only on the home region's leader |\n"
+        "| `confman_rotation_waiting` | gauge by rotation, client and reason | 1 for each client "
+        "that `confman doctor` names because it keeps an old password valid; only on that leader "
+        "|\n");
     printf("| `confman_region_up`, `confman_region_lag_seconds`, `confman_region_behind_records`, "
            "`confman_region_unconfirmed_records`, `confman_region_round_trip_seconds`, "
            "`confman_region_clock_offset_seconds` | gauge by peer | replication status of each "

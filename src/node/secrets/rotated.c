@@ -21,6 +21,25 @@ bool secrets_is_rotated(struct node *n, const struct secret_ask *a)
     return secrets_store_get(n, rotation_record_key(name, &n->turn)) != NULL;
 }
 
+/* A test copy is never resumed. Nor is a region that is not the home, whose records replace its
+ * own. */
+bool secrets_withholds_login(const struct node *n, const struct rotation *r)
+{
+    return node_was_restored_after(n, r->resumed_ms) &&
+           node_was_restored_after(n, r->published_ms) && !node_is_copy(n) &&
+           replica_is_in_config_home_region(n);
+}
+
+bool secrets_is_withheld(struct node *n, const struct secret_ask *a)
+{
+    struct rotation r;
+    if (!node_was_restored_after(n, 0))
+        return false;
+    struct span name = rotation_name_for_secret(a->name_space, a->path, &n->turn);
+    const struct kv_version *v = secrets_store_get(n, rotation_record_key(name, &n->turn));
+    return v && rotation_read(kv_value(v), &r) && secrets_withholds_login(n, &r);
+}
+
 const char *secrets_why_rotation_forbids(struct node *n, struct span key)
 {
     if (!span_starts(key, SPAN(SECRET_ROOT)))

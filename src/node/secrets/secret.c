@@ -144,7 +144,8 @@ static void get_secret(struct call *call, struct secret_work *w)
     struct secret_answer a = { .secret = &w->secret, .version = v };
     enum err e = w->settings.reason_required && !ask->reason.len ? ERR_REASON_REQUIRED
                  : !is_readable(n, v)                            ? ERR_SECRET_NOT_FOUND
-                                      : secrets_decrypt_version(n, ask, v, &a.data);
+                 : secrets_is_withheld(n, ask)                   ? ERR_ROTATION_PAUSED
+                                               : secrets_decrypt_version(n, ask, v, &a.data);
     audit_log_secret_read(call, ask, v ? v->number : ask->version, e);
     if (e == ERR_OK && (e = audit_flush(n)) != ERR_OK)
         cipher_wipe((void *)(uintptr_t)a.data.data, a.data.len);
@@ -175,6 +176,8 @@ static enum err read_newest(struct call *call, const struct secret_ask *ask,
         e = settings_of(n, ask->name_space, &settings);
     if (e == ERR_OK && settings.reason_required && !ask->reason.len)
         e = ERR_REASON_REQUIRED;
+    if (e == ERR_OK && secrets_is_withheld(n, ask))
+        e = ERR_ROTATION_PAUSED;
     if (e == ERR_OK)
         e = v ? secret_read(kv_value(v), s) : ERR_SECRET_NOT_FOUND;
     struct secret_version *newest = e == ERR_OK ? secret_find(s, 0) : NULL;

@@ -104,6 +104,7 @@ bool secrets_check_fields(struct call *call, struct span data); /* for a new ver
 /* ---- rotated.c ---- */
 
 bool secrets_is_rotated(struct node *n, const struct secret_ask *a);
+bool secrets_is_withheld(struct node *n, const struct secret_ask *a); /* secrets_withholds_login */
 /* Refuses the call and returns false if it would change or delete the login in a rotated secret.
  * `data` is the new version, or empty for a deletion. */
 bool secrets_check_rotation(struct call *call, struct span data);

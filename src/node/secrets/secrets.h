@@ -19,6 +19,7 @@ struct kv_version;
 struct node;
 struct subsystem;
 struct reply;
+struct rotation;
 struct secret_answer;
 struct secret_ask;
 struct secret_work;
@@ -52,6 +53,9 @@ const char *secrets_path_error(struct node *n, struct span name_space, struct sp
 
 /* ---- rotated.c: secrets that hold the login of a database ---- */
 
+/* True if the rotation's password comes from a backup and has not been set again. Clients may have
+ * a later one that works, so they get ERR_ROTATION_PAUSED and keep it. */
+bool secrets_withholds_login(const struct node *n, const struct rotation *r);
 /* Gets the field "username". Returns false if the secret exists but has no such field. */
 bool secrets_peek_username(struct node *n, struct span name_space, struct span path,
                            struct span *out);

@@ -42,7 +42,8 @@ static uint64_t hash_item(const struct config_item *item, uint64_t seed)
 /* True if the error is a temporary problem of this member, not a problem of the config. */
 static bool is_local_failure(enum err e)
 {
-    return e == ERR_SEALED || e == ERR_PROVIDER || e == ERR_UNHEALTHY || e == ERR_AUDIT_FAILING;
+    return e == ERR_SEALED || e == ERR_PROVIDER || e == ERR_UNHEALTHY || e == ERR_AUDIT_FAILING ||
+           e == ERR_ROTATION_PAUSED;
 }
 
 static enum err visit_config(const struct push_view_reader *reader, struct resolve_context *r,

@@ -15,6 +15,9 @@ static enum err take_parameter(void *context, struct span name, struct span valu
     struct database_request *q = context;
     if (span_is(name, "namespace") && q->of_rotation && secret_namespace_good(value))
         q->name_space = value;
+    else if (span_is(name, "force") && q->of_rotation && q->verb == DATABASE_ASK_DELETE &&
+             (span_is(value, "true") || span_is(value, "false")))
+        q->force = span_is(value, "true");
     else if (!span_is(name, "action"))
         return ERR_BAD_REQUEST;
     else if (span_is(value, "rotate"))
@@ -37,8 +40,8 @@ static enum err begin(const struct http_request *http, struct arena *arena, stru
     if (http_query_each(arena_copy(arena, http->query), arena, take_parameter, q) == ERR_OK &&
         span_is(http->method, "POST") == (q->verb >= DATABASE_ASK_ROTATE))
         return ERR_OK;
-    return BAD(q->of_rotation ? "the parameters are namespace and, for a POST, action=rotate or "
-                                "action=confirm"
+    return BAD(q->of_rotation ? "the parameters are namespace, force=true for a DELETE, and "
+                                "action=rotate or action=confirm for a POST"
                               : "a POST needs action=rotate or action=resume, and there are no "
                                 "other parameters");
 }

@@ -16,6 +16,7 @@ enum database_verb {
 struct database_request {
     enum database_verb verb;
     bool of_rotation;
+    bool force; /* stops a rotation although that may break logins */
     /* The fields that the request gives. The password is not encrypted. An omitted text is
      * SPAN_NONE, and an omitted duration is -1. */
     struct database_record database;

@@ -90,7 +90,10 @@ static void print_resumed(const json_t *answer)
     print_template("database {name} is resumed\n", answer);
     json_array_foreach(json_object_get(answer, "unknown_accounts"), i, account)
     {
-        fputs(i ? "  " : "confman has no record of these accounts:\n  ", stdout);
+        fputs(i ? "  "
+                : "confman does not manage these accounts. Most are probably your own; a lease "
+                  "whose record was lost has a name that starts with v- by default:\n  ",
+              stdout);
         print_name(jsonr_string_to_span(account));
     }
 }
@@ -126,7 +129,7 @@ static const struct cli_verb database_verbs[] = {
       .would = "replace the administrative password of database $1" },
     { "resume NAME", VERB_WRITES, .method = "POST", .path = "/v1/databases/$1*?action=resume",
       .print = print_resumed, .patient = true,
-      .text = "after a restore, reset the passwords and list the unknown accounts",
+      .text = "after a restore, set the passwords again, release them, and list unmanaged accounts",
       .would = "resume database $1",
       .risk = "If the original cluster still runs, its applications lose their passwords." },
     { "delete NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/databases/$1*", .says = "OK",
@@ -150,9 +153,13 @@ static void print_rotation(const json_t *r)
 {
     json_t *holder;
     size_t i;
-    print_template("{namespace}/{path}: {state}, database {database}", r);
+    bool of_secret = json_object_get(r, "path") != NULL;
+    print_template(of_secret ? "{namespace}/{path}" : "{name}", r);
+    print_template(": {state}, database {database}", r);
     if (json_object_get(r, "account"))
-        print_template(", account {account} in version {version} since {rotated}", r);
+        print_template(of_secret ? ", account {account} in version {version} since {rotated}"
+                                 : ", account {account} since {rotated}",
+                       r);
     putchar('\n');
     if (jsonr_get_bool(r, "requested"))
         puts("  the next rotation is requested, and starts as soon as it is safe");
@@ -212,6 +219,11 @@ static const struct cli_option opt_grace = {
     .text = "keep the old password valid at least this long (default: 1h, or half a shorter period)"
 };
 
+static const struct cli_option opt_force_stop = {
+    "force", OPTION_FLAG,
+    .text = "stop even while instances may use another password than the secret's"
+};
+
 static const struct cli_verb rotation_verbs[] = {
     { "list", VERB_READS, .names = { NAMES_SECRET, .arg = 1 }, .method = "GET",
       .path = "/v1/rotations?namespace", .print = print_rotations,
@@ -235,9 +247,10 @@ static const struct cli_verb rotation_verbs[] = {
       .options = { &opt_folder, &opt_namespace },
       .would = "retire the old password of secret $1, even if applications use it" },
     { "stop PATH", VERB_WRITES, .names = { NAMES_SECRET, .arg = 1 }, .method = "DELETE",
-      .path = "/v1/rotations/$1*?namespace", .says = "OK",
+      .path = "/v1/rotations/$1*?namespace&force", .says = "OK",
       .text = "stop rotating; the secret and the passwords stay as they are",
-      .options = { &opt_folder, &opt_namespace }, .would = "stop the rotation of secret $1" },
+      .options = { &opt_folder, &opt_namespace, &opt_force_stop },
+      .would = "stop the rotation of secret $1" },
     { 0 },
 };
 

@@ -168,6 +168,8 @@ bool vault_handle_db_static_creds_request(struct vault_work *w)
         return VAULT_BAD(w, "unknown role: %s", w->names.name);
     if (!vault_check_role_is_allowed(w, &d, w->names.name))
         return false;
+    if (secrets_withholds_login(w->node, &r))
+        return vault_check_err(w, ERR_ROTATION_PAUSED);
     /* The only account's password may have changed already, so wait for the next one. */
     if (r.phase == ROTATION_PREPARING && !r.error.len && !rotation_has_two_accounts(&r) &&
         !database_is_paused(w->node, &d) &&
