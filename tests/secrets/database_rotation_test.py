@@ -299,13 +299,15 @@ class RotationTest(RotationCase):
         self.assertIn("is paused", self.node.cli.run("rotation", "run", "db").stderr)
         self.assertFalse(self.works(saved))
         self.assertIn("confman database resume main", self.node.cli.run("doctor").stdout)
-        for client, path in ((self.node.rest, "secrets/db"), (self.node.vault_api, "secret/data/db"),
+        for client, path in ((self.node.rest, "secrets/db"),
+                             (self.node.vault_api, "secret/data/db"),
                              (self.node.vault_api, "database/static-creds/app")):
             answer = client.ask("GET", "/v1/" + path)
             self.assertEqual((answer.status, "database resume" in answer.text), (503, True), path)
         viewer = self.instance("viewer", uses=(), prefix="other/")
         viewer.say(type="subscribe", id=2, prefix="app/", resolve=True)
         self.assertEqual(viewer.next("error")["code"], "rotation_paused")
+        self.instance("lagging")
         self.assertIn("resume first", self.node.cli.run("rotation", "stop", "db").stderr)
         self.database.add_account("stranger", "x")
         self.database.sql("CREATE ROLE boss LOGIN SUPERUSER")
@@ -316,7 +318,7 @@ class RotationTest(RotationCase):
         self.assertEqual({"stranger", "boss", self.a, static, ADMIN}
                          & {*resumed["unknown_accounts"]}, {"stranger"})
         self.node.vault_api.must("GET", "/v1/database/static-creds/app")
-        self.await_status(state="waiting", requested=True)
+        self.await_status(requested=True, version=3, waiting_for=["shop/lagging is behind"])
         self.assertTrue(self.works(later))
 
 

@@ -30,13 +30,16 @@ static struct rotation_step enter(const struct rotation *r, enum rotation_action
 }
 
 /* After a restore, the database has later passwords than the record, and instances may still use
- * them. The check of the active password sets it again, and only then does this step release it to
- * clients. The other account is changed only once all instances run the restored version, and then
- * a rotation replaces the restored password. */
-static struct rotation_step resume(const struct rotation *r, const struct rotation_facts *f)
+ * them. The check of the active password sets it again, and only then does this step release it.
+ * It becomes a new version, so that instances are notified and earlier acknowledgements prove
+ * nothing. The other account is changed only once all instances run that version, and then a
+ * rotation replaces the restored password. */
+static struct rotation_step resume(const struct rotation *r, const struct rotation_facts *f,
+                                   bool has_login)
 {
     bool waits = r->count && rotation_has_two_accounts(r);
-    struct rotation_step s = enter(r, ROTATION_STORE, waits ? ROTATION_WAITING : r->phase);
+    struct rotation_step s = enter(r, has_login ? ROTATION_PUBLISH : ROTATION_STORE,
+                                   waits ? ROTATION_WAITING : r->phase);
     s.next.resumed_ms = f->resumed_ms;
     s.next.requested = s.next.phase != ROTATION_PREPARING;
     if (waits)
@@ -111,11 +114,11 @@ struct rotation_step rotation_next_step(const struct rotation *r, const struct r
         m->stamp = stamp;
         m->progress = m->repair = 0;
     }
-    if (resuming && (!has_login || m->active_works))
-        return resume(r, f);
     /* A request clears the error, and so ends the wait. */
     if (r->error.len && f->now_ms < m->retry_ms)
         return (struct rotation_step){ .action = ROTATION_NOTHING };
+    if (resuming && (!has_login || m->active_works))
+        return resume(r, f, has_login);
     if (resuming || (has_login && f->now_ms >= m->verify_ms))
         return job(m, m->repair == 1 ? ROTATION_SET : ROTATION_LOGIN, r->active, true);
     if (has_login && f->secret_differs)
