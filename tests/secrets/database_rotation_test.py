@@ -307,6 +307,7 @@ class RotationTest(RotationCase):
         viewer = self.instance("viewer", uses=(), prefix="other/")
         viewer.say(type="subscribe", id=2, prefix="app/", resolve=True)
         self.assertEqual(viewer.next("error")["code"], "rotation_paused")
+        viewer.say(type="leave")
         self.instance("lagging")
         self.assertIn("resume first", self.node.cli.run("rotation", "stop", "db").stderr)
         self.database.add_account("stranger", "x")
