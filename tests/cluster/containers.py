@@ -311,16 +311,24 @@ class HelmTest(Deployment):
         """After --reuse-values, the later values are missing."""
         later = "vault consul dns service sync serviceAccount env envFrom podSecurityContext " \
             "securityContext".split()
-        installed = self.helm("settings.vault-listen=0.0.0.0:8201",
-                              "settings.listen-consul=127.0.0.1:8500",
-                              *(name + "=null" for name in later))
+        old = ["settings.vault-listen=0.0.0.0:8201", "settings.listen-consul=0.0.0.0:8500"]
+        installed = self.helm(*old, *(name + "=null" for name in later))
         self.assertEqual(installed.returncode, 0, installed.stderr)
         self.assertIn("No backups", installed.stdout)
-        self.assertEqual(self.service_ports(), {("TCP", 2379): "client", ("TCP", 8201): 8201})
+        self.assertEqual(self.service_ports(), {("TCP", 2379): "client"})
         self.plane.wait("the pod", lambda: self.plane.ask(PODS + "/confman-0"))
         pod = self.plane.ask(PODS + "/confman-0")["spec"]
         self.assertEqual((pod["serviceAccountName"], pod["automountServiceAccountToken"],
                           pod["securityContext"]["runAsUser"]), ("default", False, USER))
+
+        path = "/api/v1/namespaces/confman/services/confman"
+        service = self.plane.ask(path)
+        service["spec"]["type"] = "NodePort"  # The earlier chart had no value for it.
+        self.plane.ask(path, service, "PUT")
+        upgraded = self.helm(*old, "vault.enabled=true")
+        self.assertEqual(upgraded.returncode, 0, upgraded.stderr)
+        self.assertEqual(self.plane.ask(path)["spec"]["type"], "NodePort")
+        self.assertEqual(self.service_ports(), {("TCP", 2379): "client", ("TCP", 8201): 8201})
 
     def service_ports(self):
         service = self.plane.ask("/api/v1/namespaces/confman/services/confman")

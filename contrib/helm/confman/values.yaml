@@ -47,7 +47,7 @@ dns:
   enabled: false  # Port 53. Queries run as the confman service account "dns".
 
 service:
-  type: ClusterIP
+  type: ""  # ClusterIP (the default), NodePort or LoadBalancer.
   annotations: {}
   loadBalancerSourceRanges: []
 

@@ -45,14 +45,19 @@ are read as (.Values.a).b, and their defaults are in the templates.
 {{- toYaml $all }}
 {{- end }}
 
-{{/* The further APIs that listen on all of a pod's addresses, as a YAML list of Service ports. */}}
+{{/*
+The enabled APIs, as a YAML list of Service ports. An entry in `settings` may move a listener, but
+does not publish it.
+*/}}
 {{- define "confman.ports" -}}
 {{- $settings := include "confman.settings" . | fromYaml }}
 {{- range $name, $key := dict "vault" "vault-listen" "consul" "listen-consul" "dns" "listen-dns" }}
+{{- if (get $.Values $name | default dict).enabled }}
 {{- with get $settings $key | toString | regexFind `(^|[,/])(0\.0\.0\.0|\[::\])?:[0-9]+` | regexFind "[0-9]+$" }}
 - {name: {{ $name }}, protocol: TCP, port: {{ ternary 53 . (eq $name "dns") }}, targetPort: {{ . }}}
 {{- if eq $name "dns" }}
 - {name: dns-udp, protocol: UDP, port: 53, targetPort: {{ . }}}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -14,7 +14,7 @@ metadata:
   {{- end }}
 {{- end }}
 {{- if (.Values.vault).kubernetesLogin }}
-{{- if not (get (include "confman.settings" . | fromYaml) "vault-listen") }}
+{{- if not .Values.vault.enabled }}
 {{- fail "vault.kubernetesLogin needs vault.enabled=true" }}
 {{- end }}
 ---

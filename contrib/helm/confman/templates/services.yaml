@@ -23,7 +23,10 @@ metadata:
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  type: {{ (.Values.service).type | default "ClusterIP" }}
+  {{- /* Without a type here, an upgrade keeps one that was set with kubectl. */}}
+  {{- with (.Values.service).type }}
+  type: {{ . }}
+  {{- end }}
   {{- with (.Values.service).loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
   {{- end }}
