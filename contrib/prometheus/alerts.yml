@@ -247,6 +247,13 @@ groups:
         annotations:
           runbook: docs/runbooks/alerts.md#confmansinkdown
           summary: "a sink is failing or stopped; confman sink list says why"
+      - alert: ConfmanSyncDown
+        expr: max by (job) (confman_syncs_down{job="confman"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/runbooks/alerts.md#confmansyncdown
+          summary: "a sync is failing or stopped, so lookups may return pods that are gone"
       - alert: ConfmanRotationWaiting
         expr: max by (job, rotation, client, reason) (confman_rotation_waiting{job="confman"}) > 0
         for: 15m

@@ -90,7 +90,7 @@ class RealApiServer(unittest.TestCase):
         self.put_pod(2, False)
         self.label_service({"confman/sync": "true"})
         expect("10.1.0.1")
-        self.assertEqual(node.rest.get("services"), ["web-default"])
+        self.assertEqual(node.rest.get("services"), ["confman-sync", "web-default"])
         self.assertEqual(node.rest.get("services/web-default")[0]["zone"], "z1")
         entry, = consul.Consul(port=port).health.service("web-default", passing=True)[1]
         self.assertEqual((entry["Service"]["Address"], entry["Service"]["Port"]),

@@ -10,8 +10,10 @@ import threading
 import unittest
 import urllib.parse
 
+import pytest
+
 from lib.http_client import b64
-from lib.node import Node, confman_only, make_certificate
+from lib.node import Node, confman_only, make_certificate, wait_until
 from lib.sync import SECONDS, Sync, endpoint_slice, hosts
 
 
@@ -177,7 +179,10 @@ class SyncKubernetes(unittest.TestCase):
             "kubernetes-namespace": "shop", "kubernetes-service": "web", "kubernetes-pod": "p",
             "port-http": "80", "port-metrics": "9090"})
         self.assertEqual([i["port"] for i in rest.get("services/shop-stats")], [9090])
-        self.assertEqual(rest.get("services"), ["shop-bare", "shop-stats", "shop-web"])
+        self.assertEqual(rest.get("services"),
+                         ["confman-sync", "shop-bare", "shop-stats", "shop-web"])
+        own, = rest.get("services/confman-sync:explain")
+        self.assertEqual([check["ttl_s"] for check in own["checks"]], [120])
         self.assertIn("no port named htp", self.sync.log)
         self.assertIn("refuses a change of the service shop-bare", self.sync.log)
 
@@ -186,6 +191,32 @@ class SyncKubernetes(unittest.TestCase):
                                                labels={"confman/port": "metrics"}), "2")
         self.sync.wait(lambda: [i["zone"] for i in rest.get("services/shop-stats")] == ["z2"],
                        "the instance is updated")
+
+    def wait_for_syncs_down(self, count):
+        wait_until(lambda: self.node.rest.metric("confman_syncs_down") == count, SECONDS, "count")
+
+    @pytest.mark.check
+    def test_members_count_a_sync_that_is_not_current(self):
+        rest = self.node.rest
+        own = rest.post("register", {  # An earlier process has left it.
+            "service": "confman-sync", "id": "east:confman-sync:process", "host": "10.0.0.9",
+            "port": 0, "ttl_s": 3600, "tags": ["sync-east"]})["instance_id"]
+        rest.post("heartbeat", {"instance_id": own, "status": "critical"})
+        self.wait_for_syncs_down(1)
+        self.start()
+        self.api.next().answer(503, {})
+        again = self.api.next()
+        self.assertEqual(hosts(rest, "confman-sync"), [])
+        again.page(endpoint_slice("web", "a", ["10.0.0.1"]))
+        self.wait_for_syncs_down(0)
+        self.assertEqual([i["id"] for i in rest.get("services/confman-sync?health=any")], [own])
+        self.api.next().begin().event("ADDED", endpoint_slice("bad", "b", ["0.0.0.0"]), "2")
+        self.sync.wait(lambda: "refuses a change of bad-shop" in self.node.cli.run(
+            "service", "explain", "confman-sync").stdout, "the warning")
+        self.wait_for_syncs_down(1)
+        self.sync.__exit__()
+        self.node.cli.must("sync", "remove", "east")
+        self.wait_for_syncs_down(0)
 
     def test_a_key_for_some_services(self):
         cli = self.node.cli

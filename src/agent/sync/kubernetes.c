@@ -146,6 +146,7 @@ static void publish(struct follower *f)
     const char *key;
     json_object_foreach(f->slices, key, instances) json_array_extend(all, instances);
     sync_set(f->sync, all);
+    sync_confirm(f->sync);
 }
 
 /* ---- requests ---- */
@@ -296,6 +297,8 @@ static void watch(struct follower *f)
     kube_api_end(f->api, &f->result);
     if (error.status != 200)
         f->result = error;
+    if (f->result.status == 200)
+        sync_confirm(f->sync);
     if (f->result.status != 200 && f->result.status != 429)
         f->version[0] = 0;
 }

@@ -9,12 +9,15 @@
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "core/catalog/catalog.h"
 #include "io/loop/loop.h"
 
 enum {
     OWNER_MAX = 50, /* bytes; the tag must fit into a DNS label */
     BATCH_MAX = 32, /* changes in a transaction; each takes up to three of its operations */
     COMPARE_MS = 60000,
+    TTL_S = 120,         /* of the sync's own instance */
+    HEARTBEAT_MS = 5000, /* the shortest time between two heartbeats */
     RETRY_MIN_MS = 100,
     RETRY_MAX_MS = 5000,
 };
@@ -29,8 +32,10 @@ struct sync {
      * is compared when the two differ; null in `written` stands for unknown. */
     json_t *wanted, *written;
     json_t *refused; /* the services whose refusal has been reported */
-    int64_t compare_ms, retry_ms, delay_ms;
+    json_t *own_id;  /* the full ID of the sync's own instance, once a comparison has found it */
+    int64_t compare_ms, retry_ms, delay_ms, heartbeat_ms;
     bool denied;
+    bool confirmed; /* by the source, since the last heartbeat */
 };
 
 struct sync *sync_open(const struct options *o, const char *owner)
@@ -65,6 +70,7 @@ void sync_close(struct sync *s)
     json_decref(s->wanted);
     json_decref(s->written);
     json_decref(s->refused);
+    json_decref(s->own_id);
     arena_close(&s->scratch);
     mem_free(&cli_heap, s, sizeof(*s));
 }
@@ -81,6 +87,8 @@ void sync_set(struct sync *s, json_t *instances)
 {
     json_decref(s->wanted);
     s->wanted = json_object();
+    json_array_append_new(instances, json_pack("{s:s,s:s,s:i,s:i}", "service", CATALOG_SYNC_SERVICE,
+                                               "id", "process", "port", 0, "ttl_s", TTL_S));
     for (size_t i = 0; i < json_array_size(instances); i++) {
         json_t *from = json_array_get(instances, i), *tags = json_array();
         const char *service = lower_case(s, jsonr_get_text(from, "service"));
@@ -90,7 +98,8 @@ void sync_set(struct sync *s, json_t *instances)
         json_array_extend(tags, json_object_get(from, "tags"));
         json_array_append_new(tags, json_string(s->tag));
         json_t *change = json_pack("{s:s,s:s,s:s*,s:i,s:o}", "kind", "register", "id", id, "ns",
-                                   option_text(&s->options, "ns"), "ttl_s", 0, "tags", tags);
+                                   option_text(&s->options, "ns"), "ttl_s",
+                                   (int)jsonr_get_integer(from, "ttl_s"), "tags", tags);
         json_object_update_missing(change, from);
         if (!json_object_get(s->wanted, service))
             json_object_set_new(s->wanted, service, json_object());
@@ -98,6 +107,11 @@ void sync_set(struct sync *s, json_t *instances)
         arena_reset(&s->scratch);
     }
     json_decref(instances);
+}
+
+void sync_confirm(struct sync *s)
+{
+    s->confirmed = true;
 }
 
 /* ---- requests ---- */
@@ -121,16 +135,19 @@ static int ask(struct sync *s, const char *path, struct span body, json_t **out)
     return EXIT_UNREACHABLE;
 }
 
-/* Lists the owner's instances of a service or, if that is NULL, the names of its services. */
+/* Lists the owner's instances of a service or, if that is NULL, the names of its services. Only
+ * the sync's own instance can have been critical for so long that a lookup hides it. */
 static int list(struct sync *s, const char *service, json_t **out)
 {
+    bool own = service && strcmp(service, CATALOG_SYNC_SERVICE) == 0;
     struct buf path;
     buf_open(&path, &cli_heap);
     buf_text(&path, service ? "/v1/services/" : "/v1/services");
     path_add(&path, service ? service : "", "");
+    buf_text(&path, own ? ":explain" : "");
     path_query(&path, "tag", s->tag);
     path_query(&path, "ns", option_text(&s->options, "ns"));
-    path_query(&path, "health", service ? "any" : NULL);
+    path_query(&path, "health", service && !own ? "any" : NULL);
     path_query(&path, "consistency", s->options.consistency ? NULL : "linearizable");
     return ask(s, arena_take_text(&s->scratch, &path), SPAN_NONE, out);
 }
@@ -182,11 +199,18 @@ static const char *owned_id(const struct sync *s, const json_t *instance)
     return span_is(span_cut(&id, ':'), s->owner) ? text : NULL;
 }
 
+static bool is_own(const json_t *wanted)
+{
+    return jsonr_get_integer(wanted, "ttl_s") != 0;
+}
+
 static bool is_same(const json_t *wanted, const json_t *instance)
 {
     const json_t *metadata = json_object_get(wanted, "metadata");
     const json_t *has = json_object_get(instance, "metadata");
     long long weight = jsonr_get_integer(json_object_get(wanted, "weights"), "passing");
+    if (is_own(wanted)) /* It serves for a process on any host. */
+        return !jsonr_get_bool(instance, "hidden");
     return span_equal(jsonr_get_text(wanted, "host"), jsonr_get_text(instance, "host")) &&
            jsonr_get_integer(wanted, "port") == jsonr_get_integer(instance, "port") &&
            span_equal(jsonr_get_text(wanted, "zone"), jsonr_get_text(instance, "zone")) &&
@@ -212,6 +236,10 @@ static int compare(struct sync *s, const char *service, json_t *additions, json_
         json_t *instance = json_array_get(instances, i);
         id = owned_id(s, instance);
         change = id ? json_object_get(missing, id) : NULL;
+        if (is_own(change)) {
+            json_decref(s->own_id);
+            s->own_id = json_incref(json_object_get(instance, "id"));
+        }
         if (change && is_same(change, instance))
             json_object_del(missing, id);
         else if (id)
@@ -233,8 +261,10 @@ static int write_service(struct sync *s, const char *service)
     if (status == EXIT_DONE)
         status = send_changes(s, service, additions, BATCH_MAX);
     int removing = status == EXIT_UNREACHABLE ? status : EXIT_DONE;
-    /* A registration replaces an outdated instance only if this host had registered that too. */
-    if (removing == EXIT_DONE && added && json_array_size(removals)) {
+    /* A registration replaces an outdated instance only if this host had registered that too.
+     * The sync's own instance is read again to learn its ID. */
+    if (removing == EXIT_DONE && added &&
+        (json_array_size(removals) || is_own(json_array_get(additions, 0)))) {
         json_array_clear(removals);
         removing = compare(s, service, additions, removals);
     }
@@ -303,6 +333,28 @@ static bool write_services(struct sync *s)
     return ok;
 }
 
+/* If the instance is gone, the next comparison restores it. */
+static void send_heartbeat(struct sync *s)
+{
+    const char *refused = json_object_iter_key(json_object_iter(s->refused));
+    json_t *body = json_pack("{s:O,s:s,s:o}", "instance_id", s->own_id, "status",
+                             refused ? "warning" : "passing", "output",
+                             refused ? json_sprintf("the server refuses a change of %s", refused)
+                                     : json_string(""));
+    struct buf text;
+    buf_open(&text, &cli_heap);
+    jsonr_write(body, &text);
+    bool muted = cli_mute_errors(true);
+    /* The member may have closed an idle connection. The next step then opens another. */
+    s->confirmed = ask(s, "/v1/heartbeat", buf_all(&text), NULL) == EXIT_UNREACHABLE;
+    cli_mute_errors(muted);
+    if (s->confirmed)
+        s->compare_ms = 0;
+    s->heartbeat_ms = loop_lasting_ms() + HEARTBEAT_MS;
+    buf_close(&text);
+    json_decref(body);
+}
+
 enum sync_state sync_step(struct sync *s)
 {
     if (!s->wanted || loop_lasting_ms() < s->retry_ms)
@@ -323,6 +375,8 @@ enum sync_state sync_step(struct sync *s)
         s->delay_ms = ok ? 0 : backoff_next_delay_ms(s->delay_ms, RETRY_MIN_MS, RETRY_MAX_MS);
         s->retry_ms = loop_lasting_ms() + s->delay_ms;
     }
+    if (s->confirmed && s->own_id && !s->delay_ms && loop_lasting_ms() >= s->heartbeat_ms)
+        send_heartbeat(s);
     return s->delay_ms ? SYNC_WAITING : json_object_size(s->refused) ? SYNC_PARTIAL : SYNC_EQUAL;
 }
 
@@ -332,7 +386,8 @@ int sync_run_remove(const struct options *o, struct arena *arena)
     struct sync *s = sync_open(o, o->args[1]);
     if (!s)
         return EXIT_USAGE;
-    sync_set(s, json_array());
+    s->wanted = json_object();
+    json_object_set_new(s->written, CATALOG_SYNC_SERVICE, json_null()); /* It may be hidden. */
     enum sync_state state = sync_step(s);
     sync_close(s);
     return state == SYNC_EQUAL     ? EXIT_DONE

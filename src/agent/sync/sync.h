@@ -5,7 +5,10 @@
  * registered, so a process that starts on any host removes what went away while none was running.
  *
  * The instances have no heartbeats and no checks: they stay as they are while the source or this
- * process is away. Within a service, new instances are registered before old ones are removed. */
+ * process is away. Within a service, new instances are registered before old ones are removed.
+ *
+ * One further instance, of CATALOG_SYNC_SERVICE, stands for the sync itself. It gets heartbeats
+ * only while the copy is current, and members count it in confman_syncs_down otherwise. */
 #pragma once
 #include "cli/options.h"
 #include "wire/json/json.h"
@@ -24,6 +27,9 @@ void sync_close(struct sync *s);
  * and optionally `tags`, `metadata`, `zone` and `weights`. Of several with the same service and ID,
  * the last counts. */
 void sync_set(struct sync *s, json_t *instances);
+
+/* Reports that the source has just confirmed the set. Call it at least once a minute. */
+void sync_confirm(struct sync *s);
 
 enum sync_state {
     SYNC_EQUAL,

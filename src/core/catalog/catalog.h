@@ -37,6 +37,8 @@
 #define CATALOG_HEALTH "confman/health/"
 #define CATALOG_MAINTENANCES "confman/maintenance/"
 #define CATALOG_LISTS "confman/services/"
+/* Each `confman sync` has an instance of this service, which passes while its copy is current. */
+#define CATALOG_SYNC_SERVICE "confman-sync"
 #define CATALOG_NS "default"     /* used when a client names no namespace */
 #define CATALOG_MEMBERS "consul" /* the service name and instance ID of cluster members */
 

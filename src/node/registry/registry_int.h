@@ -60,7 +60,7 @@ bool service_feeds_send_updates_step(struct node *n);
 /* ---- the subsystem's state ---- */
 
 struct service_counts { /* totals of one pass over the catalog */
-    uint32_t by_status[CATALOG_STATUSES], hidden, held[CATALOG_HELDS];
+    uint32_t by_status[CATALOG_STATUSES], hidden, held[CATALOG_HELDS], syncs_down;
 };
 
 struct registry {

@@ -315,6 +315,8 @@ static void count_one(void *context, const struct catalog_instance *i)
     else
         c->by_status[catalog_instance_status(i)]++;
     c->held[i->held]++;
+    if (span_is(i->service->key, CATALOG_SYNC_SERVICE))
+        c->syncs_down += i->hidden || catalog_instance_status(i) != CATALOG_PASSING;
 }
 
 static void count(struct node *n)
@@ -340,6 +342,7 @@ static void measure(struct node *n, struct gauges *g)
     g->instances_hidden = c->hidden;
     g->instances_unconfirmed = c->held[CATALOG_UNCONFIRMED];
     g->instances_damped = c->held[CATALOG_DAMPED];
+    g->syncs_down = c->syncs_down;
 }
 
 static void close(struct node *n)
