@@ -4,7 +4,7 @@ import { plural, sentence } from "./dom.js";
 /**
  * @typedef {import("./health.js").Problem} Problem
  * @typedef {{check: string, severity: string, title: string, action: string,
- *   since?: string}} Finding
+ *   since?: string, repeats?: boolean}} Finding
  * @typedef {{checks: string[], member?: string, reason: string}} Gap
  * @typedef {{writable: boolean, copy?: boolean, members: any[], findings: Finding[],
  *   not_checked: Gap[], cluster_ca?: boolean}} Report
@@ -80,7 +80,10 @@ function ofClients({ failed = 0, behind = 0, needs_restart = 0 }) {
  * @returns {Problem[]}
  */
 export function findings(report, clients, reachable, signedOut) {
-  if (report) return [...report.findings.map(toProblem), ...ofClients(clients?.counts || {})];
+  if (report) {
+    const shown = report.findings.filter((f) => !f.repeats);
+    return [...shown.map(toProblem), ...ofClients(clients?.counts || {})];
+  }
   if (signedOut)
     return [
       {

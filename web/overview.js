@@ -66,10 +66,7 @@ function memberState({ id }) {
   if (!x || x.state === "unknown") return ["idle", "not checked"];
   if (x.state !== "up") return ["warn", x.state === "down" ? "does not answer" : "not started"];
   const { findings } = health.report;
-  const found = (check) =>
-    findings.some(
-      (f) => f.check === check && (f.member === x.name || f.other_members?.includes(x.name)),
-    );
+  const found = (check) => findings.some((f) => f.check === check && f.member === x.name);
   if (x.sealed) return ["warn", "up, sealed"];
   if (found("lag")) return ["warn", `${count(x.lag)} entries behind`];
   // A member that is cut off from the leader has a lag of 0 if it knows of no newer entries.

@@ -1,4 +1,5 @@
-/* Merges the findings that differ only in the member, so that one cause gives one finding. */
+/* Groups the findings that differ only in the member, so that one cause is shown once. Each member
+ * keeps its own finding, because scripts select findings by their member. */
 #include <string.h>
 #include "base/format.h"
 #include "node/doctor/rules.h"
@@ -26,13 +27,10 @@ void doctor_group_findings(struct doctor_report *r)
 {
     for (struct doctor_finding *f = r->findings; f; f = f->next) {
         const char *names = NULL;
-        for (struct doctor_finding **at = &f->next, *g; (g = *at) != NULL;) {
-            if (!is_same_problem(f, g)) {
-                at = &g->next;
+        for (struct doctor_finding *g = f->next; g && !f->repeats; g = g->next) {
+            if (g->repeats || !is_same_problem(f, g))
                 continue;
-            }
-            *at = g->next;
-            f->others |= UINT64_C(1) << (g->member - r->cluster->members);
+            g->repeats = true;
             if (strcmp(f->title, g->title) != 0)
                 names = names ? arena_format(r->arena, "%s, %s", names, g->member->name)
                               : g->member->name;

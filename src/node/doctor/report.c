@@ -61,8 +61,7 @@ static void write_member(const struct doctor_report *r, const struct doctor_memb
     jsonw_object_end(w);
 }
 
-static void write_finding(const struct doctor_cluster *c, const struct doctor_finding *f,
-                          struct jsonw *w)
+static void write_finding(const struct doctor_finding *f, struct jsonw *w)
 {
     static const char *const severities[DOCTOR_SEVERITIES] = { "error", "warning", "advice" };
     jsonw_object(w);
@@ -70,13 +69,7 @@ static void write_finding(const struct doctor_cluster *c, const struct doctor_fi
     jsonw_put_string(w, "severity", severities[f->severity]);
     if (f->member)
         jsonw_put_string(w, "member", f->member->name);
-    if (f->others) {
-        jsonw_put_array(w, "other_members");
-        for (size_t i = 0; i < c->n_members; i++)
-            if (f->others >> i & 1)
-                jsonw_text(w, span_text(c->members[i].name));
-        jsonw_array_end(w);
-    }
+    jsonw_put_bool_if_set(w, "repeats", f->repeats);
     jsonw_put_string(w, "title", f->title);
     jsonw_put_string(w, "action", f->action);
     if (f->since_ms)
@@ -103,7 +96,7 @@ void doctor_write_report_json(const struct doctor_report *r, struct jsonw *w)
     jsonw_array_end(w);
     jsonw_put_array(w, "findings");
     for (const struct doctor_finding *f = r->findings; f; f = f->next) {
-        write_finding(r->cluster, f, w);
+        write_finding(f, w);
         passed &= ~(1u << f->check);
     }
     jsonw_array_end(w);

@@ -144,7 +144,7 @@ struct doctor_finding {
     enum doctor_check check;
     enum doctor_severity severity;
     const struct doctor_member *member; /* NULL if it concerns the whole cluster */
-    uint64_t others; /* further members that have this problem: a bit for each index in `members` */
+    bool repeats; /* an earlier finding reports the same problem, for this member too */
     const char *title, *action;
     int64_t since_ms; /* 0 if unknown */
     struct doctor_finding *next;
@@ -183,8 +183,8 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
 
 /* ---- group.c ---- */
 
-/* Merges the findings whose texts differ only in the member's name. A rule that is about a shared
- * cause gets one finding for it by giving each member the same words. */
+/* Groups the findings whose texts differ only in the member's name. A rule that is about a shared
+ * cause has it shown once by giving each member the same words. */
 void doctor_group_findings(struct doctor_report *r);
 
 /* ---- report.c ---- */

@@ -268,11 +268,14 @@ TEST(doctor_load_and_seal)
     EXPECT(says("audit log") && says("81 of its 100") && says("z is sealed"));
 }
 
+/* Counts the findings that are shown. */
 static size_t count_findings(void)
 {
     size_t n = 0;
     for (const char *at = json; (at = strstr(at, "\"severity\"")) != NULL; at++)
         n++;
+    for (const char *at = json; (at = strstr(at, "\"repeats\"")) != NULL; at++)
+        n--;
     return n;
 }
 
@@ -287,7 +290,7 @@ TEST(doctor_reports_an_expiring_ca_once)
     c.has_ca = true;
     c.ca_end_s = NOW_S + 5 * DAY_S;
     EXPECT(says("\"The cluster CA expires in 5 days\"") && count_findings() == 1);
-    EXPECT(says("\"member\":\"a\",\"other_members\":[\"b\",\"z\"]"));
+    EXPECT(says("\"member\":\"a\",\"title\"") && says("\"member\":\"z\",\"repeats\":true"));
     c.now_ms += 8 * DAY_S * INT64_C(1000);
     b->tls_fault.renewal = true;
     EXPECT(says("The cluster CA expired 3 days ago") && count_findings() == 1);

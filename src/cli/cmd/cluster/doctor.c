@@ -25,6 +25,8 @@ static void print_report(const json_t *report)
     json_array_foreach(json_object_get(report, "findings"), i, item)
     {
         const char *severity = jsonr_get_string(item, "severity");
+        if (jsonr_get_bool(item, "repeats"))
+            continue;
         problems += strcmp(severity, "advice") != 0;
         printf("%-12s ", terminal_escape_single_line(severity));
         printf("%s\n", terminal_escape_single_line(jsonr_get_string(item, "title")));
