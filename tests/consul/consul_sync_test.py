@@ -77,6 +77,11 @@ class SyncTest(DiscoveryTest):
         self.assertEqual(self.finds(self.must, query="?passing"), ["n1-via-consul"])
         self.assertNotIn("removed", sync.log())
 
+    def test_a_cluster_is_not_copied_to_itself(self):
+        sync = Sync(self.other, self.url)
+        self.addCleanup(sync.stop)
+        sync.wait_for_log("its URL leads to confman")
+
     def test_a_host_changes_sides(self):
         self.register(self.consul, "n1", agent="passing")
         sync = self.start()
@@ -85,6 +90,12 @@ class SyncTest(DiscoveryTest):
         self.addCleanup(agent.close)
         agent.args += ["--token-file", agent.write("token", self.root)]
         agent.start()
+        self.wait_for(self.consul, ["n1", "n1-via-confman"])
+        # As long as Consul's agent is alive, its instance stays.
+        self.register(self.consul, "n3", name="earlier")
+        self.wait_for(self.must, ["n3-via-consul"], "earlier")
+        self.assertNotIn("removed", sync.log())
+        self.register(self.consul, "n1", agent="critical")
         sync.wait_for_log("Consul: web on n1: removed")
         # The service has not reported to its new agent yet. It is still found after later changes.
         self.register(self.consul, "n2", name="later")

@@ -5,7 +5,8 @@
  * been read completely, and additions come before removals.
  *
  * If an instance has an original on both sides, the healthier one counts. When a host moves to
- * confman, copies replace the originals that its stopped agent has left behind in Consul.
+ * confman, copies replace the originals that its stopped agent has left behind in Consul. These are
+ * removed only after Consul has declared that agent dead, because both agents may be running.
  *
  * sync_set is not used, because its instances have neither health nor nodes. */
 #include <stdio.h>
@@ -228,11 +229,13 @@ static void decide(struct bridge *b, const char *identity)
     const json_t *ours = json_object_get(b->plans[CONFMAN].originals, identity);
     const json_t *handed_over = track_handover(b, identity, theirs, ours);
     enum catalog_status in_consul = status_of(theirs), here = status_of(ours);
+    const json_t *host = find_check(theirs, "CheckID", CONSUL_HOST_CHECK);
+    json_t *left_behind = span_is(jsonr_get_text(host, "Status"), "critical") ? theirs : NULL;
     if (handed_over) {
-        want(b, CONSUL, handed_over, theirs);
+        want(b, CONSUL, handed_over, left_behind);
         want(b, CONFMAN, handed_over, imported);
-    } else if (here != CATALOG_CRITICAL && find_check(theirs, "CheckID", CONSUL_HOST_CHECK)) {
-        want(b, CONSUL, ours, theirs);
+    } else if (here != CATALOG_CRITICAL && host) {
+        want(b, CONSUL, ours, left_behind);
     } else if (ours && (!theirs || here < in_consul)) {
         want(b, CONSUL, ours, NULL);
     } else if (theirs && (!ours || in_consul < here)) {
@@ -334,13 +337,22 @@ static void write_side(struct bridge *b, int side)
 
 /* ---- the command ---- */
 
+static const json_t *servers_of(const struct side *s)
+{
+    return json_object_get(json_object_get(s->services, CATALOG_MEMBERS), "entries");
+}
+
 /* Returns the side that cannot be read, or NULL. */
 static struct side *read_sides(struct bridge *b, bool *changed)
 {
     for (struct side *s = b->sides; s < b->sides + SIDES; s++)
         if (!side_read(s, changed))
             return s;
-    return NULL;
+    /* This happens if the URL names an agent, and its host has moved. */
+    if (!json_equal(servers_of(&b->sides[CONSUL]), servers_of(&b->sides[CONFMAN])))
+        return NULL;
+    snprintf(b->sides[CONSUL].why, FETCH_WHY_MAX, "its URL leads to confman; name a Consul server");
+    return &b->sides[CONSUL];
 }
 
 static int follow(struct bridge *b)
@@ -371,7 +383,8 @@ static int follow(struct bridge *b)
         if (b->is_equal)
             json_object_clear(b->refused);
         if (b->is_equal && !announced)
-            cli_error(EXIT_DONE, "sync consul: both sides have all services");
+            cli_error(EXIT_DONE,
+                      "sync consul: both sides have all services that the tokens can read");
         announced = !away && (announced || b->is_equal);
         arena_reset(&b->scratch);
         /* Large catalogs are read less often, so that polling keeps no server busy. */
