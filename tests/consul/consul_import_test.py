@@ -299,7 +299,8 @@ class ImportTest(DiscoveryTest):
         s = self.source
         s.token("t", s.policy("p", 'key_prefix "\u00ff" { policy = "write" }'))
         s.paths["kv/"] = [dict(Key="a//b ?", Flags=2 ** 64 - 1, Value=b64(b"\xff")),
-                          dict(Key="folder/", Flags=0, Value=None)]
+                          dict(Key="folder/", Flags=0, Value=None),
+                          dict(Key="lock", Flags=0, Value=None, Session="s")]
         s.instance("db-7", "192.0.2.7", "db", ("disk", "warning"))
         s.instance("host", "192.0.2.5", "web", ("serfHealth", "passing"), Address="127.0.0.1",
                    Port=s.port)
@@ -310,8 +311,9 @@ class ImportTest(DiscoveryTest):
         dry = self.report("--dry-run")
         self.assertEqual([c["kind"] for c in dry["changes"]],
                          "role account key key instance instance query".split())
-        self.assertEqual(list(dry["left_out"]),
-                         ["instance web on dead", "instance proxy on db-7", "query own"])
+        self.assertEqual(list(dry["left_out"]), ["key lock", "instance web on dead",
+                                                 "instance proxy on db-7", "query own"])
+        self.assertRegex("\n".join(dry["warnings"]), "lock lock: .*SECOND HOLDER.*--hold-locks")
         self.assertEqual(self.report(), dict(dry, dry_run=False))
         keys = self.must("GET", "kv/?recurse")
         self.assertEqual([(e["Key"], e["Flags"], e["Value"]) for e in keys],
@@ -324,7 +326,7 @@ class ImportTest(DiscoveryTest):
             self.node.consul_port, "PUT", "/v1/agent/service/register",
             dict(Name="web", Port=81, Check=dict(TTL="1h")),
             {"X-Consul-Token": self.root, "X-Confman-Node": "host"}).status, 200)
-        self.assertIn("0 changed, 3 left out", self.bring())
+        self.assertIn("0 changed, 4 left out", self.bring())
         [web] = self.must("GET", "health/service/web")
         self.assertEqual((web["Service"]["Port"], [c["Type"] for c in web["Checks"]
                                                    if c["ServiceID"]]), (81, ["ttl"]))
@@ -342,7 +344,7 @@ class ImportTest(DiscoveryTest):
                           for key in ("both", "deleted", "kept", "released")]
         session = self.must("PUT", "session/create", {})["ID"]
         self.assertTrue(acquires("both"))
-        self.assertRegex("\n".join(self.report()["warnings"]),
+        self.assertRegex("\n".join(self.report("--hold-locks")["warnings"]),
                          "^lock both has TWO HOLDERS: db-1.*\n"
                          "(lock [a-z]+: db-1 holds it in Consul.*second holder.*\n?){3}$")
         self.assertEqual([acquires(key) for key in ("deleted", "kept", "released")], [False] * 3)
@@ -359,6 +361,7 @@ class ImportTest(DiscoveryTest):
         self.assertEqual([acquires(key) for key in ("deleted", "kept", "released")],
                          [True, False, True])
         self.must("DELETE", "kv/kept")
+        self.assertTrue(acquires("kept"))
         s.paths["kv/"] = []
         self.bring()
         self.assertEqual([e["ID"] for e in self.must("GET", "session/list")], [session])
@@ -371,9 +374,11 @@ class ImportTest(DiscoveryTest):
         replace = ("--source-prefix", "app/", "--replace")
         self.assertIn("0 changed", self.bring(*replace[:2]))
         self.assertIn("add them to --only", self.bring("--replace", "--only", "acls", status=2))
-        s.paths["acl/token/self"] = 403
-        self.assertIn("management token", self.bring(*replace, status=1))
-        del s.paths["acl/token/self"]
+        paths = s.paths
+        # With no paths, the source answers 404 to everything, as under a wrong URL.
+        for s.paths in {**paths, "acl/token/self": 403}, {**paths, "acl/token/self": 500}, {}:
+            self.assertIn("management token", self.bring(*replace, "--only", "keys", status=1))
+        s.paths = paths
         self.assertIn("delete key app/gone\n1 changed", self.bring(*replace))
         self.assertEqual(self.must("GET", "kv/?keys"), ["app/same", "other"])
 

@@ -318,10 +318,10 @@ def move_keys_and_locks(world, databases):
     databases[0].patronictl("pause")
     for d in databases:
         d.stop_lock()
-    world.bring("--only", "keys", "--replace")
+    world.bring("--only", "keys", "--hold-locks", "--replace")
     for d in databases:
         d.move()
-    until("no lock is held in Consul", lambda: not world.bring("--only", "keys"))
+    until("no lock is held in Consul", lambda: not world.bring("--only", "keys", "--hold-locks"))
     holders = len(world.lines("holders"))
     for d in databases:
         d.start_lock()
@@ -357,7 +357,7 @@ def story(world, order):
     until("all pass", lambda: [len(ask(world.port, "GET", "health/service/%s?passing" % name))
                                for name in ("web", "single", "pg")] == [2, 1, 2])
 
-    warnings = world.bring("--only", "acls,keys,queries")
+    warnings = world.bring("--only", "acls,keys,queries", "--hold-locks")
     for lock in ("job/.lock: db1", "service/pg/leader: db1"):
         assert any(lock in line for line in warnings), warnings
     sync = Sync(world.node, world.url, *world.source, "--token", world.key)

@@ -188,7 +188,8 @@ static void warn_about_source(struct migration *m)
     const char *warning = import_consul_acl_warning(m->source);
     const struct jdoc *self = import_try_get_from_consul(m->source, "/v1/agent/self");
     struct span name = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
-    m->sees_everything = !warning;
+    /* A wrong URL answers 404 to everything, which looks like a Consul without ACLs or keys. */
+    m->sees_everything = !warning && name.len;
     if (warning)
         migration_warn(m, "%s", warning);
     if (name.len && !has_datacenter(m, name))
@@ -487,9 +488,9 @@ static int read_options(const struct options *o, struct arena *arena, bool chose
                              "import consul: --only takes acls, keys, services and queries");
         chosen[i] = true;
     }
-    if (option_flag(o, "replace") && !chosen[PART_KEYS])
-        return cli_error(EXIT_USAGE,
-                         "import consul: --replace applies to keys; add them to --only");
+    if ((option_flag(o, "replace") || option_flag(o, "hold-locks")) && !chosen[PART_KEYS])
+        return cli_error(EXIT_USAGE, "import consul: --replace and --hold-locks apply to keys; "
+                                     "add them to --only");
     return EXIT_DONE;
 }
 

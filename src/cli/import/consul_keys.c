@@ -1,8 +1,8 @@
 /* Plans the import of Consul's keys and locks.
  *
- * A lock cannot be copied, because its holder renews its session only in Consul. If it were left
- * out, a client of confman would acquire it too. So the import holds the lock in confman with a
- * session of its own, until a later import finds it free in Consul.
+ * A lock cannot be copied, because its holder renews its session only in Consul. If it is left
+ * out, a client of confman can acquire it too. So with --hold-locks, the import holds the lock in
+ * confman with a session of its own, until a later import finds it free in Consul.
  *
  * The value of a held lock is not copied. Patroni takes a lock away from any other session if the
  * value is its own name. */
@@ -49,7 +49,7 @@ static struct migration_write write_of(struct migration *m, const char *action, 
 }
 
 static void warn_about_lock(struct migration *m, const char *name, const struct jdoc *entry,
-                            bool is_held_here)
+                            bool by_client, bool by_import)
 {
     const struct jdoc *found = import_try_get_from_consul(
         m->source, arena_format(m->arena, "/v1/session/info/%s",
@@ -57,17 +57,29 @@ static void warn_about_lock(struct migration *m, const char *name, const struct 
     const char *node = found->type == JDOC_ARRAY && found->n
                            ? migration_format_field_for_display(m, &found->items[0], "Node")
                            : "a client";
-    if (is_held_here)
+    if (by_client)
         migration_warn(m,
                        "lock %s has TWO HOLDERS: %s in Consul, and a client of confman; stop one "
                        "of them now",
                        name, node);
-    else
+    else if (by_import)
         migration_warn(m,
                        "lock %s: %s holds it in Consul. Clients of confman wait for it, because "
-                       "they would become a second holder. Stop or pause all its users, and "
-                       "import the keys again to release it",
+                       "they would become a second holder. To release it, stop or pause all its "
+                       "users and import the keys again; if Consul is gone, delete the key here",
                        name, node);
+    else
+        migration_warn(m,
+                       "lock %s: %s holds it in Consul, and a client of confman can become a "
+                       "SECOND HOLDER. Add --hold-locks to prevent that, and move all its users "
+                       "together (docs/migrate/consul.md)",
+                       name, node);
+}
+
+static bool has_same_contents(const struct jdoc *a, const struct jdoc *b)
+{
+    return span_equal(jdoc_get_text(a, "Value"), jdoc_get_text(b, "Value")) &&
+           migration_json_equal(jdoc_get(a, "Flags"), jdoc_get(b, "Flags"));
 }
 
 static void plan_key(struct migration *m, const struct jdoc *entry, const json_t *own)
@@ -90,17 +102,17 @@ static void plan_key(struct migration *m, const struct jdoc *entry, const json_t
     bool locked = jdoc_get_text(entry, "Session").len,
          locked_here = jdoc_get_text(old, "Session").len;
     bool by_client = locked_here && !json_object_get(own, session_of(m, old));
+    bool holds = locked_here || option_flag(m->source->o, "hold-locks");
     if (locked)
-        warn_about_lock(m, w.name, entry, by_client);
-    if (by_client) {
+        warn_about_lock(m, w.name, entry, by_client, holds);
+    if (by_client || (locked && !holds)) {
         migration_skip_item(m, "key", w.name, "it is a lock that a session holds");
         return;
     }
     w.locks = locked && !locked_here;
     if (locked && locked_here)
         return;
-    if (old && !w.locks && span_equal(value, jdoc_get_text(old, "Value")) &&
-        migration_json_equal(flags, jdoc_get(old, "Flags")))
+    if (old && !w.locks && has_same_contents(entry, old))
         return;
     buf_open(&b, &cli_heap);
     if (!flags || !base64_decode_standard_or_url(value, &b)) {
@@ -121,9 +133,9 @@ static void plan_release(struct migration *m, const struct jdoc *entry, bool is_
     struct migration_write end = end_of_session(m, "release", w.name, session_of(m, entry));
     if (!is_in_consul && !m->sees_everything) {
         migration_warn(m,
-                       "lock %s stays held, because Consul may hide it from this token; use a "
-                       "management token, or release it with PUT %s",
-                       w.name, end.path);
+                       "lock %s stays held, because Consul may hide it; check the URL and use a "
+                       "management token, or delete the key here",
+                       w.name);
         return;
     }
     if (!is_in_consul)
@@ -157,9 +169,9 @@ void migration_add_keys_to_plan(struct migration *m)
     const char *prefix = migration_url_escape(m, span_text(option_text_or(o, "source-prefix", "")));
     bool replaces = option_flag(o, "replace");
     if (replaces && !m->sees_everything && !migration_has_failed(m))
-        import_fail_with_error(m->source, SPAN("the token"),
-                               "Consul may hide keys from it, which --replace would delete; use a "
-                               "management token");
+        import_fail_with_error(m->source, SPAN("the source"),
+                               "it may hide keys, which --replace would delete; check the URL, and "
+                               "use a management token");
     const struct jdoc *all =
         migration_fetch_from_source(m, JDOC_ARRAY, "/v1/kv/%s?recurse&consistent", prefix);
     json_t *own = list_own_sessions(m), *value;

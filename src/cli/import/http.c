@@ -165,7 +165,8 @@ const char *import_consul_acl_warning(struct import_session *h)
     struct http_source s = consul_source(h);
     const struct jdoc *token = try_request(&s, "/v1/acl/token/self");
     const struct jdoc *roles = field(token, "Roles");
-    bool all = (!s.forbidden && !jdoc_get(token, "AccessorID")) || reads_everything(token);
+    bool failed = s.forbidden || s.status == 500;
+    bool all = (!failed && !jdoc_get(token, "AccessorID")) || reads_everything(token);
     for (uint32_t i = 0; !all && roles->type == JDOC_ARRAY && i < roles->n; i++) {
         const char *id = arena_text(&h->arena, jdoc_get_text(&roles->items[i], "ID"));
         all = reads_everything(

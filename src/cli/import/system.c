@@ -472,6 +472,8 @@ int import_from_external_system(const struct options *o, struct arena *arena)
         status = import_migrate_from_consul(&m.h);
     else if (option_text_if_declared(o, "only"))
         status = cli_error(EXIT_USAGE, "import consul: --only needs --to");
+    else if (option_flag_if_declared(o, "hold-locks"))
+        status = cli_error(EXIT_USAGE, "import consul: --hold-locks needs --to");
     else if (!m.mirrors || (status = read_marker(&m)) == EXIT_DONE)
         status = run(&m);
     json_decref(m.owned);

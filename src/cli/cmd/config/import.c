@@ -174,6 +174,10 @@ static const struct cli_option opt_consul_only = {
     .text = "what to copy with --to: acls, keys, services, "
             "queries (default: all)"
 };
+static const struct cli_option opt_hold_locks = {
+    "hold-locks", OPTION_FLAG,
+    .text = "with --to, hold the locks that are held in Consul, until an import finds them free"
+};
 static const struct cli_option opt_from_endpoint = { "from-endpoint", OPTION_TEXT, "HOST:PORT,...",
                                                      .text = "the endpoints of a running etcd" };
 static const struct cli_option opt_from_snapshot = {
@@ -212,8 +216,8 @@ static const struct cli_verb import_verbs[] = {
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
-                   &opt_source_token, &opt_source_password_file, &opt_consul_to,
-                   &opt_consul_only } },
+                   &opt_source_token, &opt_source_password_file, &opt_consul_to, &opt_consul_only,
+                   &opt_hold_locks } },
     { "apollo URL", VERB_WRITES, import_from_external_system,
       .text = "read the released configs of Apollo's portal",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
