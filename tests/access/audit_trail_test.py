@@ -55,7 +55,9 @@ class SentenceTest(ProjectTest):
     args = ("--audit-log", "/dev/stdout")       # The server's standard output is its log file.
 
     def search(self, query, client=None):
-        return (client or self.root).get("audit?limit=1000&" + query)["items"]
+        """Leaves out the server's own actions, such as holding another test's rollout."""
+        items = (client or self.root).get("audit?limit=1000&" + query)["items"]
+        return [item for item in items if not item["summary"].startswith("confman ")]
 
     def test_a_terminal_folds_repeated_logins(self):
         add_user(self.root, "often")

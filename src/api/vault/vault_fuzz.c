@@ -40,11 +40,13 @@ static const char *const mounts[] = { "",
                                       "kv/",
                                       "secret/",
                                       "transit/",
+                                      "database/",
                                       "auth/token/",
                                       "auth/approle/",
                                       "auth/userpass/",
                                       "auth/jwt/",
                                       "auth/kubernetes/" };
+_Static_assert(sizeof(mounts) / sizeof(*mounts) == VAULT_ENGINE_KUBERNETES + 1, "one per engine");
 
 static void asked(const struct http_request *http, const struct vault_request *r,
                   struct arena *arena)
