@@ -1,7 +1,7 @@
 // The regions view: lag in both directions, the writes that a failure would lose, home regions, and
 // conflicts.
 import { h, svg, button, dialog, field, note, sentence, clock, count, plural } from "./dom.js";
-import { get, call, peek, probe, queryOf } from "./http.js";
+import { get, call, peek, queryOf } from "./http.js";
 import {
   head,
   card,
@@ -639,9 +639,52 @@ const conflictCard = (view, names, page, read) => {
   );
 };
 
+/** @type {(f: any) => string} */
+const describeFailover = (f) =>
+  [
+    `Mode: ${f.mode}${f.seconds ? `, after ${f.seconds} s` : ""}.`,
+    `A home that is cut off ${f.fencing ? "stops" : "keeps"} writing.`,
+    !f.fencing && ["manual", "automatic"].includes(f.mode) && "This mode needs three regions.",
+    f.by_option && "Regions with --region-failover-seconds take over.",
+    f.shards.length && `Shards do not count: ${f.shards.join(", ")}.`,
+  ]
+    .filter(Boolean)
+    .join(" ");
+
+/** @type {(f: any) => Promise<any>} */
+const changeFailoverMode = (f) => {
+  const mode = select(
+    "",
+    ["manual", "automatic", "unfenced"],
+    f.mode === "unset" ? "manual" : f.mode,
+  );
+  const seconds = input(String(f.seconds || 60), { type: "number", min: 3 });
+  return dialog({
+    title: "Change the failover mode",
+    body: [
+      field("Mode", mode),
+      hint("Unless the mode is unfenced, a home that is cut off stops writing."),
+      field("Seconds before an automatic failover", seconds),
+    ],
+    action: "Change",
+    submit: () => {
+      const query = queryOf(mode.value === "automatic" ? { seconds: seconds.value } : {});
+      return call("POST", `/v1/regions:failover-mode?${query}`, { mode: mode.value });
+    },
+  });
+};
+
+/** @type {(f: any, read: () => any) => any} */
+const failoverCard = (f, read) =>
+  card(
+    "Failover mode",
+    padded(hint(describeFailover(f))),
+    rowButton("Change the mode", () => changeFailoverMode(f).then(read)),
+  );
+
 /** @param {View} view */
 export function regions(view) {
-  const [top, alarms, map, list, prefixes, conflicts] = Array.from({ length: 6 }, () =>
+  const [top, alarms, map, list, prefixes, mode, conflicts] = Array.from({ length: 7 }, () =>
     h("div", { class: "contents" }),
   );
   const [views, exposures, asking] = [new Map(), new Map(), new Set()];
@@ -655,6 +698,7 @@ export function regions(view) {
       alarms,
       h("div", { class: "pair" }, map, list),
       prefixes,
+      mode,
       conflicts,
     ),
   );
@@ -715,6 +759,7 @@ export function regions(view) {
           rowButton("Share a prefix", () => sharePrefix(names).then(read)),
         ),
       );
+      update(mode, failoverCard(status.failover, read));
       const query = { region: "*", preview: view.get("preview"), page_token: view.get("from") };
       const page = await get(`/v1/conflicts?${queryOf(query)}`);
       update(conflicts, conflictCard(view, names, page, read));
@@ -726,19 +771,4 @@ export function regions(view) {
   view.every(2000, read);
   view.watch(["preview", "from"], read);
   view.watch(["lost"], () => showExposure(view));
-}
-
-/** Returns the problems to show in the overview and in the side bar's badge. */
-export async function regionProblems() {
-  const status = await probe("/v1/regions");
-  if (!status?.conflicts) return [];
-  return [
-    {
-      href: "#/regions",
-      action: "See regions",
-      tone: "warn",
-      title: `${plural(status.conflicts, "conflict")} between regions`,
-      more: "The replaced values can be restored.",
-    },
-  ];
 }

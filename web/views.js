@@ -15,7 +15,7 @@ import { vault } from "./vault.js";
 import { drafts, draftsWaiting } from "./drafts.js";
 import { rollouts, rolloutProblems } from "./rollouts.js";
 import { services, serviceProblems } from "./services.js";
-import { regions, regionProblems } from "./regions.js";
+import { regions } from "./regions.js";
 import { mesh, meshProblems, isMeshUsed } from "./mesh.js";
 import { deliveries } from "./deliveries.js";
 import { sinks, maySeeSinks } from "./sinks.js";
@@ -94,7 +94,6 @@ export const VIEWS = {
     group: "Operate",
     letter: "e",
     open: regions,
-    problems: regionProblems,
     used: async () => Boolean((await probe("/v1/regions"))?.epoch),
   },
   mesh: {

@@ -103,9 +103,13 @@ class Federation(contextlib.ExitStack):
             m.wait_ready(PATIENCE)
         return self.regions
 
-    def join(self):
+    def join(self, fenced=False):
+        """Most tests make two homes write at once, so they turn off the default of fencing."""
         for r in self.ready():
             self.regions[0].cli("region", "add", r.name, "--peer", ",".join(r.peers))
+            if r is self.regions[0] and not fenced and \
+                    r.get("regions").get("failover", {}).get("mode") == "manual":
+                r.do("POST", "regions:failover-mode", dict(mode="unfenced"))
         self.settle()
         return self.regions
 

@@ -249,6 +249,8 @@ region drill eu
 region share v replicated
 region unshare v
 region home v eu
+region failover-mode manual
+region mark eu shard
 region what-if-lost eu
 region conflicts
 region restore 1

@@ -383,7 +383,7 @@ class WithoutFailover(ThreeRegions):
         self.cut(eu, us)
         eventually(lambda: ap.ask(
             "GET", "config/relayed?consistency=bounded&max_staleness_ms=2500").status == 503)
-        eventually(lambda: "home of confman/" in alarms(ap)["home_away"])
+        eventually(lambda: "home of accounts/, confman/" in alarms(ap)["home_away"])
         a = request(ap.consul, "GET", "/v1/kv/far?dc=eu")
         self.assertEqual((a.status, a.body), (500, b"No path to datacenter"))
         eventually(lambda: "away" in alarms(eu))

@@ -55,6 +55,19 @@ module.exports = {
     await close(page);
   },
 
+  async regions_show_and_change_the_failover_mode() {
+    const page = await open("#/regions", {}, BASE);
+    await page.see("A home that is cut off keeps writing.");
+    await page.hit("Change the mode");
+    await page.getByLabel("Mode", { exact: true }).selectOption("automatic");
+    await page.enter("Seconds before an automatic failover", "900");
+    await page.hit("Change");
+    await page.see("Mode: automatic, after 900 s. A home that is cut off stops writing.");
+    const data = { mode: "unfenced" };
+    assert.ok((await page.request.post(`${BASE}/v1/regions:failover-mode`, { data })).ok());
+    await close(page);
+  },
+
   async regions_are_not_added_twice() {
     const page = await open("#/regions", {}, BASE);
     await page.hit("Add region");

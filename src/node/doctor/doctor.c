@@ -340,6 +340,39 @@ static struct span find_broken_ancestry(const struct kv *kv, struct arena *arena
     return SPAN_NONE;
 }
 
+static void add_sole_prefixes(struct doctor_cluster *c, const struct region_table *t,
+                              struct arena *arena)
+{
+    struct doctor_sole_prefix *list = ARENA_ARRAY(arena, struct doctor_sole_prefix, t->n_rules + 1);
+    c->sole_prefixes = list;
+    for (const struct region_prefix_rule *x = t->rules; x < t->rules + t->n_rules; x++) {
+        uint32_t holders = region_group_find(t, x->group)->regions;
+        /* Group 1 is that of all regions. It has one holder only if there is no other region. */
+        if (x->group > 1 && __builtin_popcount(holders) == 1)
+            list[c->n_sole_prefixes++] =
+                (struct doctor_sole_prefix){ x->prefix, t->regions[__builtin_ctz(holders)].name,
+                                             region_find_removed_holder(t, x->group) };
+    }
+}
+
+static void add_failover(struct doctor_cluster *c, struct node *n, const struct region_status *s)
+{
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    bool enough = s->failover.n_voters >= FENCED_REGIONS_MIN;
+    if (!t || !s->n_regions)
+        return;
+    c->conflicts =
+        kv_count(n->machine.kv, keys_prefix(KEYS_CONFLICT), keys_prefix_end(KEYS_CONFLICT));
+    if (regions_local_region_removal_reason(n->machine.regions))
+        return;
+    bool can_choose = enough && n->machine.level >= MACHINE_LEVEL_0_4;
+    c->stopped_home = s->stopped_home;
+    c->could_fence = can_choose && !s->fencing && s->failover.mode == REGION_FAILOVER_UNSET;
+    c->failover_by_option = can_choose && s->failover_by_option;
+    c->failover_inactive = !enough && s->failover.seconds;
+    add_sole_prefixes(c, t, &n->turn);
+}
+
 static void add_regions(struct survey *s, struct node *n, struct arena *arena)
 {
     struct region_status regions;
@@ -352,6 +385,7 @@ static void add_regions(struct survey *s, struct node *n, struct arena *arena)
     for (size_t i = 0; i < regions.n_regions; i++)
         list[i] = (struct doctor_region){ regions.regions[i].name, regions.regions[i].lag_ms,
                                           regions.regions[i].overdue };
+    add_failover(&s->cluster, n, &regions);
     s->cluster.region_alarms = s->alarms;
     s->cluster.standby = region_is_on_standby(n);
     if (regions.n_regions && may_read(s, KEYS_ENV))

@@ -750,6 +750,13 @@ static bool region_is_away(const struct doctor_cluster *c, struct span name)
     return false;
 }
 
+static bool blocks_writes(const struct doctor_cluster *c, struct span alarm)
+{
+    return span_is(alarm, "fenced") || span_is(alarm, "standby") || span_is(alarm, "clock_skew") ||
+           span_is(alarm, "removed") || span_is(alarm, "home_away") ||
+           (c->standby && span_is(alarm, "duplicate"));
+}
+
 static void check_regions(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
@@ -770,10 +777,9 @@ static void check_regions(struct doctor_report *r)
                       SPAN_ARG(a->kind));
         f->action = arena_text(r->arena, a->text);
         f->since_ms = a->since_ms;
-        bool blocks = span_is(a->kind, "fenced") || span_is(a->kind, "standby") ||
-                      span_is(a->kind, "clock_skew") || span_is(a->kind, "removed") ||
-                      (c->standby && span_is(a->kind, "duplicate"));
-        if (blocks && !r->unwritable) {
+        /* A region that is cut off also misses the home, but its own alarm gives the cause. */
+        if (blocks_writes(c, a->kind) &&
+            (!r->unwritable || (r->local_keys_writable && !span_is(a->kind, "home_away")))) {
             /* This alarm blocks writes to the keys that regions share. The alarm's text starts with
              * the cause, so use that text as the reason why writes fail. */
             r->unwritable = f->action;
@@ -797,6 +803,59 @@ static void check_regions(struct doctor_report *r)
     if (c->n_regions && !(leader && leader->reported))
         add_gap(r, 1u << DOCTOR_REGIONS, NULL,
                 "only the leader knows all alarms, and it has not reported");
+}
+
+static void check_failover(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    if (c->stopped_home.len && !r->unwritable) {
+        struct doctor_finding *f =
+            add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL, "The home region %.*s accepts no writes",
+                SPAN_ARG(c->stopped_home));
+        f->action = "It is drained, or cut off from most regions. See confman region status. To "
+                    "move its prefixes to the region TO: confman region failover TO";
+        r->unwritable = f->title;
+        r->local_keys_writable = true;
+    }
+    if (c->could_fence)
+        add(r, DOCTOR_REGIONS, DOCTOR_ADVICE, NULL, "A home region that is cut off keeps writing")
+            ->action = "After a failover, its writes become conflicts. To stop them, upgrade all "
+                       "regions and run: confman region failover-mode manual";
+    if (c->failover_by_option)
+        add(r, DOCTOR_REGIONS, DOCTOR_ADVICE, NULL,
+            "Only regions with --region-failover-seconds take over automatically")
+            ->action =
+            "Once such a region is the home, there may be none to replace it. To let any "
+            "region take over, upgrade all regions and run: confman region failover-mode automatic";
+    if (c->failover_inactive)
+        add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL, "Automatic failover cannot work")->action =
+            "It needs three regions that are not shards. Add a region, bring a removed one back "
+            "with confman region recover, or run: confman region failover-mode manual";
+}
+
+static void check_shared_data(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    if (c->conflicts)
+        add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL, "%lld conflict%s between regions",
+            (long long)c->conflicts, c->conflicts == 1 ? "" : "s")
+            ->action =
+            "These writes were acknowledged, but are not in effect. After a failover, run "
+            "confman region recover. Restore or discard the rest: confman region conflicts";
+    for (size_t i = 0; i < c->n_sole_prefixes; i++) {
+        const struct doctor_sole_prefix *p = &c->sole_prefixes[i];
+        add(r, DOCTOR_REGIONS, p->removed.len ? DOCTOR_WARNING : DOCTOR_ADVICE, NULL,
+            "Only region %.*s holds %.*s", SPAN_ARG(p->holder), SPAN_ARG(p->prefix))
+            ->action = p->removed.len
+                           ? arena_format(r->arena,
+                                          "%.*s had a copy, but was removed. Bring it back with "
+                                          "confman region recover, "
+                                          "or change the list with confman region share --force.",
+                                          SPAN_ARG(p->removed))
+                           : "If that region is lost, the writes since its last backup are lost "
+                             "without an alarm. "
+                             "Back it up often, or add a region with confman region share.";
+    }
 }
 
 static void check_environments(struct doctor_report *r)
@@ -876,6 +935,8 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
         check_rotations(out);
         check_leases(out);
         check_regions(out);
+        check_failover(out);
+        check_shared_data(out);
         check_environments(out);
     }
     check_guards(out);

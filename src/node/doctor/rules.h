@@ -85,6 +85,12 @@ struct doctor_region {
     uint64_t overdue;
 };
 
+/* A shared prefix that only one region holds. */
+struct doctor_sole_prefix {
+    struct span prefix, holder;
+    struct span removed; /* an expelled region that had a copy; empty if one copy was chosen */
+};
+
 struct doctor_cluster {
     int64_t now_ms;
     struct doctor_member members[RAFT_MEMBERS_MAX + 1];
@@ -135,6 +141,13 @@ struct doctor_cluster {
     } failing_lease;
     /* An environment whose chain of parents has a cycle or is too long. */
     struct span broken_ancestry;
+    int64_t conflicts;        /* between regions, stored in this one */
+    struct span stopped_home; /* a home region that is fenced or drained */
+    bool could_fence;         /* three regions or more are unfenced, and nobody chose that */
+    bool failover_by_option;  /* only regions with --region-failover-seconds take over */
+    bool failover_inactive;   /* the mode is automatic, but there are too few regions */
+    const struct doctor_sole_prefix *sole_prefixes;
+    size_t n_sole_prefixes;
     /* The region alarms that any member has reported. */
     const struct peer_region_alarm *region_alarms;
     size_t n_sinks, n_open_guards, n_regions, n_region_alarms, n_rotations;

@@ -223,6 +223,33 @@ static bool is_unreachable(const struct replication *r, struct span home, uint32
             !region_find_nearest_relay_region(r, home, mask));
 }
 
+static bool lacks_home(const struct replication *r, const struct region_prefix_rule *rule)
+{
+    return rule->kind == REGION_HOME &&
+           region_is_in_replication_group(region_active_table(r), region_own_name(r),
+                                          rule->group) &&
+           is_unreachable(r, region_get_prefix_home(r, rule), rule->group);
+}
+
+static void raise_home_away(struct replication *r, struct span home)
+{
+    const struct region_table *t = region_active_table(r);
+    const char *what = "those keys";
+    struct buf prefixes;
+    buf_open(&prefixes, &r->n->alloc);
+    for (const struct region_prefix_rule *x = t->rules; x < t->rules + t->n_rules; x++) {
+        if (!span_equal(region_get_prefix_home(r, x), home) || !lacks_home(r, x))
+            continue;
+        buf_format(&prefixes, "%.*s, ", SPAN_ARG(x->prefix));
+        if (span_is(x->prefix, "confman/"))
+            what = "those keys, which include configs, flags and secrets,";
+    }
+    region_alarms_raise(r, TROUBLE_HOME_AWAY, home,
+                        "%.*s is unreachable and is the home of %.*sso %s cannot be changed",
+                        SPAN_ARG(home), SPAN_ARG(buf_all(&prefixes)), what);
+    buf_close(&prefixes);
+}
+
 static void check_homes(struct replication *r, const struct region_table *t)
 {
     struct span users = region_get_key_placement(r->n->machine.regions, SPAN("confman/")).home;
@@ -230,17 +257,9 @@ static void check_homes(struct replication *r, const struct region_table *t)
         region_alarms_raise(r, TROUBLE_TRUST, users,
                             "The copy of the users and roles of %.*s is older than --region-trust",
                             SPAN_ARG(users));
-    for (size_t i = 0; i < t->n_rules; i++) {
-        struct span home = region_get_prefix_home(r, &t->rules[i]), prefix = t->rules[i].prefix;
-        if (t->rules[i].kind == REGION_HOME &&
-            region_is_in_replication_group(t, region_own_name(r), t->rules[i].group) &&
-            is_unreachable(r, home, t->rules[i].group))
-            region_alarms_raise(
-                r, TROUBLE_HOME_AWAY, home,
-                "%.*s is unreachable and is the home of %.*s, so %s cannot be changed",
-                SPAN_ARG(home), SPAN_ARG(prefix),
-                span_is(prefix, "confman/") ? "configs, flags and secrets" : "those keys");
-    }
+    for (size_t i = 0; i < t->n_rules; i++)
+        if (lacks_home(r, &t->rules[i]))
+            raise_home_away(r, region_get_prefix_home(r, &t->rules[i]));
 }
 
 static void check_flag_overrides(struct replication *r)

@@ -146,7 +146,7 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
         .fault = c->member ? r->fault : fault_for_other_regions(r),
         .drills = region_partition_drill_is_active(r),
         .refused = region_count_partition_refusals(r),
-        .takes_homes = n->params.region_failover_seconds != 0,
+        .takes_homes = failover_own_delay_s(r) != 0,
     };
     if (!c->member && standby_mode_is_on(r)) {
         h.age_ms = REGION_NEVER_MS;

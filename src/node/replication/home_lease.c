@@ -1,4 +1,4 @@
-/* Keeps two regions from writing as the home of one prefix when failover is automatic.
+/* Keeps two regions from writing as the home of one prefix, unless they are unfenced.
  *
  * A home region writes only while a majority of regions confirms that it is the home. Each member
  * requests this confirmation with every heartbeat. A confirmation is valid for HOME_LEASE_MS from
@@ -8,6 +8,8 @@
  * A new home region waits longer than HOME_LEASE_MS after a majority first confirms it. Any two
  * majorities overlap, so the old home has stopped writing by then. The wait is skipped if all
  * regions confirm, because they include the old home.
+ *
+ * Shards do not count in these majorities, because they are lost with their data centre.
  *
  * Only durations on one member's clock are compared, and that clock also runs during a suspend.
  * Safety does not depend on --region-failover-seconds or on which member leads. A member that
@@ -27,7 +29,6 @@ enum {
     /* The home lease counts as lost after it has been missing for this long. A shorter gap only
      * delays writes, and does not affect the region's health. */
     LOST_AFTER_MS = 2000,
-    FENCED_REGIONS_MIN = 3,
     /* After a start, a member of a home region delays writes until it has had a heartbeat from
      * every other region, but at most for this long. */
     FIRST_CONTACT_MS = 2000,
@@ -55,9 +56,9 @@ static uint64_t hash_homes(const struct replication *r, struct span home, struct
 
 /* ---- recording whether any region uses automatic failover ---- */
 
-static bool any_region_takes_homes(const struct replication *r)
+bool home_lease_any_region_takes_homes(const struct replication *r)
 {
-    bool any = r->n->params.region_failover_seconds != 0;
+    bool any = failover_own_delay_s(r) != 0;
     for (size_t i = 0; i < r->remotes.n; i++)
         any = any ||
               (r->remotes.items[i]->takes_homes &&
@@ -76,7 +77,7 @@ static bool failover_is_recorded(const struct replication *r)
 void home_lease_save_auto_failover(struct replication *r)
 {
     const struct region_table *table = region_active_table(r);
-    bool automatic = any_region_takes_homes(r);
+    bool automatic = home_lease_any_region_takes_homes(r);
     struct txn t = { .arena = &r->n->turn };
     struct buf empty;
     buf_open(&empty, &r->n->alloc);
@@ -124,10 +125,10 @@ static bool awaits_rollback_check(struct replication *r)
 
 /* ---- the lease ---- */
 
-static bool can_be_fenced(const struct replication *r)
+static bool can_be_fenced(const struct replication *r, struct region_failover setting)
 {
     return regions_all_confirmed_version(r->n->machine.regions) &&
-           region_active_table(r)->n_regions >= FENCED_REGIONS_MIN &&
+           setting.n_voters >= FENCED_REGIONS_MIN &&
            !regions_local_region_removal_reason(r->n->machine.regions);
 }
 
@@ -136,13 +137,19 @@ static void follow_homes(struct replication *r)
 {
     struct home_lease *l = &r->home_lease;
     uint64_t version = regions_get_gossip_sequence_number(r->n->machine.regions) + 1;
-    if (l->version == version)
+    struct region_failover setting = region_get_failover(r->n);
+    bool same = l->version == version && l->setting.voters == setting.voters;
+    l->setting = setting;
+    if (same)
         return;
-    uint64_t homes = can_be_fenced(r) ? hash_homes(r, region_own_name(r), region_own_name(r)) : 0;
+    uint64_t homes =
+        can_be_fenced(r, setting) ? hash_homes(r, region_own_name(r), region_own_name(r)) : 0;
     l->version = version;
     if (homes == l->homes)
         return;
-    *l = (struct home_lease){ .version = version, .homes = homes, .since_ms = loop_lasting_ms() };
+    *l = (struct home_lease){
+        .version = version, .homes = homes, .setting = setting, .since_ms = loop_lasting_ms()
+    };
     for (size_t i = 0; i < r->remotes.n; i++)
         r->remotes.items[i]->confirmed_until_ms = 0;
     r->heartbeat_ms = 0;
@@ -151,12 +158,22 @@ static void follow_homes(struct replication *r)
 /* Returns how many regions confirm our home lease at the time `at_ms`, including this region. */
 static size_t count_confirmations(const struct replication *r, int64_t at_ms)
 {
+    uint32_t voters = r->home_lease.setting.voters;
+    size_t count = failover_is_voter(r, voters, region_own_name(r));
+    for (size_t i = 0; i < r->remotes.n; i++)
+        count += r->remotes.items[i]->confirmed_until_ms > at_ms &&
+                 failover_is_voter(r, voters, r->remotes.items[i]->name);
+    return count;
+}
+
+static bool all_regions_have_confirmed(const struct replication *r)
+{
     const struct region_table *t = region_active_table(r);
     size_t count = 1;
     for (size_t i = 0; i < r->remotes.n; i++)
-        count += r->remotes.items[i]->confirmed_until_ms > at_ms &&
+        count += r->remotes.items[i]->confirmed_until_ms > 0 &&
                  region_find_index_by_name(t, r->remotes.items[i]->name) >= 0;
-    return count;
+    return count == t->n_regions;
 }
 
 static enum region_lease lease_state(struct replication *r)
@@ -165,7 +182,7 @@ static enum region_lease lease_state(struct replication *r)
     follow_homes(r);
     if (!l->homes)
         return REGION_LEASE_HELD;
-    size_t half = region_active_table(r)->n_regions / 2;
+    size_t half = l->setting.n_voters / 2;
     int64_t now = loop_lasting_ms();
     if (count_confirmations(r, now) > half)
         return l->settled_ms && now >= l->settled_ms ? REGION_LEASE_HELD : REGION_LEASE_AWAITED;
@@ -183,23 +200,26 @@ enum region_lease region_home_lease_state(const struct node *n)
     enum region_lease state = lease_state(r);
     if (awaits_rollback_check(r))
         return REGION_LEASE_AWAITED;
-    return state == REGION_LEASE_HELD || any_region_takes_homes(r) || failover_is_recorded(r)
-               ? state
-               : REGION_LEASE_HELD;
+    return state == REGION_LEASE_HELD || home_region_needs_lease(r) ? state : REGION_LEASE_HELD;
 }
 
 bool home_region_needs_lease(const struct replication *r)
 {
-    return can_be_fenced(r) && (any_region_takes_homes(r) || failover_is_recorded(r));
+    struct region_failover setting = region_get_failover(r->n);
+    return can_be_fenced(r, setting) &&
+           (setting.mode >= REGION_FAILOVER_MANUAL || home_lease_any_region_takes_homes(r) ||
+            failover_is_recorded(r));
 }
 
 bool home_lease_lacks_majority_of_regions(const struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
-    size_t in_contact = 1;
+    struct region_failover setting = region_get_failover(r->n);
+    size_t in_contact = failover_is_voter(r, setting.voters, region_own_name(r));
     for (size_t i = 0; i < t->n_regions; i++)
-        in_contact += remote_region_is_alive(r, remote_region_find(r, t->regions[i].name));
-    return in_contact <= t->n_regions / 2 && home_region_needs_lease(r);
+        in_contact += setting.voters >> i & 1 &&
+                      remote_region_is_alive(r, remote_region_find(r, t->regions[i].name));
+    return in_contact <= setting.n_voters / 2 && home_region_needs_lease(r);
 }
 
 void home_lease_update_state_and_wake_writes(struct replication *r)
@@ -256,8 +276,9 @@ void home_lease_record_grant_from_region(struct replication *r, const struct reg
         return;
     if (until_ms > x->confirmed_until_ms)
         x->confirmed_until_ms = until_ms;
-    size_t count = count_confirmations(r, 0), all = region_active_table(r)->n_regions;
-    if (count == all)
+    size_t count = count_confirmations(r, 0), all = l->setting.n_voters;
+    /* The old home may be a shard, so the wait is skipped only if the shards confirm too. */
+    if (all_regions_have_confirmed(r))
         l->settled_ms = now;
     else if (count > all / 2 && !l->settled_ms)
         l->settled_ms = now + SETTLE_MS;

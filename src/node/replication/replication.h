@@ -87,7 +87,7 @@ struct region_health_status region_health_status(const struct node *n, struct sp
 const char *region_health_name(enum region_health health);
 
 /* Says whether this region may currently write the keys for which it is the home region. With
- * automatic failover and at least three regions, it needs a home lease to do so. In other setups it
+ * fencing and at least three regions, it needs a home lease to do so. In other setups it
  * needs no lease, and may write at any time except just after startup. See home_lease.c. */
 enum region_lease {
     REGION_LEASE_HELD,
@@ -95,6 +95,16 @@ enum region_lease {
     REGION_LEASE_LOST,    /* the region must refuse writes as a home region */
 };
 enum region_lease region_home_lease_state(const struct node *n);
+
+/* The setting that all regions share. See failover_mode.c. */
+struct region_failover {
+    enum region_failover_mode mode;
+    int64_t seconds; /* the delay of automatic failover, or 0 */
+    uint32_t voters; /* the regions that are not shards: a bit for each index in the table */
+    size_t n_voters;
+};
+enum { FENCED_REGIONS_MIN = 3 }; /* voters that fencing and automatic failover need */
+struct region_failover region_get_failover(const struct node *n);
 
 /* ---- GLOBAL_QUORUM requests, on any member ---- */
 
@@ -174,6 +184,8 @@ enum region_task_kind {
     /* Rejoins the federation after a drain, removal or split brain. `region` optionally names a
      * region on the side of the split to join. */
     REGION_TASK_REJOIN,
+    /* Sets `failover_mode`, or else whether `region` is a `shard`. Runs in the home of confman/. */
+    REGION_TASK_FAILOVER_MODE,
 };
 
 struct region_admin_task {
@@ -184,7 +196,9 @@ struct region_admin_task {
     struct span prefix, region;
     bool force;
     bool dry_run; /* only preview the change; used when adding a region */
-    int64_t drill_ms;
+    bool shard;
+    enum region_failover_mode failover_mode;
+    int64_t drill_ms, failover_s;
     /* After this timeout the task reports ERR_REGION_WAITING, but the work continues. */
     int64_t timeout_ms;
 };
@@ -249,8 +263,14 @@ struct region_status {
     const struct region_alarm *alarms;
     size_t n_regions, n_alarms;
     uint64_t outbox_bytes, tombstones;
+    struct region_failover failover;
+    bool fencing;             /* a home region that is cut off stops writing */
+    bool failover_by_option;  /* only regions with --region-failover-seconds take over */
+    struct span stopped_home; /* a home region that can be reached, but is fenced or drained */
 };
 void region_status(struct node *n, struct arena *arena, struct region_status *out);
+/* Returns a region that was expelled while it belonged to the group, or an empty span. */
+struct span region_find_removed_holder(const struct region_table *table, uint32_t group);
 
 /* ---- what-if-lost: the writes that would be lost if a region failed; works on any member ---- */
 

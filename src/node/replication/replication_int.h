@@ -221,7 +221,8 @@ struct home_lease {
     uint64_t version;
     /* Hash of the prefixes that have this region as their home; 0 if it needs no lease. */
     uint64_t homes;
-    int64_t since_ms; /* when `homes` last changed */
+    struct region_failover setting; /* as it was when `homes` was computed */
+    int64_t since_ms;               /* when `homes` last changed */
     /* The time after which no previous home region can still be writing; 0 until a majority of
      * regions has confirmed this region's lease. */
     int64_t settled_ms;
@@ -461,6 +462,13 @@ bool region_is_reachable_for_table_change(const struct replication *r,
                                           const struct remote_region *remote,
                                           const struct region_change *c);
 
+/* ---- failover_mode.c: the shared setting ---- */
+
+bool failover_is_voter(const struct replication *r, uint32_t voters, struct span name);
+/* After how many seconds this region takes over from a lost home region; 0 if it never does. */
+int64_t failover_own_delay_s(const struct replication *r);
+struct span failover_find_stopped_home(const struct replication *r);
+
 /* ---- home_lease.c: stopping writes in a home region that is cut off from the majority ---- */
 
 void home_lease_update_state_and_wake_writes(struct replication *r);
@@ -470,7 +478,8 @@ void home_lease_save_auto_failover(struct replication *r);
 /* True if this region needs a lease to accept writes as a home region, but lacks contact with the
  * majority of regions that the lease requires. */
 bool home_lease_lacks_majority_of_regions(const struct replication *r);
-bool home_region_needs_lease(const struct replication *r); /* true if failover is automatic */
+bool home_region_needs_lease(const struct replication *r); /* true if fencing is on */
+bool home_lease_any_region_takes_homes(const struct replication *r);
 void home_lease_send_request_to_region(struct replication *r, struct region_channel *c);
 void home_lease_grant_if_request_is_valid(struct replication *r, struct region_channel *c,
                                           const struct region_frame_lease *f);

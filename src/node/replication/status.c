@@ -83,6 +83,10 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
     region_alarms_reevaluate_all(r);
     out->regions = list;
     out->alarms = region_alarms_list(r, arena, &out->n_alarms);
+    out->failover = region_get_failover(n);
+    out->fencing = t && home_region_needs_lease(r);
+    out->failover_by_option = t && !out->failover.seconds && home_lease_any_region_takes_homes(r);
+    out->stopped_home = arena_copy(arena, failover_find_stopped_home(r));
     out->outbox_bytes = outbox_bytes(&r->outbox);
     out->tombstones = region_count_tombstones(n->machine.region);
 }

@@ -451,7 +451,7 @@ static void home_begin(struct replication *r, struct region_admin_task_run *t)
         return;
     }
     if (here && t->task.force && home_lease_lacks_majority_of_regions(r)) {
-        EXPLAIN(t, "nothing was changed: with automatic failover a home needs a majority of "
+        EXPLAIN(t, "nothing was changed: with fencing a home needs a majority of "
                    "regions. If the others are lost, remove each with: confman region remove NAME "
                    "--force");
         /* Fail only after RETRY_MS, because the other regions may be reconnecting. */
@@ -526,6 +526,7 @@ static void begin_task(struct replication *r, struct region_admin_task_run *t)
         [REGION_TASK_ACCEPT_CLOCK] = accept_begin,
         [REGION_TASK_RESTAMP] = restamp_begin,
         [REGION_TASK_REJOIN] = rejoin_begin,
+        [REGION_TASK_FAILOVER_MODE] = region_task_set_failover,
         [REGION_TASK_DRILL] = region_admin_task_begin_partition_drill,
     };
     bool founds = t->task.kind == REGION_TASK_CHANGE && t->task.change.kind == REGION_CHANGE_FOUND;

@@ -25,7 +25,8 @@ struct region_admin_task_run {
     uint64_t refused, conflicts, exposed;
     /* A drain waits until the other regions have confirmed our records in RESERVED_KEYS_GROUP up to
      * this one. Later records only report status. This region may keep writing them forever, so a
-     * drain that waited for them might never finish. */
+     * drain that waited for them might never finish. A change of the failover mode waits in the
+     * same way. */
     struct region_record_id drained_at;
     struct span homes;
     struct region_result result;
@@ -59,6 +60,10 @@ bool region_is_home_of_any_prefix(const struct replication *r);
  * the task has --force. */
 bool region_task_fail_on_data_loss(struct replication *r, struct region_admin_task_run *t,
                                    struct span region_name);
+
+/* ---- failover_mode.c ---- */
+
+task_step region_task_store_default_failover, region_task_set_failover;
 
 /* ---- task_drill.c ---- */
 

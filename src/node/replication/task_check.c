@@ -21,6 +21,27 @@ static bool explain_existing_key(void *context, struct span key, const struct kv
     return false;
 }
 
+static bool explain_leased_key(void *context, struct span key, const struct kv_version *v)
+{
+    const struct key_search *search = context;
+    char *detail = search->detail;
+    if (!span_starts(key, search->prefix))
+        return false;
+    if (kv_lease(v))
+        EXPLAIN("keys that regions share cannot have a lease, but %.*s has one. Delete such keys, "
+                "or share a prefix that leaves them out",
+                SPAN_ARG(key));
+    return !kv_lease(v);
+}
+
+static void name_refused_key(struct replication *r, struct span prefix, enum err e, char *detail)
+{
+    if (e == ERR_REGION_TYPE_KEYS || e == ERR_REGION_LEASE)
+        kv_scan(r->n->machine.kv, prefix, 0,
+                e == ERR_REGION_LEASE ? explain_leased_key : explain_existing_key,
+                &(struct key_search){ prefix, detail });
+}
+
 static const char *how_to_change(const struct region_table *table,
                                  const struct region_prefix_rule *rule)
 {
@@ -36,9 +57,7 @@ static const char *how_to_change(const struct region_table *table,
 void region_explain_unshareable(struct replication *r, struct span prefix, enum err e, char *detail)
 {
     const struct region_table *table = region_active_table(r);
-    if (e == ERR_REGION_TYPE_KEYS)
-        kv_scan(r->n->machine.kv, prefix, 0, explain_existing_key,
-                &(struct key_search){ prefix, detail });
+    name_refused_key(r, prefix, e, detail);
     if (e == ERR_REGION_LAST_COPY && prefix.len)
         EXPLAIN("the new list needs a region that has the keys: add the new regions first");
     const struct region_prefix_rule *shared = table ? region_get_prefix_rule(table, prefix) : NULL;
@@ -94,23 +113,30 @@ static bool has_left(const struct region_table *table, struct span name)
     return false;
 }
 
+struct span region_find_removed_holder(const struct region_table *table, uint32_t group)
+{
+    for (size_t i = 0; i < table->n_ended; i++) {
+        struct span name = table->ended[i].name;
+        if (table->ended[i].group == group && region_find_index_by_name(table, name) < 0 &&
+            !has_left(table, name))
+            return name;
+    }
+    return SPAN_NONE;
+}
+
 bool region_change_needs_force(struct replication *r, const struct region_change *c, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     if (!table || !table->upgraded || c->kind != REGION_CHANGE_RULE || c->force || !c->n_names)
         return false;
     const struct region_prefix_rule *rule = region_get_prefix_rule(table, c->prefix);
-    for (size_t i = 0; rule && rule->group > 1 && i < table->n_ended; i++) {
-        struct span name = table->ended[i].name;
-        if (table->ended[i].group == rule->group && region_find_index_by_name(table, name) < 0 &&
-            !has_left(table, name)) {
-            EXPLAIN("the removed region %.*s is still on the list of %.*s. Let it rejoin first, or "
-                    "take it off the list with --force",
-                    SPAN_ARG(name), SPAN_ARG(rule->prefix));
-            return true;
-        }
-    }
-    return false;
+    struct span name =
+        rule && rule->group > 1 ? region_find_removed_holder(table, rule->group) : SPAN_NONE;
+    if (name.len)
+        EXPLAIN("the removed region %.*s is still on the list of %.*s. Let it rejoin first, or "
+                "take it off the list with --force",
+                SPAN_ARG(name), SPAN_ARG(rule->prefix));
+    return name.len > 0;
 }
 
 bool region_change_adds_and_removes(struct replication *r, const struct region_change *c,
@@ -265,11 +291,22 @@ static enum err check_home(struct replication *r, const struct region_admin_task
     return here ? check_reachable(r, task->region, &move, detail) : ERR_OK;
 }
 
+static enum err check_failover_mode(struct replication *r, const struct region_admin_task *task)
+{
+    if (r->n->machine.level < MACHINE_LEVEL_0_4)
+        return ERR_LEVEL;
+    bool known =
+        !task->region.len || region_find_index_by_name(region_active_table(r), task->region) >= 0;
+    return known ? ERR_OK : ERR_REGION_UNKNOWN;
+}
+
 static enum err check_task(struct replication *r, const struct region_admin_task *task, bool here,
                            char *detail)
 {
     if (task->kind == REGION_TASK_CHANGE)
         return check_change(r, &task->change, here, detail);
+    if (task->kind == REGION_TASK_FAILOVER_MODE)
+        return check_failover_mode(r, task);
     if (task->kind == REGION_TASK_HOME)
         return check_home(r, task, here, detail);
     if (task->kind == REGION_TASK_DRAIN && !task->force)

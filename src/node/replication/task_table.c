@@ -237,7 +237,10 @@ static void change_confirm(struct replication *r, struct region_admin_task_run *
     if (is_target(r, &t->task.change)) {
         region_task_schedule_next_step(r, t, change_switch);
     } else if (region_current_table_epoch(r) > t->epoch && in_force(r, &t->task.change)) {
-        region_task_schedule_next_step(r, t, region_task_await_all);
+        bool founded =
+            t->task.change.kind == REGION_CHANGE_FOUND && r->n->machine.level >= MACHINE_LEVEL_0_4;
+        region_task_schedule_next_step(
+            r, t, founded ? region_task_store_default_failover : region_task_await_all);
     } else if (regions_proposed_table(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
         region_task_explain_acks(r, t);
         if (t->step == change_confirm)

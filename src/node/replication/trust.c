@@ -82,15 +82,16 @@ static int64_t complete_ms(const struct replication *r, struct span name, uint32
 static int64_t majority_complete_ms(const struct replication *r, uint32_t group)
 {
     const struct region_table *t = region_active_table(r);
+    struct region_failover setting = region_get_failover(r->n);
     int64_t newest_first[REGIONS_MAX] = { NEVER_MS };
     for (size_t i = 0; i < t->n_regions; i++) {
-        int64_t ms = complete_ms(r, t->regions[i].name, group);
+        int64_t ms = setting.voters >> i & 1 ? complete_ms(r, t->regions[i].name, group) : NEVER_MS;
         size_t at = i;
         for (; at > 0 && newest_first[at - 1] < ms; at--)
             newest_first[at] = newest_first[at - 1];
         newest_first[at] = ms;
     }
-    return newest_first[t->n_regions / 2];
+    return newest_first[setting.n_voters / 2];
 }
 
 static void follow_replication(struct replication *r, struct region_key_placement place)

@@ -49,7 +49,8 @@ bool region_peer_has_auth_disabled(const struct replication *r, struct span name
 static bool majority_lost_contact(const struct replication *r, const struct region_table *t,
                                   int place)
 {
-    int64_t seconds = r->n->params.region_failover_seconds;
+    struct region_failover setting = region_get_failover(r->n);
+    int64_t seconds = setting.n_voters < FENCED_REGIONS_MIN ? 0 : failover_own_delay_s(r);
     size_t missing = 1;
     if (seconds && seconds < REGION_AWAY_MS / 1000)
         seconds = REGION_AWAY_MS / 1000;
@@ -57,10 +58,10 @@ static bool majority_lost_contact(const struct replication *r, const struct regi
         return false;
     for (size_t i = 0; i < t->n_regions; i++) {
         const struct remote_region *x = remote_region_find(r, t->regions[i].name);
-        missing += remote_region_is_alive(r, x) && x->epoch == t->epoch &&
-                   x->silences_s[place] >= (uint64_t)seconds;
+        missing += setting.voters >> i & 1 && remote_region_is_alive(r, x) &&
+                   x->epoch == t->epoch && x->silences_s[place] >= (uint64_t)seconds;
     }
-    return missing > t->n_regions / 2;
+    return missing > setting.n_voters / 2;
 }
 
 /* True if this region should take over from a lost home region. The successor is the first eligible

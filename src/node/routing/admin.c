@@ -105,12 +105,20 @@ static struct region_change change_of(const struct region_rest_request *a,
 static struct region_admin_task task_of(const struct call *call)
 {
     static const enum region_task_kind kinds[] = {
-        [REGIONS_ADD] = REGION_TASK_CHANGE,      [REGIONS_REMOVE] = REGION_TASK_CHANGE,
-        [REGIONS_SHARE] = REGION_TASK_CHANGE,    [REGIONS_WITHDRAW] = REGION_TASK_CHANGE,
-        [REGIONS_DRAIN] = REGION_TASK_DRAIN,     [REGIONS_HOME] = REGION_TASK_HOME,
-        [REGIONS_REPAIR] = REGION_TASK_REPAIR,   [REGIONS_REJOIN] = REGION_TASK_REJOIN,
-        [REGIONS_RESTAMP] = REGION_TASK_RESTAMP, [REGIONS_ACCEPT_CLOCK] = REGION_TASK_ACCEPT_CLOCK,
-        [REGIONS_DRILL] = REGION_TASK_DRILL,     [REGIONS_UNSHARE] = REGION_TASK_CHANGE,
+        [REGIONS_ADD] = REGION_TASK_CHANGE,
+        [REGIONS_REMOVE] = REGION_TASK_CHANGE,
+        [REGIONS_SHARE] = REGION_TASK_CHANGE,
+        [REGIONS_WITHDRAW] = REGION_TASK_CHANGE,
+        [REGIONS_DRAIN] = REGION_TASK_DRAIN,
+        [REGIONS_HOME] = REGION_TASK_HOME,
+        [REGIONS_REPAIR] = REGION_TASK_REPAIR,
+        [REGIONS_REJOIN] = REGION_TASK_REJOIN,
+        [REGIONS_RESTAMP] = REGION_TASK_RESTAMP,
+        [REGIONS_ACCEPT_CLOCK] = REGION_TASK_ACCEPT_CLOCK,
+        [REGIONS_DRILL] = REGION_TASK_DRILL,
+        [REGIONS_UNSHARE] = REGION_TASK_CHANGE,
+        [REGIONS_FAILOVER_MODE] = REGION_TASK_FAILOVER_MODE,
+        [REGIONS_MARK] = REGION_TASK_FAILOVER_MODE,
     };
     const struct region_rest_request *a = call->rest->regions;
     return (struct region_admin_task){ .kind = kinds[a->verb],
@@ -120,6 +128,9 @@ static struct region_admin_task task_of(const struct call *call)
                                        .region = a->name,
                                        .force = a->force,
                                        .dry_run = a->dry_run,
+                                       .shard = a->shard,
+                                       .failover_mode = a->failover_mode,
+                                       .failover_s = a->failover_s,
                                        .drill_ms = a->drill_s * 1000,
                                        .timeout_ms = a->wait_ms };
 }
@@ -187,6 +198,15 @@ static struct span changer_of(const struct regions *regions, const struct region
     return self;
 }
 
+/* Returns the home region of a prefix, or this region if the prefix has none. */
+static struct span home_of(const struct regions *regions, struct span prefix)
+{
+    const struct region_prefix_rule *rule =
+        region_get_prefix_rule(regions_current_table(regions), prefix);
+    return rule && rule->kind == REGION_HOME ? regions_get_home_region_status(regions, rule).region
+                                             : regions_local_name(regions);
+}
+
 /* Returns the region that must execute the request. */
 static struct span actor_of(const struct regions *regions, const struct region_rest_request *a)
 {
@@ -200,10 +220,9 @@ static struct span actor_of(const struct regions *regions, const struct region_r
     if (rule &&
         (a->verb == REGIONS_UNSHARE || (a->verb == REGIONS_SHARE && (a->n_list || a->force))))
         return changer_of(regions, rule, a);
-    for (size_t i = 0; a->verb == REGIONS_HOME && i < t->n_rules; i++)
-        if (span_equal(t->rules[i].prefix, a->prefix) && t->rules[i].kind == REGION_HOME)
-            return regions_get_home_region_status(regions, &t->rules[i]).region;
-    return regions_local_name(regions);
+    if (a->verb == REGIONS_FAILOVER_MODE || a->verb == REGIONS_MARK)
+        return home_of(regions, SPAN("confman/"));
+    return a->verb == REGIONS_HOME ? home_of(regions, a->prefix) : regions_local_name(regions);
 }
 
 static void answer_dry_run(struct call *call, bool here)

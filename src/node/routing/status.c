@@ -88,6 +88,22 @@ static void write_alarm(struct jsonw *w, const struct region_alarm *a)
     jsonw_object_end(w);
 }
 
+static void write_failover(struct jsonw *w, const struct region_table *t,
+                           const struct region_status *s)
+{
+    jsonw_put_object(w, "failover");
+    jsonw_put_string(w, "mode", region_failover_mode_name(s->failover.mode));
+    jsonw_put_number_if_set(w, "seconds", s->failover.seconds);
+    jsonw_put_bool(w, "fencing", s->fencing);
+    jsonw_put_bool_if_set(w, "by_option", s->failover_by_option);
+    jsonw_put_array(w, "shards");
+    for (size_t i = 0; s->n_regions && i < t->n_regions; i++)
+        if (!(s->failover.voters >> i & 1))
+            jsonw_text(w, t->regions[i].name);
+    jsonw_array_end(w);
+    jsonw_object_end(w);
+}
+
 static void next_list(struct jsonw *w, const char *name)
 {
     jsonw_array_end(w);
@@ -114,6 +130,7 @@ void regions_respond_with_status_json(struct call *call)
                      kv_count(m->kv, conflicts, kv_prefix_end(conflicts, &call->arena)));
     jsonw_put_number(w, "tombstones", (int64_t)s.tombstones);
     jsonw_put_number(w, "outbox_bytes", (int64_t)s.outbox_bytes);
+    write_failover(w, t, &s);
     jsonw_put_array(w, "regions");
     for (size_t i = 0; i < s.n_regions; i++)
         write_region(w, m->regions, &s.regions[i]);

@@ -4,10 +4,13 @@
  * before cluster version 8 and tokens with a custom ID have a random accessor, which takes a scan
  * to find. */
 #include "node/vault/vault_int.h"
+#include "base/hash.h"
 #include "base/text.h"
 #include "core/account/account.h"
+#include "core/region/table/table.h"
 
-enum { OLD_ACCESSOR_BYTES = BEARER_RANDOM / 3 * 4, SCAN_PAGE = 500 };
+enum { RANDOM_LETTERS = BEARER_RANDOM / 3 * 4, REGION_TAG_LETTERS = 8 };
+enum { OLD_ACCESSOR_BYTES = RANDOM_LETTERS, SCAN_PAGE = 500 };
 
 static struct span token_key(struct vault_work *w, struct span text)
 {
@@ -147,6 +150,30 @@ static bool has_room_for(struct vault_work *w, const struct bearer_token *t)
                       places > 0 ? "this login has too many tokens" : "there are too many tokens");
 }
 
+/* A token that a region issues has this tag after its random letters, so that other regions can
+ * tell it from one of their own that has ended. A region's name would not always fit. */
+static const char *region_tag(struct vault_work *w, struct span region)
+{
+    return VAULT_TEXT(w, "%08x", (unsigned)(hash_bytes_xxh3(region, 0) & UINT32_MAX));
+}
+
+/* Returns the region that issued the token, or NULL if that is this one or cannot be told. */
+static const char *other_issuer(struct vault_work *w, struct span text)
+{
+    const struct region_table *t = regions_current_table(w->node->machine.regions);
+    size_t at = strlen(BEARER_PREFIX) + RANDOM_LETTERS;
+    uint64_t index;
+    if (!t || !bearer_text(text, &text, &index) || text.len != at + REGION_TAG_LETTERS)
+        return NULL;
+    struct span tag = span_from(text, at);
+    if (span_is(tag, region_tag(w, regions_local_name(w->node->machine.regions))))
+        return NULL;
+    for (size_t i = 0; i < t->n_regions; i++)
+        if (span_is(tag, region_tag(w, t->regions[i].name)))
+            return VAULT_TEXT(w, "the region %s", arena_text(w->arena, t->regions[i].name));
+    return "another region";
+}
+
 bool vault_token_store(struct vault_work *w, struct vault_token_ref *h)
 {
     struct bearer_token *t = &h->token;
@@ -161,7 +188,10 @@ bool vault_token_store(struct vault_work *w, struct vault_token_ref *h)
     if (!t->extended && t->parent.len)
         t->path = bearer_path_below(t->parent, w->arena);
     if (!custom) {
-        w->new_token = VAULT_TEXT(w, BEARER_PREFIX "%s.0", random);
+        const struct regions *regions = w->node->machine.regions;
+        const char *tag =
+            regions_current_table(regions) ? region_tag(w, regions_local_name(regions)) : "";
+        w->new_token = VAULT_TEXT(w, BEARER_PREFIX "%s%s.0", random, tag);
         h->text = span_text(w->new_token);
     }
     h->key = token_key(w, h->text);
@@ -425,7 +455,9 @@ bool vault_handle_token_revoke_request(struct vault_work *w)
 {
     struct vault_token_ref h;
     struct span text = span_text(jsonr_get_string(w->in, "token"));
-    const char *how = other_credential(text);
+    const char *how = other_credential(text), *issuer = other_issuer(w, text);
+    if (issuer)
+        how = VAULT_TEXT(w, "this token was issued by %s: revoke it there", issuer);
     if (how && !vault_store_get(w, arena_text(w->arena, token_key(w, text))))
         return VAULT_BAD(w, "%s", how);
     if (!find_target_token(w, &h))

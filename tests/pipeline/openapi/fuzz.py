@@ -31,6 +31,7 @@ MAY_BE_REFUSED = set("""
     createJoinToken revokeJoinToken joinCluster getRegionHealth explainRegionChoice getRegion
     removeRegion getRegionExposure drainRegion drillRegion sharePrefix unsharePrefix moveHome
     failOver recoverRegion
+    setFailoverMode markRegion
     repairRegion rejoinRegion withdrawRegionChange acceptRegionClock restampRegion getConflict
     restoreConflict discardConflict getClusterTrust getClusterCa finishClusterCaRotation unseal
     rewrapSeal exportSeal renewMeshIssuer startRollout pauseRollout resumeRollout approveRollout

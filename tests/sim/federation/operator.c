@@ -92,6 +92,13 @@ void federation_found(void)
     done = done && change_table((struct query){
                        .line = "POST /v1/regions:share",
                        .body = "{\"prefix\":\"shared/\",\"policy\":\"replicated\"}" });
+    /* The default, manual, is rare here, because two homes that both write find more faults. */
+    const char *mode = world_chance(60) ? "unfenced" : world_chance(50) ? "manual" : "automatic";
+    trace("the failover mode is %s", mode);
+    done = done && change_table((struct query){
+                       .line = FORMAT("POST /v1/regions:failover-mode%s",
+                                      strcmp(mode, "automatic") == 0 ? "?seconds=4" : ""),
+                       .body = FORMAT("{\"mode\":\"%s\"}", mode) });
     if (!done || !await_replication(ALL_REGIONS))
         violated("the federation cannot be founded: %s", status_of(0).body);
 }

@@ -32,6 +32,8 @@ static const struct action {
     { ROUTE_REGIONS_ACTION, "POST", "repair", REGIONS_REPAIR, { "region" } },
     { ROUTE_REGIONS_ACTION, "POST", "rejoin", REGIONS_REJOIN, { "region" } },
     { ROUTE_REGIONS_ACTION, "POST", "accept-clock", REGIONS_ACCEPT_CLOCK, { NULL } },
+    { ROUTE_REGIONS_ACTION, "POST", "failover-mode", REGIONS_FAILOVER_MODE, { "mode" } },
+    { ROUTE_REGION, "POST", "mark", REGIONS_MARK, { "kind" } },
     { ROUTE_REGION, "GET, HEAD", "", REGIONS_STATUS, { NULL } },
     { ROUTE_REGION, "PUT", "", REGIONS_ADD, { "peers" } },
     { ROUTE_REGION, "DELETE", "", REGIONS_REMOVE, { NULL } },
@@ -173,6 +175,11 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     const struct region_rest_request *a = r->request;
     if (span_is(name, "region") && a->verb >= REGIONS_CONFLICTS && a->verb <= REGIONS_DISCARD)
         return parse_scope(r, value);
+    if (span_is(name, "seconds") && a->verb == REGIONS_FAILOVER_MODE) {
+        *r->detail = "seconds must be 3 to 31536000";
+        return query_parse_int(value, REGIONS_FAILOVER_MIN_S, REGIONS_FAILOVER_MAX_S,
+                               &r->request->failover_s);
+    }
     if (a->verb == REGIONS_CONFLICTS)
         return parse_conflicts_param(r, name, value);
     return parse_action_param(r, name, value);
@@ -241,6 +248,24 @@ static enum err read_body_fields(const struct request_parser *r, const struct jd
     return ERR_BAD_REQUEST;
 }
 
+static enum err read_failover_fields(const struct request_parser *r, const struct jdoc *body)
+{
+    struct region_rest_request *a = r->request;
+    struct span kind = jdoc_get_text(body, "kind");
+    a->shard = span_is(kind, "shard");
+    a->failover_mode = region_failover_mode_of(jdoc_get_text(body, "mode"));
+    if (a->verb == REGIONS_MARK && !a->shard && !span_is(kind, "region"))
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "/kind: must be shard or region");
+    if (a->verb == REGIONS_FAILOVER_MODE && !a->failover_mode)
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "/mode: must be manual, automatic or unfenced");
+    if (a->failover_s && a->failover_mode != REGION_FAILOVER_AUTOMATIC)
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "seconds is only for the mode automatic");
+    if (!a->failover_s && a->failover_mode == REGION_FAILOVER_AUTOMATIC)
+        a->failover_s = REGIONS_FAILOVER_S;
+    return ERR_OK;
+}
+
 enum err rest_parse_regions_request(const struct http_request *http, struct arena *arena,
                                     struct rest_call *c, const char **detail)
 {
@@ -266,6 +291,8 @@ enum err rest_parse_regions_request(const struct http_request *http, struct aren
         e = change_members(body, action->members, arena, detail);
     if (e == ERR_OK)
         e = read_body_fields(&r, body);
+    if (e == ERR_OK)
+        e = read_failover_fields(&r, body);
     if (e != ERR_OK)
         return e;
     *detail = NULL;

@@ -29,6 +29,8 @@ enum region_verb {
     REGIONS_WITHDRAW,
     REGIONS_ACCEPT_CLOCK,
     REGIONS_RESTAMP,
+    REGIONS_FAILOVER_MODE,
+    REGIONS_MARK,
     REGIONS_FAILOVER, /* this verb and the next are sequences of other requests */
     REGIONS_RECOVER,
 };
@@ -39,6 +41,9 @@ enum {
     REGIONS_WAIT_MAX_MS = 600000,
     REGIONS_DRILL_S = 10,
     REGIONS_DRILL_MAX_S = 300,
+    REGIONS_FAILOVER_S = 60,
+    REGIONS_FAILOVER_MIN_S = 3, /* a region counts as away after that long */
+    REGIONS_FAILOVER_MAX_S = 31536000,
     /* Maximum number of unreplicated writes that the what-if-lost report lists. */
     REGIONS_WRITES_MAX = 100000,
 };
@@ -63,11 +68,13 @@ struct region_rest_request {
     struct span webhook;          /* conflict webhook URL; used by REGIONS_SHARE */
     struct span address, service; /* used by REGIONS_EXPLAIN */
     bool force, dry_run;
+    bool shard; /* used by REGIONS_MARK */
+    enum region_failover_mode failover_mode;
     /* For REGIONS_RESTORE: a precondition, or 0 for none. It is the timestamp (HLC) that an earlier
      * restore of a conflict returned. This restore is refused if the key has changed since that
      * time. */
     int64_t unchanged_since;
-    int64_t limit, wait_ms, drill_s;
+    int64_t limit, wait_ms, drill_s, failover_s;
     struct span after; /* when listing conflicts, the id at which the page starts */
     /* When listing conflicts, the resolution policy to preview. For POLICY_HOME, the `name` field
      * is the home region. */

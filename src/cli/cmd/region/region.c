@@ -73,6 +73,23 @@ static void print_alarm(const json_t *a)
     puts(cell(a, "text"));
 }
 
+static void print_failover(const json_t *f)
+{
+    const json_t *shards = json_object_get(f, "shards");
+    bool fencing = jsonr_get_bool(f, "fencing");
+    printf("failover mode: %s", cell(f, "mode"));
+    if (jsonr_get_integer(f, "seconds"))
+        printf(fencing ? " after %lld s" : " after %lld s, but that needs three regions",
+               jsonr_get_integer(f, "seconds"));
+    if (jsonr_get_bool(f, "by_option"))
+        printf(", but regions with --region-failover-seconds take over");
+    printf("; a home that is cut off %s", fencing ? "stops writing" : "keeps writing");
+    for (size_t i = 0; json_is_string(json_array_get(shards, i)); i++)
+        printf("%s %s", i ? "," : "; shards:",
+               terminal_escape_single_line(json_string_value(json_array_get(shards, i))));
+    putchar('\n');
+}
+
 static void print_status(const json_t *a)
 {
     const json_t *pending = json_object_get(a, "pending");
@@ -89,6 +106,8 @@ static void print_status(const json_t *a)
     printf("\nepoch %lld%s, conflicts: %lld stored in this region\n", jsonr_get_integer(a, "epoch"),
            json_is_true(pending) ? " (a change waits for other regions)" : "",
            jsonr_get_integer(a, "conflicts"));
+    if (json_object_get(a, "failover"))
+        print_failover(json_object_get(a, "failover"));
     if (json_is_false(json_object_get(a, "upgraded")))
         puts("Some features are off until all regions are reachable and have cluster version 12.");
     print_each(a, "alarms", print_alarm);
@@ -407,6 +426,18 @@ static const struct cli_verb region_verbs[] = {
       .text = "change the home region of a prefix; the prefix confman/ contains configs and "
               "secrets",
       .options = { &opt_home_force }, .would = "move the home of prefix $1 to region $2" },
+    { "failover-mode MODE [SECONDS]", VERB_WRITES, .method = "POST",
+      .path = "/v1/regions:failover-mode?seconds=$2", .body = "{mode=$1}", .print = print_done,
+      .patient = true,
+      .text = "set what a home region does when it is cut off. manual: it stops writing; "
+              "automatic: another region also takes over after SECONDS (60); unfenced: it keeps "
+              "writing",
+      .would = "set the failover mode of all regions to $1" },
+    { "mark NAME KIND", VERB_WRITES, .method = "POST", .path = "/v1/regions/$1:mark",
+      .body = "{kind=$2}", .print = print_done, .patient = true,
+      .text = "mark NAME as a shard, which does not count in fencing and failover, or as a region "
+              "again",
+      .would = "mark $1 as a $2" },
     { "what-if-lost NAME", VERB_READS, run_what_if_lost, .method = "GET",
       .path = "/v1/regions/$1:what-if-lost?limit", .print = print_exposure, .expert = true,
       .text = "list acknowledged writes that would be lost if region NAME failed permanently",

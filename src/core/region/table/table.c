@@ -324,3 +324,18 @@ const char *region_merge_policy_name(enum region_merge_policy type)
     };
     return names[type];
 }
+
+const char *region_failover_mode_name(enum region_failover_mode mode)
+{
+    static const char *const names[REGION_FAILOVER_MODES] = { "unset", "unfenced", "manual",
+                                                              "automatic" };
+    return names[mode];
+}
+
+enum region_failover_mode region_failover_mode_of(struct span name)
+{
+    enum region_failover_mode mode = REGION_FAILOVER_AUTOMATIC;
+    while (mode && !span_is(name, region_failover_mode_name(mode)))
+        mode--;
+    return mode;
+}

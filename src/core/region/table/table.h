@@ -276,6 +276,18 @@ struct span region_find_given_up_prefix(const struct regions *r, struct span key
 const char *region_explain_absent_key(const struct regions *r, struct span key,
                                       struct arena *arena);
 
+/* What the regions do about a home region that is cut off from the majority. */
+enum region_failover_mode {
+    REGION_FAILOVER_UNSET,     /* as UNFENCED; the regions were set up before release 0.4 */
+    REGION_FAILOVER_UNFENCED,  /* it keeps writing */
+    REGION_FAILOVER_MANUAL,    /* it stops writing, and an operator moves the home */
+    REGION_FAILOVER_AUTOMATIC, /* it stops writing, and another region takes over */
+    REGION_FAILOVER_MODES
+};
+/* The names are stored. An unknown name gives REGION_FAILOVER_UNSET. */
+const char *region_failover_mode_name(enum region_failover_mode mode);
+enum region_failover_mode region_failover_mode_of(struct span name);
+
 /* ---- applying handovers and takeovers of a prefix's home region ---- */
 
 struct region_record_stamp { /* decides which of two home region moves is newer */

@@ -1,0 +1,150 @@
+"""What regions do without any option: fencing, the shared failover mode, and doctor's findings."""
+import contextlib
+import json
+
+import pytest
+
+from lib.etcd_api import pb
+from lib.regions import PATIENCE, Federation, Region, eventually, request
+
+pytestmark = pytest.mark.cluster
+
+
+def home(region: Region) -> str:
+    return next(p["home"] for p in region.get("regions")["prefixes"] if p["prefix"] == "confman/")
+
+
+def writes(region: Region) -> bool:
+    return region.ask("PUT", "config/pool", dict(value=region.name)).status < 300
+
+
+def failover(region: Region) -> dict:
+    return region.get("regions")["failover"]
+
+
+def alarms(region: Region) -> dict:
+    return {a["kind"]: a["text"] for a in region.get("regions")["alarms"]}
+
+
+def findings(region: Region) -> dict:
+    return {f["title"]: f for f in region.get("doctor")["findings"]}
+
+
+@pytest.mark.check
+def test_a_home_that_is_cut_off_stops_and_doctor_says_so() -> None:
+    with Federation(eu=1, us=1, ap=1) as f:
+        eu, us, _ = f.join(fenced=True)
+        eu.cli("region", "share", "orders/", "home")
+        assert "manual; a home that is cut off stops writing" in us.cli("region", "status")
+        with f.without(eu):
+            eventually(lambda: "fenced" in alarms(eu) and "home_away" in alarms(us))
+            assert eu.ask("PUT", "config/pool", dict(value=1)).json["code"] == "region_fenced"
+            assert "home of confman/, orders/, so" in alarms(us)["home_away"]
+            report = us.cli("doctor", status=1)
+            assert "Writes work" not in report and "confman region failover TO" in report
+            assert home(us) == "eu"
+            us.cli("region", "failover", "us", "--yes")
+            eventually(lambda: writes(us))
+        eu.cli("region", "recover")
+        eventually(lambda: writes(eu))
+        assert eu.get("conflicts?region=*")["items"] == []
+
+
+@pytest.mark.check
+def test_automatic_failover_works_more_than_once() -> None:
+    with Federation(eu=1, us=1, ap=1) as f:
+        eu, us, ap = f.join(fenced=True)
+        ap.cli("region", "failover-mode", "automatic", "3")
+        assert failover(us) == dict(mode="automatic", seconds=3, fencing=True, shards=[])
+        for lost, heir in (eu, us), (us, eu):
+            with f.without(lost):
+                eventually(lambda: home(ap) == heir.name and writes(ap))
+                assert not writes(lost)
+
+
+@pytest.mark.check
+def test_shards_do_not_count() -> None:
+    with Federation(eu=1, us=1, extra=1) as f:
+        eu, us, extra = f.join(fenced=True)
+        us.cli("region", "mark", "extra", "shard")
+        assert "three regions" in us.cli("region", "failover-mode", "automatic", "3")
+        assert failover(extra) == dict(mode="automatic", seconds=3, fencing=False, shards=["extra"])
+        assert "Automatic failover cannot work" in findings(eu)
+        with f.without(eu):
+            eventually(lambda: any(r["silent_ms"] > 6000 for r in us.get("regions")["regions"]))
+            assert writes(eu) and home(us) == "eu"
+        us.cli("region", "mark", "extra", "region")
+        assert failover(eu)["fencing"]
+
+
+@pytest.mark.check
+def test_a_shard_gives_no_majority() -> None:
+    with Federation(eu=1, extra=1, us=1, ap=1) as f:
+        eu, extra, us, ap = f.join(fenced=True)
+        eu.cli("region", "mark", "extra", "shard")
+        eu.cli("region", "failover-mode", "automatic", "3")
+        eu.door.kill()
+        eventually(lambda: home(ap) == "us" and writes(ap))
+        extra.door.kill()   # two of four clusters are left, but two of three regions
+        eventually(lambda: any(r["silent_ms"] > 6000 and r["name"] == "extra"
+                               for r in us.get("regions")["regions"]))
+        assert writes(us)
+
+
+def test_regions_without_the_setting_are_unfenced_and_get_advice() -> None:
+    advice = "A home region that is cut off keeps writing"
+    with Federation(eu=1, us=1, ap=1) as f:
+        eu, us, _ = f.join()
+        assert advice not in findings(us)   # it was chosen
+        with contextlib.closing(eu.door.api()) as api:
+            api.DeleteRange(pb.DeleteRangeRequest(key=b"confman/region-failover"), timeout=PATIENCE)
+        eventually(lambda: failover(us) == dict(mode="unset", fencing=False, shards=[]))
+        assert findings(us)[advice]["severity"] == "advice"
+        us.cli(*findings(us)[advice]["action"].split("run: confman ")[1].split())
+        assert failover(us)["fencing"] and advice not in findings(us)
+
+        for words, cause in ((["failover-mode", "sometimes"], "manual, automatic or unfenced"),
+                             (["failover-mode", "manual", "5"], "only for the mode automatic"),
+                             (["failover-mode", "automatic", "1"], "3 to 31536000"),
+                             (["mark", "us", "shard!"], "shard or region"),
+                             (["mark", "mars", "shard"], "region")):
+            assert cause in us.cli("region", *words, status=1)
+        us.cli("region", "failover-mode", "unfenced", "--dry-run")
+        assert failover(eu) == dict(mode="manual", fencing=True, shards=[])
+
+
+def test_doctor_reports_conflicts_single_copies_and_a_drained_home() -> None:
+    with Federation(eu=1, us=1) as f:
+        eu, us = f.join()
+        eu.cli("region", "share", "own/", "home", "eu")
+        eu.cli("region", "share", "both/", "replicated")
+        assert findings(us)["Only region eu holds own/"]["severity"] == "advice"
+        eventually(lambda: us.ask("PUT", "keys/both/ready", "v").status < 300)
+        with f.without(us):
+            eu.do("PUT", "keys/both/k", "a")
+            us.do("PUT", "keys/both/k", "b")
+        eventually(lambda: "1 conflict between regions" in findings(eu))
+        assert "is healthy" not in eu.cli("doctor", status=1)
+        eu.cli("region", "drain", "eu", "--force")
+        eventually(lambda: not us.get("doctor")["writable"] and not eu.get("doctor")["writable"])
+
+
+def test_refusals_name_the_token_s_region_and_the_leased_key() -> None:
+    def vault(region: Region, action: str, **body: str):
+        return request(region.vault, "POST", "/v1/auth/token/" + action, json.dumps(body))
+
+    with Federation(eu=1, us=1) as f:
+        eu, us = f.join()
+        token = vault(eu, "create-orphan").json["auth"]["client_token"]
+        for action in "revoke", "revoke-orphan":
+            refusal = vault(us, action, token=token)
+            assert refusal.status == 400 and "the region eu" in refusal.json["errors"][0]
+        assert vault(eu, "lookup", token=token).status == 200
+        assert [vault(eu, "revoke", token=token).status for _ in range(2)] == [204, 204]
+        assert vault(eu, "lookup", token=token).status == 403
+
+        with contextlib.closing(eu.door.api()) as api:
+            lease = api.LeaseGrant(pb.LeaseGrantRequest(TTL=600), timeout=PATIENCE).ID
+            api.Put(pb.PutRequest(key=b"jobs/a", value=b"v"), timeout=PATIENCE)
+            api.Put(pb.PutRequest(key=b"jobs/b", value=b"v", lease=lease), timeout=PATIENCE)
+        assert "jobs/b has one" in eu.cli("region", "share", "jobs/", "home", status=1)
