@@ -51,6 +51,8 @@ def lose_and_restore_cluster(test, environment):
         machine.join(token, "--backup-url", URL, "--set", "backup-interval-s=1")
         machine.start()
     wait_until(lambda: asks_for_copy(old[1]), SECONDS, "doctor asks for a copy")
+    with test.assertRaisesRegex(AssertionError, "a member's own key file"):
+        old[1].root("seal", "confirm-copy", old[1].path("seal.key"))
     safe = shutil.copy(old[2].path("seal.key"), site.folder)
     old[1].root("seal", "confirm-copy", safe)
     wait_until(lambda: asks_for_copy(old[2]) is False, SECONDS, "doctor accepts the copy")

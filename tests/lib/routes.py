@@ -185,6 +185,7 @@ REST = [
     *of_rest("CLUSTER_JOIN", "POST", "/v1/cluster/join",
              dict(token="t", csr="c", name="n", host="localhost", peer_port=1), ANY),
     *of_rest("SNAPSHOT", "GET", "/v1/snapshot", None, ROOT_ONLY),
+    *of_rest("SNAPSHOT_UPLOAD", "POST", "/v1/snapshot:upload", None, ROOT_ONLY),
     *of_rest("QUOTAS", "GET HEAD", "/v1/quotas", None, ROOT_ONLY),
     *of_rest("QUOTA_PREFIX", "PUT", "/v1/quotas/prefix/{t}", dict(max_keys=9), ROOT_ONLY),
     *of_rest("QUOTA_PREFIX", "DELETE", "/v1/quotas/prefix/{t}", None, ROOT_ONLY,

@@ -264,6 +264,7 @@ region restamp
 region rejoin
 region add eu
 snapshot save backup
+snapshot upload
 seal status
 seal rotate
 seal rewrap

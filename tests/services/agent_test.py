@@ -123,6 +123,9 @@ while os.path.exists(sys.argv[1]):
                 ("a.json", '{"service": {\n"name": "a",\n"prot": 1}}', ':3: unknown field "prot"'),
                 ("a.json", '{\n"service": {"name": "a"},\n}', ":3: "),
                 ("a.json", '{\n\n"retry_join": []}', ':3: "retry_join" is not supported'),
+                ("a.json", '{"acl": {}}', ':1: "acl" is not supported: the files may have only '
+                 "service, services, check and checks, and the agent's settings are options. "
+                 "Give acl.tokens.default with --default-token-file"),
                 ("a.json", '{"services": [{"name": "a"},\n{"name": "a"}]}', ':2: the ID "a"'),
                 ("a.hcl", 'service {\n name = "a"\n}\nservice {\n name = "b"\n connect {\n'
                  '  sidecar_service {}\n }\n}', ":6: Invalid Connect"),
@@ -363,13 +366,16 @@ class HostTest(AgentTest):
         for name in ("dead", "slow", "well"):
             agent.must("PUT", "agent/service/register", {**TTL_SERVICE, "Name": name})
         for update in ("fail/service:well", "pass/service:well", "fail/service:shop",
-                       "fail/service:dead", "warn/service:slow"):
+                       "fail/service:dead", "warn/service:slow?note=disk%20full%0A9%25"):
             agent.must("PUT", "agent/check/" + update)
         for stop in (signal.SIGKILL, signal.SIGTERM):
             agent.stop(stop)
             agent.start()
             self.wait_for_checks({"service:shop": "critical", "service:dead": "critical",
                                   "service:slow": "warning", "service:well": "passing"})
+            checks = agent.must("GET", "agent/checks")
+            self.assertEqual([checks["service:" + name]["Output"] for name in ("slow", "well")],
+                             ["disk full\n9%", ""])
 
 
 class MaintenanceTest(AgentTest):

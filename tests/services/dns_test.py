@@ -487,6 +487,20 @@ class Rights(unittest.TestCase):
                 self.assertEqual(ask(port, "web.svc").rcode(),
                                  dns.rcode.REFUSED if disabled else dns.rcode.NXDOMAIN)
 
+    def test_the_doctor_gives_the_commands_for_a_missing_user(self):
+        for user in "service:dns", "resolver":
+            port = free_both()
+            with Node(args=["--listen-dns", "%s:%d" % (HOST, port), "--dns-user", user]) as node:
+                enable_auth(node)
+                root = ("--user", "root:secret")
+                report = node.cli.expect(1, "doctor", "--json", *root).stdout
+                action, = (f["action"] for f in json.loads(report)["findings"]
+                           if "DNS refuses all queries" in f["title"])
+                for command in action.removeprefix("Run: ").split(" && "):
+                    node.cli.must(*command.split()[1:], *root)
+                self.assertEqual(ask(port, "web.svc").rcode(), dns.rcode.NXDOMAIN)
+                self.assertNotIn("DNS", node.cli.must("doctor", *root))
+
 
 UNBOUND = """server:
   interface: 127.0.0.1

@@ -12,7 +12,7 @@ class Remove(unittest.TestCase):
         for port, (name, tag) in enumerate([*others, ("east:web:2", "sync-east")], 1):
             node.rest.post("register", {"service": "web", "id": name, "port": port, "ttl_s": 0,
                                         "tags": [tag], "ns": "shop"})
-        self.assertEqual(node.cli.must("sync", "remove", "east"), "")
+        self.assertIn("no sync named east", node.cli.expect(1, "sync", "remove", "east").stderr)
         self.assertEqual(node.cli.must("sync", "remove", "east", "--ns", "shop"),
                          "web: 0 registered, 1 removed\n")
         self.assertEqual([i["port"] for i in node.rest.get("services/web?ns=shop")], [1, 2, 3])

@@ -162,6 +162,27 @@ class UploadTest(UploadCase):
 @confman_only
 @pytest.mark.check
 class SlowUploadTest(UploadCase):
+    def test_any_member_uploads_on_request(self):
+        with Cluster(3, args=self.args) as cluster:
+            leader, follower = cluster.leader(), cluster.followers()[0]
+            wait_until(lambda: self.s3.objects, SECONDS, "the scheduled upload")
+            ask(leader, "secret", "put", "db", "password=hunter2")
+            name = json.loads(ask(follower, "snapshot", "upload", "--json"))["bucket_file"]
+            self.assertIn("secret_versions   1",
+                          confman("snapshot", "verify", URL + name, "--seal-key", self.key))
+            self.fails(KEY_MISSING, "is encrypted", "snapshot", "status", URL + name)
+            self.s3.refuses = lambda method, query: error(404, "NoSuchBucket")
+            self.fails(1, "NoSuchBucket", "snapshot", "upload", "--endpoint", leader.endpoint)
+            for member in leader, follower:
+                self.assertRegex(attempt("doctor", "--json", "--endpoint", member.endpoint).stdout,
+                                 "backup-url: .*NoSuchBucket.*last good backup there is .* old")
+            self.s3.refuses = lambda method, query: None
+            self.assertIn("uploaded confman-", ask(leader, "snapshot", "upload"))
+            self.assertNotIn("The backup is overdue", findings(follower))
+        self.fails(2, "confman snapshot upload", "snapshot", "save", URL + "manual.snap")
+        with Node() as node:
+            self.fails(1, "neither backup-url", "snapshot", "upload", "--endpoint", node.endpoint)
+
     def test_unencrypted_by_choice(self):
         with Node(args=["--backup-url", URL, "--backup-unencrypted"]) as node:
             wait_until(lambda: node.rest.metric(UPLOADS), SECONDS, "an upload")

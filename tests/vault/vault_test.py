@@ -172,6 +172,7 @@ class KvTest(unittest.TestCase):
         self.assertFalse(self.client.sys.is_sealed())
         self.assertTrue(self.client.sys.read_health_status(method="GET")["initialized"])
         self.assertTrue(self.client.sys.read_leader_status()["is_self"])
+        self.assertEqual(self.client.sys.read_leader_status()["leader_address"], self.client.url)
         self.assertTrue(self.client.is_authenticated())
         self.assertEqual(self.client.lookup_token()["data"]["policies"], ["root"])
         a = self.node.vault_api.ask("GET", "sys/internal/ui/mounts/secret/app/db")

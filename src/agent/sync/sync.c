@@ -34,7 +34,7 @@ struct sync {
     json_t *refused; /* the services whose refusal has been reported */
     json_t *own_id;  /* the full ID of the sync's own instance, once a comparison has found it */
     int64_t compare_ms, retry_ms, delay_ms, heartbeat_ms;
-    bool denied;
+    bool denied, changed;
     bool confirmed; /* by the source, since the last heartbeat */
 };
 
@@ -276,6 +276,7 @@ static int write_service(struct sync *s, const char *service)
     if (status == EXIT_DONE && added + json_array_size(removals)) {
         printf("%s: %zu registered, %zu removed\n", service, added, json_array_size(removals));
         fflush(stdout);
+        s->changed = true;
     }
     json_decref(additions);
     json_decref(removals);
@@ -389,7 +390,13 @@ int sync_run_remove(const struct options *o, struct arena *arena)
     s->wanted = json_object();
     json_object_set_new(s->written, CATALOG_SYNC_SERVICE, json_null()); /* It may be hidden. */
     enum sync_state state = sync_step(s);
+    bool found = s->changed;
     sync_close(s);
+    if (state == SYNC_EQUAL && !found)
+        return cli_error(EXIT_REFUSED,
+                         "sync remove: no sync named %s has instances in this namespace; check "
+                         "the name and --ns",
+                         o->args[1]);
     return state == SYNC_EQUAL     ? EXIT_DONE
            : state == SYNC_WAITING ? EXIT_UNREACHABLE
                                    : EXIT_REFUSED;

@@ -376,8 +376,11 @@ static bool add_setting(struct source *s, const struct jdoc *field)
         return consul_reject_request(
             &s->r, 400,
             "\"%.*s\" is not supported: the files may have only service, services, "
-            "check and checks, and the agent's settings are options",
-            SPAN_ARG(field->name));
+            "check and checks, and the agent's settings are options%s",
+            SPAN_ARG(field->name),
+            is_named(field, "acl", NULL) ? ". Give acl.tokens.default with --default-token-file, "
+                                           "and acl.tokens.agent with --token-file"
+                                         : "");
     for (uint32_t i = 0; ok && i < count_of(field); i++) {
         const struct jdoc *v = item_of(field, i);
         ok = services ? add_service(s, v)

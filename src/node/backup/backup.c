@@ -11,11 +11,14 @@
 #include <errno.h>
 #include <stdio.h>
 #include <unistd.h>
+#include "api/http/http.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "io/file/file.h"
 #include "node/backup/folder.h"
 #include "node/backup/upload.h"
 #include "node/call/download.h"
+#include "node/call/pipeline.h"
 #include "io/thread/thread.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"
@@ -39,6 +42,10 @@ struct schedule {
     bool was_blocked; /* the last attempt failed because of why_blocked */
     bool outdated;    /* the seal key has been replaced since the newest upload */
     bool skipped;     /* the last attempt failed for lack of space */
+    /* An operator has asked for the next attempt, or for the running one. Such an attempt uploads
+     * even if no backup is due, and on a follower too. */
+    bool requested, serves_request;
+    char failure[STORAGE_WHY_MAX]; /* why the last attempt failed */
     /* The read barrier that must complete before the due backup can start, or 0 if none. */
     uint64_t barrier;
     /* Arguments and results of the running job. */
@@ -57,6 +64,7 @@ struct backups {
     struct schedule schedules[3];
     size_t n;
     struct schedule *awaits_checkpoint; /* one at a time; may be NULL */
+    struct call_request *request;       /* waits for its uploads; may be NULL */
     atomic_bool folder_is_remote;
 };
 
@@ -88,6 +96,10 @@ static void finish_attempt(struct schedule *b)
     if (b->failed)
         slog(SLOG_ERROR, "the backup failed and will be retried", "check=%s error=%s", b->setting,
              slog_quote(b->folder.why));
+    snprintf(b->failure, sizeof(b->failure), "%s", b->failed ? b->folder.why : "");
+    b->serves_request = false;
+    if (n->state.backups->request)
+        call_resume(n->state.backups->request);
 }
 
 static void fail_attempt(struct schedule *b, const char *why)
@@ -238,7 +250,8 @@ static void scan_done(struct job *job)
     struct schedule *b = (struct schedule *)job;
     log_deletions(b);
     b->newest_s = b->found_s;
-    if (b->err == ERR_OK && (b->outdated || b->now_s - b->newest_s >= b->interval_s)) {
+    bool due = b->serves_request || b->outdated || b->now_s - b->newest_s >= b->interval_s;
+    if (b->err == ERR_OK && due) {
         b->barrier = read_barrier_begin(b->node);
         node_schedule_immediate_loop_iteration(b->node);
     } else {
@@ -253,7 +266,7 @@ static void begin_when_current(struct schedule *b)
 {
     struct node *n = b->node;
     CHECK(b->busy);
-    if (!replica_is_leader(n)) {
+    if (!replica_is_leader(n) && !b->serves_request) {
         b->barrier = 0;
         b->busy = false;
     } else if (!n->state.backups->awaits_checkpoint && read_barrier_has_passed(n, b->barrier)) {
@@ -323,11 +336,13 @@ static void tick_schedule(struct schedule *b)
     }
     /* Do not back up a new region that is still waiting for its data. The empty backup would
      * postpone the next one by a whole interval. */
-    bool scans = replica_is_caught_up_leader(n) && !cluster_awaits_region(n) &&
-                 loop_now_ms(n->loop) >= b->look_ms && may_be_due(b, now_s);
+    bool scans = b->requested || (replica_is_caught_up_leader(n) && !cluster_awaits_region(n) &&
+                                  loop_now_ms(n->loop) >= b->look_ms && may_be_due(b, now_s));
     if (!scans && (!b->folder.dir || file_free_bytes(n->params.data_dir) >= member_bytes))
         return;
     b->busy = true;
+    b->serves_request = b->requested;
+    b->requested = false;
     b->began_ms = loop_now_ms(n->loop);
     b->now_s = now_s;
     b->upload.name = (struct backup_name){ series_of(n), now_s };
@@ -351,6 +366,91 @@ static void on_tick(struct node *n)
     for (size_t i = 0; all && i < all->n && !n->state.stopping; i++)
         if (!all->schedules[i].busy)
             tick_schedule(&all->schedules[i]);
+}
+
+/* ---- an upload on request ---- */
+
+static void refuse_upload(struct call_request *request, const char *detail)
+{
+    request->context = arena_text(&request->call->arena, span_text(detail));
+    call_refuse(request, ERR_BACKUP_FAILED);
+}
+
+static void answer_upload(struct call_request *request, const struct backups *all)
+{
+    struct call *call = request->call;
+    struct http_answer answer;
+    char name[BACKUP_NAME_BYTES];
+    struct jsonw *w = http_begin_json_response(&call->arena);
+    for (const struct schedule *b = all->schedules; b < all->schedules + all->n; b++) {
+        if (b->folder.dir)
+            continue;
+        backup_name_format((struct backup_name){ series_of(b->node), b->newest_s }, BACKUP_SUFFIX,
+                           name);
+        jsonw_put_string(w, b->upload.url ? "bucket_file" : "command_file", name);
+    }
+    http_finish_json_response(w, 200, &call->arena, &answer);
+    call_audit_no_op_write(request);
+    call_detach_request_without_response(request);
+    call_answer_http(call, &answer);
+}
+
+static void run_upload(struct call_request *request)
+{
+    struct backups *all = request->call->node->state.backups;
+    const struct schedule *failed = NULL;
+    bool waits = false;
+    if (!all || !uploads(&request->call->node->params)) {
+        refuse_upload(request, !node_is_copy(request->call->node)
+                                   ? "this member has neither backup-url nor backup-command"
+                                   : "a test copy uploads nothing");
+        return;
+    }
+    if (all->request && all->request != request) {
+        refuse_upload(request, "another upload was requested, and has not finished");
+        return;
+    }
+    for (struct schedule *b = all->schedules; b < all->schedules + all->n; b++) {
+        b->requested = b->requested || (!all->request && !b->folder.dir);
+        waits = waits || b->requested || b->serves_request;
+        failed = b->failed && !b->folder.dir ? b : failed;
+    }
+    all->request = request;
+    if (waits)
+        call_suspend(request, 0);
+    else if (failed)
+        refuse_upload(request, arena_format(&request->call->arena, "%s: %s", failed->setting,
+                                            failed->failure));
+    else
+        answer_upload(request, all);
+}
+
+static void upload_refused(struct call_request *request, enum err e)
+{
+    call_detach_request_without_response(request);
+    call_refuse_http(request->call, e, request->context);
+}
+
+static void upload_gone(struct call_request *request)
+{
+    struct backups *all = request->call->node->state.backups;
+    if (all && all->request == request)
+        all->request = NULL;
+}
+
+void backups_handle_rest(struct call *call)
+{
+    static const struct call_ops ops = { .run = run_upload,
+                                         .refused = upload_refused,
+                                         .gone = upload_gone };
+    static const struct call_resource root = { .verb = CALL_ADMIN };
+    struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
+    *request = (struct call_request){ .ops = &ops,
+                                      .resources = &root,
+                                      .n_resources = 1,
+                                      .consistency = CALL_STRICT,
+                                      .writes = true };
+    call_submit(call, request);
 }
 
 /* ---- the overdue alarm ---- */
@@ -389,6 +489,20 @@ static void health(struct node *n, struct buf *out)
         if (is_overdue(&all->schedules[i]))
             buf_format(out, "backup: overdue; check %s and this member's log\n",
                        all->schedules[i].setting);
+}
+
+struct span backups_explain_overdue(const struct node *n, struct arena *arena, int64_t *newest_s)
+{
+    const struct backups *all = n->state.backups;
+    for (size_t i = 0; all && i < all->n; i++) {
+        const struct schedule *b = &all->schedules[i];
+        if (!is_overdue(b))
+            continue;
+        *newest_s = b->newest_s;
+        return arena_format_span(arena, "%s: %s", b->setting,
+                                 b->failed ? b->failure : "the backup has not finished");
+    }
+    return SPAN("");
 }
 
 bool backups_leave_member(const struct node *n)
@@ -469,6 +583,7 @@ static void close_backups(struct node *n)
         buf_close(&all->schedules[i].header);
     if (all)
         mem_free(&n->alloc, all, sizeof(*all));
+    n->state.backups = NULL;
 }
 
 const struct subsystem backups_subsystem = { .name = "backups",

@@ -5,6 +5,8 @@
 #include "base/err.h"
 #include "base/span.h"
 
+struct arena;
+struct call;
 struct node;
 struct subsystem;
 
@@ -12,6 +14,11 @@ extern const struct subsystem backups_subsystem; /* must be listed after connect
 
 /* True if this member sends its backups to another machine, or writes them to a network mount. */
 bool backups_leave_member(const struct node *n);
+/* Returns "SETTING: REASON" for a destination whose backup is overdue, or "". Sets *newest_s to the
+ * time of its newest backup, or to 0 if none is known. */
+struct span backups_explain_overdue(const struct node *n, struct arena *arena, int64_t *newest_s);
+/* POST /v1/snapshot:upload: this member uploads a backup now, and answers with the result. */
+void backups_handle_rest(struct call *call);
 
 /* ---- input.c: for commands that run without a server ---- */
 

@@ -30,6 +30,11 @@ static bool has_user(struct node *n)
     return user.len && auth_who(n->machine.auth, user) && !user_is_disabled(n, user);
 }
 
+bool dns_lacks_user(struct node *n)
+{
+    return n->params.listen_dns[0] && auth_enabled(n->machine.auth) && !has_user(n);
+}
+
 static bool exceeds_rate_limit(struct node *n)
 {
     return n->params.rate_limit_dns && !call_admit_user(n, span_text(n->params.dns_user));

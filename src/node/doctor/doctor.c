@@ -12,6 +12,7 @@
 #include "core/keys/keys.h"
 #include "io/x509/x509.h"
 #include "node/call/pipeline.h"
+#include "node/dns/dns.h"
 #include "node/doctor/facts.h"
 #include "node/enroll/enroll.h"
 #include "node/replication/replication.h"
@@ -77,6 +78,11 @@ static void send_facts(struct node *n, uint64_t to, uint64_t id)
     if (peers_protocol_version(n, to) >= peer_since(PEER_BACKUPS_LEAVE) && backups_leave_member(n))
         peers_send(n, to,
                    &(struct peer_frame){ .type = PEER_BACKUPS_LEAVE, .backups_leave.id = id });
+    struct peer_frame backup = { .type = PEER_BACKUP_FAULT, .backup_fault.id = id };
+    backup.backup_fault.why = backups_explain_overdue(n, &n->turn, &backup.backup_fault.newest_s);
+    if (peers_protocol_version(n, to) >= peer_since(PEER_BACKUP_FAULT) &&
+        backup.backup_fault.why.len)
+        peers_send(n, to, &backup);
     if ((fault.tls_fault.reload || fault.tls_fault.renewal) &&
         peers_protocol_version(n, to) >= peer_since(PEER_TLS_FAULT))
         peers_send(n, to, &fault);
@@ -137,9 +143,19 @@ static void add_flags(struct survey *s, uint64_t from, const struct peer_frame *
             m->tls_fault = f->tls_fault;
         else if (f->type == PEER_SEAL_FAULT)
             m->bad_seal_file = true;
+        else if (f->type == PEER_BACKUP_FAULT)
+            m->backup_fault = (struct peer_backup_fault){ .why = arena_copy(&s->request.call->arena,
+                                                                            f->backup_fault.why),
+                                                          .newest_s = f->backup_fault.newest_s };
         else
             m->backups_leave = true;
     }
+}
+
+static bool is_doctor_frame(enum peer_type t)
+{
+    return t == PEER_BACKUPS_LEAVE || t == PEER_BACKUP_FAULT || t == PEER_SEAL_FAULT ||
+           t == PEER_TLS_FAULT || t == PEER_FACTS_ASK || t == PEER_REGION_ALARM || t == PEER_FACTS;
 }
 
 static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
@@ -157,9 +173,9 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
         add_flags(s, from, f);
     else if (f->type == PEER_BACKUPS_LEAVE && (s = find_survey(n, f->backups_leave.id)) != NULL)
         add_flags(s, from, f);
-    return f->type == PEER_BACKUPS_LEAVE || f->type == PEER_SEAL_FAULT ||
-           f->type == PEER_TLS_FAULT || f->type == PEER_FACTS_ASK || f->type == PEER_REGION_ALARM ||
-           f->type == PEER_FACTS;
+    else if (f->type == PEER_BACKUP_FAULT && (s = find_survey(n, f->backup_fault.id)) != NULL)
+        add_flags(s, from, f);
+    return is_doctor_frame(f->type);
 }
 
 static void finish_waiting(void *context)
@@ -422,6 +438,11 @@ static void respond(struct survey *s)
     struct http_answer answer;
     doctor_collect_facts(n, &n->state.doctor->history, &self->facts, &self->tls_fault);
     self->backups_leave = backups_leave_member(n);
+    self->backup_fault.why = backups_explain_overdue(n, &n->turn, &self->backup_fault.newest_s);
+    /* The reason can quote the output of backup-command, so only root gets it. */
+    if (!call_may_access_list_item(&s->request, (struct call_resource){ .verb = CALL_ADMIN }))
+        for (size_t i = 0; i < c->n_members; i++)
+            c->members[i].backup_fault.why = SPAN("");
     self->bad_seal_file = seal_has_bad_key_file(n);
     self->reported = true;
     self->state = DOCTOR_UP;
@@ -436,6 +457,7 @@ static void respond(struct survey *s)
     c->clock = replica_clock_state(n);
     c->revision = kv_revision(n->machine.kv);
     c->auth_enabled = s->request.auth_enabled;
+    c->unusable_dns_user = dns_lacks_user(n) ? n->params.dns_user : NULL;
     c->copy = node_is_copy(n);
     c->forced = n->params.force_new_cluster;
     c->alarms = &n->machine.alarms;

@@ -618,6 +618,40 @@ static void check_settings(struct doctor_report *r)
             "user root and run: confman auth enable";
 }
 
+static void check_dns_user(struct doctor_report *r)
+{
+    const char *user = r->cluster->unusable_dns_user;
+    if (user && !user[0])
+        add(r, DOCTOR_AUTHENTICATION, DOCTOR_ADVICE, NULL,
+            "DNS refuses all queries, because dns-user is not set")
+            ->action = "With authentication, queries run as that user. See docs/services/dns.md.";
+    else if (user)
+        add(r, DOCTOR_AUTHENTICATION, DOCTOR_WARNING, NULL,
+            "DNS refuses all queries, because its dns-user %s is missing or disabled", user)
+            ->action = arena_format(
+            r->arena, "Run: confman role grant dns --services default --verbs read && confman %s",
+            span_starts(span_text(user), SPAN("service:"))
+                ? arena_format(r->arena, "service-account set %s --roles dns --disabled=false",
+                               user + strlen("service:"))
+                : arena_format(r->arena,
+                               "user add %s --no-password && confman user grant-role %s dns", user,
+                               user));
+}
+
+static const char *explain_overdue(struct doctor_report *r, const struct doctor_member *leader)
+{
+    const struct peer_backup_fault *f = &leader->backup_fault;
+    int64_t age_s = leader->facts.wall_ms / 1000 - (f->newest_s > 0 ? f->newest_s : 0);
+    if (!f->why.len)
+        return arena_format(r->arena, "The log of %s says why. It is retried every minute.",
+                            leader->name);
+    return arena_format(r->arena, "%.*s. %s. It is retried every minute.", SPAN_ARG(f->why),
+                        f->newest_s <= 0 || age_s < 0
+                            ? "No earlier backup is known there"
+                            : arena_format(r->arena, "The last good backup there is %s old",
+                                           format_duration(r, age_s * 1000)));
+}
+
 /* Uses the backup times that all members report. Only the leader writes backups, so each member
  * knows only the backups that it saw while it was the leader. */
 static void check_backups(struct doctor_report *r)
@@ -637,12 +671,7 @@ static void check_backups(struct doctor_report *r)
     }
     if (known && leader->facts.backup_overdue)
         add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader, "The backup is overdue")->action =
-            arena_format(r->arena,
-                         leader->backups_leave ? "The log of %s says why the backup or its upload "
-                                                 "failed. It is retried every minute."
-                                               : "Check --backup-dir and the free disk space on "
-                                                 "%s. Its log says why the backup failed.",
-                         leader->name);
+            explain_overdue(r, leader);
     else if (any && known && !has_backups(&leader->facts))
         add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader,
             "No backups are written, because the leader %s has no backup directory", leader->name)
@@ -868,6 +897,7 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
     check_clock_trust(out);
     check_versions(out);
     check_settings(out);
+    check_dns_user(out);
     check_recovery(out);
     if (!c->copy) {
         check_backups(out);

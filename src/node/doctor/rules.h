@@ -64,6 +64,8 @@ struct doctor_member {
     struct peer_tls_fault tls_fault;
     bool bad_seal_file;
     bool backups_leave; /* its scheduled backups go to another machine */
+    struct peer_backup_fault
+        backup_fault; /* `why` is empty if unknown, or hidden from the caller */
     /* The member's clock minus the local clock, and the maximum error of that measurement. */
     int64_t clock_offset_ms, clock_error_ms;
 };
@@ -109,6 +111,8 @@ struct doctor_cluster {
      * them, that certificate is assumed to be that CA's. */
     int64_t ca_end_s, former_ca_end_s;
     bool auth_enabled;
+    /* The local member's --dns-user, if DNS refuses all queries because of it; else NULL. */
+    const char *unusable_dns_user;
     /* Whether the cluster CA, which `confman init` creates, exists, and whether it is being
      * rotated. */
     bool has_ca, ca_rotating;

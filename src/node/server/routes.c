@@ -14,6 +14,7 @@
 #include "node/rollout/rollout.h"
 #include "node/routing/routing.h"
 #include "node/search/search.h"
+#include "node/backup/backup.h"
 #include "node/database/database.h"
 #include "node/secrets/secrets.h"
 #include "node/streams/streams.h"
@@ -41,6 +42,7 @@ static const struct rest_handler
     on_audit       = { .start = call_send_rest_to_store, .replied = audit_log_run_search },
     on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },
     on_projects    = { .start = projects_handle_rest },
+    on_backups     = { .start = backups_handle_rest },
     on_batches     = { .start = batches_handle_rest },
     on_databases   = { .start = databases_handle_rest },
     on_directories = { .start = directories_handle_rest },

@@ -1,6 +1,7 @@
 /* Handlers for sys/: the seal, cluster status and tools. */
 #include "base/number.h"
 #include "base/version.h"
+#include "io/tcp/tcp.h"
 #include "node/replication/replication.h"
 #include "node/vault/vault_int.h"
 
@@ -138,14 +139,30 @@ bool vault_handle_key_status_request(struct vault_work *w)
                                         "install_time", vault_format_time(w, newest->created_ms)));
 }
 
+/* Members publish only their REST address, so this assumes that they all serve Vault's API on the
+ * same port. On one host they cannot, and the address is then this member's, which serves too. */
+static json_t *api_address(struct vault_work *w, struct span client_urls)
+{
+    struct span own = span_text(w->node->params.vault_listen);
+    struct span listen = span_cut(&own, ',');
+    struct tcp_address member, vault;
+    bool tls = false;
+    if (tcp_parse(arena_text(w->arena, span_cut(&client_urls, ',')), &member, &tls) != ERR_OK ||
+        tcp_parse(arena_text(w->arena, listen), &vault, NULL) != ERR_OK || !member.port[0] ||
+        !vault.port[0])
+        return json_string("");
+    tls = span_starts(listen, SPAN("https://")) || (tls && !span_starts(listen, SPAN("http://")));
+    return json_sprintf(strchr(member.host, ':') ? "%s://[%s]:%s" : "%s://%s:%s",
+                        tls ? "https" : "http", member.host, vault.port);
+}
+
 bool vault_handle_leader_request(struct vault_work *w)
 {
     const struct member *leader = cluster_find_member(w->node, replica_leader_id(w->node));
     w->out.bare = true;
     return vault_respond_data(
         w, json_pack("{sbsbsosssb}", "ha_enabled", 1, "is_self", replica_is_leader(w->node),
-                     "leader_address",
-                     vault_json_string_from_span(leader ? leader->info.client_url : SPAN_NONE),
+                     "leader_address", api_address(w, leader ? leader->info.client_url : SPAN("")),
                      "leader_cluster_address", "", "performance_standby", 0));
 }
 
@@ -158,7 +175,7 @@ bool vault_handle_ha_status_request(struct vault_work *w)
         json_array_append_new(
             nodes,
             json_pack("{sosososbsnss}", "hostname", vault_json_string_from_span(m->name),
-                      "api_address", vault_json_string_from_span(m->client_url), "cluster_address",
+                      "api_address", api_address(w, m->client_url), "cluster_address",
                       vault_json_string_from_span(m->peer_url), "active_node",
                       cluster->members[i].id == replica_leader_id(w->node), "last_echo", "version",
                       cluster->members[i].id == w->node->header.member_id ? VERSION : ""));

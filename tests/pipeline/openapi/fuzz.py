@@ -23,10 +23,10 @@ REMOVED = {"checks", "webhook", "wait_ms"}
 # The 5xx errors that a healthy server returns on purpose.
 EXPECTED = {("getRegionHealth", "unhealthy")}
 # Their examples need what the samples lack: regions, TLS, an issuer, clients, a real proof, a
-# database, or another state of the seal or of a rollout.
+# database, a bucket, or another state of the seal or of a rollout.
 MAY_BE_REFUSED = set("""
     sendToStream deleteSink resumeBatch startOidcLogin finishOidcLogin startOidcLogout logIn
-    confirmSealCopy
+    confirmSealCopy uploadSnapshot
     backChannelLogout initSeal importSeal initMesh issueCertificate cancelMemberChange
     createJoinToken revokeJoinToken joinCluster getRegionHealth explainRegionChoice getRegion
     removeRegion getRegionExposure drainRegion drillRegion sharePrefix unsharePrefix moveHome

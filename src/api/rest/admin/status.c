@@ -20,6 +20,14 @@ enum err rest_parse_snapshot_request(const struct http_request *http, struct are
     return e;
 }
 
+enum err rest_parse_upload_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
+{
+    (void)arena, (void)c;
+    *detail = "this route has no parameters and no body";
+    return http->query.len || http->body.len ? ERR_BAD_REQUEST : ERR_OK;
+}
+
 enum err rest_parse_cluster_request(const struct http_request *http, struct arena *arena,
                                     struct rest_call *c, const char **detail)
 {

@@ -13,6 +13,7 @@
 #include "cli/options.h"
 #include "cli/output.h"
 #include "io/file/file.h"
+#include "wire/json/json.h"
 
 enum {
     PATH_BYTES = 512,
@@ -263,12 +264,23 @@ static int save_to_file(const struct options *o, struct arena *arena)
     if (strcmp(o->args[1], "-") == 0)
         return cli_error(EXIT_USAGE, "snapshot save cannot write to standard output; name a "
                                      "file (./- for a file named -)");
+    if (span_starts(span_text(o->args[1]), SPAN("s3://")))
+        return cli_error(EXIT_USAGE, "snapshot save writes a local file. To send a backup to the "
+                                     "cluster's backup-url now, run: confman snapshot upload");
     int status = cli_confirm_file_overwrite(o, o->args[1], "a backup", is_backup);
     if (status == EXIT_DONE)
         status = save_as(o, o->args[1]);
     if (status == EXIT_DONE && option_flag(o, "etcd"))
         fprintf(stderr, "warning: etcd's format " DATABASE_LACKS "\n");
     return status;
+}
+
+static void print_upload(const json_t *answer)
+{
+    if (json_object_get(answer, "bucket_file"))
+        printf("uploaded %s to backup-url\n", jsonr_get_string(answer, "bucket_file"));
+    if (json_object_get(answer, "command_file"))
+        printf("uploaded %s with backup-command\n", jsonr_get_string(answer, "command_file"));
 }
 
 /* ---- confman snapshot ---- */
@@ -307,6 +319,10 @@ static const struct cli_verb snapshot_verbs[] = {
     { "save FILE", VERB_READS, save_to_file,
       .text = "save a backup of the whole store at one revision", .options = { &opt_etcd },
       .confirms = true },
+    { "upload", VERB_WRITES, .method = "POST", .path = "/v1/snapshot:upload", .print = print_upload,
+      .text = "send a backup to the cluster's backup-url and backup-command now, like a scheduled "
+              "one, and wait for the result",
+      .would = "upload a backup", .patient = true },
     { "status FILE", VERB_READS, run_offline, .text = "describe a backup, and verify its checksums",
       .options = { &opt_seal_key, &opt_share_file } },
     { "list URL", VERB_READS, run_offline,

@@ -1,5 +1,9 @@
 /* `confman seal` and `confman approle`: over HTTP. */
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+#include "base/format.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
@@ -183,11 +187,39 @@ static int check_kind(const struct options *o, struct cli_request *r)
     return EXIT_DONE;
 }
 
+/* True if the settings file beside `path`, as init and join write it, names it as the seal key. A
+ * copy of the whole directory still names the original. */
+static bool is_live_key(const char *path, struct arena *arena)
+{
+    char real[PATH_MAX], named[PATH_MAX], line[PATH_MAX];
+    bool live = false;
+    if (!realpath(path, real))
+        return false;
+    int dir_len = (int)(strrchr(real, '/') - real);
+    FILE *settings = fopen(arena_format(arena, "%.*s/confman.yaml", dir_len, real), "re");
+    while (settings && !live && fgets(line, sizeof(line), settings)) {
+        if (!span_starts(span_text(line), SPAN("seal-key-file:")))
+            continue;
+        char *value = line + strlen("seal-key-file:");
+        value += strspn(value, " \"'");
+        value[strcspn(value, "\"'\r\n")] = 0;
+        live = realpath(value, named) && strcmp(named, real) == 0;
+    }
+    if (settings)
+        fclose(settings);
+    return live;
+}
+
 /* Sends only the key's ID, from which the key cannot be computed. */
 static int describe_copy(const struct options *o, struct cli_request *r)
 {
     uint8_t key[CIPHER_KEY], id[CIPHER_ID];
     char why[CIPHER_WHY_MAX], hex[2 * CIPHER_ID + 1] = "";
+    if (is_live_key(o->args[1], r->arena))
+        return cli_error(EXIT_USAGE,
+                         "seal confirm-copy: %s is a member's own key file, and is lost with that "
+                         "member. Copy it to a safe place, and give the copy",
+                         o->args[1]);
     if (cipher_key_file(o->args[1], key, why) != ERR_OK)
         return cli_error(EXIT_USAGE, "seal confirm-copy: %s", why);
     cipher_id(key, id);
