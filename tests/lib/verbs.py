@@ -268,6 +268,7 @@ region failover eu
 region recover
 region add eu
 snapshot save backup
+snapshot upload
 seal status
 seal rotate
 seal rewrap
