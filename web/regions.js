@@ -261,6 +261,7 @@ const moveHome = (p, self) => {
 
 /** @type {(plan: any) => any[]} */
 const failoverPlan = (plan) => [
+  plan.down.length ? hint(`Down, as ${plan.region} sees it: ${plan.down.join(", ")}.`) : null,
   plan.moves.length ? null : hint(`There is nothing to move to ${plan.region}.`),
   plan.moves.map((/** @type {any} */ m) => h("p", {}, `${m.prefix} moves from ${m.from}.`)),
   plan.at_risk.map((/** @type {any} */ r) =>
@@ -299,7 +300,10 @@ const failOver = async (names, self) => {
     action: plan.moves.length ? "Move" : undefined,
     danger: plan.at_risk.length > 0,
     submit: async () => {
-      await call("POST", "/v1/regions:failover", { region: plan.region });
+      // Keep to the plan, even if the lost region has come back since.
+      const sources = [...new Set(plan.moves.map((/** @type {any} */ m) => m.from))];
+      const from = sources.length === 1 ? sources[0] : undefined;
+      await call("POST", "/v1/regions:failover", { region: plan.region, from });
       note(`${plan.region} is the home now.`);
     },
   });

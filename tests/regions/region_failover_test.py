@@ -1,11 +1,14 @@
 """`region failover` and `region recover`: the two commands of the runbook for a lost region."""
 import concurrent.futures
 import json
+import os
+import pty
+import subprocess
 import unittest
 
 import pytest
 
-from lib.node import confman_only
+from lib.node import confman_bin, confman_only
 from lib.regions import Federation, eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.check]
@@ -18,6 +21,23 @@ def report(region, *words, status=0):
 
 def homes(region):
     return {p["prefix"]: p["home"] for p in region.get("regions")["prefixes"] if "home" in p}
+
+
+def converse(region, *words, answer, meanwhile=lambda: None):
+    """Runs a command on a terminal, and answers its question. Returns the status and the text."""
+    ours, theirs = pty.openpty()
+    shown = b""
+    with open(ours, "r+b", buffering=0) as terminal, subprocess.Popen(
+            [confman_bin(), "region", *words, "--endpoint", region.door.endpoint],
+            stdin=theirs, stdout=theirs, stderr=theirs) as command:
+        os.close(theirs)
+        while b"[y/N]" not in shown:
+            shown += terminal.read(4096)
+        try:
+            meanwhile()
+        finally:
+            terminal.write(answer.encode() + b"\n")
+        return command.wait(), shown.decode()
 
 
 def flag(variant):
@@ -105,6 +125,8 @@ class LostRegion(unittest.TestCase):
             eventually(lambda r=region: "ALARM split" in r.cli("region", "status"))
         self.assertIn("run the command in eu", us.cli("region", "recover", status=1))
 
+        self.assertEqual(converse(eu, "recover", answer="n")[0], 1)
+        self.assertIn("ALARM split", eu.cli("region", "status"))
         eu.cli("region", "rejoin")
         self.all.settle()
         # A run that was interrupted after its first draft.
@@ -128,7 +150,7 @@ class LostRegion(unittest.TestCase):
             self.all.proxy.tell("cut", eu.door.number, other.door.number)
             self.all.proxy.tell("cut", other.door.number, eu.door.number)
         eu.cli("value", "increase", "hits/a", "5")
-        eu.do("PUT", "config/k", dict(value=1))
+        eu.do("PUT", "config/k", dict(value=1, change_log="ticket 7"))
         us.cli("region", "remove", "eu", "--force")
         self.assertEqual(report(us, "recover")["removed"], ["eu"])
         self.all.proxy.tell("heal")
@@ -137,3 +159,40 @@ class LostRegion(unittest.TestCase):
         self.assertEqual([self.offered(d) for d in done["drafts"]], [dict(k=1)])
         self.assertEqual(eu.cli("value", "get", "hits/a").strip(), "5")
         self.assertEqual(self.conflicts(), [])
+        draft = us.get(f"drafts/{done['drafts'][0]['id']}")
+        self.assertEqual((draft["change_log"], draft["earlier_authors"]),
+                         ("Recovered from a conflict between regions: ticket 7", ["anonymous"]))
+
+    def test_only_the_confirmed_plan_is_carried_out(self):
+        eu, us, ap = self.all.regions
+        ap.cli("region", "share", "asia/", "home")
+        us.cli("region", "drain", "us")
+        self.assertIn("is drained", eu.cli("region", "failover", "us", "--force", status=1))
+        us.cli("region", "recover")
+        self.assertEqual(converse(us, "failover", "us", answer="n")[0], 1)
+
+        def come_back():
+            self.all.proxy.tell("heal")
+            self.all.settle()
+            eventually(lambda: all(r["health"] != "down" for r in us.get("regions")["regions"]))
+        with self.all.without(ap):
+            status, shown = converse(us, "failover", "us", answer="y", meanwhile=come_back)
+        self.assertRegex(shown, r"down: ap\s+moves: asia/ from ap\s+may be lost")
+        self.assertEqual((status, homes(us)), (0, {"confman/": "eu", "asia/": "us"}))
+
+
+@confman_only
+class OlderRegion(unittest.TestCase):
+    def test_both_commands_are_refused(self):
+        with Federation(["--hold-level", "31"], eu=1, us=1) as federation:
+            eu, us = federation.join()
+            us.door.stop()
+            us.door.args[us.door.args.index("--hold-level") + 1] = "0"
+            us.door.start().wait_ready()
+            eventually(lambda: us.get("regions")["level"] >= 32)
+            federation.settle()
+            eventually(lambda: all(r["health"] != "down" for r in us.get("regions")["regions"]))
+            for region in eu, us:
+                for words in ["failover", "us"], ["recover"]:
+                    self.assertIn("eu is below cluster version 32",
+                                  region.cli("region", *words, status=1))

@@ -741,6 +741,7 @@ struct draft_request {
     int64_t id, at_ms;
     struct span title, text;
     struct span directory;   /* the directory that proposes the draft, or empty */
+    struct span written_by;  /* a user who counts as an author of the new draft, or empty */
     struct span state;       /* state filter for listing; empty for all */
     struct span environment; /* if set, the draft must belong to this environment */
     struct span project;     /* if set, only drafts that change this project's names are listed */

@@ -3,7 +3,9 @@
 #include "io/tcp/tcp.h"
 #include "node/audit/audit.h"
 #include "node/routing/routing_int.h"
+#include "base/format.h"
 #include "base/redact.h"
+#include "wire/jdoc/jdoc.h"
 
 /* Timeout for a request that is forwarded to another region. A read that times out is answered from
  * this member's own state. A write gets this timeout plus the wait time that the request
@@ -39,6 +41,29 @@ bool routing_reject_if_removed(struct call *call, enum err e)
         call, e,
         "this region was removed from the federation. To bring it back with the writes that the "
         "others lack, run here: confman region recover");
+    return true;
+}
+
+static void reject_outdated(struct call *call, struct span region)
+{
+    call_refuse_http(call, ERR_PRECONDITION,
+                     arena_format(&call->arena,
+                                  "%.*s is below cluster version 32. Until it is upgraded, use: %s",
+                                  SPAN_ARG(region),
+                                  call->rest->regions->verb == REGIONS_FAILOVER
+                                      ? "confman region home PREFIX REGION --force"
+                                      : "confman region rejoin, and confman region conflicts"));
+}
+
+bool routing_reject_if_outdated(struct routing_call_state *x, struct span region)
+{
+    struct jdoc *status;
+    struct jdoc_fault fault;
+    if (!forward_step_succeeded(x) ||
+        jdoc_read_large(x->answer->body, &x->call->arena, &status, &fault) != ERR_OK ||
+        jdoc_get_uint(status, "level", 0) >= MACHINE_LEVEL_0_4)
+        return false;
+    reject_outdated(x->call, region);
     return true;
 }
 
@@ -259,6 +284,8 @@ static void dispatch(struct call *call)
     bool here = span_equal(actor, regions_local_name(n->machine.regions));
     if (!here && region_find_index_by_name(regions_current_table(n->machine.regions), actor) < 0)
         routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(actor));
+    else if (a->verb >= REGIONS_FAILOVER && n->machine.level < MACHINE_LEVEL_0_4)
+        reject_outdated(call, regions_local_name(n->machine.regions));
     else if (call->waiter.dry_run && a->verb >= REGIONS_FAILOVER)
         call_answer_dry_run(call, "the plan, which ?dry_run=true returns", NULL);
     else if (call->waiter.dry_run)

@@ -18,6 +18,8 @@ struct move {
 struct failover {
     struct work work;
     int64_t begun_ms;
+    size_t n_asked;    /* the regions whose version has been checked */
+    struct span asked; /* the last of them */
     struct move *moves;
     size_t n_moves, n_done;
     struct span report; /* describes the state before the first move */
@@ -70,8 +72,9 @@ static void plan(struct call *call, struct failover *f)
                                arena_copy(&call->arena, from),
                                call->rest->regions->force || is_lost(n, from) };
     }
+    bool planned = source.len && !is_lost(n, source);
     for (struct move *m = f->moves; m < f->moves + f->n_moves; m++) {
-        struct move *place = &f->moves[source.len ? f->n_moves - 1 : 0], other = *place;
+        struct move *place = &f->moves[planned ? f->n_moves - 1 : 0], other = *place;
         if (span_equal(m->prefix, KEYS_RESERVED)) {
             *place = *m;
             *m = other;
@@ -85,6 +88,11 @@ static void write_risks(struct call *call, struct jsonw *w, const struct failove
 {
     struct region_status s;
     region_status(call->node, &call->arena, &s);
+    jsonw_put_array(w, "down");
+    for (const struct region_overview *r = s.regions; r < s.regions + s.n_regions; r++)
+        if (is_lost(call->node, r->name))
+            jsonw_text(w, r->name);
+    jsonw_array_end(w);
     jsonw_put_array(w, "at_risk");
     for (const struct region_overview *r = s.regions; r < s.regions + s.n_regions; r++) {
         bool forced = false;
@@ -225,6 +233,30 @@ static void on_moved(struct routing_call_state *x)
     move_next(x->call, f);
 }
 
+/* Asks the regions that this one hears for their cluster version, and then starts to move. */
+static void check_versions(struct routing_call_state *x)
+{
+    const struct node *n = x->call->node;
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    struct failover *f = (struct failover *)x->call->work;
+    if (f->asked.len && routing_reject_if_outdated(x, f->asked))
+        return;
+    if (!t) {
+        call_end(x->call, ERR_REGION_NONE);
+        return;
+    }
+    while (f->n_asked < t->n_regions) {
+        f->asked = arena_copy(&x->call->arena, t->regions[f->n_asked++].name);
+        if (!is_lost(n, f->asked) && region_ms_since_heartbeat(n, f->asked) < REGION_AWAY_MS) {
+            forward_step(x->call, f->asked, "GET", "/v1/regions", SPAN_NONE, check_versions);
+            return;
+        }
+    }
+    plan(x->call, f);
+    f->report = report(x->call, f);
+    move_next(x->call, f);
+}
+
 /* Waits until each region has either been heard since the request began, or is rated as down. A
  * region that failed a moment ago would otherwise pass for reachable. */
 static void await_verdicts(struct routing_call_state *x)
@@ -233,19 +265,13 @@ static void await_verdicts(struct routing_call_state *x)
     const struct region_table *t = regions_current_table(n->machine.regions);
     struct failover *f = (struct failover *)x->call->work;
     int64_t waited_ms = loop_now_ms(n->loop) - f->begun_ms;
-    if (!t) {
-        call_end(x->call, ERR_REGION_NONE);
-        return;
-    }
-    for (size_t i = 0; i < t->n_regions && waited_ms < VERDICT_MS; i++)
+    for (size_t i = 0; t && i < t->n_regions && waited_ms < VERDICT_MS; i++)
         if (!is_lost(n, t->regions[i].name) &&
             region_ms_since_heartbeat(n, t->regions[i].name) > waited_ms / 2) {
             forward_pause(x, await_verdicts);
             return;
         }
-    plan(x->call, f);
-    f->report = report(x->call, f);
-    move_next(x->call, f);
+    check_versions(x);
 }
 
 void region_failover_handle_rest(struct call *call)
@@ -257,6 +283,13 @@ void region_failover_handle_rest(struct call *call)
         return;
     if (from.len && region_find_index_by_name(regions_current_table(regions), from) < 0) {
         routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(from));
+        return;
+    }
+    /* A forced move would succeed, and leave no region that can write. */
+    if (regions_local_region_is_drained(regions)) {
+        call_refuse_http(call, ERR_PRECONDITION,
+                         "the new home is drained. Choose another, or first run there: confman "
+                         "region recover");
         return;
     }
     struct failover *f = ARENA_NEW(&call->arena, struct failover);

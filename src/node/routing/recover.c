@@ -252,6 +252,8 @@ static void on_progress(struct routing_call_state *x)
 {
     struct recovery *r = recovery_of(x);
     int64_t waited_ms = loop_now_ms(x->call->node->loop) - r->rejoined_ms;
+    if (routing_reject_if_outdated(x, r->regions[r->at]))
+        return;
     struct span laggard = forward_step_succeeded(x)  ? find_laggard(answer_of(x), waited_ms)
                           : waited_ms < RECONNECT_MS ? r->regions[r->at]
                                                      : SPAN_NONE;

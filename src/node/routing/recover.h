@@ -20,8 +20,10 @@ struct lost_write {
     struct span id, key;
     uint32_t holders; /* the regions that store the conflict, as bits of recovery.regions */
     enum lost_write_fate fate;
-    bool alone;          /* it gets a draft of its own */
-    struct span refusal; /* why it could not be drafted or added */
+    struct span reason;                 /* its change log message, if that was lost with it */
+    const struct lost_write *reason_of; /* if it is such a message: the write that it explains */
+    bool alone;                         /* it gets a draft of its own */
+    struct span refusal;                /* why it could not be drafted or added */
 };
 
 struct conflict_page {

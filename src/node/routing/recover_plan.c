@@ -8,7 +8,7 @@
 #include "core/keys/keys.h"
 #include "node/routing/recover.h"
 
-/* The change log of the drafts, by which a later run recognizes them. */
+/* How the change log of the drafts starts, by which a later run recognizes them. */
 #define CHANGE_LOG "Recovered from a conflict between regions"
 
 static struct span loser(const struct lost_write *w, const char *field)
@@ -141,11 +141,39 @@ static void mark_all_drafted(struct recovery *r, const struct kv *kv, struct are
         struct draft d;
         int64_t id;
         if (number_read(span_from(kv_key(page.items[i]), prefix.len), &id) &&
-            draft_find(kv, id, &scratch, &d) && span_is(d.log, CHANGE_LOG))
+            draft_find(kv, id, &scratch, &d) && span_starts(d.log, SPAN(CHANGE_LOG)))
             mark_drafted(r, &d, &scratch);
         arena_reset(&scratch);
     }
     arena_close(&scratch);
+}
+
+/* The IDs of one transaction's conflicts differ only in the hash of the key, at their end. */
+static bool in_same_transaction(const struct lost_write *a, const struct lost_write *b)
+{
+    enum { HASH_DIGITS = 16 };
+    return a->id.len > HASH_DIGITS &&
+           span_starts(b->id, span_of(a->id.data, a->id.len - HASH_DIGITS));
+}
+
+/* If `log` is the change log message of a lost config or flag, it shares the fate of that write.
+ * `first` is the first conflict of its transaction. */
+static void attach_reason(const struct recovery *r, struct lost_write *log,
+                          struct lost_write *first, struct arena *arena)
+{
+    struct span text = jdoc_get_text(log->conflict, "value");
+    if (!span_starts(log->key, keys_prefix(KEYS_LOG)) ||
+        text.len + sizeof(CHANGE_LOG ": ") > CHANGE_LOG_MAX)
+        return;
+    struct span key =
+        ARENA_JOIN(arena, KEYS_RESERVED, span_from(log->key, keys_prefix(KEYS_LOG).len));
+    for (struct lost_write *w = first; w < r->writes + r->n_writes && in_same_transaction(w, log);
+         w++)
+        if (w->fate != RECOVER_LEAVE && span_equal(w->key, key)) {
+            w->reason = text;
+            log->reason_of = w;
+            log->fate = RECOVER_DROP;
+        }
 }
 
 void recovery_plan(struct recovery *r, const struct machine *m, struct arena *arena)
@@ -154,6 +182,10 @@ void recovery_plan(struct recovery *r, const struct machine *m, struct arena *ar
     for (struct lost_write *w = r->writes; w < r->writes + r->n_writes; w++)
         w->fate = fate_of(r, m, w);
     qsort(r->writes, r->n_writes, sizeof(*r->writes), compare_ids);
+    for (struct lost_write *w = r->writes, *first = w; w < r->writes + r->n_writes; w++) {
+        first = in_same_transaction(first, w) ? first : w;
+        attach_reason(r, w, first, arena);
+    }
     if (r->n_writes)
         mark_all_drafted(r, m->kv, arena);
 }
@@ -164,16 +196,19 @@ void recovery_leave_key(struct recovery *r, struct lost_write *refused, struct s
         if (w->fate == RECOVER_DROP && w->holders && span_equal(w->key, refused->key))
             w->fate = RECOVER_LEAVE;
     refused->fate = RECOVER_LEAVE;
+    for (struct lost_write *w = r->writes; w < r->writes + r->n_writes; w++)
+        if (w->reason_of && w->reason_of->fate == RECOVER_LEAVE && w->holders)
+            w->fate = RECOVER_LEAVE;
     refused->refusal = why.len ? why : SPAN("refused");
 }
 
 /* ---- drafts ---- */
 
-/* A draft has what one author wrote in one region and environment. */
+/* A draft has what one author wrote in one region and environment, for one reason. */
 static bool belong_together(const struct lost_write *a, const struct lost_write *b)
 {
     return !a->alone && !b->alone && span_equal(loser(a, "region"), loser(b, "region")) &&
-           span_equal(loser(a, "author"), loser(b, "author")) &&
+           span_equal(loser(a, "author"), loser(b, "author")) && span_equal(a->reason, b->reason) &&
            span_equal(subject_of(a->key).environment, subject_of(b->key).environment);
 }
 
@@ -206,7 +241,7 @@ struct span recovery_next_draft(struct recovery *r, struct arena *arena, const c
             r->batch[r->n_batch++] = x;
     if (!r->n_batch)
         return SPAN_NONE;
-    struct span author = loser(r->batch[0], "author");
+    struct span author = loser(r->batch[0], "author"), reason = r->batch[0]->reason;
     buf_open(&text, arena->alloc);
     buf_text(&text, "/v1/drafts?environment=");
     percent_encode(subject_of(r->batch[0]->key).environment, "", &text);
@@ -218,7 +253,10 @@ struct span recovery_next_draft(struct recovery *r, struct arena *arena, const c
         &w, "title",
         arena_format(arena, "Lost in %.*s, written by %.*s", SPAN_ARG(loser(r->batch[0], "region")),
                      SPAN_ARG(author.len > AUTHOR_SHOWN_MAX ? SPAN("a user") : author)));
-    jsonw_put_string(&w, "change_log", CHANGE_LOG);
+    jsonw_put_text(
+        &w, "change_log",
+        ARENA_JOIN(arena, SPAN(CHANGE_LOG), reason.len ? SPAN(": ") : SPAN_NONE, reason));
+    jsonw_put_text(&w, "written_by", author); /* who must not approve it under a guard */
     jsonw_put_array(&w, "changes");
     for (size_t i = 0; i < r->n_batch; i++)
         write_change(&w, r->batch[i]);

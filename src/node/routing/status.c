@@ -125,6 +125,7 @@ void regions_respond_with_status_json(struct call *call)
     jsonw_put_text(w, "self", regions_local_name(m->regions));
     jsonw_put_number(w, "epoch", (int64_t)t->epoch);
     jsonw_put_bool(w, "pending", regions_proposed_table(m->regions) != NULL);
+    jsonw_put_number(w, "level", m->level);
     jsonw_put_bool(w, "upgraded", regions_all_confirmed_version(m->regions));
     jsonw_put_number(w, "conflicts",
                      kv_count(m->kv, conflicts, kv_prefix_end(conflicts, &call->arena)));

@@ -31,8 +31,12 @@ static bool names_time(const struct jdoc *at)
 static enum err read_proposal(struct change_set *c, struct jdoc *body, struct arena *arena,
                               const char **detail)
 {
-    static const char *const members[] = { "title", "changes", "change_log", "directory", NULL };
-    enum err e = change_members(body, members, arena, detail);
+    static const char *const members[] = { "written_by", "title",     "changes",
+                                           "change_log", "directory", NULL };
+    /* An edit takes all members but the first. */
+    enum err e = change_members(body, c->draft->id ? members + 1 : members, arena, detail);
+    if (e == ERR_OK)
+        e = change_text(body, "written_by", AUTH_NAME_MAX, arena, &c->draft->written_by, detail);
     if (e == ERR_OK)
         e = change_text(body, "directory", DIRECTORY_NAME_MAX, arena, &c->draft->directory, detail);
     if (e == ERR_OK)

@@ -23,14 +23,36 @@ static size_t count(const json_t *a, const char *list)
     return json_array_size(json_object_get(a, list));
 }
 
-/* Sends the verb's request. A preview is never printed as JSON, unless it is all that was asked. */
-static int ask(const struct options *o, struct arena *arena, bool preview, json_t **out)
+/* Returns the region from which all of the plan's prefixes move, or an empty span. */
+static struct span only_source(const json_t *plan)
+{
+    const json_t *moves = json_object_get(plan, "moves");
+    struct span from = jsonr_get_text(json_array_get(moves, 0), "from");
+    for (size_t i = 1; i < json_array_size(moves); i++)
+        if (!span_equal(from, jsonr_get_text(json_array_get(moves, i), "from")))
+            return SPAN_NONE;
+    return from;
+}
+
+/* Sends the verb's request. A preview is never printed as JSON, unless it is all that was asked.
+ * `from` holds a failover to the region that its plan has shown, even if that one is back. */
+static int ask(const struct options *o, struct arena *arena, bool preview, struct span from,
+               json_t **out)
 {
     struct options sender = *o;
     struct cli_request r;
     int status = request_open(o, arena, &r);
     *out = NULL;
     sender.patient = true;
+    if (from.len) {
+        struct jsonw w;
+        buf_reset(&r.body);
+        jsonw_open(&w, &r.body);
+        jsonw_object(&w);
+        jsonw_put_string(&w, "region", o->args[1]);
+        jsonw_put_text(&w, "from", from);
+        jsonw_object_end(&w);
+    }
     path_query(&r.path, "dry_run", preview ? "true" : NULL);
     if (status == EXIT_DONE)
         status = door_read(&sender, "POST", &r.path, buf_all(&r.body), out);
@@ -44,6 +66,7 @@ static int ask(const struct options *o, struct arena *arena, bool preview, json_
 
 static void print_plan(const json_t *a)
 {
+    print_each(a, "down", "down: {name}\n");
     print_each(a, "moves", "moves: {prefix} from {from}\n");
     print_each(a, "at_risk",
                "may be lost: what {region} has written in the last {silent_ms} ms, and {behind} "
@@ -58,26 +81,37 @@ static void print_plan(const json_t *a)
     fflush(stdout);
 }
 
+static int confirm_plan(const struct options *o, const json_t *plan)
+{
+    if (o->json) { /* The standard output is reserved for the result. */
+        json_dumpf(plan, stderr, JSON_INDENT(2) | JSON_ENSURE_ASCII);
+        fputc('\n', stderr);
+    }
+    return cli_prompt_confirmation(o);
+}
+
 int region_run_failover(const struct options *o, struct arena *arena)
 {
     json_t *a = NULL;
     bool dry = option_flag(o, "dry-run");
-    int status = ask(o, arena, true, &a);
-    if (status == EXIT_DONE && (!o->json || cli_needs_confirmation(o)))
+    int status = ask(o, arena, true, SPAN_NONE, &a);
+    if (status == EXIT_DONE && !o->json)
         print_plan(a);
     if (status == EXIT_DONE && !dry && count(a, "moves") && cli_needs_confirmation(o))
-        status = cli_prompt_confirmation(o);
+        status = confirm_plan(o, a);
     /* Without a plan to confirm, a second request could make moves that nobody has seen. */
     if (status == EXIT_DONE && !dry && count(a, "moves")) {
+        struct span from = arena_copy(arena, only_source(a));
         json_decref(a);
-        status = ask(o, arena, false, &a);
+        status = ask(o, arena, false, from, &a);
     } else if (status == EXIT_DONE && !dry && o->json) {
         json_object_set_new(a, "dry_run", json_false());
         door_print(a, false);
         putchar('\n');
     }
     if (status == EXIT_DONE && !o->json)
-        print_template(!count(a, "moves") ? "Nothing to move to {region}.\n"
+        print_template(!count(a, "moves") ? "Nothing to move to {region}. To take over from a "
+                                            "region that is up, add --from NAME.\n"
                        : dry              ? "Dry run: nothing was moved to {region}.\n"
                                           : "{region} is the home now.\n",
                        a);
@@ -109,7 +143,7 @@ int region_run_recover(const struct options *o, struct arena *arena)
 {
     json_t *a = NULL;
     bool dry = option_flag(o, "dry-run");
-    int status = !dry && cli_needs_confirmation(o) ? ask(o, arena, true, &a) : EXIT_DONE;
+    int status = !dry && cli_needs_confirmation(o) ? ask(o, arena, true, SPAN_NONE, &a) : EXIT_DONE;
     if (status == EXIT_DONE && span_is(jsonr_get_text(a, "rejoin"), "split")) {
         fputs("The regions are split. This region will take the state of the other side, and its "
               "own writes will be offered for review.\n",
@@ -119,7 +153,7 @@ int region_run_recover(const struct options *o, struct arena *arena)
     json_decref(a);
     if (status != EXIT_DONE)
         return status;
-    status = ask(o, arena, dry, &a);
+    status = ask(o, arena, dry, SPAN_NONE, &a);
     if (status == EXIT_DONE && !o->json)
         print_recovery(a);
     region_warn_about_unreachable_regions(a);

@@ -220,6 +220,8 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
     jsonw_put_text(&w, "environment", c->environment);
     if (old)
         draft_write_earlier_authors_json(&w, old, draft_author(kv, old->record));
+    else
+        draft_write_earlier_authors_json(&w, &(struct draft){ 0 }, c->draft->written_by);
     jsonw_name(&w, "changes");
     config_write_jdoc_as_json(&w, c->list);
     jsonw_put_array(&w, "marks");
