@@ -1,4 +1,5 @@
 """`region failover` and `region recover`: the two commands of the runbook for a lost region."""
+import base64
 import concurrent.futures
 import json
 import os
@@ -179,6 +180,33 @@ class LostRegion(unittest.TestCase):
             status, shown = converse(us, "failover", "us", answer="y", meanwhile=come_back)
         self.assertRegex(shown, r"down: ap\s+moves: asia/ from ap\s+may be lost")
         self.assertEqual((status, homes(us)), (0, {"confman/": "eu", "asia/": "us"}))
+
+    def test_the_writer_of_a_lost_config_cannot_approve_it(self):
+        eu, us, _ = self.all.regions
+        root, dev = ("Basic " + base64.b64encode(x).decode() for x in (b"root:root", b"dev:dev"))
+        eu.do("PUT", "roles/dev", dict(grants=[
+            dict(environment="default", prefix="app/", verbs=["read", "write", "approve"])]))
+        for user in "root", "dev":
+            eu.do("PUT", "users/" + user, dict(roles=[user]))
+            eu.do("POST", f"users/{user}?action=password", dict(password=user))
+        self.all.settle()
+        for region in self.all.regions:
+            region.cli("auth", "enable")
+            region.headers["authorization"] = root
+        for action, body in ("failover", dict(region="us")), ("recover", {}):
+            refused = eu.ask("POST", "regions:" + action, body, authorization=dev)
+            self.assertEqual(refused.status, 403)
+        with self.all.without(eu):
+            eu.do("PUT", "config/app/key", dict(value="/w==", type="bytes"), authorization=dev)
+            us.do("POST", "regions:failover", dict(region="us"))
+            us.do("PUT", "config/app/key", dict(value="new"))
+            us.do("PUT", "guards/app/", dict(approvals=1))
+        draft = f"drafts/{eu.do('POST', 'regions:recover', {}).json['drafts'][0]['id']}"
+        us.do("POST", draft + ":approve", {}, authorization=dev)
+        found = us.get(draft)
+        self.assertEqual((found["approvals"]["needed"], found["approvals"]["given"]), (1, []))
+        self.assertEqual((found["changes"][0]["value"], found["changes"][0]["type"]),
+                         ("/w==", "bytes"))
 
 
 @confman_only
