@@ -295,13 +295,30 @@ static int add_hidden_conflicts(const struct options *o, json_t *found, bool *in
     return status;
 }
 
-static void print_review(const struct options *o, bool restore, size_t done, size_t dropped,
-                         size_t left)
+/* Restores or discards each conflict and prints the counts. Returns how many are left. */
+static size_t settle_all(const struct options *o, const json_t *found, bool restore,
+                         bool *incomplete)
 {
+    json_t *outcomes = json_object();
+    size_t left = 0, dropped = 0, all = json_array_size(found);
+    for (size_t i = 0; i < all; i++) {
+        const json_t *c = json_array_get(found, i);
+        bool drops = restore && jsonr_get_bool(c, "internal");
+        if (restore && !drops ? restore_write(o, c, outcomes, incomplete)
+                              : discard_write(o, c, incomplete)) {
+            dropped += drops;
+            continue;
+        }
+        fprintf(stderr, "left for review: %s\n",
+                terminal_escape_single_line(jsonr_get_string(c, "key")));
+        left++;
+    }
+    json_decref(outcomes);
     if (dropped)
         fprintf(stderr, "internal records of the server, discarded: %zu\n", dropped);
     printf(o->json ? "{\"%s\":%zu,\"left\":%zu}\n" : "%s: %zu, left: %zu\n",
-           restore ? "restored" : "discarded", done, left);
+           restore ? "restored" : "discarded", all - left - dropped, left);
+    return left;
 }
 
 static int review(const struct options *o, bool restore)
@@ -309,7 +326,7 @@ static int review(const struct options *o, bool restore)
     if (!is_known_reason(option_text_or(o, "reason", "moved")))
         return cli_error(EXIT_USAGE,
                          "--reason must be expelled, moved, local, revoked, repair or concurrent");
-    json_t *written = json_array(), *outcomes = json_object();
+    json_t *written = json_array();
     bool incomplete = false;
     int status = fetch_conflicts(o, "*", was_written_in, written, &incomplete);
     if (!status && !restore)
@@ -323,7 +340,7 @@ static int review(const struct options *o, bool restore)
     move_to_front(found, SECRET_MESH, false);
     move_to_front(found, SECRET_SEAL "/", false);
     move_to_front(found, SECRET_SEAL, true);
-    size_t left = 0, dropped = 0, all = json_array_size(found);
+    size_t left = 0, all = json_array_size(found);
     if (!status && !all && !incomplete)
         cli_error(
             EXIT_DONE,
@@ -333,22 +350,9 @@ static int review(const struct options *o, bool restore)
         dry_run_add_detail("writes that await review: %zu", all);
         status = dry_run_print("permissions, and the present values of the keys");
     }
-    for (size_t i = 0; !status && i < all; i++) {
-        const json_t *c = json_array_get(found, i);
-        bool drops = restore && jsonr_get_bool(c, "internal");
-        if (restore && !drops ? restore_write(o, c, outcomes, &incomplete)
-                              : discard_write(o, c, &incomplete)) {
-            dropped += drops;
-            continue;
-        }
-        fprintf(stderr, "left for review: %s\n",
-                terminal_escape_single_line(jsonr_get_string(c, "key")));
-        left++;
-    }
     if (!status)
-        print_review(o, restore, all - left - dropped, dropped, left);
+        left = settle_all(o, found, restore, &incomplete);
     json_decref(found);
-    json_decref(outcomes);
     return status ? status : left || incomplete;
 }
 
