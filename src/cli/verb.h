@@ -91,7 +91,7 @@ struct cli_verb {
     /* Checks the arguments, or adds to the request what the row cannot express. Returns an exit
      * status. May be NULL. */
     int (*prepare)(const struct options *o, struct cli_request *r);
-    /* Without --output json, `print` prints the response, or else the verb prints the line `says`,
+    /* Without --output json, `print` prints the response, and then the verb prints the line `says`,
      * in which {name} stands for a field of the response. */
     void (*print)(const struct json_t *answer);
     const char *says;

@@ -44,7 +44,7 @@ TEST(cli_tables_are_consistent)
         EXPECT(cli_find_command((*c)->name) == *c && (*c)->summary && (*c)->text && (*c)->example);
         EXPECT(c == cli_commands || c[-1]->group <= (*c)->group);
         EXPECT(v - (*c)->verbs < COMMAND_VERBS_MAX && (v->run || v->print || v->says));
-        EXPECT(!v->method == !v->path && (v->run || v->path) && !(v->print && v->says));
+        EXPECT(!v->method == !v->path && (v->run || v->path));
         EXPECT((v->text != NULL) == command_has_verbs(*c));
         EXPECT(ignorable(*c, NULL, (*c)->ignores) && ignorable(*c, v, v->ignores));
         EACH_OPTION(v, i)
