@@ -223,7 +223,7 @@ static void print_verbs(const struct cli_command *c, const struct selection *s)
     bool shown[COMMAND_VERBS_MAX] = { false };
     char usage[LINE_BYTES], text[LINE_BYTES];
     terminal_print_heading("Verbs");
-    for (size_t k = 0; k < sizeof(common) / sizeof(*common); k++) {
+    for (size_t k = 0; !c->own_names && k < sizeof(common) / sizeof(*common); k++) {
         const char *own = command_resolve_alias(c, &common[k], 0);
         for (int i = 0; i < s->n; i++) {
             const struct cli_verb *v = s->verbs[i];

@@ -143,6 +143,7 @@ struct cli_command {
      * subcommand that does not declare them. List only harmless options that an earlier release
      * accepted. */
     const char *ignores;
+    bool own_names; /* the help lists the verbs as declared, not under their common names */
     bool offline; /* connects to no server, so --help is its only global option */
     /* Uses the global options as typed, without defaults from environment variables or the stored
      * context. */

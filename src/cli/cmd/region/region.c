@@ -508,4 +508,5 @@ const struct cli_command region_command = {
             "set, siblings, first-writer, max, min",
     .example = "confman region add us --peer 10.1.0.1:2380,10.1.0.2:2380",
     .verbs = region_verbs,
+    .own_names = true,
 };
