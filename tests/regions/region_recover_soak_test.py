@@ -1,9 +1,11 @@
 """Random losses and splits of three regions, repaired with `region failover` and `region recover`.
 
 After each recovery every stop holds, the counters are exact, and every acknowledged write is
-present, in a draft or in a conflict. RECOVER_SEED and RECOVER_ROUNDS choose the run."""
+present, in a draft or in a conflict. RECOVER_SEED and RECOVER_ROUNDS choose the run, and
+RECOVER_FENCED=1 keeps the default of fencing."""
 import collections
 import datetime
+import json
 import os
 import random
 import re
@@ -45,7 +47,7 @@ class Round:
         self.names = [f"r{number}x{i}" for i in range(3)]
         home = world.home()
         self.drafts, self.rollouts = {}, {}
-        self.stops, self.writes, self.secrets, self.log = set(), [], [], []
+        self.stops, self.writes, self.secrets, self.log = set(), {}, [], []
         for name in self.names:
             assert set_flag(home, name, "first").status == 200
             for kind in "draft", "rollout":
@@ -66,9 +68,21 @@ class Round:
     def disable_flag(self, region, name):
         self.stopped(succeeds(region, "flag", "disable", name), "flag", name)
 
+    def wrote(self, acknowledged, region, kind, name, value):
+        """A region's later write of a key replaces its earlier one."""
+        if acknowledged:
+            self.writes[region, kind, name] = value
+            self.world.counts["acknowledged writes"] += 1
+
     def edit_flag(self, region, name):
-        if ("flag", name) not in self.stops or self.is_on(region, name):
-            set_flag(region, name, self.world.unique())
+        if self.is_on(region, name):
+            note = self.world.unique()
+            self.wrote(set_flag(region, name, note).status < 300, region, "flag", name, note)
+
+    def enable_flag(self, region, name):
+        if not self.is_on(region, name) and succeeds(region, "flag", "enable", name):
+            self.stops.discard(("flag", name))
+            self.world.counts["flags enabled"] += 1
 
     def cancel_draft(self, region, name):
         self.stopped(succeeds(region, "draft", "cancel", self.drafts[name][7:]), "draft", name)
@@ -80,13 +94,16 @@ class Round:
         draft = self.drafts[name]
         if region.get(draft)["state"] == "scheduled" and schedule(region, draft, 0.5).status < 300:
             self.finish(lambda: region.get(draft)["state"] != "scheduled")
+            self.wrote(region.get(draft)["state"] == "published", region, "draft", name, "new")
 
     def abort_rollout(self, region, name):
         answer = region.ask("POST", self.rollouts[name] + ":abort", {})
         self.stopped(answer.status < 300, "rollout", name)
 
     def finish_rollout(self, region, name):
-        self.finish(lambda: region.ask("POST", self.rollouts[name] + ":next", {}).status >= 300)
+        rollout = self.rollouts[name]
+        self.finish(lambda: region.ask("POST", rollout + ":next", {}).status >= 300)
+        self.wrote(region.get(rollout)["state"] == "done", region, "rollout", name, "new")
 
     def finish(self, is_over):
         """A home that cannot write never finishes, which is no fault."""
@@ -96,15 +113,14 @@ class Round:
 
     def put_config(self, region, name):
         value = self.world.unique()
-        if region.ask("PUT", f"config/{name}/value", dict(value=value)).status < 300:
-            # A region's later write replaces its earlier one.
-            self.writes = [w for w in self.writes if w[:2] != (region, name)]
-            self.writes.append((region, name, value))
+        answer = region.ask("PUT", f"config/{name}/value", dict(value=value))
+        self.wrote(answer.status < 300, region, "value", name, value)
 
     def put_secret(self, region, name):
         path = f"{name}/{self.world.unique()}"
         if succeeds(region, "secret", "put", path, "password=" + path):
             self.secrets.append(path)
+            self.world.counts["acknowledged writes"] += 1
 
     def rotate_secrets(self, region, _):
         self.world.counts["key rotations"] += succeeds(region, "secret", "rotate")
@@ -114,8 +130,8 @@ class Round:
         actions = [self.disable_flag, self.edit_flag, self.cancel_draft, self.reject_draft,
                    self.publish_draft, self.publish_draft, self.abort_rollout, self.finish_rollout,
                    self.finish_rollout, self.put_config, self.put_config, self.put_secret,
-                   self.rotate_secrets]
-        for _ in range(10 * len(homes)):
+                   self.rotate_secrets, self.disable_flag, self.edit_flag, self.enable_flag]
+        for _ in range(12 * len(homes)):
             action, home, name = map(self.random.choice, (actions, homes, self.names))
             self.log.append(f"{home.name}: {action.__name__} {name}")
             action(home, name)
@@ -132,28 +148,55 @@ class Round:
         return region.get(path)["state"] in states and region.get(
             f"config/{name}/{kind}?stable=true")["value"] == "old"
 
+    def read(self, region, kind, name):
+        path = f"flags/{name}" if kind == "flag" else f"config/{name}/{kind}?stable=true"
+        return region.ask("GET", path).json.get("definition" if kind == "flag" else "value")
+
+    def check_writes(self, home, conflicts):
+        drafts = [home.get(f"drafts/{d['id']}") for d in home.get("drafts?limit=1000")["items"]
+                  if d["title"].startswith("Lost in")]
+        self.world.counts["recovered drafts"] += len(drafts)
+        for (_, kind, name), value in self.writes.items():
+            if kind != "flag" and (kind, name) in self.stops:
+                continue
+            key = name if kind == "flag" else f"{name}/{kind}"
+            present = self.read(home, kind, name)
+            eventually(lambda: all(self.read(r, kind, name) == present for r in self.regions))
+            places = dict(
+                present=[present],
+                drafted=[c.get("value") for d in drafts for c in d["changes"] if c["key"] == key],
+                conflict=[c.get("value") for c in conflicts if c["key"].endswith("/" + key)])
+            found = [place for place in places if f'"{value}"' in json.dumps(places[place])]
+            assert found, (kind, name, value, places)
+            self.world.counts["writes " + found[0]] += 1
+
+    def check_secrets(self, home, conflicts):
+        """A secret in a conflict counts only if it can be restored and decrypted."""
+        for path in self.secrets:
+            present = succeeds(home, "secret", "get", path)
+            if not present:
+                lost = [c for c in conflicts if c["key"].endswith("/" + path)]
+                assert lost, path
+                home.cli("region", "restore", lost[-1]["id"], "--force")
+            for region in self.regions:
+                eventually(lambda: succeeds(region, "secret", "get", path), path + " is readable")
+                assert path in region.cli("secret", "get", path, "--field", "password")
+            self.world.counts["secrets " + ("present" if present else "conflict")] += 1
+
     def check(self):
         home, counts = self.world.home(), self.world.counts
         conflicts = home.get("conflicts?region=*&limit=1000")["items"]
         assert not [c for c in conflicts if c.get("internal")]
-        offered = [change.get("value") for d in home.get("drafts?limit=1000")["items"]
-                   for change in home.get(f"drafts/{d['id']}")["changes"]]
         for region in self.regions:
             for kind, name in self.stops:
                 eventually(lambda: self.holds(region, kind, name), f"{kind} {name} is stopped")
             for key, total in self.world.totals.items():
                 assert region.ask("GET", "keys/" + key).body == b"%d" % total, (region.name, key)
         counts.update(kind + " stops" for kind, _ in self.stops)
-        for _, name, value in self.writes:
-            places = dict(present=[home.ask("GET", f"config/{name}/value").json.get("value")],
-                          drafted=offered, conflict=[c.get("value") for c in conflicts])
-            found = [place for place, values in places.items() if value in values]
-            assert found, (name, value)
-            counts["configs " + found[0]] += 1
-        for path in self.secrets:
-            present = succeeds(home, "secret", "get", path)
-            assert present or any(c["key"].endswith("/" + path) for c in conflicts), path
-            counts["secrets " + ("present" if present else "conflict")] += 1
+        counts["conflicts left"] += len({c["id"] for c in conflicts} - self.world.conflicts)
+        self.world.conflicts |= {c["id"] for c in conflicts}
+        self.check_writes(home, conflicts)
+        self.check_secrets(home, conflicts)
         for name in self.names:
             home.ask("POST", self.rollouts[name] + ":abort", {})
         for draft in home.get("drafts?limit=1000")["items"]:
@@ -164,6 +207,7 @@ class World:
     def __init__(self, federation, seed):
         self.federation, self.random = federation, random.Random(seed)
         self.counts, self.totals, self.serial = collections.Counter(), collections.Counter(), 0
+        self.conflicts = set()
 
     def unique(self):
         self.serial += 1
@@ -221,7 +265,7 @@ def test_two_commands_repair_random_losses_and_splits() -> None:
     seed = int(os.environ.get("RECOVER_SEED", time.time()))
     print("RECOVER_SEED=%d" % seed)
     with Federation(args=QUICK, eu=1, us=1, ap=1) as federation:
-        regions = federation.join()
+        regions = federation.join(fenced=bool(os.environ.get("RECOVER_FENCED")))
         eventually(lambda: all(r.get("regions")["upgraded"] for r in regions))
         regions[0].cli("region", "share", "n/", "counter")
         for region in regions:

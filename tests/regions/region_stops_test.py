@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from lib.fleet import QUICK, Program
 from lib.regions import Federation, eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.check]
@@ -141,3 +142,81 @@ def test_a_lost_total_counts_once_when_regions_rejoin_in_turn(restores_between: 
         federation.settle()
         assert [value(r) for r in federation.regions] == [b"151"] * 3
         assert not [c for r in federation.regions for c in r.get("conflicts")["items"]]
+
+
+def recover(federation, region):
+    eventually(lambda: region.ask("POST", "regions:recover", {}).status == 200)
+    federation.settle()
+
+
+@pytest.mark.parametrize("removed", [False, True])
+def test_a_lost_stop_ends_when_the_new_home_repeats_and_lifts_it(removed: bool) -> None:
+    def stop(region, name, verb="cancel"):
+        region.cli("flag", "disable", name)
+        region.cli("draft", verb, drafts[name].split("/")[1])
+
+    with Federation(eu=1, us=1) as federation:
+        eu, us = joined(federation)
+        drafts = {}
+        for name in "earlier", "later", "rejected":
+            set_flag(eu, name, "first")
+            eu.do("PUT", "config/" + name, dict(value="old"))
+            changes = [dict(key=name, value="new")]
+            drafts[name] = "drafts/%d" % eu.do("POST", "drafts", dict(changes=changes)).json["id"]
+            schedule(eu, drafts[name], 3600)
+        with two_homes(federation, removed):
+            stop(eu, "earlier")
+            stop(eu, "rejected", "reject")
+            for name in drafts:
+                stop(us, name)
+                us.cli("flag", "enable", name)
+                schedule(us, drafts[name], 3600)
+            stop(eu, "later")
+            for name in drafts:
+                set_flag(us, name, "edited")
+                us.do("POST", drafts[name] + ":publish", {})
+        recover(federation, eu)
+        for region in eu, us:
+            assert [(is_on(region, name), region.get(drafts[name])["state"],
+                     region.get("config/" + name)["value"]) for name in drafts] == [
+                (True, "published", "new"), (False, "open", "old"), (True, "rejected", "old")]
+
+
+@pytest.mark.parametrize("removed", [False, True])
+@pytest.mark.parametrize("old_home_stops", [False, True])
+def test_large_values_are_undone_and_can_be_rolled_out_again(removed: bool,
+                                                             old_home_stops: bool) -> None:
+    """The markers of these values do not fit into the record of their transaction."""
+    def roll_out(region):
+        changes = [dict(key=key, value="new") for key in old]
+        return "rollouts/%d" % region.do("POST", "rollouts", dict(
+            changes=changes, bake_s=600, waves=[{}])).json["id"]
+
+    def finish(region, rollout):
+        eventually(lambda: region.ask("POST", rollout + ":next", {}) and
+                   region.get(rollout)["state"] == "done")
+
+    def values(region):
+        return {key: region.get("config/" + key)["value"] for key in old}
+
+    old = {key: key * 400_000 for key in "abc"}
+    with Federation(args=QUICK, eu=1, us=1) as federation:
+        eu, us = joined(federation)
+        for region in eu, us:
+            client = Program([region.door.endpoint], "default", "shop; host=" + region.name)
+            federation.callback(client.close)
+        for key, value in old.items():
+            eu.do("PUT", "config/" + key, dict(value=value))
+        rollout = roll_out(eu)
+        stopper, other = (eu, us) if old_home_stops else (us, eu)
+        with two_homes(federation, removed):
+            stopper.do("POST", rollout + ":abort", {})
+            finish(other, rollout)
+        recover(federation, eu)
+        for region in eu, us:
+            eventually(lambda: region.get(rollout)["state"] == "undone" and values(region) == old)
+        assert us.get("drafts")["items"] == []
+        assert us.get("conflicts?region=*")["items"] == []
+        finish(us, roll_out(us))
+        federation.settle()
+        assert values(eu) == dict.fromkeys(old, "new")

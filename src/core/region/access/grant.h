@@ -25,6 +25,7 @@ enum {
     GRANT_CONTENTS = 2, /* revoking this id deletes all keys of a Vault mount (parent.h) */
     GRANT_RUNS = 3,     /* revoking this id stops a flag, rollout or draft (stop.c) */
     GRANT_UNDO = 4,     /* no grant: a marker with this id says how a stop can undo a write */
+    GRANT_LIFTED = 5,   /* no grant: a marker with this id ends earlier stops */
 };
 
 /* False if this kind of key never holds anything revocable, such as a role membership, a password

@@ -6,7 +6,11 @@
  *
  * The other home may have finished the rollout or published the draft. Such a transaction therefore
  * leaves a GRANT_UNDO marker for each key that it changed, with the key's previous value. If a stop
- * applies to it, the home writes these values back, except where the key was written since. */
+ * applies to it, the home writes these values back, except where the key was written since.
+ *
+ * After a failover, a user may repeat a lost stop and later lift it, by switching the flag on or by
+ * scheduling or publishing the draft. That leaves a GRANT_LIFTED marker, which ends all earlier
+ * stops, as it would in one cluster. */
 #include "core/flagset/flagset.h"
 #include "core/region/access/grant.h"
 #include "core/region/access/marker.h"
@@ -141,6 +145,12 @@ static bool is_stop(struct span key, enum phase was, enum phase is, struct span 
            (was == SCHEDULED ? !after.len || is == SCHEDULED : was == RUNNING && is == IDLE);
 }
 
+static bool is_lift(struct span key, enum phase was, enum phase is)
+{
+    return is != IDLE && is != STOPPED &&
+           (is_flag(key) ? was == STOPPED : is_draft(key) && was == IDLE);
+}
+
 void stop_queue_markers(struct region_state *s, const struct kv_change *changes, size_t n, size_t i)
 {
     struct region_entry e = region_entry_from_kv_version(s, changes[i].now);
@@ -154,6 +164,8 @@ void stop_queue_markers(struct region_state *s, const struct kv_change *changes,
     /* Going on after a stop is deliberate, because the writer has seen the stop. */
     if (is != STOPPED && (was == STOPPED || (is != IDLE && (is != was || stops))))
         marker_note_grant(s, &e, GRANT_RUNS);
+    if (is_lift(e.key, was, is))
+        marker_add(s, &(struct marker){ REGION_KEY, e.key, GRANT_LIFTED, SPAN_NONE });
     /* A moved schedule that collides with another home's work leaves the draft open. */
     if (stops && !has_taken_effect(s, e.key))
         marker_add(s, &(struct marker){ REGION_KEY, e.key, GRANT_RUNS,
@@ -256,6 +268,31 @@ static bool must_stop(const struct region_state *s, const struct region_entry *e
            kv_get(s->kv, draft, 0);
 }
 
+/* Removes the stops that the writer of `e` has lifted. A rejection is final. This compares wall
+ * clock times, because a marker gets a new stamp when it is replicated again. */
+static void drop_lifted(const struct region_state *s, const struct region_entry *e,
+                        struct items *stops, struct arena *arena)
+{
+    struct items lifts = { 0 };
+    struct marker m;
+    int64_t lifted_ms = 0;
+    size_t n = 0;
+    marker_find(s, REGION_KEY, e->key, &(uint64_t){ GRANT_LIFTED }, &lifts);
+    for (size_t i = 0; i < lifts.list.n; i++) {
+        struct region_entry lift = region_entry_from_non_kv_item(s, lifts.list.items[i]);
+        if (!lift.fate && lift.origin == e->origin && lift.time_ms > lifted_ms)
+            lifted_ms = lift.time_ms;
+    }
+    for (size_t i = 0; i < stops->list.n; i++) {
+        struct non_kv_item *x = stops->list.items[i];
+        if (x->time_ms >= lifted_ms || (is_draft(e->key) && marker_read(x, &m) &&
+                                        phase_of(e->key, m.replacement, arena) == STOPPED))
+            stops->list.items[n++] = x;
+    }
+    stops->list.n = n;
+    VEC_CLOSE(&lifts.list, s->alloc);
+}
+
 void stop_enforce(struct region_state *s, struct span key, const struct version_vector *before)
 {
     struct items stops = { 0 };
@@ -265,6 +302,7 @@ void stop_enforce(struct region_state *s, struct span key, const struct version_
         return;
     arena_open_small(&arena, s->alloc);
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, key);
+    drop_lifted(s, &e, &stops, &arena);
     bool undone = undo_finished(s, &stops, &e, before, &arena);
     struct region_entry stop = find_stop(s, &stops, &e, before);
     if (stop.there && !e.fate && revocation_is_enforced_by_local_region(s) &&
