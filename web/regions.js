@@ -678,11 +678,35 @@ const changeFailoverMode = (f) => {
   });
 };
 
-/** @type {(f: any, read: () => any) => any} */
-const failoverCard = (f, read) =>
+/** @type {(f: any, names: string[]) => Promise<any>} */
+const markShards = (f, names) => {
+  const shards = new Set(f.shards);
+  return dialog({
+    title: "Mark shards",
+    body: [
+      hint("A shard is a further cluster in a region's data centre. It does not count in failover."),
+      ...names.map((name) =>
+        checkbox(`${name} is a shard`, shards.has(name), (on) =>
+          on ? shards.add(name) : shards.delete(name),
+        ),
+      ),
+    ],
+    action: "Save",
+    submit: async () => {
+      for (const name of names.filter((x) => shards.has(x) !== f.shards.includes(x)))
+        await call("POST", `/v1/regions/${name}:mark`, {
+          kind: shards.has(name) ? "shard" : "region",
+        });
+    },
+  });
+};
+
+/** @type {(f: any, names: string[], read: () => any) => any} */
+const failoverCard = (f, names, read) =>
   card(
     "Failover mode",
     padded(hint(describeFailover(f))),
+    rowButton("Mark shards", () => markShards(f, names).then(read)),
     rowButton("Change the mode", () => changeFailoverMode(f).then(read)),
   );
 
@@ -763,7 +787,7 @@ export function regions(view) {
           rowButton("Share a prefix", () => sharePrefix(names).then(read)),
         ),
       );
-      update(mode, failoverCard(status.failover, read));
+      update(mode, failoverCard(status.failover, names, read));
       const query = { region: "*", preview: view.get("preview"), page_token: view.get("from") };
       const page = await get(`/v1/conflicts?${queryOf(query)}`);
       update(conflicts, conflictCard(view, names, page, read));

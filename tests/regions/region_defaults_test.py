@@ -8,6 +8,7 @@ from lib.etcd_api import pb
 from lib.regions import PATIENCE, Federation, Region, eventually, request
 
 pytestmark = pytest.mark.cluster
+LAST_SPARE = "Writes stop if one more region is lost"
 
 
 def home(region: Region) -> str:
@@ -45,9 +46,38 @@ def test_a_home_that_is_cut_off_stops_and_doctor_says_so() -> None:
             assert home(us) == "eu"
             us.cli("region", "failover", "us", "--yes")
             eventually(lambda: writes(us))
+            assert LAST_SPARE in findings(us)
         eu.cli("region", "recover")
         eventually(lambda: writes(eu))
         assert eu.get("conflicts?region=*")["items"] == []
+        assert LAST_SPARE not in findings(us)
+
+
+@pytest.mark.check
+def test_the_last_region_is_told_how_to_write_again() -> None:
+    with Federation(eu=1, us=1, ap=1) as f:
+        eu, us, ap = f.join(fenced=True)
+        eu.door.kill()
+        ap.door.kill()
+        refusal = us.cli("region", "failover", "us", "--dry-run", status=1)
+        first, second = refusal.split("run there: ")[1].splitlines()[0].split("; ")
+        assert second in us.cli(*first.split()[1:], "--yes", status=1)
+        us.cli(*second.split()[1:], "--yes")
+        assert writes(us)
+
+
+def test_the_setting_waits_for_the_upgrade_of_all_regions() -> None:
+    with Federation(["--hold-level", "31"], eu=1, us=1) as f:
+        eu, us = f.join()
+        eu.door.stop()
+        eu.door.args[eu.door.args.index("--hold-level") + 1] = "0"
+        eu.door.start().wait_ready()
+        eventually(lambda: eu.get("regions")["level"] >= 32)
+        f.settle()
+        eventually(lambda: all(r["health"] != "down" for r in eu.get("regions")["regions"]))
+        for words in ["failover-mode", "manual"], ["mark", "us", "shard"]:
+            assert "us is below cluster version 32" in eu.cli("region", *words, status=1)
+        assert failover(us) == failover(eu) == dict(mode="unset", fencing=False, shards=[])
 
 
 @pytest.mark.check
@@ -60,6 +90,12 @@ def test_automatic_failover_works_more_than_once() -> None:
             with f.without(lost):
                 eventually(lambda: home(ap) == heir.name and writes(ap))
                 assert not writes(lost)
+        gauges = us.door.metrics()
+        assert gauges["confman_region_fencing"] == 1
+        assert gauges["confman_region_failover_seconds"] == 3
+        ap.door.kill()   # its last heartbeat said that it takes over
+        eu.cli("region", "failover-mode", "manual")
+        eventually(lambda: failover(eu) == dict(mode="manual", fencing=True, shards=[]))
 
 
 @pytest.mark.check

@@ -235,6 +235,7 @@ class RegionsByToken(unittest.TestCase):
         ap.start()
         ap.root("secret", "put", "s", "k=from-ap")
         self.assertIn("from-ap", eu.root("secret", "get", "s").stdout)
+        self.assertIn("a home that is cut off stops writing", eu.root("region", "status").stdout)
         token = ap.token("--uses", 2)
         for machine in (ap2, ap3):
             machine.join(token)

@@ -63,6 +63,13 @@ module.exports = {
     await page.enter("Seconds before an automatic failover", "900");
     await page.hit("Change");
     await page.see("Mode: automatic, after 900 s. A home that is cut off stops writing.");
+    for (const outcome of ["Shards do not count: ap.", "A home that is cut off stops writing."]) {
+      await page.hit("Mark shards");
+      await page.getByLabel("ap is a shard").click();
+      await accessible(page);
+      await page.hit("Save");
+      await page.see(outcome);
+    }
     const data = { mode: "unfenced" };
     assert.ok((await page.request.post(`${BASE}/v1/regions:failover-mode`, { data })).ok());
     await close(page);

@@ -384,6 +384,7 @@ static void add_failover(struct doctor_cluster *c, struct node *n, const struct 
     bool can_choose = enough && n->machine.level >= MACHINE_LEVEL_0_4;
     c->stopped_home = s->stopped_home;
     c->could_fence = can_choose && !s->fencing && s->failover.mode == REGION_FAILOVER_UNSET;
+    c->bare_majority = s->fencing && s->spare_regions == 0;
     c->failover_by_option = can_choose && s->failover_by_option;
     c->failover_inactive = !enough && s->failover.seconds;
     add_sole_prefixes(c, t, &n->turn);

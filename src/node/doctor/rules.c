@@ -846,6 +846,10 @@ static void check_failover(struct doctor_report *r)
         r->unwritable = f->title;
         r->local_keys_writable = true;
     }
+    if (c->bare_majority)
+        add(r, DOCTOR_REGIONS, DOCTOR_ADVICE, NULL, "Writes stop if one more region is lost")
+            ->action = "A home region needs a majority of regions. If a region will not be back "
+                       "soon, shut it down and run: confman region remove NAME --force";
     if (c->could_fence)
         add(r, DOCTOR_REGIONS, DOCTOR_ADVICE, NULL, "A home region that is cut off keeps writing")
             ->action = "After a failover, its writes become conflicts. To stop them, upgrade all "

@@ -148,6 +148,7 @@ struct doctor_cluster {
     int64_t conflicts;        /* between regions, stored in this one */
     struct span stopped_home; /* a home region that is fenced or drained */
     bool could_fence;         /* three regions or more are unfenced, and nobody chose that */
+    bool bare_majority;       /* fencing stops the homes if one more region is lost */
     bool failover_by_option;  /* only regions with --region-failover-seconds take over */
     bool failover_inactive;   /* the mode is automatic, but there are too few regions */
     const struct doctor_sole_prefix *sole_prefixes;

@@ -56,6 +56,17 @@ int64_t failover_own_delay_s(const struct replication *r)
     return f.seconds ? f.seconds : r->n->params.region_failover_seconds;
 }
 
+bool failover_is_by_option(const struct replication *r)
+{
+    const struct region_table *t = region_active_table(r);
+    bool any = failover_own_delay_s(r) != 0;
+    for (size_t i = 0; i < t->n_regions; i++) {
+        const struct remote_region *x = remote_region_find(r, t->regions[i].name);
+        any = any || (remote_region_is_alive(r, x) && x->takes_homes);
+    }
+    return any && !read_setting(r->n).seconds;
+}
+
 struct span failover_find_stopped_home(const struct replication *r)
 {
     const struct region_table *t = region_active_table(r);

@@ -56,7 +56,7 @@ static uint64_t hash_homes(const struct replication *r, struct span home, struct
 
 /* ---- recording whether any region uses automatic failover ---- */
 
-bool home_lease_any_region_takes_homes(const struct replication *r)
+static bool any_region_takes_homes(const struct replication *r)
 {
     bool any = failover_own_delay_s(r) != 0;
     for (size_t i = 0; i < r->remotes.n; i++)
@@ -77,7 +77,7 @@ static bool failover_is_recorded(const struct replication *r)
 void home_lease_save_auto_failover(struct replication *r)
 {
     const struct region_table *table = region_active_table(r);
-    bool automatic = home_lease_any_region_takes_homes(r);
+    bool automatic = any_region_takes_homes(r);
     struct txn t = { .arena = &r->n->turn };
     struct buf empty;
     buf_open(&empty, &r->n->alloc);
@@ -206,12 +206,11 @@ enum region_lease region_home_lease_state(const struct node *n)
 bool home_region_needs_lease(const struct replication *r)
 {
     struct region_failover setting = region_get_failover(r->n);
-    return can_be_fenced(r, setting) &&
-           (setting.mode >= REGION_FAILOVER_MANUAL || home_lease_any_region_takes_homes(r) ||
-            failover_is_recorded(r));
+    return can_be_fenced(r, setting) && (setting.mode >= REGION_FAILOVER_MANUAL ||
+                                         any_region_takes_homes(r) || failover_is_recorded(r));
 }
 
-bool home_lease_lacks_majority_of_regions(const struct replication *r)
+int home_lease_spare_regions(const struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
     struct region_failover setting = region_get_failover(r->n);
@@ -219,7 +218,7 @@ bool home_lease_lacks_majority_of_regions(const struct replication *r)
     for (size_t i = 0; i < t->n_regions; i++)
         in_contact += setting.voters >> i & 1 &&
                       remote_region_is_alive(r, remote_region_find(r, t->regions[i].name));
-    return in_contact <= setting.n_voters / 2 && home_region_needs_lease(r);
+    return (int)in_contact - (int)(setting.n_voters / 2 + 1);
 }
 
 void home_lease_update_state_and_wake_writes(struct replication *r)

@@ -265,6 +265,7 @@ struct region_status {
     uint64_t outbox_bytes, tombstones;
     struct region_failover failover;
     bool fencing;             /* a home region that is cut off stops writing */
+    int spare_regions;        /* reachable regions beyond a majority; negative without one */
     bool failover_by_option;  /* only regions with --region-failover-seconds take over */
     struct span stopped_home; /* a home region that can be reached, but is fenced or drained */
 };

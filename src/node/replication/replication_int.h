@@ -467,6 +467,8 @@ bool region_is_reachable_for_table_change(const struct replication *r,
 bool failover_is_voter(const struct replication *r, uint32_t voters, struct span name);
 /* After how many seconds this region takes over from a lost home region; 0 if it never does. */
 int64_t failover_own_delay_s(const struct replication *r);
+/* True if the mode is not automatic, but a region that is up has --region-failover-seconds. */
+bool failover_is_by_option(const struct replication *r);
 struct span failover_find_stopped_home(const struct replication *r);
 
 /* ---- home_lease.c: stopping writes in a home region that is cut off from the majority ---- */
@@ -475,11 +477,10 @@ void home_lease_update_state_and_wake_writes(struct replication *r);
 /* Stores in the replicated state whether any region uses automatic failover. The leader calls this
  * every second. */
 void home_lease_save_auto_failover(struct replication *r);
-/* True if this region needs a lease to accept writes as a home region, but lacks contact with the
- * majority of regions that the lease requires. */
-bool home_lease_lacks_majority_of_regions(const struct replication *r);
+/* Returns how many more regions this one may lose contact with, and still reach the majority that a
+ * home lease requires. The result is negative if it lacks that majority. */
+int home_lease_spare_regions(const struct replication *r);
 bool home_region_needs_lease(const struct replication *r); /* true if fencing is on */
-bool home_lease_any_region_takes_homes(const struct replication *r);
 void home_lease_send_request_to_region(struct replication *r, struct region_channel *c);
 void home_lease_grant_if_request_is_valid(struct replication *r, struct region_channel *c,
                                           const struct region_frame_lease *f);

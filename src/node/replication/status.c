@@ -85,7 +85,8 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
     out->alarms = region_alarms_list(r, arena, &out->n_alarms);
     out->failover = region_get_failover(n);
     out->fencing = t && home_region_needs_lease(r);
-    out->failover_by_option = t && !out->failover.seconds && home_lease_any_region_takes_homes(r);
+    out->spare_regions = t ? home_lease_spare_regions(r) : 0;
+    out->failover_by_option = t && failover_is_by_option(r);
     out->stopped_home = arena_copy(arena, failover_find_stopped_home(r));
     out->outbox_bytes = outbox_bytes(&r->outbox);
     out->tombstones = region_count_tombstones(n->machine.region);
@@ -98,6 +99,8 @@ void region_update_gauges(struct node *n, struct gauges *g)
         return;
     g->region_epoch = (double)region_active_table(r)->epoch;
     g->region_fenced = region_home_lease_state(n) == REGION_LEASE_LOST;
+    g->region_fencing = home_region_needs_lease(r);
+    g->region_failover_seconds = g->region_fencing ? (double)failover_own_delay_s(r) : 0;
     g->region_outbox_bytes = (double)outbox_bytes(&r->outbox);
     g->region_waiting_bytes = (double)replication_receivers_queued_bytes(r);
     g->region_tombstones = (double)region_count_tombstones(n->machine.region);

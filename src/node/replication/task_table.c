@@ -1,5 +1,6 @@
 /* The steps of an operator task that changes the region table. */
 #include "node/replication/task.h"
+#include "base/format.h"
 #include "io/tcp/tcp.h"
 
 /* True while some key prefix whose home region was removed has no new home that accepts writes. */
@@ -184,11 +185,14 @@ static void report_stuck_proposal(struct replication *r, struct region_admin_tas
                                                           regions_proposed_table(regions));
     if (!x || region_now_ms(r) - t->step_ms < RETRY_MS)
         return;
-    EXPLAIN(t, "the change waits for %s, which is away. It completes when %s is back%s",
-            x->channel.name, x->channel.name,
-            t->task.change.kind == REGION_CHANGE_WITHDRAW
-                ? ""
-                : ". To take it back, run: confman region withdraw");
+    const char *name = x->channel.name;
+    bool expels = t->task.change.kind == REGION_CHANGE_REMOVE && t->task.change.force;
+    EXPLAIN(
+        t, "the change waits for %s, which is away. It completes when %s is back%s%s", name, name,
+        expels ? arena_format(&t->arena, ", or after: confman region remove %s --force", name) : "",
+        t->task.change.kind == REGION_CHANGE_WITHDRAW
+            ? ""
+            : ". To take it back, run: confman region withdraw");
     region_task_finish(t, ERR_REGION_WAITING);
 }
 

@@ -46,13 +46,15 @@ bool routing_reject_if_removed(struct call *call, enum err e)
 
 static void reject_outdated(struct call *call, struct span region)
 {
+    enum region_verb verb = call->rest->regions->verb;
+    const char *instead = verb == REGIONS_FAILOVER ? "confman region home PREFIX REGION --force"
+                          : verb == REGIONS_RECOVER
+                              ? "confman region rejoin, and confman region conflicts"
+                              : "the server's option --region-failover-seconds";
     call_refuse_http(call, ERR_PRECONDITION,
                      arena_format(&call->arena,
                                   "%.*s is below cluster version 32. Until it is upgraded, use: %s",
-                                  SPAN_ARG(region),
-                                  call->rest->regions->verb == REGIONS_FAILOVER
-                                      ? "confman region home PREFIX REGION --force"
-                                      : "confman region rejoin, and confman region conflicts"));
+                                  SPAN_ARG(region), instead));
 }
 
 bool routing_reject_if_outdated(struct routing_call_state *x, struct span region)
@@ -65,6 +67,47 @@ bool routing_reject_if_outdated(struct routing_call_state *x, struct span region
         return false;
     reject_outdated(x->call, region);
     return true;
+}
+
+struct version_check {
+    struct work work;
+    size_t next;       /* index in the region table */
+    struct span asked; /* the region that the last step went to */
+    void (*then)(struct call *call);
+};
+
+static void check_next_version(struct routing_call_state *x)
+{
+    const struct node *n = x->call->node;
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    struct version_check *c = (struct version_check *)x->call->work;
+    if (c->asked.len && routing_reject_if_outdated(x, c->asked))
+        return;
+    if (!t) {
+        call_end(x->call, ERR_REGION_NONE);
+        return;
+    }
+    while (c->next < t->n_regions) {
+        c->asked = arena_copy(&x->call->arena, t->regions[c->next++].name);
+        if (!span_equal(c->asked, regions_local_name(n->machine.regions)) &&
+            region_health_status(n, c->asked).health != REGION_IS_DOWN &&
+            region_ms_since_heartbeat(n, c->asked) < REGION_AWAY_MS) {
+            forward_step(x->call, c->asked, "GET", "/v1/regions", SPAN_NONE, check_next_version);
+            return;
+        }
+    }
+    call_pop_work_item(x->call, &c->work);
+    c->then(x->call);
+}
+
+void routing_require_upgraded_regions(struct call *call, void (*then)(struct call *call))
+{
+    static const struct work_ops ops = { 0 };
+    struct version_check *c = ARENA_NEW(&call->arena, struct version_check);
+    c->then = then;
+    call_expect_wait(call);
+    call_push_work_item(call, &c->work, &ops);
+    check_next_version(routing_get_call_state(call));
 }
 
 static void on_task_done(void *context, const struct region_result *result)
@@ -179,6 +222,10 @@ static void run_here(struct call *call)
         regions_handle_loss_preview(call);
     else if (verb == REGIONS_FAILOVER)
         region_failover_handle_rest(call);
+    /* An earlier release ignores the setting. It would not stop, or would count another majority. */
+    else if (call->rest->regions->shard ||
+             call->rest->regions->failover_mode >= REGION_FAILOVER_MANUAL)
+        routing_require_upgraded_regions(call, run_task);
     else
         run_task(call);
 }

@@ -18,8 +18,6 @@ struct move {
 struct failover {
     struct work work;
     int64_t begun_ms;
-    size_t n_asked;    /* the regions whose version has been checked */
-    struct span asked; /* the last of them */
     struct move *moves;
     size_t n_moves, n_done;
     struct span report; /* describes the state before the first move */
@@ -233,28 +231,35 @@ static void on_moved(struct routing_call_state *x)
     move_next(x->call, f);
 }
 
-/* Asks the regions that this one hears for their cluster version, and then starts to move. */
-static void check_versions(struct routing_call_state *x)
+/* Refuses the call if fencing would stop this region's writes after the move. */
+static bool reject_if_in_minority(struct call *call)
 {
-    const struct node *n = x->call->node;
-    const struct region_table *t = regions_current_table(n->machine.regions);
-    struct failover *f = (struct failover *)x->call->work;
-    if (f->asked.len && routing_reject_if_outdated(x, f->asked))
+    struct region_status s;
+    struct span commands = SPAN_NONE;
+    region_status(call->node, &call->arena, &s);
+    /* On standby, removing the other regions would split the federation. */
+    if (!s.fencing || s.spare_regions >= 0 || region_is_on_standby(call->node))
+        return false;
+    for (const struct region_overview *r = s.regions; r < s.regions + s.n_regions; r++)
+        if (region_ms_since_heartbeat(call->node, r->name) > REGION_AWAY_MS)
+            commands = ARENA_JOIN(&call->arena, commands, commands.len ? SPAN("; ") : SPAN_NONE,
+                                  SPAN("confman region remove "), r->name, SPAN(" --force"));
+    call_refuse_http(call, ERR_REGION_FENCED,
+                     arena_format(&call->arena,
+                                  "%.*s cannot reach a majority of regions, so it could not write. "
+                                  "If the others are lost, shut them down, and run there: %.*s",
+                                  SPAN_ARG(call->rest->regions->name), SPAN_ARG(commands)));
+    return true;
+}
+
+static void begin_moves(struct call *call)
+{
+    struct failover *f = (struct failover *)call->work;
+    if (reject_if_in_minority(call))
         return;
-    if (!t) {
-        call_end(x->call, ERR_REGION_NONE);
-        return;
-    }
-    while (f->n_asked < t->n_regions) {
-        f->asked = arena_copy(&x->call->arena, t->regions[f->n_asked++].name);
-        if (!is_lost(n, f->asked) && region_ms_since_heartbeat(n, f->asked) < REGION_AWAY_MS) {
-            forward_step(x->call, f->asked, "GET", "/v1/regions", SPAN_NONE, check_versions);
-            return;
-        }
-    }
-    plan(x->call, f);
-    f->report = report(x->call, f);
-    move_next(x->call, f);
+    plan(call, f);
+    f->report = report(call, f);
+    move_next(call, f);
 }
 
 /* Waits until each region has either been heard since the request began, or is rated as down. A
@@ -271,7 +276,7 @@ static void await_verdicts(struct routing_call_state *x)
             forward_pause(x, await_verdicts);
             return;
         }
-    check_versions(x);
+    routing_require_upgraded_regions(x->call, begin_moves);
 }
 
 void region_failover_handle_rest(struct call *call)

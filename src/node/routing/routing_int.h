@@ -372,6 +372,9 @@ void region_recover_handle_rest(struct call *call);
 /* Refuses a failover or recovery, and returns true, if the region is below cluster version 32. The
  * version is read from the last step's response, which is that region's status. */
 bool routing_reject_if_outdated(struct routing_call_state *x, struct span region);
+/* Asks the other regions that are up for their cluster version. Refuses the call if one is below
+ * 32, and otherwise continues with `then`. */
+void routing_require_upgraded_regions(struct call *call, void (*then)(struct call *call));
 
 /* ---- conflicts_keyring.c ---- */
 

@@ -434,7 +434,7 @@ static const struct cli_verb region_verbs[] = {
               "writing",
       .would = "set the failover mode of all regions to $1" },
     { "mark NAME KIND", VERB_WRITES, .method = "POST", .path = "/v1/regions/$1:mark",
-      .body = "{kind=$2}", .print = print_done, .patient = true,
+      .body = "{kind=$2}", .print = print_done, .patient = true, .expert = true,
       .text = "mark NAME as a shard, which does not count in fencing and failover, or as a region "
               "again",
       .would = "mark $1 as a $2" },
