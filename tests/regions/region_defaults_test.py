@@ -165,6 +165,25 @@ def test_doctor_reports_conflicts_single_copies_and_a_drained_home() -> None:
         eventually(lambda: not us.get("doctor")["writable"] and not eu.get("doctor")["writable"])
 
 
+def test_doctor_reports_the_conflicts_of_another_region() -> None:
+    title = "1 conflict between regions"
+    with Federation(eu=1, us=1) as f:
+        eu, us = f.join()
+        eu.cli("region", "share", "both/", "replicated")
+        eventually(lambda: us.ask("PUT", "keys/both/ready", "v").status < 300)
+        eu.sees("both/ready", "v")
+        with f.without(us):
+            us.do("PUT", "keys/both/k", "lost")
+            eu.cli("region", "remove", "us", "--force", "--yes")
+            f.proxy.tell("heal")
+            eventually(lambda: "removed" in alarms(us))
+            us.cli("region", "recover", "--yes")
+        assert eu.get("regions")["conflicts"] == 0
+        eventually(lambda: title in findings(eu))
+        us.cli("region", "discard-all", "us", "--yes")
+        eventually(lambda: title not in findings(eu))
+
+
 def test_refusals_name_the_token_s_region_and_the_leased_key() -> None:
     def vault(region: Region, action: str, **body: str):
         return request(region.vault, "POST", "/v1/auth/token/" + action, json.dumps(body))

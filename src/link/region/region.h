@@ -12,11 +12,12 @@
 #include "base/span.h"
 
 enum {
-    REGION_PROTOCOL_VERSION = 3, /* the newest protocol version that this build supports */
+    REGION_PROTOCOL_VERSION = 4, /* the newest protocol version that this build supports */
     REGION_PROTOCOL_VERSION_MIN = 1,
     /* A region offers this protocol version only once its cluster version is at least 12. */
     REGION_PROTOCOL_VERSION_UPGRADED = 2,
     REGION_PROTOCOL_VERSION_TABLE_RELAY = 3,
+    REGION_PROTOCOL_VERSION_CONFLICTS = 4,
     REGION_FRAME_NAME_MAX = 63,
     REGION_FRAME_TEXT_MAX = 512,
     REGION_FRAME_VECTOR_MAX = 128 << 10, /* limit in bytes for an encoded version vector */

@@ -377,8 +377,7 @@ static void add_failover(struct doctor_cluster *c, struct node *n, const struct 
     bool enough = s->failover.n_voters >= FENCED_REGIONS_MIN;
     if (!t || !s->n_regions)
         return;
-    c->conflicts =
-        kv_count(n->machine.kv, keys_prefix(KEYS_CONFLICT), keys_prefix_end(KEYS_CONFLICT));
+    c->conflicts = (int64_t)s->most_conflicts;
     if (regions_local_region_removal_reason(n->machine.regions))
         return;
     bool can_choose = enough && n->machine.level >= MACHINE_LEVEL_0_4;

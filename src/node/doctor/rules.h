@@ -145,7 +145,7 @@ struct doctor_cluster {
     } failing_lease;
     /* An environment whose chain of parents has a cycle or is too long. */
     struct span broken_ancestry;
-    int64_t conflicts;        /* between regions, stored in this one */
+    int64_t conflicts;        /* between regions; the most that one of them stores */
     struct span stopped_home; /* a home region that is fenced or drained */
     bool could_fence;         /* three regions or more are unfenced, and nobody chose that */
     bool bare_majority;       /* fencing stops the homes if one more region is lost */

@@ -270,6 +270,9 @@ static bool dispatch(struct replication *r, struct region_channel *c, const stru
     case REGION_FRAME_PROGRESS:
         region_on_replication_progress_frame(r, c, &f->progress);
         return true;
+    case REGION_FRAME_CONFLICTS:
+        region_on_conflicts_frame(r, c, &f->conflicts);
+        return true;
     case REGION_FRAME_LEASE:
         home_lease_grant_if_request_is_valid(r, c, &f->lease);
         return true;

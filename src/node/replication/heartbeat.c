@@ -131,6 +131,14 @@ static uint8_t fault_for_other_regions(const struct replication *r)
     return publishes ? REGION_FAULT_ONLY_DRAINED : r->fault;
 }
 
+static void send_conflict_count(struct replication *r, struct region_channel *c)
+{
+    struct region_frame f = { REGION_FRAME_CONFLICTS,
+                              .conflicts = { (uint64_t)region_conflict_count(r) } };
+    if (c->version >= REGION_PROTOCOL_VERSION_CONFLICTS)
+        region_channel_send_frame(r, c, &f);
+}
+
 void region_heartbeat_send(struct replication *r, struct region_channel *c)
 {
     struct node *n = r->n;
@@ -170,6 +178,7 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
         return;
     send_vectors(r, c);
     send_progress_of_others(r, c);
+    send_conflict_count(r, c);
     home_lease_send_request_to_region(r, c);
 }
 
@@ -310,6 +319,14 @@ void region_heartbeat_on_frame(struct replication *r, struct region_channel *c,
             region_sync_set_time_of_peer_heartbeat(
                 r->sync, x->name, region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
     }
+}
+
+void region_on_conflicts_frame(struct replication *r, const struct region_channel *c,
+                               const struct region_frame_conflicts *f)
+{
+    struct remote_region *x = represented_region(r, c);
+    if (x && c->current)
+        x->conflicts = f->count;
 }
 
 static void update_staleness(const struct replication *r, struct region_group_progress *p)

@@ -263,6 +263,7 @@ struct region_status {
     const struct region_alarm *alarms;
     size_t n_regions, n_alarms;
     uint64_t outbox_bytes, tombstones;
+    uint64_t most_conflicts; /* the most that one reachable region stores */
     struct region_failover failover;
     bool fencing;             /* a home region that is cut off stops writing */
     int spare_regions;        /* reachable regions beyond a majority; negative without one */

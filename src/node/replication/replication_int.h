@@ -143,6 +143,7 @@ struct remote_region {
      * records reached no other region. `left_behind` records were still unreplicated when the
      * region was removed. */
     uint64_t lost, left_behind;
+    uint64_t conflicts; /* that the remote region stores, as it last reported */
     bool had_contact, takes_homes;
     /* True once we have checked that our disk was not rolled back, as far as the remote region can
      * show. The check passes if this member has every record of our region that the remote region
@@ -439,6 +440,8 @@ void region_on_version_vector_frame(struct replication *r, struct region_channel
                                     const struct region_frame_vector *v);
 void region_on_replication_progress_frame(struct replication *r, const struct region_channel *c,
                                           const struct region_frame_progress *f);
+void region_on_conflicts_frame(struct replication *r, const struct region_channel *c,
+                               const struct region_frame_conflicts *f);
 void region_send_due_heartbeats(struct replication *r);
 uint64_t
 region_get_local_member_staleness_ms(struct node *n); /* how old this member's state may be */

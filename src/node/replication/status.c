@@ -63,6 +63,18 @@ static struct region_overview overview(const struct replication *r, struct span 
     return o;
 }
 
+/* Several regions may store the same conflict, so a sum would be too high. */
+static uint64_t count_most_conflicts(const struct replication *r, const struct region_table *t)
+{
+    uint64_t most = (uint64_t)region_conflict_count(r);
+    for (size_t i = 0; t && i < t->n_regions; i++) {
+        const struct remote_region *x = remote_region_find(r, t->regions[i].name);
+        if (remote_region_is_alive(r, x) && x->conflicts > most)
+            most = x->conflicts;
+    }
+    return most;
+}
+
 void region_status(struct node *n, struct arena *arena, struct region_status *out)
 {
     struct replication *r = n->state.region;
@@ -83,6 +95,7 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
     region_alarms_reevaluate_all(r);
     out->regions = list;
     out->alarms = region_alarms_list(r, arena, &out->n_alarms);
+    out->most_conflicts = count_most_conflicts(r, t);
     out->failover = region_get_failover(n);
     out->fencing = t && home_region_needs_lease(r);
     out->spare_regions = t ? home_lease_spare_regions(r) : 0;
