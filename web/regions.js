@@ -684,7 +684,7 @@ const markShards = (f, names) => {
   return dialog({
     title: "Mark shards",
     body: [
-      hint("A shard is a further cluster in a region's data centre. It does not count in failover."),
+      hint("A shard is another cluster in the same data centre. It does not count in failover."),
       ...names.map((name) =>
         checkbox(`${name} is a shard`, shards.has(name), (on) =>
           on ? shards.add(name) : shards.delete(name),

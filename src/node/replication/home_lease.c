@@ -221,6 +221,11 @@ int home_lease_spare_regions(const struct replication *r)
     return (int)in_contact - (int)(setting.n_voters / 2 + 1);
 }
 
+bool home_lease_lacks_majority_of_regions(const struct replication *r)
+{
+    return home_lease_spare_regions(r) < 0 && home_region_needs_lease(r);
+}
+
 void home_lease_update_state_and_wake_writes(struct replication *r)
 {
     if (!r->first_tick_ms && region_active_table(r))

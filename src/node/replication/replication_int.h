@@ -483,7 +483,8 @@ void home_lease_save_auto_failover(struct replication *r);
 /* Returns how many more regions this one may lose contact with, and still reach the majority that a
  * home lease requires. The result is negative if it lacks that majority. */
 int home_lease_spare_regions(const struct replication *r);
-bool home_region_needs_lease(const struct replication *r); /* true if fencing is on */
+bool home_lease_lacks_majority_of_regions(const struct replication *r); /* and fencing is on */
+bool home_region_needs_lease(const struct replication *r);              /* true if fencing is on */
 void home_lease_send_request_to_region(struct replication *r, struct region_channel *c);
 void home_lease_grant_if_request_is_valid(struct replication *r, struct region_channel *c,
                                           const struct region_frame_lease *f);

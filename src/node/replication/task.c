@@ -450,7 +450,7 @@ static void home_begin(struct replication *r, struct region_admin_task_run *t)
         region_task_finish(t, ERR_REGION_AUTH_OFF);
         return;
     }
-    if (here && t->task.force && home_region_needs_lease(r) && home_lease_spare_regions(r) < 0) {
+    if (here && t->task.force && home_lease_lacks_majority_of_regions(r)) {
         EXPLAIN(t, "nothing was changed: with fencing a home needs a majority of "
                    "regions. If the others are lost, remove each with: confman region remove NAME "
                    "--force");

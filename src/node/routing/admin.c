@@ -222,7 +222,7 @@ static void run_here(struct call *call)
         regions_handle_loss_preview(call);
     else if (verb == REGIONS_FAILOVER)
         region_failover_handle_rest(call);
-    /* An earlier release ignores the setting. It would not stop, or would count another majority. */
+    /* An earlier release ignores the setting, and would write beside a new home. */
     else if (call->rest->regions->shard ||
              call->rest->regions->failover_mode >= REGION_FAILOVER_MANUAL)
         routing_require_upgraded_regions(call, run_task);
