@@ -233,12 +233,21 @@ class Recipes(unittest.TestCase):
         self.follow(page, "role grant")
         shutil.copy(self.one.home / "agent.token", self.spare.home / "etc/confman")
         write(self.spare, "etc/consul.d/db.hcl", 'service {\n name = "db"\n}\n')
+        bash(self.spare, self.block(page, "--validate"))
         with server(self.spare, self.block(page, "--servers", {"\n": " --node-name web-7"})):
             until(self.one, "confman service list db | grep web-7")
-        self.follow(page, "deregister")
+        bash(self.one, """curl -X PUT https://host1:8500/v1/catalog/deregister \\
+             -d '{"Node": "web-7"}'""")
         self.assertEqual(json.loads(bash(
             self.one, "curl 'https://host1:2379/v1/services/db?health=any'")), [])
         self.follow(page, "grant-role", {"consul-HASH": "for-web"})
+        bash(self.spare, "openssl req -x509 -newkey ed25519 -nodes -subj /CN=agent -out agent.pem "
+             "-keyout agent-key.pem -addext subjectAltName=IP:10.0.0.4")
+        with server(self.spare, self.block(page, "--listen-https", {
+                "172.17.0.1": "10.0.0.4", "\n": " --cacert etc/confman/ca.pem "
+                "--token-file etc/confman/agent.token"})):
+            bash(self.spare, "curl -f --cacert agent.pem --oauth2-bearer $KEY "
+                 "https://10.0.0.4:8501/v1/status/leader", KEY=self.root_key)
 
     def contexts(self) -> None:
         self.follow("secrets/secrets", "role grant")
@@ -331,6 +340,14 @@ class Recipes(unittest.TestCase):
             self.assertIn("size", self.follow("migrate/import", "--source-prefix app/"))
             write(self.one, "management.token", "token\n")
             self.follow("migrate/import", "--to", {"\n": " --only keys"})
+            page = "migrate/consul"
+            self.follow(page, "--hold-locks", {"acls,": ""})
+            bash(self.spare, """curl -fX PUT 127.0.0.1:8500/v1/catalog/register \\
+                 -d '{"Node": "old", "Address": "10.0.0.9", "Service": {"Service": "legacy"}}'""")
+            with background(self.one, self.block(page, "host2:8500")):
+                until(self.one, "confman service list legacy | grep 10.0.0.9")
+            self.follow(page, "--remove")
+            bash(self.one, "confman service list legacy | grep 10.0.0.9")
 
     def from_etcd(self) -> None:
         page, host, here = "migrate/etcd", self.spare, {r"10\.0\.0\.1:": "10.0.0.4:"}

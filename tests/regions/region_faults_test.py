@@ -690,7 +690,7 @@ class Origins(Regions):
             one.cli("region", "remove", other.name, "--force")
             put(one, one.name)
         self.all.proxy.tell("heal")
-        self.assertIn("rejoin", alarm(us, "split"))
+        self.assertIn("recover --from", alarm(us, "split"))
         us.cli("region", "rejoin", "--from", "eu")
         self.assertEqual(set(self.equal()), {"eu"})
         self.assertIn(("r/us", "expelled"), losers(us))

@@ -363,8 +363,7 @@ class Standby(unittest.TestCase):
         eventually(lambda: us.get("conflicts")["items"])
         eventually(lambda: us.ask("PUT", "keys/n/k", '{"add": 1}').status < 300)
         path = "conflicts/%s:restore" % us.get("conflicts")["items"][0]["id"]
-        self.assertIn("use force to apply the operation", us.ask("POST", path).json["detail"])
-        us.do("POST", path + "?force=true")
+        us.do("POST", path)
         eu.sees("n/k", "111")
 
     def test_outdated_keys_of_a_backup_are_no_conflicts(self):

@@ -140,10 +140,10 @@ module.exports = {
 
   async a_failed_check_is_a_problem() {
     const page = await open("");
-    await page.route(/\/v1\/(search|rollouts|mesh|regions)\b/, (route) =>
+    await page.route(/\/v1\/(search|rollouts|mesh)\b/, (route) =>
       route.fulfill({ status: 503, json: { detail: "overloaded" } }),
     );
-    for (const view of ["Services", "Rollouts", "Mesh", "Regions"])
+    for (const view of ["Services", "Rollouts", "Mesh"])
       await page.see(`${view} could not be checked`);
     await page.unrouteAll({ behavior: "ignoreErrors" });
     await page.getByText("could not be checked").first().waitFor({ state: "hidden" });
