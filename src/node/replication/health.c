@@ -123,7 +123,7 @@ void region_health_update_with_hysteresis(struct smoothed_health *reported,
     int64_t needed_ms = observed.health > was ? DEGRADED_AFTER_MS : BETTER_AFTER_MS;
     if (serves && now_ms < reported->not_before_ms)
         reported->standing =
-            (struct region_health_status){ REGION_IS_RECOVERING, "it has just come back" };
+            (struct region_health_status){ REGION_IS_RECOVERING, "contact has just resumed" };
     else if (serves && (!reported->served || was > REGION_IS_DEGRADED))
         reported->standing = (struct region_health_status){ REGION_IS_UP, "" };
     else if (!serves || observed.health == was || now_ms - reported->found_ms >= needed_ms)
