@@ -384,7 +384,9 @@ class Revocation(unittest.TestCase):
         eventually(lambda: revoked(self.eu) == revoked(self.us) == [True] * 3)
         eventually(lambda: self.us.get("conflicts?prefix=confman/mesh/ca/")["items"][0]
                    ["superseded"])
-        self.assertIn("discard the conflict", self.eu.cli("region", "restore-all", "us", status=1))
+        self.assertIn("restored: 0, left: 0", self.eu.cli("region", "restore-all", "us"))
+        eventually(lambda: not self.us.get("conflicts")["items"])
+        self.assertEqual(revoked(self.eu), [True] * 3)
 
     def test_a_rejoining_region_brings_back_no_old_list(self):
         def is_back():
