@@ -268,7 +268,8 @@ const failoverPlan = (plan) => [
     banner(
       "warn",
       `May be lost: what ${r.region} has written in the last ${duration(r.silent_ms)}, and ` +
-        `${plural(r.behind, "earlier write")}. If its disks survive, Recover brings them back.`,
+        `${plural(r.behind, "earlier write")}. If it returns, they take effect, unless they ` +
+        "conflict: see Recover.",
     ),
   ),
   plan.not_shared.map((/** @type {string} */ prefix) =>
@@ -337,8 +338,8 @@ async function recover(status) {
     body: [
       split ? banner("warn", `${status.self} will take the other side's state.`) : null,
       hint(
-        "This region rejoins if it must. Lost increments are added to their counters, and lost " +
-          "configs and flags become drafts. Other writes stay in the list of conflicts.",
+        "This region rejoins if it must. Lost increments are added to their counters, and " +
+          "conflicting configs and flags become drafts. Other conflicts stay in the list.",
       ),
     ],
     action: "Recover now",

@@ -1,6 +1,7 @@
 """A stop wins, whichever side of a split said it, and a counter's lost total counts once."""
 import contextlib
 import datetime
+import json
 import re
 
 import pytest
@@ -100,8 +101,10 @@ def test_stops_win_on_either_side(removed: bool) -> None:
             assert region.get("config/eu-cancel/set")["value"] == "wanted"
 
 
+@pytest.mark.parametrize("policy", ["counter", "bounded-counter"])
 @pytest.mark.parametrize("restores_between", [False, True])
-def test_a_lost_total_counts_once_when_regions_rejoin_in_turn(restores_between: bool) -> None:
+def test_a_lost_total_counts_once_when_regions_rejoin_in_turn(restores_between: bool,
+                                                              policy: str) -> None:
     def cut(a, b):
         federation.proxy.tell("cut", a.door.number, b.door.number)
         federation.proxy.tell("cut", b.door.number, a.door.number)
@@ -112,11 +115,12 @@ def test_a_lost_total_counts_once_when_regions_rejoin_in_turn(restores_between: 
         eventually(lambda: any(c["key"] == "n/a" for c in region.get("conflicts")["items"]))
 
     def value(region):
-        return region.ask("GET", "keys/n/a").body
+        found = json.loads(region.ask("GET", "keys/n/a").body)
+        return found if policy == "counter" else found["value"]
 
     with Federation(eu=1, us=1, ap=1) as federation:
         eu, us, ap = joined(federation)
-        eu.cli("region", "share", "n/", "counter")
+        eu.cli("region", "share", "n/", policy)
         eu.cli("value", "increase", "n/a", "100")
         federation.settle()
         cut(eu, us)
@@ -125,28 +129,77 @@ def test_a_lost_total_counts_once_when_regions_rejoin_in_turn(restores_between: 
         eu.ask("DELETE", "regions/us?force=true&wait_ms=4000")
         eu.cli("region", "remove", "ap", "--force")
         ap.cli("value", "increase", "n/a", "50")
-        eventually(lambda: value(us) == b"150")
+        eventually(lambda: value(us) == 150)
         federation.proxy.tell("heal")
         cut(ap, us)
         cut(ap, eu)
         ap.cli("value", "increase", "n/a", "1")
         rejoin(us)
-        if restores_between:
+        if restores_between and policy != "counter":
+            eventually(lambda: eu.ask("POST", "regions:recover", {}).status == 200)
+        elif restores_between:
             lost, = (c for c in us.get("conflicts")["items"] if c["key"] == "n/a")
             eventually(lambda: us.ask("POST", f"conflicts/{lost['id']}:restore", {}).status == 200)
-            eventually(lambda: value(eu) == b"150")
+            eventually(lambda: value(eu) == 150)
         federation.proxy.tell("heal")
         rejoin(ap)
         federation.settle()
-        eu.cli("region", "restore-all", "ap")
-        federation.settle()
-        assert [value(r) for r in federation.regions] == [b"151"] * 3
+        if policy == "counter":
+            eu.cli("region", "restore-all", "ap")
+            federation.settle()
+        else:
+            recover(federation, eu)
+        assert [value(r) for r in federation.regions] == [151] * 3
         assert not [c for r in federation.regions for c in r.get("conflicts")["items"]]
 
 
 def recover(federation, region):
     eventually(lambda: region.ask("POST", "regions:recover", {}).status == 200)
     federation.settle()
+
+
+@pytest.mark.parametrize("removed", [False, True])
+def test_a_recovered_draft_keeps_a_flag_off(removed: bool) -> None:
+    with Federation(eu=1, us=1) as federation:
+        eu, us = joined(federation)
+        set_flag(eu, "f", "first")
+        with two_homes(federation, removed):
+            set_flag(eu, "f", "edited")
+            us.cli("flag", "disable", "f")
+        recover(federation, eu)
+        draft, = us.get("drafts")["items"]
+        us.cli("draft", "publish", str(draft["id"]))
+        assert "edited" in us.cli("flag", "get", "f", "--output", "json")
+        assert not is_on(us, "f")
+
+
+def test_recovery_drops_the_conflicts_of_merged_users() -> None:
+    def set_password(region, user):
+        region.do("POST", f"users/{user}?action=password", dict(password=region.name))
+
+    with Federation(eu=1, us=1) as federation:
+        eu, us = joined(federation)
+        eu.cli("role", "add", "dev")
+        for user in "eve", "mirrored", "granted", "passwords", "deleted":
+            eu.cli("user", "add", user + ":first")
+            if user != "granted":
+                eu.cli("user", "grant-role", user, "dev")
+        with two_homes(federation, removed=False):
+            for user in "eve", "passwords", "deleted":
+                set_password(eu, user)
+            eu.cli("user", "revoke-role", "mirrored", "dev")
+            eu.cli("user", "grant-role", "granted", "dev")
+            for user in "mirrored", "granted", "passwords":
+                set_password(us, user)
+            us.cli("user", "revoke-role", "eve", "dev")
+            us.cli("user", "delete", "deleted")
+        federation.settle()
+        assert "nothing: merged" in us.cli("region", "conflicts", "eve")
+        recover(federation, eu)
+        left = {c["key"] for c in us.get("conflicts?region=*")["items"]}
+        assert left == {"granted", "passwords", "deleted"}
+        for user in "eve", "mirrored", "granted":
+            assert us.get("users/" + user)["roles"] == []
 
 
 @pytest.mark.parametrize("removed", [False, True])

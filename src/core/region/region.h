@@ -353,6 +353,7 @@ struct region_conflict {
     /* True if the conflict is about a secret that another region had already removed when the
      * conflict was recorded. This is the saved result of region_conflict_is_for_deleted_secret. */
     bool after_removal;
+    bool merged; /* a user or role of which nothing was lost; see revocation_merges_auth_loser */
     /* For a counter: the running total of the writer whose additions were lost. `serial` counts
      * that writer's additions, and is 0 if the conflict only has an operation to repeat. */
     struct region_total {

@@ -576,6 +576,10 @@ bool revocation_is_covered_by_parent(const struct region_state *s,
  * separately, and will be applied to `winner` too. */
 bool secret_loser_only_revokes(const struct region_state *s, const struct region_entry *loser,
                                const struct region_entry *winner);
+/* True if `loser` is a user or role, and `winner` has all of its grants once the revocations of
+ * both regions are applied. A new password is such a revocation. */
+bool revocation_merges_auth_loser(const struct region_state *s, const struct region_entry *loser,
+                                  const struct region_entry *winner, struct arena *arena);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
 bool secret_has_writers_marker(const struct region_state *s, const struct region_entry *e);

@@ -873,7 +873,7 @@ static void check_shared_data(struct doctor_report *r)
         add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL, "%lld conflict%s between regions",
             (long long)c->conflicts, c->conflicts == 1 ? "" : "s")
             ->action =
-            "These writes were acknowledged, but are not in effect. After a failover, run "
+            "These writes were acknowledged, but may not be in effect. After a failover, run "
             "confman region recover. Restore or discard the rest: confman region conflicts";
     for (size_t i = 0; i < c->n_sole_prefixes; i++) {
         const struct doctor_sole_prefix *p = &c->sole_prefixes[i];

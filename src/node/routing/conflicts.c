@@ -194,6 +194,8 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
         config_write_value_and_type_json(w, c->value, c->type);
         write_summary(call, w, c->key, c->value);
     }
+    if (c->merged)
+        jsonw_put_string(w, "summary", "nothing: merged with the other region's change");
     jsonw_put_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
     if (region_conflict_is_internal(call->node->machine.kv, c, &call->arena))
         jsonw_put_bool(w, "internal", true);

@@ -17,6 +17,7 @@ enum lost_write_fate {
 
 struct lost_write {
     const struct jdoc *conflict; /* as /v1/conflicts lists it */
+    const struct jdoc *value;    /* what a draft would offer; NULL for a deletion */
     struct span id, key;
     uint32_t holders; /* the regions that store the conflict, as bits of recovery.regions */
     enum lost_write_fate fate;

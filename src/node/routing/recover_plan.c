@@ -5,11 +5,15 @@
 #include "base/number.h"
 #include "base/text.h"
 #include "core/config/config.h"
+#include "core/flagset/flagset.h"
 #include "core/keys/keys.h"
 #include "node/routing/recover.h"
 
 /* How the change log of the drafts starts, by which a later run recognizes them. */
 #define CHANGE_LOG "Recovered from a conflict between regions"
+
+/* A conflict's ID ends with a hash of the entry that lost. */
+enum { HASH_DIGITS = 16 };
 
 static struct span loser(const struct lost_write *w, const char *field)
 {
@@ -76,11 +80,54 @@ static void merge_pages(struct recovery *r, struct arena *arena)
             r->writes[r->n_writes++] = r->writes[i];
 }
 
-static bool is_in_effect(const struct jdoc *conflict)
+/* Returns the lost value. As in a restore, a flag that is switched off now stays off. */
+static const struct jdoc *value_to_offer(const struct lost_write *w, const struct kv *kv,
+                                         struct arena *arena)
 {
-    const struct jdoc *now = jdoc_get(conflict, "current");
-    return is_same_json(jdoc_get(now, "value"), jdoc_get(conflict, "value")) &&
-           is_same_json(jdoc_get(now, "type"), jdoc_get(conflict, "type"));
+    const struct jdoc *value = jdoc_get(w->conflict, "value");
+    const struct kv_version *now = kv_get(kv, w->key, 0);
+    struct jdoc *switched;
+    struct jdoc_fault fault;
+    struct buf text;
+    if (!value || !now || !span_starts(w->key, keys_prefix(KEYS_FLAG)))
+        return value;
+    buf_open(&text, arena->alloc);
+    jdoc_write(value, &text);
+    struct span off = flagset_keep_kill_switch(kv_value(now), arena_take(arena, &text), arena);
+    return off.len && jdoc_read_large(off, arena, &switched, &fault) == ERR_OK ? switched : value;
+}
+
+static bool is_in_effect(const struct lost_write *w)
+{
+    const struct jdoc *now = jdoc_get(w->conflict, "current");
+    return is_same_json(jdoc_get(now, "value"), w->value) &&
+           is_same_json(jdoc_get(now, "type"), jdoc_get(w->conflict, "type"));
+}
+
+static struct span hash_of(const struct lost_write *w)
+{
+    return span_from(w->id, w->id.len > HASH_DIGITS ? w->id.len - HASH_DIGITS : 0);
+}
+
+static bool is_lost_increment(const struct lost_write *w)
+{
+    return span_is(jdoc_get_text(w->conflict, "why"), "expelled") &&
+           span_starts(jdoc_get_text(w->conflict, "value"), SPAN("{\"add\":"));
+}
+
+/* A conflict of a bounded counter has all that its writer had lost by then, and is restored as a
+ * plain addition. So only the writer's last one may be added, and only the writer's own region
+ * is sure to have that one. The hash in the ID is that of the writer's total. */
+static enum lost_write_fate fate_of_bounded(const struct recovery *r, const struct lost_write *w)
+{
+    for (const struct lost_write *later = w + 1;
+         later < r->writes + r->n_writes && span_equal(later->key, w->key); later++)
+        if (is_lost_increment(later) && span_equal(hash_of(later), hash_of(w)))
+            return RECOVER_DROP;
+    for (size_t i = 0; i < r->n_regions; i++)
+        if (w->holders >> i & 1 && span_equal(r->regions[i], loser(w, "region")))
+            return RECOVER_ADD;
+    return RECOVER_LEAVE;
 }
 
 static enum lost_write_fate fate_of(const struct recovery *r, const struct machine *m,
@@ -95,17 +142,16 @@ static enum lost_write_fate fate_of(const struct recovery *r, const struct machi
         return RECOVER_LEAVE;
     /* A region that did not answer may have the conflict too, and would offer it a second time. */
     if (rule && (rule->type == REGION_TYPE_COUNTER || rule->type == REGION_TYPE_BOUNDED))
-        return !r->away && span_is(jdoc_get_text(w->conflict, "why"), "expelled") &&
-                       span_starts(jdoc_get_text(w->conflict, "value"), SPAN("{\"add\":"))
-                   ? RECOVER_ADD
-                   : RECOVER_LEAVE;
+        return r->away || !is_lost_increment(w)    ? RECOVER_LEAVE
+               : rule->type == REGION_TYPE_BOUNDED ? fate_of_bounded(r, w)
+                                                   : RECOVER_ADD;
     if (!subject_of(w->key).kind)
         return RECOVER_LEAVE;
     for (const struct lost_write *later = w + 1;
          later < r->writes + r->n_writes && span_equal(later->key, w->key); later++)
         if (span_equal(loser(later, "region"), loser(w, "region")))
             return RECOVER_DROP;
-    return is_in_effect(w->conflict) ? RECOVER_DROP : RECOVER_DRAFT;
+    return is_in_effect(w) ? RECOVER_DROP : RECOVER_DRAFT;
 }
 
 /* A conflict's ID starts with the timestamp of its write. */
@@ -124,8 +170,7 @@ static void mark_drafted(struct recovery *r, const struct draft *d, struct arena
         for (size_t i = 0; w->fate == RECOVER_DRAFT && i < c->n && i < d->changes->n; i++)
             if (span_equal(c->items[i].key, w->key) &&
                 kv_updated_ms(d->record) >= written_ms(w, arena) &&
-                is_same_json(jdoc_get(&d->changes->items[i], "value"),
-                             jdoc_get(w->conflict, "value")))
+                is_same_json(jdoc_get(&d->changes->items[i], "value"), w->value))
                 w->fate = RECOVER_DRAFTED;
 }
 
@@ -151,7 +196,6 @@ static void mark_all_drafted(struct recovery *r, const struct kv *kv, struct are
 /* The IDs of one transaction's conflicts differ only in the hash of the key, at their end. */
 static bool in_same_transaction(const struct lost_write *a, const struct lost_write *b)
 {
-    enum { HASH_DIGITS = 16 };
     return a->id.len > HASH_DIGITS &&
            span_starts(b->id, span_of(a->id.data, a->id.len - HASH_DIGITS));
 }
@@ -179,8 +223,10 @@ static void attach_reason(const struct recovery *r, struct lost_write *log,
 void recovery_plan(struct recovery *r, const struct machine *m, struct arena *arena)
 {
     merge_pages(r, arena);
-    for (struct lost_write *w = r->writes; w < r->writes + r->n_writes; w++)
+    for (struct lost_write *w = r->writes; w < r->writes + r->n_writes; w++) {
+        w->value = value_to_offer(w, m->kv, arena);
         w->fate = fate_of(r, m, w);
+    }
     qsort(r->writes, r->n_writes, sizeof(*r->writes), compare_ids);
     for (struct lost_write *w = r->writes, *first = w; w < r->writes + r->n_writes; w++) {
         first = in_same_transaction(first, w) ? first : w;
@@ -214,7 +260,7 @@ static bool belong_together(const struct lost_write *a, const struct lost_write 
 
 static void write_change(struct jsonw *w, const struct lost_write *x)
 {
-    const struct jdoc *value = jdoc_get(x->conflict, "value");
+    const struct jdoc *value = x->value;
     struct subject s = subject_of(x->key);
     jsonw_object(w);
     jsonw_put_string(w, "op", value ? "set" : "delete");

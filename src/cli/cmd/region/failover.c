@@ -72,7 +72,8 @@ static void print_plan(const json_t *a)
                "may be lost: what {region} has written in the last {silent_ms} ms, and {behind} "
                "earlier transactions\n");
     if (count(a, "at_risk"))
-        puts("  If its disks survive, confman region recover brings those writes back.");
+        puts("  If it returns, those writes take effect, unless they conflict: see confman region "
+             "recover.");
     print_each(a, "rollouts", "continues: rollout {id} ({state}) by {started_by} {change_log}\n");
     print_each(a, "schedules", "continues: draft {id}, scheduled for {publish_at}: {title}\n");
     print_each(a, "not_shared",
@@ -132,6 +133,8 @@ static void print_recovery(const json_t *a)
                        : "Conflicts dropped: {dropped}, added to counters: {added}, offered in "
                          "drafts: {drafted}, left: {left}\n",
                    a);
+    if (strcmp(jsonr_get_string(a, "rejoin"), "none") == 0)
+        puts("Writes without a conflict take effect by themselves.");
     print_each(a, "drafts", "review: confman draft get {id}   # {environment}: {title}\n");
     print_each(a, "refused", "left: {key}: {why}\n");
     if (jsonr_get_integer(a, "left"))

@@ -172,8 +172,8 @@ static void conflict_cells(struct table *t, const json_t *c)
     else if (json_object_get(c, "value"))
         jsonr_write_lossless(json_object_get(c, "value"), value);
     else if (strcmp(jsonr_get_string(c, "kind"), "key") != 0)
-        buf_format(value, "%s of this %s", value->len ? "" : "a change",
-                   jsonr_get_string(c, "kind"));
+        buf_format(value, "%s of this %s; check it, and repeat what is missing",
+                   value->len ? "" : "a change", jsonr_get_string(c, "kind"));
     if (!won)
         return;
     table_add_cell(t, "%s", jsonr_get_string(won, "time"));
@@ -383,11 +383,12 @@ static const struct cli_verb region_verbs[] = {
       .text = "make TO the home of every prefix of a lost region, after showing what may be lost. "
               "If no region is lost, TO takes over from the home of confman/, and nothing is lost",
       .options = { &opt_failover_from, &opt_home_force, &opt_dry_run },
-      .risk = "Writes that the old home has not replicated will need a review." },
+      .risk =
+          "The old home's unreplicated writes take effect when it returns, unless they conflict." },
     { "recover", VERB_WRITES, region_run_recover, .method = "POST", .path = "/v1/regions:recover",
       .body = "{from}", .confirms = true,
-      .text = "bring this region back, add lost increments to their counters, and offer lost "
-              "configs and flags as drafts",
+      .text = "bring this region back, add lost increments to their counters, and offer "
+              "conflicting configs and flags as drafts",
       .options = { &opt_rejoin_from, &opt_dry_run } },
     { "add NAME", VERB_WRITES, .method = "PUT", .path = "/v1/regions/$1?dry_run",
       .body = "{peers=--peer}?", .print = print_done, .patient = true,

@@ -378,6 +378,23 @@ bool region_entry_contains_access_grant(const struct region_entry *e, uint64_t g
     return found;
 }
 
+bool grants_cover_entry(const struct region_entry *kept, const struct region_entry *loser,
+                        struct arena *arena)
+{
+    struct grants has, wants;
+    struct map ids;
+    list(kept, false, arena, &has);
+    list(loser, false, arena, &wants);
+    index_ids(&ids, has.ids.items, has.ids.n, arena);
+    bool covers = has.password_id == wants.password_id;
+    for (size_t i = 0; covers && i < wants.ids.n; i++)
+        covers = map_get(&ids, wants.ids.items[i]) != NULL;
+    map_close(&ids);
+    grants_close(&has, arena);
+    grants_close(&wants, arena);
+    return covers;
+}
+
 void grants_for_each_added_or_revoked(const struct region_entry *before,
                                       const struct region_entry *after, bool track_soft_deletes,
                                       struct arena *arena, grant_change *changed, void *context)

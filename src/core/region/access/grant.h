@@ -68,6 +68,10 @@ bool grants_remove_revoked_from_entry(struct region_entry *e, const struct map *
  * update time, the deletion takes effect even on a member whose clock is behind. */
 void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena *arena);
 
+/* True if the user or role `kept` has the password and all other grants of `loser`. */
+bool grants_cover_entry(const struct region_entry *kept, const struct region_entry *loser,
+                        struct arena *arena);
+
 /* Compares two concurrent writes of a secret. True if `kept` has the same settings as `loser`, and
  * contains each of loser's secret versions in the same state. */
 bool secret_covers_losing_write(const struct region_entry *kept, const struct region_entry *loser,

@@ -570,6 +570,22 @@ bool secret_loser_only_revokes(const struct region_state *s, const struct region
     return kept;
 }
 
+bool revocation_merges_auth_loser(const struct region_state *s, const struct region_entry *loser,
+                                  const struct region_entry *winner, struct arena *arena)
+{
+    struct region_entry both[] = { *loser, *winner };
+    if (!s->features.stops || !entry_is_user_or_role(loser) || loser->fate == FATE_UNSTAMPED)
+        return false;
+    for (size_t i = 0; i < 2; i++) {
+        struct region_entry cause = { 0 };
+        if (both[i].there == THERE_VALUE)
+            remove_revoked(s, &both[i], NULL, true, arena, &cause);
+        if (both[i].there != THERE_VALUE)
+            return false;
+    }
+    return grants_cover_entry(&both[1], &both[0], arena);
+}
+
 static void enforce_on_children(struct region_state *s, struct revocation_parent p,
                                 const struct version_vector *before);
 

@@ -164,6 +164,8 @@ static struct region_entry make_conflict(const struct region_state *s, uint32_t 
     write_writer(s, &w, "lost", lost, lost->origin);
     write_writer(s, &w, "won", won, winner);
     write_total(s, &w, stored, lost);
+    if (strcmp(why, "local") != 0 && revocation_merges_auth_loser(s, lost, won, arena))
+        jsonw_put_bool(&w, "merged", true);
     if (s->features.erases_destroyed_secrets && span_starts(lost->key, keys_prefix(KEYS_SECRET)))
         jsonw_put_number(&w, "recorded_ms",
                          s->command_ms ? s->command_ms : region_hlc_ms(s->last_hlc));
@@ -362,6 +364,7 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena, struct r
     out->type = (uint8_t)jsonr_get_integer(line, "type");
     out->recorded_ms = jsonr_get_integer(line, "recorded_ms");
     out->after_removal = jsonr_get_bool(line, "after_removal");
+    out->merged = jsonr_get_bool(line, "merged");
     if (hex_of(line, "writer", &out->total.writer)) {
         out->total.serial = (uint64_t)jsonr_get_integer(line, "serial");
         out->total.amount = jsonr_get_integer(line, "total");
@@ -399,6 +402,6 @@ static bool is_mere_reencryption(const struct kv *kv, const struct region_confli
 bool region_conflict_is_internal(const struct kv *kv, const struct region_conflict *c,
                                  struct arena *arena)
 {
-    return c->space == REGION_KEY &&
-           (keys_is_internal(c->key) || is_mere_reencryption(kv, c, arena));
+    return c->space == REGION_KEY ? keys_is_internal(c->key) || is_mere_reencryption(kv, c, arena)
+                                  : c->merged;
 }
