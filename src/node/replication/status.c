@@ -113,7 +113,7 @@ void region_update_gauges(struct node *n, struct gauges *g)
     g->region_epoch = (double)region_active_table(r)->epoch;
     g->region_fenced = region_home_lease_state(n) == REGION_LEASE_LOST;
     g->region_fencing = home_region_needs_lease(r);
-    g->region_failover_seconds = g->region_fencing ? (double)failover_own_delay_s(r) : 0;
+    g->region_failover_seconds = g->region_fencing > 0 ? (double)failover_own_delay_s(r) : 0;
     g->region_outbox_bytes = (double)outbox_bytes(&r->outbox);
     g->region_waiting_bytes = (double)replication_receivers_queued_bytes(r);
     g->region_tombstones = (double)region_count_tombstones(n->machine.region);
