@@ -114,7 +114,7 @@ class BackupTest(unittest.TestCase):
             wait_until(lambda: node.rest.metric("confman_backup_overdue"), SECONDS, "the alarm")
             ready = curl(node.url + "/health/ready")
             self.assertEqual((ready.status, b"backup: overdue" in ready.body), (200, True))
-            self.assertIn("Not a directory", node.log_tail())
+            node.wait_for_log("Not a directory")
             os.remove(blocker)
             await_backups(node, 1)
             wait_until(lambda: not node.rest.metric("confman_backup_overdue"), SECONDS, "its end")
@@ -139,7 +139,7 @@ class BackupTest(unittest.TestCase):
             leave_100_mib(self.top + "/other")
             node.start()
             wait_until(lambda: node.rest.metric("confman_backup_overdue"), SECONDS, "the alarm")
-            self.assertIn("move backup-dir to another disk", node.log_tail())
+            node.wait_for_log("move backup-dir to another disk")
             self.assertEqual(self.files(), [old])
             self.assertGreater(node.rest.metric("confman_backups_failed_total"), 0)
 
@@ -226,7 +226,7 @@ class Verify(unittest.TestCase):
             done = attempt(*words)
             self.assertEqual(done.returncode, 0, done)
             self.assertIn("lacks the types of configs", done.stderr)
-        self.assertIn("lacks the types of configs", self.node.log_tail())
+        self.node.wait_for_log("lacks the types of configs")
         self.assertFalse(os.path.exists(data))
 
     def test_mesh_init_does_not_replace_a_ca_that_it_cannot_read(self):
