@@ -88,7 +88,7 @@ def test_no_secret_is_served_without_its_record(fault):
             assert results(f"first{i}")[-1] == "audit_failing", request
             assert results(f"second{i}") == ["audit_failing"], request
             wait_until(lambda: not node.rest.metric("confman_audit_failing"), 30, "it recovers")
-        node.wait_for_log("the audit log can be written again")
+        assert "the audit log can be written again" in node.log_tail()
 
 
 def test_a_full_device_refuses_the_first_write():

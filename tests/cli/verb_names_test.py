@@ -174,7 +174,7 @@ def test_a_terminal_names_a_mistake():
 
 def test_a_new_server_guides_a_beginner():
     with Node(args=["--log-level", "info"]) as node:
-        node.wait_for_log("--seal-key-file seal.key")
+        assert "--seal-key-file seal.key" in node.log_tail()
         assert "--seal-key-file seal.key" in node.cli.on_terminal("secret", "set", "s", "a=1")
         first, whole = (re.findall(r"^  ([a-z-]+)  ", node.cli.on_terminal("help", *more), re.M)
                         for more in ((), ("--all",)))

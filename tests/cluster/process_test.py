@@ -45,13 +45,13 @@ class Settings(unittest.TestCase):
         node = self.run_with("data-dir: ~/db\r\nbackup-dir: null\r\naudit-log: none\r\n")
         self.assertTrue(os.listdir(node.folder + "/home/db"))
         self.assertFalse({"~", "null", "none"} & set(os.listdir(node.folder)))
-        node.wait_for_log("did you mean CONFMAN_DATA_DIR?")
+        self.assertIn("did you mean CONFMAN_DATA_DIR?", node.log_tail())
 
     def test_data_that_an_earlier_release_put_below_a_tilde_stays_in_use(self):
         node = self.run_with("data-dir: ~/db\n", "~/db")
         self.assertTrue(os.listdir(node.folder + "/~/db"))
         self.assertEqual(os.listdir(node.folder + "/home"), [])
-        node.wait_for_log("data-dir is the relative path ./~/db")
+        self.assertIn("data-dir is the relative path ./~/db", node.log_tail())
 
     def test_a_unit_that_names_no_data_directory_finds_its_state_directory(self):
         node = self.run_with("data-dir: state\n")

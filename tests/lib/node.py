@@ -187,13 +187,6 @@ class Node(NodeClients):
     def alive(self):
         return self.process is not None and self.process.poll() is None
 
-    def wait_for_log(self, text):
-        """A thread writes the log, so a line can appear later than the effect that it reports."""
-        def is_logged():
-            with open(self.log_path, "rb") as f:
-                return text.encode() in f.read()
-        wait_until(is_logged, READY_SECONDS, "the log says: " + text)
-
     def log_tail(self):
         with open(self.log_path, "rb") as f:
             return "".join("    log: %s\n" % line for line in

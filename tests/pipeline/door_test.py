@@ -511,7 +511,7 @@ class StopTest(Raw):
         self.restart("--stop-timeout-ms", "700", "--log-level", "info")
         self.open_calls()
         self.assertEqual(self.node.stop(), 0)
-        self.node.wait_for_log("closing what is still open")
+        self.assertIn("closing what is still open", self.node.log_tail())
 
     def test_open_call_completes_during_a_stop(self):
         self.restart(*NO_STOP_TIMEOUT)

@@ -98,7 +98,7 @@ class KmsTest(unittest.TestCase):
             node.args[-1] = "02"
             private_file(node.folder, "pin", "4321")
             seal_becomes(node.start(), "the PIN is wrong")
-            node.wait_for_log("again_ms=-1")
+            self.assertIn("again_ms=-1", node.log_tail())
             private_file(node.folder, "pin", "1234")
             cli(node, "seal", "unseal")
             seal_becomes(node)

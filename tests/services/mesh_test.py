@@ -81,7 +81,7 @@ class Xds(ServerTest):
             with self.assertRaises(grpc.RpcError) as caught:
                 s.fetch(ROUTES, "default/one-more")
             self.assertEqual(caught.exception.code().name, "RESOURCE_EXHAUSTED")
-        self.node.wait_for_log("at most 8192 services")
+        self.assertIn("at most 8192 services", self.node.log_tail())
         with urllib.request.urlopen(self.node.url + "/metrics") as metrics:
             self.assertRegex(metrics.read(), rb"confman_xds_streams_refused_total [1-9]")
 
@@ -490,7 +490,7 @@ class Authority(unittest.TestCase):
         with self.assertRaises(OSError):
             forged.ask("PUT", "/v1/config/forged", dict(value=1))
         self.assertEqual(self.root.ask("GET", "/v1/config/forged")[0], 404)
-        self.node.wait_for_log("not from this mesh's authority")
+        self.assertIn("not from this mesh's authority", self.node.log_tail())
 
     def test_a_broken_record_does_not_skip_the_judgement(self):
         """One segment has the handshake's end, a request, and a record that cannot be read."""

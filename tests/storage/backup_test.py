@@ -111,10 +111,10 @@ class BackupTest(unittest.TestCase):
         blocker = os.path.dirname(self.folder)
         open(blocker, "wb").close()
         with Node(args=self.args("1")) as node:
+            wait_until(lambda: "Not a directory" in node.log_tail(), SECONDS, "the failure")
             wait_until(lambda: node.rest.metric("confman_backup_overdue"), SECONDS, "the alarm")
             ready = curl(node.url + "/health/ready")
             self.assertEqual((ready.status, b"backup: overdue" in ready.body), (200, True))
-            node.wait_for_log("Not a directory")
             os.remove(blocker)
             await_backups(node, 1)
             wait_until(lambda: not node.rest.metric("confman_backup_overdue"), SECONDS, "its end")
@@ -139,7 +139,7 @@ class BackupTest(unittest.TestCase):
             leave_100_mib(self.top + "/other")
             node.start()
             wait_until(lambda: node.rest.metric("confman_backup_overdue"), SECONDS, "the alarm")
-            node.wait_for_log("move backup-dir to another disk")
+            self.assertIn("move backup-dir to another disk", node.log_tail())
             self.assertEqual(self.files(), [old])
             self.assertGreater(node.rest.metric("confman_backups_failed_total"), 0)
 
@@ -226,7 +226,7 @@ class Verify(unittest.TestCase):
             done = attempt(*words)
             self.assertEqual(done.returncode, 0, done)
             self.assertIn("lacks the types of configs", done.stderr)
-        self.node.wait_for_log("lacks the types of configs")
+        self.assertIn("lacks the types of configs", self.node.log_tail())
         self.assertFalse(os.path.exists(data))
 
     def test_mesh_init_does_not_replace_a_ca_that_it_cannot_read(self):

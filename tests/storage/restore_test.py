@@ -309,7 +309,7 @@ class Recovery(unittest.TestCase):
         node.args = [FORCE]
         self.enterContext(node)
         self.assertEqual(etcdctl("--endpoints", node.endpoint, "get", "saved"), b"saved\nyes\n")
-        node.wait_for_log("writes=1")
+        self.assertIn("writes=1", node.log_tail())
 
     def test_an_interrupted_replacement_is_completed(self):
         node = self.enterContext(Node())

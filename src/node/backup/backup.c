@@ -554,6 +554,7 @@ static bool start_backups(struct node *n)
         struct schedule *b = add_schedule(n, "backup-dir");
         b->folder.dir = p->backup_dir;
         b->busy = true;
+        b->began_ms = loop_now_ms(n->loop);
         submit(b, probe_run, upkeep_done);
     }
     if (p->backup_url[0])
