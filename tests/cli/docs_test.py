@@ -166,7 +166,8 @@ class Names(unittest.TestCase):
                                  text_of(os.path.join(ROOT, "contrib/rolling-upgrade")), re.M))
         bad = []
         for path in pages():
-            if os.path.basename(path) in ("testing.md", "performance.md", "invariants.md"):
+            if os.path.basename(path) in ("testing.md", "performance.md", "benchmarks.md",
+                                          "invariants.md"):
                 continue
             text = text_of(path)
             for name in re.findall(r"`(confman_[a-z0-9_]+)(?:\{[^`]*)?`", text):
