@@ -53,14 +53,18 @@ def restart(member, runs):
 def keys(member, options):
     before = member.memory_kib()
     load(member, "fill", "--fill", options.keys, "-c", 8, "-s", 32)
-    say(keys=options.keys, bytes_a_key=(member.memory_kib() - before) * 1024 // options.keys)
+    say(keys=options.keys, bytes_a_key=(member.memory_kib() - before) * 1024 // options.keys,
+        in_the_store=member.status(10).dbSize // options.keys)
     member.kill()
-    say(after="kill", **restart(member, options.runs))
+    killed = restart(member, options.runs)
+    say(after="kill", **killed)
     member.start().wait_ready(120)
     member.process.terminate()
     member.process.wait()
     member.process = None
-    say(after="stop", **restart(member, options.runs))
+    stopped = restart(member, options.runs)
+    say(after="stop", **stopped)
+    say(kill_to_stop=killed["start_s"] / stopped["start_s"])
 
 
 def freed(member, options):

@@ -104,6 +104,36 @@ class DiscardedEntriesTest(unittest.TestCase):
             self.assertEqual([kv.key for kv in found.kvs], [b"committed"])
 
 
+@pytest.mark.cluster
+@confman_only
+class LongLogTest(unittest.TestCase):
+    """The log after a checkpoint is read on another thread, into memory that Raft takes over."""
+
+    def test_killed_members_apply_it_and_send_it_to_a_lagging_one(self):
+        values = {b"k%03d" % i: b"%03d" % i * 10000 for i in range(100)}
+        with Cluster(3, args=ARGS) as cluster:
+            for member in cluster.members.values():
+                member.stop()  # writes a checkpoint
+            for member in cluster.members.values():
+                member.start()
+            leader = cluster.leader()
+            current, lagging = (m for m in cluster.members.values() if m is not leader)
+            lagging.kill()
+            with contextlib.closing(leader.api()) as api:
+                for key, value in values.items():
+                    api.Put(pb.PutRequest(key=key, value=value), timeout=30)
+            leader.kill()
+            current.kill()
+            for member in cluster.members.values():
+                member.start()
+            for member in cluster.members.values():
+                member.wait_ready()
+                with contextlib.closing(member.api()) as api:
+                    found = api.Range(pb.RangeRequest(key=b"k", range_end=b"l"), timeout=30)
+                self.assertTrue({kv.key: kv.value for kv in found.kvs} == values, member.name)
+            self.assertRegex(leader.log(), r"checkpoint_index=[1-9]")
+
+
 # A member that crashes and restarts without a quorum serves the state that it had before.
 
 

@@ -4,8 +4,6 @@
 #pragma once
 #include "core/raft/raft.h"
 
-struct entry_chunk;
-
 struct entries {
     struct alloc *alloc;
     struct raft_entry *items; /* items[head] is entry base_index + 1 */
@@ -24,6 +22,11 @@ void entries_reserve(struct entries *e, size_t n, size_t bytes);
 /* Adds one at the end; data is copied. Pointers to entries hold until the next reserve or add. */
 const struct raft_entry *entries_add(struct entries *e, uint64_t term, enum raft_entry_type type,
                                      struct span data);
+
+/* At the start, while e is empty: takes over the chunks of a log that ends at index_last. Its
+ * entries are then added without a copy. */
+void entries_take_chunks(struct entries *e, struct raft_loaded *l, uint64_t index_last);
+void entries_add_taken(struct entries *e, const struct raft_entry *x);
 
 uint64_t entries_last(const struct entries *e);
 const struct raft_entry *entries_at(const struct entries *e, uint64_t index); /* NULL: not held */

@@ -105,31 +105,21 @@ struct raft_message *message(struct raft *r, enum raft_message_type type, uint64
 
 /* ---- start ---- */
 
-/* Large pieces go back to the system as their entries are dropped; small ones would stay in the
- * heap. Returns the end of the piece. */
-static size_t reserve_piece(struct raft *r, const struct raft_start *s, size_t from)
-{
-    enum { PIECE_BYTES = 16 << 20 };
-    size_t to = from, bytes = 0;
-    while (to < s->n_entries && bytes < PIECE_BYTES)
-        bytes += s->entries[to++].data.len;
-    if (bytes)
-        entries_reserve(&r->entries, s->n_entries - from, bytes);
-    return to;
-}
-
 static enum err load_entries(struct raft *r, const struct raft_start *s)
 {
-    for (size_t i = 0, reserved = 0; i < s->n_entries; i++) {
-        if (i == reserved)
-            reserved = reserve_piece(r, s, i);
+    if (s->loaded)
+        entries_take_chunks(&r->entries, s->loaded, s->snapshot_index + s->n_entries);
+    for (size_t i = 0; i < s->n_entries; i++) {
         const struct raft_entry *x = &s->entries[i];
         uint64_t last = last_index(r);
         if (x->index != last + 1 || x->term < entries_term(&r->entries, last) || x->term > s->term)
             return ERR_CORRUPT;
         if (x->type < RAFT_EMPTY || x->type > RAFT_MEMBERS)
             return ERR_FORMAT;
-        entries_add(&r->entries, x->term, x->type, x->data);
+        if (s->loaded)
+            entries_add_taken(&r->entries, x);
+        else
+            entries_add(&r->entries, x->term, x->type, x->data);
         r->uncommitted_bytes += x->data.len;
         enum err err = x->type == RAFT_MEMBERS ? config_push(r, x->index, x->data) : ERR_OK;
         if (err)

@@ -100,6 +100,19 @@ struct raft_message {
 
 /* ---- events ---- */
 
+/* The data of the entries that a node reads from its disk. RAFT_START takes this memory over, so a
+ * long log is copied only once. It may be filled on another thread than Raft's. */
+struct raft_loaded {
+    struct alloc *alloc; /* must outlive the struct raft */
+    struct entry_chunk *first, *last;
+    size_t bytes;
+};
+
+/* Returns a copy of an entry's data. An index that was given before replaces the entries from there
+ * on. */
+struct span raft_loaded_copy(struct raft_loaded *l, uint64_t index, struct span data);
+void raft_loaded_close(struct raft_loaded *l); /* frees what RAFT_START has not taken */
+
 struct raft_start {
     uint64_t self;                          /* member id, not 0 */
     uint64_t term, vote;                    /* newest on disk; 0, 0 when new */
@@ -109,6 +122,7 @@ struct raft_start {
     size_t n_members;
     const struct raft_entry *entries; /* on disk after the snapshot, in order without gaps */
     size_t n_entries;
+    struct raft_loaded *loaded;         /* holds the data of all entries; NULL: it is copied */
     uint64_t commit_index, commit_term; /* an entry known to be committed, if the log has it */
     uint64_t random;                    /* seed for election time-outs */
     uint64_t keep_bytes;                /* applied entries to keep for followers */

@@ -120,9 +120,15 @@ TEST(raft_restart_commits_old_terms_with_the_new_one)
     bench_open(&b);
     struct raft_entry e[] = { { 6, 2, RAFT_COMMAND, SPAN("six") },
                               { 7, 3, RAFT_COMMAND, SPAN("seven") } };
-    struct raft_start s = { .self = SELF, .term = 4, .vote = 9, .snapshot_index = 5,
-                            .snapshot_term = 2, .members = &self, .n_members = 1,
-                            .entries = e, .n_entries = 2 };
+    struct raft_start s = { .self = SELF,
+                            .term = 4,
+                            .vote = 9,
+                            .snapshot_index = 5,
+                            .snapshot_term = 2,
+                            .members = &self,
+                            .n_members = 1,
+                            .entries = e,
+                            .n_entries = 2 };
     EXPECT(start(&b, &s) == ERR_OK && b.up.commit_index == 5 && raft_last_index(b.raft) == 7);
     EXPECT(timeout(&b, 100) == ERR_OK && b.up.term == 5 && b.up.vote == SELF);
     /* Raft 3.6.2, figure 8: entries of older terms do not commit by counting. */
@@ -300,11 +306,13 @@ TEST(raft_log_of_a_start_is_freed_as_it_is_applied)
     static uint8_t bytes[MIB + COUNT];
     struct raft_entry e[COUNT], held;
     struct bench b;
+    struct raft_loaded loaded = { .alloc = &b.heap };
     bench_open(&b);
-    for (size_t i = 0; i < COUNT; i++) {
+    for (size_t i = 0; i < COUNT; i++)
         bytes[i] = (uint8_t)i;
-        e[i] = (struct raft_entry){ i + 2, 1, RAFT_COMMAND, span_of(bytes + i, MIB) };
-    }
+    for (size_t i = 0; i < COUNT; i++)
+        e[i] = (struct raft_entry){ i + 2, 1, RAFT_COMMAND,
+                                    raft_loaded_copy(&loaded, i + 2, span_of(bytes + i, MIB)) };
     struct raft_start s = { .self = SELF,
                             .term = 1,
                             .snapshot_index = 1,
@@ -313,14 +321,50 @@ TEST(raft_log_of_a_start_is_freed_as_it_is_applied)
                             .n_members = 1,
                             .entries = e,
                             .n_entries = COUNT,
+                            .loaded = &loaded,
                             .commit_index = COUNT + 1,
                             .commit_term = 1 };
     EXPECT(start(&b, &s) == ERR_OK && b.up.commit_index == COUNT + 1);
     for (size_t i = 0; i < COUNT; i++) {
-        EXPECT(b.heap.used / MIB == COUNT - i / PIECE * PIECE);
-        EXPECT(raft_entry_at(b.raft, e[i].index, &held) && span_equal(held.data, e[i].data));
+        EXPECT(b.heap.used / MIB == (3 - i / PIECE) * PIECE);
+        EXPECT(raft_entry_at(b.raft, e[i].index, &held) && held.data.data == e[i].data.data);
+        EXPECT(span_equal(held.data, span_of(bytes + i, MIB)));
         raft_applied(b.raft, e[i].index);
     }
     EXPECT(b.heap.used < MIB);
     EXPECT(bench_close(&b));
+}
+
+/* The log on disk had entries up to 9, which a later leader replaced from 3 on with one. */
+TEST(raft_loaded_log_keeps_no_memory_for_replaced_entries)
+{
+    static const uint8_t bytes[40 << 10];
+    struct raft_entry e[2], held;
+    struct alloc heap;
+    struct raft_loaded loaded = { .alloc = &heap };
+    struct bench b;
+    alloc_heap(&heap);
+    bench_open(&b);
+    e[0] = (struct raft_entry){ 2, 1, RAFT_COMMAND, raft_loaded_copy(&loaded, 2, span_text("a")) };
+    for (uint64_t index = 3; index <= 9; index++)
+        raft_loaded_copy(&loaded, index, span_of(bytes, sizeof(bytes)));
+    e[1] = (struct raft_entry){ 3, 2, RAFT_COMMAND, raft_loaded_copy(&loaded, 3, span_text("b")) };
+    struct raft_start s = { .self = SELF,
+                            .term = 2,
+                            .snapshot_index = 1,
+                            .snapshot_term = 1,
+                            .members = &self,
+                            .n_members = 1,
+                            .entries = e,
+                            .n_entries = 2,
+                            .loaded = &loaded,
+                            .commit_index = 3,
+                            .commit_term = 2 };
+    EXPECT(start(&b, &s) == ERR_OK && b.up.commit_index == 3);
+    raft_loaded_close(&loaded);
+    raft_applied(b.raft, 2);
+    EXPECT(raft_entry_at(b.raft, 3, &held) && span_is(held.data, "b"));
+    raft_applied(b.raft, 3);
+    EXPECT(heap.used < 2 * sizeof(bytes));
+    EXPECT(bench_close(&b) && heap.used == 0);
 }

@@ -60,6 +60,9 @@ uint64_t storage_data_dir_id(const struct storage *s);
 /* True if storage_recover found neither a checkpoint nor a log record. */
 bool storage_is_new(const struct storage *s);
 
+/* Returns the index of the checkpoint that storage_recover will read, or 0 if there is none. */
+uint64_t storage_newest_checkpoint_index(const struct storage *s);
+
 struct storage_reader {
     void *context;
     /* Receives the pieces of the newest checkpoint in order. crc is the CRC-32C of all pieces so
@@ -67,9 +70,10 @@ struct storage_reader {
     enum err (*piece)(void *context, struct span piece, uint32_t crc);
     /* Called once the whole checkpoint is read and verified. */
     enum err (*checkpoint)(void *context, uint64_t index, uint64_t term);
-    /* Called for each log record after the checkpoint. */
+    /* Called for each log record after the checkpoint. With a log_thread, it is called there, at
+     * the same time as the other callbacks. */
     enum err (*record)(void *context, const struct log_record *r);
-    /* Two idle threads that read the files ahead of the callbacks; may be NULL. */
+    /* Two idle threads that read the checkpoint ahead, and the log; may be NULL. */
     struct worker *checkpoint_thread, *log_thread;
 };
 

@@ -11,16 +11,14 @@ enum {
     ENTRIES = 40,
     ENTRY_BYTES = 12 << 10,
     CHECKPOINT_INDEX = 14,
-    /* The checkpoint's number of pieces. Its size is chosen so that only four log segments are read
-     * ahead. */
-    PIECES = 21,
+    PIECES = 21, /* of the checkpoint */
     PIECE_BYTES = 8 << 10,
 };
 
 struct seen {
     size_t refused; /* The number of the checkpoint piece to reject, counted from 1; 0 for none. */
     size_t pieces, entries;
-    uint32_t crc; /* checksum of everything received, in order */
+    uint32_t crc, log_crc; /* checksums of all pieces, and of all records */
     enum err err;
     char why[STORAGE_WHY_MAX];
 };
@@ -41,7 +39,7 @@ static enum err on_checkpoint(void *context, uint64_t index, uint64_t term)
 static enum err on_record(void *context, const struct log_record *r)
 {
     struct seen *s = context;
-    s->crc = crc32c(s->crc, r->data.data, r->data.len);
+    s->log_crc = crc32c(s->log_crc, r->data.data, r->data.len);
     s->entries += r->type == LOG_ENTRY;
     return ERR_OK;
 }
@@ -102,8 +100,10 @@ static bool same_both_ways(const char *dir, size_t refused, struct seen *out)
     alloc_heap(&heap);
     storage_close(open_and_recover(dir, &heap, false, &alone));
     storage_close(open_and_recover(dir, &heap, true, out));
+    /* Beside a damaged checkpoint, only the thread reads the log. */
+    bool same_log = alone.entries == out->entries && alone.log_crc == out->log_crc;
     return heap.used == 0 && alone.err == out->err && alone.pieces == out->pieces &&
-           alone.entries == out->entries && alone.crc == out->crc &&
+           (same_log || alone.pieces < PIECES) && alone.crc == out->crc &&
            strcmp(alone.why, out->why) == 0;
 }
 
@@ -151,5 +151,26 @@ TEST(storage_read_ahead_changes_no_result)
         EXPECT(same_both_ways(dir, 0, &s) && s.err == ERR_CORRUPT && strstr(s.why, place));
         flip_bit(dir, "log", segment, LOG_BLOCK + 1000);
     }
+    EXPECT(file_list(dir, remove_name, dir) == ERR_OK && rmdir(dir) == 0);
+}
+
+TEST(storage_cuts_a_torn_batch_only_after_a_good_checkpoint)
+{
+    enum { NEWEST = 14, LAST_BATCH = LOG_BLOCK };
+    char dir[] = "/tmp/confman-ahead-XXXXXX";
+    struct seen s;
+    EXPECT(mkdtemp(dir));
+    fill(dir);
+    flip_bit(dir, "log", NEWEST, LAST_BATCH + 1000);
+    flip_bit(dir, "checkpoint", CHECKPOINT_INDEX, 1000);
+    EXPECT(same_both_ways(dir, 0, &s) && s.err == ERR_CORRUPT && strstr(s.why, "checkpoint-"));
+    flip_bit(dir, "checkpoint", CHECKPOINT_INDEX, 1000);
+    flip_bit(dir, "log", NEWEST, LAST_BATCH + 1000);
+    EXPECT(same_both_ways(dir, 0, &s) && s.entries == ENTRIES - CHECKPOINT_INDEX);
+
+    flip_bit(dir, "log", NEWEST, LAST_BATCH + 1000);
+    EXPECT(same_both_ways(dir, 0, &s) && s.err == ERR_OK);
+    flip_bit(dir, "log", NEWEST, LAST_BATCH + 1000);
+    EXPECT(same_both_ways(dir, 0, &s) && s.entries == ENTRIES - CHECKPOINT_INDEX - 1);
     EXPECT(file_list(dir, remove_name, dir) == ERR_OK && rmdir(dir) == 0);
 }

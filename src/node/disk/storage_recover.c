@@ -1,30 +1,22 @@
-/* Recovery at startup: reads the newest checkpoint, then the log segments after it. */
+/* Recovery at startup: reads the newest checkpoint, and meanwhile the log segments after it. */
 #include <stdio.h>
 #include "base/check.h"
 #include "node/disk/storage_int.h"
 
-/* A segment file read into memory. */
-struct segment_file {
-    struct job job; /* must be first, so that a cast recovers this struct */
-    char path[PATH_BYTES];
-    bool newest;
-    size_t most;
-    struct alloc heap;
-    struct buf bytes;
-    enum err err;
-    char why[STORAGE_WHY_MAX];
-};
-
+/* Of the log. While its job runs, the calling thread reads the checkpoint, and uses neither this
+ * struct nor the storage. */
 struct recovery {
+    struct job job; /* must be first, so that a cast recovers this struct */
     struct storage *s;
     const struct storage_reader *reader;
     uint64_t index; /* the checkpoint's log index */
     size_t first;   /* the first segment that is read */
-    char *why;
-    char path[PATH_BYTES];
-    struct segment_file *ahead; /* the first n_ahead segments, read while the checkpoint loads */
-    size_t n_ahead;
-    struct segment_file own; /* buffer for each segment that was not read ahead */
+    bool torn;      /* the newest segment ends with an incomplete batch */
+    struct alloc heap;
+    struct buf bytes;      /* of one segment at a time */
+    char path[PATH_BYTES]; /* of that segment */
+    enum err err;
+    char why[STORAGE_WHY_MAX];
 };
 
 static enum err damaged(struct recovery *r, size_t offset, const char *what)
@@ -37,58 +29,24 @@ static enum err damaged(struct recovery *r, size_t offset, const char *what)
     return ERR_CORRUPT;
 }
 
-/* Only the newest segment can have had a failed write, so the others may be read from the page
- * cache. */
-static void read_file(struct job *job)
+/* Reads the first `most` bytes of segment i. Only the newest segment can have had a failed write,
+ * so the others may be read from the page cache. */
+static enum err read_segment(struct recovery *r, size_t i, size_t most)
 {
-    struct segment_file *g = (struct segment_file *)job;
     struct file *f;
     uint64_t size = 0;
-    buf_reset(&g->bytes);
-    g->err = file_open(g->path, g->newest ? FILE_READ : FILE_CACHED, &f);
-    if (g->err == ERR_OK) {
-        g->err = file_size(f, &size);
-        size = size < g->most ? size : g->most;
-        if (g->err == ERR_OK)
-            g->err = file_read(f, 0, buf_room(&g->bytes, (size_t)size + 1), (size_t)size);
-        g->bytes.len = (size_t)size;
-        file_close(f);
-    }
-    if (g->err != ERR_OK)
-        storage_format_system_error(g->err, g->why);
-}
-
-static void segment_file_open(struct segment_file *g)
-{
-    alloc_heap(&g->heap);
-    buf_open(&g->bytes, &g->heap);
-}
-
-/* Reads the first `most` bytes of segment i. */
-static void read_segment(const struct storage *s, struct worker *thread, struct segment_file *g,
-                         size_t i, size_t most)
-{
-    storage_build_path(s, g->path, "log-", s->segments.items[i]);
-    g->newest = i + 1 == s->segments.n;
-    g->most = most;
-    storage_run_job_on_thread_or_inline(thread, &g->job, read_file);
-}
-
-/* Reads log segments while the checkpoint loads. Small batches are padded, so the log can be far
- * larger than the state; the read-ahead is limited to twice the checkpoint's size. */
-static void read_ahead(struct recovery *r, uint64_t checkpoint_bytes)
-{
-    struct storage *s = r->s;
-    size_t left = s->segments.n - r->first,
-           most = 2 * (size_t)(checkpoint_bytes / s->segment_bytes);
-    if (!r->reader->log_thread || !left || !most)
-        return;
-    r->n_ahead = left < most ? left : most;
-    r->ahead = mem_zero(s->alloc, r->n_ahead * sizeof(*r->ahead));
-    for (size_t i = 0; i < r->n_ahead; i++) {
-        segment_file_open(&r->ahead[i]);
-        read_segment(s, r->reader->log_thread, &r->ahead[i], r->first + i, SIZE_MAX);
-    }
+    buf_reset(&r->bytes);
+    storage_build_path(r->s, r->path, "log-", r->s->segments.items[i]);
+    enum err e = file_open(r->path, i + 1 == r->s->segments.n ? FILE_READ : FILE_CACHED, &f);
+    if (e != ERR_OK)
+        return e;
+    e = file_size(f, &size);
+    size = size < most ? size : most;
+    if (e == ERR_OK)
+        e = file_read(f, 0, buf_room(&r->bytes, (size_t)size + 1), (size_t)size);
+    r->bytes.len = (size_t)size;
+    file_close(f);
+    return e;
 }
 
 static enum err check_head(struct recovery *r, const struct log_reader *log, size_t i, size_t size)
@@ -167,25 +125,20 @@ static enum err replay_segment(struct recovery *r, size_t i, struct span bytes)
         return r->why[0] ? e : damaged(r, log.offset, "a damaged batch");
     if (e == ERR_TORN && last) {
         s->dropped_bytes = log_reader_torn_bytes(&log);
-        return truncate_torn_batch(r, log.offset);
+        r->torn = true;
     }
     return e == ERR_TORN || e == ERR_END ? ERR_OK : e;
 }
 
-static enum err recover_segment(struct recovery *r, size_t i)
+static void replay_log(struct job *job)
 {
-    struct segment_file *g = i - r->first < r->n_ahead ? &r->ahead[i - r->first] : &r->own;
-    if (g == &r->own)
-        read_segment(r->s, NULL, g, i, SIZE_MAX);
-    memcpy(r->path, g->path, sizeof(r->path));
-    if (g->err != ERR_OK) {
-        snprintf(r->why, STORAGE_WHY_MAX, "%s", g->why);
-        return g->err;
+    struct recovery *r = (struct recovery *)job;
+    for (size_t i = r->first; i < r->s->segments.n && r->err == ERR_OK; i++) {
+        enum err e = read_segment(r, i, SIZE_MAX);
+        r->err = e == ERR_OK ? replay_segment(r, i, buf_all(&r->bytes))
+                             : storage_format_system_error(e, r->why);
     }
-    enum err e = replay_segment(r, i, buf_all(&g->bytes));
-    if (g != &r->own)
-        buf_shrink(&g->bytes, 0);
-    return e;
+    buf_shrink(&r->bytes, 0);
 }
 
 /* Reads the header of segment i. Returns false if it is invalid; the error is reported when the
@@ -193,8 +146,8 @@ static enum err recover_segment(struct recovery *r, size_t i)
 static bool read_segment_header(struct recovery *r, size_t i, struct log_segment *out)
 {
     struct storage *s = r->s;
-    read_segment(s, NULL, &r->own, i, LOG_BLOCK);
-    bool good = r->own.err == ERR_OK && log_segment_decode(buf_all(&r->own.bytes), out) == ERR_OK;
+    bool good = read_segment(r, i, LOG_BLOCK) == ERR_OK &&
+                log_segment_decode(buf_all(&r->bytes), out) == ERR_OK;
     return good && out->cluster == s->cluster && out->member == s->member &&
            out->number == s->segments.items[0] + i;
 }
@@ -222,49 +175,68 @@ static enum err open_newest(struct recovery *r)
         s->writer = (struct log_writer){ .batch_next = 1 };
         return ERR_OK;
     }
-    enum err e = file_open(r->path, FILE_DSYNC, &s->file);
+    enum err e = r->torn ? truncate_torn_batch(r, (size_t)s->offset) : ERR_OK;
+    if (e != ERR_OK)
+        return e;
+    e = file_open(r->path, FILE_DSYNC, &s->file);
     return e == ERR_OK ? e : storage_format_system_error(e, r->why);
 }
 
-static enum err load_checkpoint(struct recovery *r)
+/* Returns the checkpoint's result; that of the log is in r. */
+static enum err load_checkpoint_and_log(struct recovery *r, char *why)
 {
     struct storage_load l;
-    enum err e = storage_open_newest_checkpoint(r->s, &l, r->why);
+    struct worker *thread = r->reader->log_thread;
+    enum err e = storage_open_newest_checkpoint(r->s, &l, why);
     if (e == ERR_OK) {
         r->index = l.index;
         skip_covered_segments(r);
-        read_ahead(r, l.size);
-        e = checkpoint_read(&l, r->reader, r->why);
+        if (thread)
+            storage_run_job_on_thread_or_inline(thread, &r->job, replay_log);
+        e = checkpoint_read(&l, r->reader, why);
         storage_close_checkpoint(&l);
+        if (thread)
+            thread_drain(thread);
+        else if (e == ERR_OK)
+            replay_log(&r->job);
     }
-    if (r->n_ahead)
-        thread_drain(r->reader->log_thread);
-    size_t n = strlen(r->why);
+    size_t n = strlen(why);
     if (e == ERR_CORRUPT)
-        snprintf(r->why + n, STORAGE_WHY_MAX - n,
+        snprintf(why + n, STORAGE_WHY_MAX - n,
                  "; if there is an older checkpoint, move this file away to start from that one "
                  "and the log; otherwise, " STORAGE_REPAIR);
     return e;
 }
 
+uint64_t storage_newest_checkpoint_index(const struct storage *s)
+{
+    return s->checkpoints.n ? s->checkpoints.items[s->checkpoints.n - 1] : 0;
+}
+
 enum err storage_recover(struct storage *s, const struct storage_reader *reader, char *why)
 {
-    struct recovery r = { .s = s, .reader = reader, .why = why };
+    struct recovery r = { .s = s, .reader = reader };
+    enum err e = ERR_OK;
     why[0] = 0;
-    segment_file_open(&r.own);
-    enum err e = s->checkpoints.n ? load_checkpoint(&r) : ERR_OK;
-    for (size_t i = r.first; i < s->segments.n && e == ERR_OK; i++)
-        e = recover_segment(&r, i);
+    alloc_heap(&r.heap);
+    buf_open(&r.bytes, &r.heap);
+    /* A buffer grows in the heap of the thread that began it, and only this thread's is trimmed. */
+    (void)buf_room(&r.bytes, LOG_BLOCK);
+    if (s->checkpoints.n)
+        e = load_checkpoint_and_log(&r, why);
+    else
+        replay_log(&r.job);
     s->used = s->used || r.index > 0;
+    if (e == ERR_OK) { /* no file is changed unless both are good */
+        e = r.err == ERR_OK ? open_newest(&r) : r.err;
+        memcpy(why, r.why, sizeof(r.why));
+    }
+    if (e != ERR_OK)
+        s->dropped_bytes = 0;
     if (e == ERR_OK && s->last < r.index)
         s->last = r.index;
-    if (e == ERR_OK)
-        e = open_newest(&r);
     if (e != ERR_OK && !why[0])
         storage_format_system_error(e, why);
-    for (size_t i = 0; i < r.n_ahead; i++)
-        buf_close(&r.ahead[i].bytes);
-    mem_free(s->alloc, r.ahead, r.n_ahead * sizeof(*r.ahead));
-    buf_close(&r.own.bytes);
+    buf_close(&r.bytes);
     return e;
 }

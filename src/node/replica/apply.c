@@ -225,6 +225,8 @@ void large_delete_time_out(struct node *n, int64_t wait_began_before_ms)
 
 /* ---- once per loop iteration ---- */
 
+enum { PREFETCH_AHEAD_BYTES = 8192, PREFETCH_ENTRY_BYTES = 512 };
+
 /* Prefetches the keys that the next few log entries will write. Returns the index of the last entry
  * covered. */
 static uint64_t prefetch_entries(const struct node *n, uint64_t index, uint64_t commit)
@@ -234,6 +236,9 @@ static uint64_t prefetch_entries(const struct node *n, uint64_t index, uint64_t 
     for (size_t i = 0; i < KV_PREFETCH_KEYS_MAX && index < commit; i++) {
         struct raft_entry e;
         CHECK(raft_entry_at(n->state.replica->raft, ++index, &e));
+        /* Entries follow each other in memory, and those of a long log are not in the cache. */
+        for (size_t at = 0; at < e.data.len && at < PREFETCH_ENTRY_BYTES; at += 64)
+            __builtin_prefetch((const void *)((uintptr_t)e.data.data + PREFETCH_AHEAD_BYTES + at));
         keys[n_keys] = e.type == RAFT_COMMAND ? machine_peek_put_key(e.data) : SPAN_NONE;
         n_keys += keys[n_keys].len > 0;
     }

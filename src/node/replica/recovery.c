@@ -9,8 +9,13 @@ enum { TRIM_HEAP_BYTES = 16 << 20 };
 struct recovered {
     struct node *node;
     struct raft_start start;
-    VEC(struct raft_entry) entries;
     struct arena arena;
+    /* The log is read on another thread while the checkpoint loads. That thread uses only the
+     * fields below, and the term, vote and commit of `start`. */
+    struct raft_loaded loaded;
+    uint64_t index_next;
+    VEC(struct raft_entry) entries;
+    VEC(uint64_t) auth_indexes; /* of the commands about users and roles */
 };
 
 static enum err on_checkpoint_piece(void *context, struct span piece, uint32_t crc)
@@ -33,14 +38,22 @@ static enum err on_checkpoint_end(void *context, uint64_t index, uint64_t term)
 
 static enum err on_entry(struct recovered *r, const struct log_record *record)
 {
-    uint64_t next = r->start.snapshot_index + r->entries.n + 1;
-    if (record->index != next)
+    if (record->index != r->index_next)
         return ERR_CORRUPT;
-    struct raft_entry e = { record->index, record->term, (enum raft_entry_type)record->entry_type,
-                            arena_copy(&r->arena, record->data) };
-    VEC_PUSH(&r->entries, &r->node->alloc, e);
-    r->node->state.replica->log_bytes_read += e.data.len;
+    struct raft_entry e = { r->index_next++, record->term, (enum raft_entry_type)record->entry_type,
+                            raft_loaded_copy(&r->loaded, record->index, record->data) };
+    VEC_PUSH(&r->entries, r->loaded.alloc, e);
+    if (e.type == RAFT_COMMAND && machine_command_of_auth(e.data))
+        VEC_PUSH(&r->auth_indexes, r->loaded.alloc, e.index);
     return ERR_OK;
+}
+
+static void on_truncate(struct recovered *r, uint64_t index)
+{
+    for (; r->entries.n && r->index_next > index; r->index_next--)
+        r->entries.n--;
+    while (r->auth_indexes.n && r->auth_indexes.items[r->auth_indexes.n - 1] >= index)
+        r->auth_indexes.n--;
 }
 
 static enum err on_record(void *context, const struct log_record *record)
@@ -58,8 +71,7 @@ static enum err on_record(void *context, const struct log_record *record)
         r->start.commit_term = record->term;
         return ERR_OK;
     case LOG_TRUNCATE:
-        while (r->entries.n && r->entries.items[r->entries.n - 1].index >= record->index)
-            r->entries.n--;
+        on_truncate(r, record->index);
         return ERR_OK;
     }
     return ERR_CORRUPT;
@@ -91,11 +103,10 @@ static void scan_auth_entries(struct recovered *r)
 {
     struct node *n = r->node;
     n->state.replica->auth_enabled_at_startup = auth_enabled(n->machine.auth);
-    for (size_t i = 0; i < r->entries.n; i++) {
-        const struct raft_entry *e = &r->entries.items[i];
+    for (size_t i = 0; i < r->auth_indexes.n; i++) {
+        const struct raft_entry *e =
+            &r->entries.items[r->auth_indexes.items[i] - r->start.snapshot_index - 1];
         struct request q;
-        if (e->type != RAFT_COMMAND || !machine_command_of_auth(e->data))
-            continue;
         n->state.replica->auth_index = e->index;
         bool readable = machine_command_read(e->data, &r->arena, &q) == ERR_OK;
         if (!readable || !is_login_without_revocation(&q))
@@ -112,11 +123,17 @@ static enum err read_disk(struct recovered *r, char *why)
     struct node *n = r->node;
     struct storage_reader reader = { r,   on_checkpoint_piece, on_checkpoint_end, on_record, NULL,
                                      NULL };
+    alloc_heap(&n->state.replica->loaded_log_heap);
+    r->loaded.alloc = &n->state.replica->loaded_log_heap;
+    r->index_next = storage_newest_checkpoint_index(n->state.replica->storage) + 1;
+    /* An array grows in the heap of the thread that began it, and only this thread's is trimmed. */
+    VEC_RESERVE(&r->entries, r->loaded.alloc, 1);
     reader.checkpoint_thread = thread_open(&n->alloc, n->loop, "confman-load", THREAD_NORMAL);
     reader.log_thread = thread_open(&n->alloc, n->loop, "confman-load", THREAD_NORMAL);
     enum err e = storage_recover(n->state.replica->storage, &reader, why);
     thread_close(reader.log_thread);
     thread_close(reader.checkpoint_thread);
+    n->state.replica->log_bytes_read = r->loaded.bytes;
     uint64_t dropped = storage_dropped_log_bytes(n->state.replica->storage);
     if (dropped)
         slog(SLOG_WARN,
@@ -142,6 +159,7 @@ bool recovery_load_data_dir(struct node *n, struct raft_member *members, size_t 
     if (fits) {
         r.start.self = n->header.member_id;
         r.start.entries = r.entries.items;
+        r.start.loaded = &r.loaded;
         r.start.random = loop_random();
         r.start.keep_bytes = (uint64_t)n->params.raft_keep_bytes;
         r.start.lease_ms = n->params.leader_lease_ms;
@@ -161,7 +179,9 @@ bool recovery_load_data_dir(struct node *n, struct raft_member *members, size_t 
         digest_on_entry_applied(n);
         snprintf(why, sizeof(why), "the log does not fit the checkpoint: %s", err_text(e));
     }
-    VEC_CLOSE(&r.entries, &n->alloc);
+    VEC_CLOSE(&r.entries, r.loaded.alloc);
+    VEC_CLOSE(&r.auth_indexes, r.loaded.alloc);
+    raft_loaded_close(&r.loaded);
     arena_close(&r.arena);
     if (n->state.replica->log_bytes_read + n->mem.store->used > TRIM_HEAP_BYTES)
         process_return_memory();

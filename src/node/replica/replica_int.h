@@ -168,6 +168,7 @@ struct log_memory {
 struct replica {
     struct raft *raft;
     struct log_memory log_memory;
+    struct alloc loaded_log_heap; /* of the entries that were read at startup */
     struct age age;
     /* At the first start after a restore, the ID of the cluster that the backup was taken from, or
      * UINT64_MAX if the backup records none. At other starts it is 0. */
