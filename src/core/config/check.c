@@ -857,6 +857,7 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     arena_open(scratch, c->arena->alloc);
     arena_open(&c->kept, c->arena->alloc);
     c->writes_schemas = config_txn_writes_schemas(txn);
+    c->written = c->writes_schemas ? ARENA_ARRAY(&c->kept, struct schema *, KV_OPS_MAX) : NULL;
     c->schemas = c->writes_schemas ||
                  kv_has_keys(kv, keys_prefix(KEYS_SCHEMA), keys_prefix_end(KEYS_SCHEMA));
     c->guards = kv_has_keys(kv, keys_prefix(KEYS_GUARD), keys_prefix_end(KEYS_GUARD));

@@ -17,8 +17,8 @@ struct validator {
     bool conflicts_with_rollouts; /* true if the write must fail during a rollout of its keys */
     bool schemas, guards;         /* true if any schemas or guards exist */
     bool warned_of_secret, writes_schemas;
-    size_t secret_bytes;                /* of configs and secrets that secret_refs.c has read */
-    struct schema *written[KV_OPS_MAX]; /* for each operation that puts a schema, once it is used */
+    size_t secret_bytes;     /* of configs and secrets that secret_refs.c has read */
+    struct schema **written; /* for each operation that puts a schema, once it is used */
     struct guard_counts deleted;
     struct resolve_context resolving;
     struct read_set seen; /* keys read while resolving references */

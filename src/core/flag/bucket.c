@@ -182,7 +182,8 @@ bool flag_bucketing_is_flagd(enum flag_bucketing how)
 }
 
 /* whole: flagd knows no other weights. */
-bool fractional_read_entry(const struct fval *v, bool whole, struct fval *variant, double *weight)
+inline bool fractional_read_entry(const struct fval *v, bool whole, struct fval *variant,
+                                  double *weight)
 {
     *variant = *v;
     *weight = 1;
