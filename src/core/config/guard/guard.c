@@ -200,11 +200,13 @@ struct parsed_guard {
 };
 
 /* Each guard is parsed once per impact. Values that differ only in their environment usually follow
- * each other, so the guards of the last name are kept too. */
+ * each other, as do the configs of one folder, so the guards of the last name are kept too. */
 struct guard_cache {
     struct parsed_guard *buckets[CACHE_BUCKETS];
     const struct impact_value *last;
     struct parsed_guard *innermost;
+    struct span counted; /* the last folder whose guards were counted */
+    bool has_inner;      /* true if a guard names something inside that folder */
 };
 
 /* The reviewed environments depend on the parents, so they are listed when they are needed. */
@@ -336,6 +338,36 @@ static void add_overlapping(struct impact *m, struct span config, struct arena *
     }
 }
 
+/* Returns the name up to and including its last slash. */
+static struct span folder_of(struct span name)
+{
+    while (name.len && name.data[name.len - 1] != '/')
+        name.len--;
+    return name;
+}
+
+/* Configs of one folder have the same guards, unless a guard names something inside the folder, or
+ * Spring shares them with other folders. */
+static bool have_same_guards(struct impact *m, const struct impact_value *a,
+                             const struct impact_value *b, struct arena *scratch)
+{
+    struct guard_cache *cache = m->guard_cache;
+    if (a->kind != b->kind || span_equal(a->name, b->name))
+        return a->kind == b->kind;
+    struct span folder = folder_of(a->name);
+    if (a->kind != LINK_CONFIG || !folder.len || !span_equal(folder, folder_of(b->name)) ||
+        span_starts(folder, SPRING_SHARED))
+        return false;
+    if (!span_equal(folder, cache->counted)) {
+        struct span key = ARENA_JOIN(scratch, keys_prefix(KEYS_GUARD), folder);
+        impact_analysis_consume_cpu_budget(m, IMPACT_LOOKUP_COST);
+        cache->counted = arena_copy(m->arena, folder);
+        cache->has_inner =
+            kv_count(m->kv, ARENA_JOIN(scratch, key, SPAN("\0")), kv_prefix_end(key, scratch)) > 0;
+    }
+    return !cache->has_inner;
+}
+
 /* Returns the list of guards that can cover the value, going by their names. */
 static struct parsed_guard *guards_of(struct impact *m, const struct impact_value *v,
                                       struct arena *scratch)
@@ -343,7 +375,7 @@ static struct parsed_guard *guards_of(struct impact *m, const struct impact_valu
     if (!m->guard_cache)
         m->guard_cache = ARENA_NEW(m->arena, struct guard_cache);
     struct guard_cache *cache = m->guard_cache;
-    if (cache->last && cache->last->kind == v->kind && span_equal(cache->last->name, v->name))
+    if (cache->last && have_same_guards(m, cache->last, v, scratch))
         return cache->innermost;
     cache->last = v;
     cache->innermost = NULL;

@@ -200,3 +200,45 @@ TEST(links_parse_a_raw_environment_record_once)
     EXPECT(span_is(chain[1], "c") && json_allocations > 0);
     fixture_close(&f);
 }
+
+/* Returns the names of the value's guards, each followed by a space. */
+static struct span guards_of(struct fixture *f, struct impact *m, const struct impact_value *v)
+{
+    struct guard_iterator w = { .impact = m, .value = v, .arena = &f->arena };
+    struct buf b;
+    buf_open(&b, &f->heap);
+    while (guard_walk_next(&w))
+        buf_format(&b, "%.*s ", SPAN_ARG(w.name));
+    return arena_take(&f->arena, &b);
+}
+
+TEST(guards_of_a_config_do_not_depend_on_the_config_before_it)
+{
+    static const char *const guards[] = { "a/", "a/b", "a/c/1", "a/d/1/x", "a/e/", "shop/1", "1" };
+    static const char *const names[] = { "1",     "2",     "a/b/1",         "a/b/2",        "a/c/1",
+                                         "a/c/2", "a/d/1", "a/d/2",         "a/e/",         "a/e/1",
+                                         "z/1",   "z/2",   "application/1", "application/2" };
+    struct fixture f;
+    struct change_set c = { .n = 0 };
+    size_t guarded = 0;
+    fixture_open(&f);
+    for (size_t i = 0; i < sizeof(guards) / sizeof(*guards); i++)
+        store(&f, KEYS_GUARD, guards[i], "{\"approvals\":1}");
+    for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++)
+        *change_set_add_item(&c, &f.arena) =
+            (struct change){ .key =
+                                 config_build_store_key(&f.arena, SPAN("e"), span_text(names[i])),
+                             .value = SPAN("1") };
+    struct impact *m = impact_compute_for_change_set(&c, f.kv, &f.arena);
+    for (const struct impact_value *v = m->values; v; v = v->next) {
+        m->guard_cache = NULL;
+        struct span alone = guards_of(&f, m, v);
+        guarded += alone.len > 0;
+        for (const struct impact_value *other = m->values; other; other = other->next) {
+            (void)guards_of(&f, m, other);
+            EXPECT(span_equal(guards_of(&f, m, v), alone));
+        }
+    }
+    EXPECT(guarded == 11);
+    fixture_close(&f);
+}
