@@ -301,6 +301,15 @@ class DiscoveryTest(unittest.TestCase):
         for query in "topic=services&service=a&key=b", "key=a&service=b":
             self.rest.expect(400, "GET", "subscribe?" + query)
 
+    def test_subscription_reports_only_what_it_shows(self):
+        self.register("shown", tags=["a"])
+        told = self.events("topic=services&service=shown")
+        self.assertEqual([next(told)[0] for _ in range(3)], ["welcome", "subscribed", "services"])
+        self.register("shown", tags=["a"], ttl_s=999)
+        self.register("shown", tags=["b"], ttl_s=999)
+        news = next(told)[1]
+        self.assertEqual((news["up"], [i["tags"] for i in news["changed"]]), ([], [["b"]]))
+
     def test_subscription_to_the_list(self):
         told = self.events("topic=services")
         self.assertEqual([next(told)[0] for _ in range(3)], ["welcome", "subscribed", "services"])

@@ -9,7 +9,7 @@ enum { ZONES_LISTED_MAX = 64 };
 enum change_kind { INSTANCE_SAME, INSTANCE_ADDED, INSTANCE_CHANGED };
 
 struct instance_change {
-    const struct catalog_instance *instance;
+    struct span json;
     enum change_kind kind;
 };
 
@@ -19,29 +19,33 @@ static int compare(const struct sent_instance *a, const struct sent_instance *b)
     return c ? c : span_compare(a->id, b->id);
 }
 
-static void write_instance(const struct catalog_instance *i, struct span region,
-                           struct arena *arena, struct jsonw *w)
+static struct span encode_instance(const struct catalog_instance *i, struct span region,
+                                   struct arena *arena)
 {
-    jsonw_object(w);
-    service_write_instance_json(w, i, region, arena);
-    jsonw_object_end(w);
-}
-
-static uint64_t hash_of(const struct catalog_instance *i, struct arena *scratch)
-{
+    struct arena parsed;
     struct jsonw w;
     struct buf b;
-    buf_open(&b, scratch->alloc);
+    arena_open(&parsed, arena->alloc);
+    buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
-    write_instance(i, SPAN_NONE, scratch, &w);
-    uint64_t hash = hash_bytes(buf_all(&b), 1);
-    buf_close(&b);
-    return hash;
+    jsonw_object(&w);
+    service_write_instance_json(&w, i, region, &parsed);
+    jsonw_object_end(&w);
+    arena_close(&parsed);
+    return arena_take(arena, &b);
+}
+
+/* Covers all that service_write_instance_json reads, apart from the instance's key and region. */
+static uint64_t hash_inputs(const struct catalog_instance *i)
+{
+    uint64_t state = 2u * catalog_instance_status(i) + catalog_instance_has_uncommitted_writes(i);
+    uint64_t hash = hash_bytes(kv_value(i->record), state);
+    return i->health ? hash_bytes(kv_value(i->health), hash) : hash;
 }
 
 /* Compares the service's healthy instances with those last sent to the subscriber, and returns how
  * many are new or changed. Both lists are in catalog order. */
-static size_t diff_instances(const struct catalog_service *s,
+static size_t diff_instances(const struct catalog_service *s, struct span region,
                              const struct service_sent_state *before, struct arena *scratch,
                              struct arena *arena, struct service_sent_state *now,
                              struct instance_change *lines)
@@ -53,18 +57,24 @@ static size_t diff_instances(const struct catalog_service *s,
         const struct catalog_instance *one = s->instances.items[i];
         if (!one->record || catalog_instance_status(one) > CATALOG_WARNING)
             continue;
-        struct sent_instance *l = &now->items[now->n];
-        *l = (struct sent_instance){ arena_copy(arena, one->agent->text),
-                                     arena_copy(arena, catalog_instance_id(one)),
-                                     hash_of(one, scratch) };
+        struct instance_change *line = &lines[now->n];
+        struct sent_instance *l = &now->items[now->n++];
+        *l = (struct sent_instance){ .agent = arena_copy(arena, one->agent->text),
+                                     .id = arena_copy(arena, catalog_instance_id(one)),
+                                     .inputs = hash_inputs(one) };
         while (before && at < before->n && compare(&before->items[at], l) < 0)
             at++;
         bool was = before && at < before->n && compare(&before->items[at], l) == 0;
-        enum change_kind is = !was                                ? INSTANCE_ADDED
-                              : before->items[at].hash != l->hash ? INSTANCE_CHANGED
-                                                                  : INSTANCE_SAME;
-        lines[now->n++] = (struct instance_change){ one, is };
-        n_changes += is != INSTANCE_SAME;
+        if (was && before->items[at].inputs == l->inputs) {
+            l->hash = before->items[at].hash;
+        } else {
+            line->json = encode_instance(one, region, scratch);
+            l->hash = hash_bytes(line->json, 1);
+        }
+        line->kind = !was                                ? INSTANCE_ADDED
+                     : before->items[at].hash != l->hash ? INSTANCE_CHANGED
+                                                         : INSTANCE_SAME;
+        n_changes += line->kind != INSTANCE_SAME;
     }
     return n_changes;
 }
@@ -116,13 +126,12 @@ static void write_unhealthy(struct jsonw *w, const struct unhealthy_zone *zones,
 }
 
 static void write_changes(struct jsonw *w, const char *name, enum change_kind kind,
-                          const struct instance_change *lines, size_t n, struct span region,
-                          struct arena *scratch)
+                          const struct instance_change *lines, size_t n)
 {
     jsonw_put_array(w, name);
     for (size_t i = 0; i < n; i++)
         if (lines[i].kind == kind)
-            write_instance(lines[i].instance, region, scratch, w);
+            jsonw_raw(w, lines[i].json);
     jsonw_array_end(w);
 }
 
@@ -169,7 +178,7 @@ bool push_encode_service_update_json(const struct catalog *c, const struct servi
     struct unhealthy_zone out_zones[ZONES_LISTED_MAX];
     struct jsonw w;
     size_t n_out = count_unhealthy(s, scratch, out_zones);
-    size_t n_changes = diff_instances(s, before, scratch, arena, now, lines);
+    size_t n_changes = diff_instances(s, region, before, scratch, arena, now, lines);
     now->out = hash_unhealthy(out_zones, n_out);
     n_changes += write_gone(NULL, "", ns, key, before, now, scratch);
     n_changes += before && before->out != now->out;
@@ -181,11 +190,11 @@ bool push_encode_service_update_json(const struct catalog *c, const struct servi
     jsonw_open(&w, out);
     jsonw_text(&w, t->service);
     jsonw_put_bool(&w, "full", !before);
-    write_changes(&w, "up", INSTANCE_ADDED, lines, now->n, region, scratch);
+    write_changes(&w, "up", INSTANCE_ADDED, lines, now->n);
     jsonw_put_array(&w, "down");
     write_gone(&w, service_region_id_prefix(region, scratch), ns, key, before, now, scratch);
     jsonw_array_end(&w);
-    write_changes(&w, "changed", INSTANCE_CHANGED, lines, now->n, region, scratch);
+    write_changes(&w, "changed", INSTANCE_CHANGED, lines, now->n);
     write_unhealthy(&w, out_zones, n_out);
     buf_text(out, "}");
     return true;

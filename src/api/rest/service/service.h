@@ -114,6 +114,7 @@ void rest_respond_services(const struct rest_call *call, const struct service_vi
 struct sent_instance {
     struct span agent, id;
     uint64_t hash;
+    uint64_t inputs; /* a hash of what the JSON is made from, which spares encoding it again */
 };
 /* The state of a service that was last sent to a subscriber, kept to compute the next update. */
 struct service_sent_state {
