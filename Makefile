@@ -340,6 +340,7 @@ ifndef AGAINST
 	@tests/py tests/perf/lookups.py
 	@tests/sink/peers.sh && tests/py tests/perf/sinks.py
 	@tests/py tests/perf/services.py
+	@tests/py tests/perf/turns.py
 	@tests/py tests/perf/xds.py
 	@tests/py tests/perf/vault.py
 	@tests/py tests/perf/region_speed.py
