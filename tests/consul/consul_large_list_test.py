@@ -17,11 +17,12 @@ from lib.threads import thread_names
 from lib.web import curl
 
 FILLERS = 4100  # more than CONSUL_LARGE_LIST_ITEMS
+LONG_TAGS = [f"{k:0100}" for k in range(330)]
 LISTS = ["health/state/any", "health/state/critical", "health/state/any?node-meta=rack:r1",
          "health/state/any?filter=" + urllib.parse.quote('ServiceName matches "^w.b$"'),
          "catalog/nodes", "catalog/nodes?node-meta=rack:r1",
          "catalog/nodes?filter=" + urllib.parse.quote("Meta.rack == r0"),
-         "catalog/services?node-meta=rack:r1",
+         "catalog/services?node-meta=rack:r1", "health/state/passing",
          "catalog/services?filter=" + urllib.parse.quote("ServicePort == 81")]
 
 
@@ -122,11 +123,26 @@ class ConsulLargeListTest(unittest.TestCase):
         self.assertEqual(gzip.decompress(self.ok(LISTS[0], encoding="gzip")), plain)
         self.assertEqual(json.loads(self.ok(LISTS[0] + "?pretty")), json.loads(plain))
 
+    def test_a_short_list_of_a_large_catalog_needs_no_worker_thread(self) -> None:
+        self.start()
+        self.register_samples()
+        self.fill()
+        for state, nodes in dict(critical=4, warning=4).items():
+            self.assertEqual(len({c["Node"] for c in json.loads(self.ok("health/state/" + state))}),
+                             nodes)
+        self.assertEqual(json.loads(self.ok("catalog/services?node-meta=rack:r0")),
+                         dict(web=["t", "t0", "t2"]))
+        self.ok("catalog/register", dict(Node="n0", Address="192.0.2.2", NodeMeta=dict(rack="r1")))
+        self.assertEqual(self.ok("catalog/services?node-meta=rack:r1"),
+                         b'{"db":["t","t1","t3"],"web":["t","t0"]}')
+        self.assertEqual(self.ok("catalog/services?node-meta=rack:r1&node-meta=a:b"), b"{}")
+        self.assertFalse(self.has_worker())
+
     def register_large_instances(self, numbers: range) -> None:
         """Each instance adds about 1 MB to a lookup, because every check repeats its tags."""
         for i in numbers:
             self.ok("agent/service/register", dict(
-                Name="web", ID=f"large{i}", Port=1, Tags=[f"{k:0100}" for k in range(330)],
+                Name="web", ID=f"large{i}", Port=1, Tags=LONG_TAGS,
                 Checks=[dict(TTL="1h", Status="critical")] * 30))
 
     def test_a_worker_thread_writes_the_lookups_of_a_large_service(self) -> None:
@@ -144,6 +160,17 @@ class ConsulLargeListTest(unittest.TestCase):
         self.register_large_instances(range(20))
         for (path, key), expected in small.items():
             self.assertEqual(self.ok(path, key=key), expected, path)
+        self.assertFalse(self.has_worker())  # None of these paths selects a large instance.
+        for i in range(20):
+            self.ok("catalog/register", dict(
+                Node="n2", SkipNodeUpdate=True,
+                Service=dict(Service="web", ID=f"big{i}", Tags=["t2", *LONG_TAGS]),
+                Checks=[dict(CheckID=f"big{i}:{k}", Name="c", ServiceID=f"big{i}", Status=status)
+                        for k, status in enumerate(["warning" if i % 2 else "passing"] * 10)]))
+        for (path, key), expected in small.items():
+            items = json.loads(self.ok(path, key=key))
+            self.assertEqual([item for item in items if '"big' not in json.dumps(item)],
+                             json.loads(expected), path)
         self.assertTrue(self.has_worker())
         self.assertEqual(self.ok("health/service/web", key=keys[2]), b"[]")
 
@@ -189,6 +216,30 @@ class ConsulLargeListTest(unittest.TestCase):
         for path in fields:
             self.assertIn(b"too expensive", lookup(path, "^(a+)+$")[1])
 
+    def test_a_worker_thread_writes_the_lists_of_a_large_node(self) -> None:
+        def without_large(item: Any) -> Any:
+            if isinstance(item, list):
+                return [x for x in item if "large" not in x.get("ID", x.get("ServiceID"))]
+            return item and {name: without_large(x) if name == "Services" else x
+                             for name, x in item.items() if "large" not in name}
+
+        self.start()
+        self.register_samples()
+        node = json.loads(self.ok("agent/self"))["Config"]["NodeName"]
+        paths = ["agent/services", "agent/checks", "health/node/" + node, "catalog/node/" + node,
+                 "catalog/node-services/" + node]
+        keys = self.enable_auth()
+        small = {(path, key): self.ok(path, key=key) for path in paths for key in keys}
+        self.assertFalse(self.has_worker())
+        self.register_large_instances(range(5))
+        for (path, key), expected in small.items():
+            self.assertEqual(without_large(json.loads(self.ok(path, key=key))),
+                             json.loads(expected), path)
+            self.assertTrue(self.has_worker())
+        self.ok("agent/service/deregister/db", method="PUT")
+        self.assertEqual(list(json.loads(self.ok("agent/services"))),
+                         [*(f"large{i}" for i in range(5)), "web"])
+
     def test_a_filtered_agent_list_is_current_and_belongs_to_its_host(self) -> None:
         self.start("--trusted-proxies", "127.0.0.1")
         path = "agent/checks?filter=" + urllib.parse.quote("Status == passing")
@@ -213,7 +264,7 @@ class ConsulLargeListTest(unittest.TestCase):
         self.assertEqual(len(json.loads(self.ok("health/service/web"))), 70)
         self.assertEqual(self.request("health/service/web?pretty")[:2],
                          (413, b"The response is too large to indent: remove ?pretty"))
-        self.assertEqual(self.request("agent/checks")[0], 413)
+        self.assertEqual(self.request("agent/health/service/name/web")[0], 413)
 
     def test_concurrent_lists_include_earlier_writes_and_match_their_index(self) -> None:
         def write_and_list(number: int) -> tuple[int, int]:

@@ -1,6 +1,6 @@
 /* Writes the responses of Consul's agent, catalog, health and status read endpoints. */
 #include <stdio.h>
-#include "api/consul/element.h"
+#include "api/consul/select.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
@@ -237,20 +237,12 @@ static struct instance_iterator each_instance(const struct consul_response_write
     return e;
 }
 
-static bool matches_query(struct consul_response_writer *t, const struct catalog_instance *i)
-{
-    bool has = consul_node_meta_matches(t, i->agent);
-    for (size_t k = 0; has && k < t->call->n_tags; k++)
-        has = catalog_instance_has_tag(i, t->call->tags[k]);
-    return has && (!t->call->passing || catalog_instance_status(i) == CATALOG_PASSING);
-}
-
 static bool next_instance(struct consul_response_writer *t, struct instance_iterator *e,
                           struct consul_parsed_instance *out)
 {
     while (e->service && e->next < e->service->instances.n && consul_response_is_within_limits(t)) {
         const struct catalog_instance *i = e->service->instances.items[e->next++];
-        if (!matches_query(t, i))
+        if (!consul_instance_matches(t->call, i))
             continue;
         consul_parse_instance_record(t, i, out);
         return true;
@@ -339,7 +331,8 @@ enum {
     FIELDS_ALL = 127,
 };
 
-unsigned consul_instance_fields_used_by_filter(const struct filter *filter)
+/* Returns the groups of fields that the ?filter= expression reads. */
+static unsigned fields_used_by_filter(const struct filter *filter)
 {
     static const struct {
         const char *name;
@@ -448,15 +441,13 @@ static bool first_seen(struct tag_set *s, struct span tag)
     return true;
 }
 
-/* True if the instance matches the request's ?node-meta and ?filter. The filter works on JSON, so
+/* True if the instance matches the request's ?filter. The filter works on JSON, so
  * the instance is encoded temporarily. Only `fields`, the fields that the filter reads, are
  * encoded. */
 static bool is_selected(struct consul_response_writer *t, const struct catalog_instance *i,
                         unsigned fields)
 {
     struct consul_parsed_instance one;
-    if (!consul_node_meta_matches(t, i->agent))
-        return false;
     if (!t->call->filter)
         return true;
     consul_parse_instance_record(t, i, &one);
@@ -468,13 +459,13 @@ static bool is_selected(struct consul_response_writer *t, const struct catalog_i
     return fit;
 }
 
-static void tag_set_open(struct consul_response_writer *t, const struct catalog_service *s,
+static void tag_set_open(struct consul_response_writer *t, const struct catalog_list *instances,
                          struct tag_set *out)
 {
     const struct catalog_tags *last = NULL;
     size_t n = 0;
-    for (uint32_t i = 0; i < s->instances.n; i++) {
-        const struct catalog_tags *tags = s->instances.items[i]->tags;
+    for (uint32_t i = 0; i < instances->n; i++) {
+        const struct catalog_tags *tags = instances->items[i]->tags;
         n += tags == last ? 0 : tags->n;
         last = tags;
     }
@@ -487,8 +478,8 @@ static void tag_set_open(struct consul_response_writer *t, const struct catalog_
 
 /* Writes the service's name and the distinct tags of its instances that match the request.
  * Consecutive instances usually point to the same tag set, which is then scanned only once. */
-void consul_write_service_name_and_tags_json(struct consul_response_writer *t,
-                                             const struct catalog_service *s, unsigned fields)
+static void write_name_and_tags(struct consul_response_writer *t,
+                                const struct consul_listed_service *s, unsigned fields)
 {
     struct tag_set seen = { .size = 0 };
     const struct catalog_tags *last = NULL;
@@ -497,9 +488,9 @@ void consul_write_service_name_and_tags_json(struct consul_response_writer *t,
         if ((seen.size && one->tags == last) || !is_selected(t, one, fields))
             continue;
         if (!seen.size) {
-            tag_set_open(t, s, &seen);
+            tag_set_open(t, &s->instances, &seen);
             arena_reset(&t->record);
-            jsonw_key(&t->w, catalog_service_name(s, &t->record));
+            jsonw_key(&t->w, catalog_service_name(s->service, &t->record));
             jsonw_array(&t->w);
         }
         last = one->tags;
@@ -511,17 +502,24 @@ void consul_write_service_name_and_tags_json(struct consul_response_writer *t,
         jsonw_array_end(&t->w);
 }
 
+void consul_write_service_list(struct consul_response_writer *t,
+                               const struct consul_listed_service *services, size_t n)
+{
+    unsigned fields = fields_used_by_filter(t->call->filter);
+    jsonw_object(&t->w);
+    for (size_t k = 0; consul_response_is_within_limits(t) && k < n; k++)
+        write_name_and_tags(t, &services[k], fields);
+    jsonw_object_end(&t->w);
+}
+
 static void answer_services(struct consul_response_writer *t)
 {
-    struct catalog_iterator walk;
-    const struct catalog_service *s;
-    unsigned fields = consul_instance_fields_used_by_filter(t->call->filter);
-    jsonw_object(&t->w);
-    catalog_iterate_services(t->view->catalog, t->call->name_space, &walk);
-    while (consul_response_is_within_limits(t) && (s = catalog_next_service(&walk)) != NULL)
-        if (consul_may_read_service(t, s->key))
-            consul_write_service_name_and_tags_json(t, s, fields);
-    jsonw_object_end(&t->w);
+    struct consul_listed_service *services;
+    struct arena arena;
+    arena_open(&arena, t->arena->alloc);
+    size_t n = consul_select_services(t, &arena, &services);
+    consul_write_service_list(t, services, n);
+    arena_close(&arena);
 }
 
 /* ---- nodes ---- */
@@ -547,21 +545,21 @@ bool consul_node_is_visible_to_caller(const struct consul_response_writer *t,
 }
 
 static const struct catalog_agent *next_node(struct consul_response_writer *t,
-                                             struct catalog_iterator *walk)
+                                             struct catalog_node_iterator *walk)
 {
     const struct catalog_agent *a;
     do
-        a = consul_response_is_within_limits(t) ? catalog_next_agent(walk) : NULL;
-    while (a && !(consul_node_is_visible_to_caller(t, a) && consul_node_meta_matches(t, a)));
+        a = consul_response_is_within_limits(t) ? catalog_next_node(walk) : NULL;
+    while (a && !consul_node_is_visible_to_caller(t, a));
     return a;
 }
 
 static void answer_nodes(struct consul_response_writer *t)
 {
-    struct catalog_iterator walk;
+    struct catalog_node_iterator walk;
     const struct catalog_agent *a;
     jsonw_array(&t->w);
-    catalog_iterate_agents(t->view->catalog, t->call->name_space, &walk);
+    consul_iterate_nodes(t->call, t->view->catalog, &walk);
     while ((a = next_node(t, &walk)) != NULL) {
         struct list_item_start mark = consul_begin_list_item(t);
         consul_write_node_json(t, a);
@@ -622,9 +620,12 @@ void consul_write_all_checks_on_node_json(struct consul_response_writer *t,
 {
     struct consul_parsed_instance s;
     consul_write_node_checks_json(t, a, true);
-    for (uint32_t i = 0; i < a->instances.n && consul_response_is_within_limits(t); i++) {
-        if (!consul_node_response_includes_instance(t, a->instances.items[i]))
+    for (uint32_t i = 0; i < a->instances.n; i++) {
+        if (!consul_instance_has_state(t->call, a->instances.items[i]) ||
+            !consul_node_response_includes_instance(t, a->instances.items[i]))
             continue;
+        if (!consul_response_is_within_limits(t))
+            return;
         consul_parse_instance_record(t, a->instances.items[i], &s);
         consul_write_instance_checks_json(t, &s);
     }
@@ -642,12 +643,12 @@ static void answer_health_node(struct consul_response_writer *t)
 
 static void answer_health_state(struct consul_response_writer *t)
 {
-    struct catalog_iterator walk;
+    struct catalog_node_iterator walk;
     const struct catalog_agent *a;
     t->filters = true;
     t->state = span_is(t->call->name, "any") ? SPAN_NONE : t->call->name;
     jsonw_array(&t->w);
-    catalog_iterate_agents(t->view->catalog, t->call->name_space, &walk);
+    consul_iterate_nodes(t->call, t->view->catalog, &walk);
     while ((a = next_node(t, &walk)) != NULL)
         consul_write_all_checks_on_node_json(t, a);
     jsonw_array_end(&t->w);

@@ -149,19 +149,6 @@ void consul_filter_charge_node(struct consul_response_writer *t, const struct ca
     (void)node_record(t, a);
 }
 
-bool consul_node_meta_matches(struct consul_response_writer *t, const struct catalog_agent *a)
-{
-    size_t found = 0;
-    if (!t->call->n_node_meta)
-        return true;
-    struct catalog_record r = *node_record(t, a);
-    for (size_t k = 0; k < t->call->n_node_meta; k++)
-        for (size_t i = 0; i < r.n_meta; i++)
-            found += span_equal(r.meta[i].name, t->call->node_meta[k].name) &&
-                     span_equal(r.meta[i].value, t->call->node_meta[k].value);
-    return found == t->call->n_node_meta;
-}
-
 void consul_write_node_json(struct consul_response_writer *t, const struct catalog_agent *a)
 {
     jsonw_object(&t->w);

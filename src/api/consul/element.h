@@ -61,8 +61,6 @@ bool consul_may_read_service(const struct consul_response_writer *t, struct span
 void consul_write_node_id_json(struct consul_response_writer *t, const char *field_name,
                                const struct catalog_agent *a, struct span address);
 void consul_write_empty_json_object(struct consul_response_writer *t, const char *field_name);
-/* True if the node has all the metadata pairs in the query. */
-bool consul_node_meta_matches(struct consul_response_writer *t, const struct catalog_agent *a);
 void consul_write_node_fields_json(struct consul_response_writer *t, const struct catalog_agent *a,
                                    const char *meta_field);
 /* Accounts for reading this node's record in the CPU budget for ?filter=, without writing the node
@@ -158,10 +156,3 @@ bool consul_node_is_visible_to_caller(const struct consul_response_writer *t,
 /* Writes the checks of the node, and of those of its instances that the caller may read. */
 void consul_write_all_checks_on_node_json(struct consul_response_writer *t,
                                           const struct catalog_agent *a);
-/* Returns a bit mask (the FIELDS_ constants in answer.c) of the instance fields that the ?filter=
- * expression reads. */
-unsigned consul_instance_fields_used_by_filter(const struct filter *filter);
-/* Writes the service's name and the distinct tags of its instances that match the request. Writes
- * nothing if no instance matches. `fields` is the bit mask of the fields that ?filter= reads. */
-void consul_write_service_name_and_tags_json(struct consul_response_writer *t,
-                                             const struct catalog_service *s, unsigned fields);

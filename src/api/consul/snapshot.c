@@ -1,21 +1,24 @@
 /* Copies the data for a large list, and writes the list from that copy. */
 #include "api/consul/snapshot.h"
-#include "api/consul/element.h"
+#include "api/consul/select.h"
 #include "base/check.h"
 #include "core/catalog/copy.h"
 
-/* An element of the list: a service for catalog/services, and otherwise a node. */
+/* A node in a list of nodes or checks. */
 struct element {
-    const struct catalog_service *service;
     const struct catalog_agent *node;
     struct element *next;
 };
 
 struct consul_snapshot {
-    struct consul_call call; /* has the filter's text, but not the compiled filter */
+    /* The request, with the filter's text instead of the compiled filter. It lacks the other
+     * parameters, because only what matches them is copied. */
+    struct consul_call call;
     struct span datacenter;
     int64_t legacy_revision;
-    struct element *first; /* the first element, if the response lists the whole catalog */
+    struct element *first;                  /* for catalog/nodes and health/state */
+    struct consul_listed_service *services; /* for catalog/services */
+    size_t n_services;
     const struct catalog_service *service; /* for the lookup of one service */
     /* For a list of one node's services or checks; NULL if the node was not found. */
     const struct catalog_agent *node;
@@ -52,57 +55,70 @@ static size_t estimate_instance_bytes(const struct catalog_instance *i)
            (i->maintenance ? i->maintenance->value_size : 0);
 }
 
-/* Estimates the size of the JSON for a service's instances and their nodes. It stops adding once
- * the size exceeds CONSUL_LARGE_LIST_BYTES. */
-static size_t estimate_service_bytes(const struct catalog_service *s)
+/* What a list has to examine and write. Counting stops once the list is known to be large. */
+struct list_size {
+    size_t nodes, instances, bytes;
+};
+
+static bool is_large(const struct list_size *size)
 {
-    size_t bytes = 0;
-    for (uint32_t k = 0; s && k < s->instances.n && bytes <= CONSUL_LARGE_LIST_BYTES; k++)
-        bytes += estimate_instance_bytes(s->instances.items[k]) +
-                 estimate_instance_bytes(s->instances.items[k]->agent->itself);
-    return bytes;
+    return size->nodes > CONSUL_LARGE_LIST_ITEMS || size->instances > CONSUL_LARGE_LIST_ITEMS ||
+           size->bytes > CONSUL_LARGE_LIST_BYTES;
 }
 
-static bool has_many_or_large_instances(const struct catalog *catalog, struct span ns)
+static void measure_lookup(const struct consul_call *c, const struct catalog *catalog,
+                           struct list_size *size)
 {
-    struct catalog_iterator walk;
-    size_t n = 0, bytes = 0;
-    catalog_iterate_services(catalog, ns, &walk);
-    for (const struct catalog_service *s; (s = catalog_next_service(&walk)) != NULL;) {
-        n += s->instances.n;
-        bytes += estimate_service_bytes(s);
-        if (n > CONSUL_LARGE_LIST_ITEMS || bytes > CONSUL_LARGE_LIST_BYTES)
-            return true;
+    const struct catalog_service *s = catalog_find_service(catalog, c->name_space, c->name);
+    for (uint32_t k = 0; s && k < s->instances.n && !is_large(size); k++)
+        if (consul_instance_matches(c, s->instances.items[k]))
+            size->bytes += estimate_instance_bytes(s->instances.items[k]) +
+                           estimate_instance_bytes(s->instances.items[k]->agent->itself);
+}
+
+static void measure_nodes(const struct consul_call *c, const struct catalog *catalog,
+                          struct list_size *size)
+{
+    struct catalog_node_iterator walk;
+    consul_iterate_nodes(c, catalog, &walk);
+    for (const struct catalog_agent *a; !is_large(size) && (a = catalog_next_node(&walk));) {
+        size_t host_bytes = estimate_instance_bytes(a->itself);
+        size->nodes++;
+        size->bytes += host_bytes;
+        for (uint32_t k = 0; c->op != CONSUL_CATALOG_NODES && k < a->instances.n; k++) {
+            const struct catalog_instance *i = a->instances.items[k];
+            if (i->hidden || !consul_instance_has_state(c, i))
+                continue;
+            size->instances++;
+            /* The list of services reads the host's record again for each instance. */
+            size->bytes +=
+                estimate_instance_bytes(i) + (c->op == CONSUL_CATALOG_SERVICES ? host_bytes : 0);
+            if (is_large(size))
+                return;
+        }
     }
-    return false;
 }
 
-static bool has_many_nodes(const struct catalog *catalog, struct span ns)
+static void measure_one_node(const struct consul_call *c, const struct consul_view *view,
+                             struct list_size *size)
 {
-    struct catalog_iterator walk;
-    size_t n = 0;
-    catalog_iterate_agents(catalog, ns, &walk);
-    while (n <= CONSUL_LARGE_LIST_ITEMS && catalog_next_agent(&walk))
-        n++;
-    return n > CONSUL_LARGE_LIST_ITEMS;
+    const struct catalog_agent *a =
+        consul_find_requested_node(&(struct consul_response_writer){ .call = c, .view = view });
+    for (uint32_t k = 0; a && k < a->instances.n && !is_large(size); k++)
+        size->bytes += estimate_instance_bytes(a->instances.items[k]);
 }
 
-static bool is_filtered_service_list(const struct consul_call *c)
+bool consul_request_is_for_large_list(const struct consul_call *c, const struct consul_view *view)
 {
-    return c->op == CONSUL_CATALOG_SERVICES && !consul_is_unfiltered_service_list(c);
-}
-
-bool consul_request_is_for_large_list(const struct consul_call *c, const struct catalog *catalog)
-{
+    struct list_size size = { .bytes = 0 };
     if (is_lookup(c->op))
-        return estimate_service_bytes(catalog_find_service(catalog, c->name_space, c->name)) >
-               CONSUL_LARGE_LIST_BYTES;
-    if (c->op == CONSUL_HEALTH_STATE)
-        return has_many_or_large_instances(catalog, c->name_space) ||
-               has_many_nodes(catalog, c->name_space);
-    if (c->op == CONSUL_CATALOG_NODES)
-        return has_many_nodes(catalog, c->name_space);
-    return is_filtered_service_list(c) && has_many_or_large_instances(catalog, c->name_space);
+        measure_lookup(c, view->catalog, &size);
+    else if (is_list_of_one_node(c->op))
+        measure_one_node(c, view, &size);
+    else if (c->op == CONSUL_HEALTH_STATE || c->op == CONSUL_CATALOG_NODES ||
+             (c->op == CONSUL_CATALOG_SERVICES && c->filter))
+        measure_nodes(c, view->catalog, &size);
+    return is_large(&size);
 }
 
 /* ---- copying ---- */
@@ -110,60 +126,65 @@ bool consul_request_is_for_large_list(const struct consul_call *c, const struct 
 struct snapshot_builder {
     struct consul_response_writer reader; /* used only to check the caller's permissions */
     struct catalog_copier copier;
-    struct map readable; /* the services that the caller may read, keyed by pointer */
-    struct element **end;
+    struct map readable; /* whether the caller may read a service, keyed by its address */
 };
 
-static void append(struct snapshot_builder *b, struct element e)
+static bool may_read_service(struct snapshot_builder *b, const struct catalog_service *s)
 {
-    *b->end = ARENA_NEW(b->copier.arena, struct element);
-    **b->end = e;
-    b->end = &(*b->end)->next;
+    bool *known = map_get(&b->readable, (uintptr_t)s);
+    if (!known) {
+        known = ARENA_NEW(b->copier.arena, bool);
+        *known = consul_may_read_service(&b->reader, s->key);
+        map_set(&b->readable, (uintptr_t)s, known);
+    }
+    return *known;
 }
 
-/* Copies the instances that are not hidden, and that the caller may read. */
-static void copy_instances(struct snapshot_builder *b, const struct catalog_list *from,
-                           struct catalog_list *to)
+/* Copies the instances that the caller may read, and that are `wanted`. */
+static struct catalog_list
+copy_instances(struct snapshot_builder *b, const struct catalog_list *from,
+               bool (*wanted)(const struct consul_call *c, const struct catalog_instance *i))
 {
-    to->items = ARENA_ARRAY(b->copier.arena, struct catalog_instance *, from->n);
+    struct catalog_list to = { .items = ARENA_ARRAY(b->copier.arena, struct catalog_instance *,
+                                                    from->n) };
     for (uint32_t k = 0; k < from->n; k++) {
-        const struct catalog_instance *i = from->items[k];
-        if (!i->hidden && map_get(&b->readable, (uintptr_t)i->service))
-            to->items[to->n++] = catalog_copy_instance(&b->copier, i);
+        const struct catalog_instance *i = catalog_list_read_ahead(from, k);
+        if (!i->hidden && wanted(b->reader.call, i) && may_read_service(b, i->service))
+            to.items[to.n++] = catalog_copy_instance(&b->copier, i);
+    }
+    return to;
+}
+
+static void copy_services(struct snapshot_builder *b, struct consul_snapshot *s)
+{
+    s->n_services = consul_select_services(&b->reader, b->copier.arena, &s->services);
+    for (struct consul_listed_service *x = s->services; x < s->services + s->n_services; x++) {
+        struct catalog_service *copy = catalog_copy_service(&b->copier, x->service);
+        /* A service's first instance spells its name, even if it is not selected. */
+        struct catalog_list first = { .items = x->service->instances.items, .n = 1 };
+        bool is_selected = first.items[0] == x->instances.items[0];
+        x->instances = copy_instances(b, &x->instances, consul_instance_has_state);
+        copy->instances =
+            is_selected ? x->instances : copy_instances(b, &first, consul_instance_has_state);
+        x->service = copy;
     }
 }
 
-/* Finds the services that the caller may read. If the request is for the list of services, also
- * copies their instances. */
-static void add_services(struct snapshot_builder *b)
+static void copy_nodes(struct snapshot_builder *b, struct consul_snapshot *s)
 {
     const struct consul_call *c = b->reader.call;
-    struct catalog_iterator walk;
-    catalog_iterate_services(b->reader.view->catalog, c->name_space, &walk);
-    for (const struct catalog_service *s; (s = catalog_next_service(&walk)) != NULL;) {
-        if (!consul_may_read_service(&b->reader, s->key))
-            continue;
-        struct catalog_service *copy = catalog_copy_service(&b->copier, s);
-        map_set(&b->readable, (uintptr_t)s, copy);
-        if (c->op != CONSUL_CATALOG_SERVICES)
-            continue;
-        copy_instances(b, &s->instances, &copy->instances);
-        append(b, (struct element){ .service = copy });
-    }
-}
-
-static void add_nodes(struct snapshot_builder *b)
-{
-    const struct consul_call *c = b->reader.call;
-    struct catalog_iterator walk;
-    catalog_iterate_agents(b->reader.view->catalog, c->name_space, &walk);
-    for (const struct catalog_agent *a; (a = catalog_next_agent(&walk)) != NULL;) {
+    struct catalog_node_iterator walk;
+    struct element **end = &s->first;
+    consul_iterate_nodes(c, b->reader.view->catalog, &walk);
+    for (const struct catalog_agent *a; (a = catalog_next_node(&walk)) != NULL;) {
         if (!consul_node_is_visible_to_caller(&b->reader, a))
             continue;
         struct catalog_agent *copy = catalog_copy_agent(&b->copier, a);
         if (c->op == CONSUL_HEALTH_STATE)
-            copy_instances(b, &a->instances, &copy->instances);
-        append(b, (struct element){ .node = copy });
+            copy->instances = copy_instances(b, &a->instances, consul_instance_has_state);
+        *end = ARENA_NEW(b->copier.arena, struct element);
+        (*end)->node = copy;
+        end = &(*end)->next;
     }
 }
 
@@ -175,11 +196,10 @@ static const struct catalog_service *copy_requested_service(struct snapshot_buil
     const struct consul_call *c = b->reader.call;
     const struct catalog_service *s =
         catalog_find_service(b->reader.view->catalog, c->name_space, c->name);
-    if (!s || !consul_may_read_service(&b->reader, s->key))
+    if (!s || !may_read_service(b, s))
         return &none;
     struct catalog_service *copy = catalog_copy_service(&b->copier, s);
-    map_set(&b->readable, (uintptr_t)s, copy);
-    copy_instances(b, &s->instances, &copy->instances);
+    copy->instances = copy_instances(b, &s->instances, consul_instance_matches);
     return copy;
 }
 
@@ -200,21 +220,9 @@ static void copy_requested_node(struct snapshot_builder *b, struct consul_snapsh
 
 static struct consul_call copy_request(const struct consul_call *c, struct arena *arena)
 {
-    struct span *tags = ARENA_ARRAY(arena, struct span, c->n_tags);
-    for (size_t i = 0; i < c->n_tags; i++)
-        tags[i] = arena_copy(arena, c->tags[i]);
-    struct catalog_pair *meta = ARENA_ARRAY(arena, struct catalog_pair, c->n_node_meta);
-    for (size_t i = 0; i < c->n_node_meta; i++)
-        meta[i] = (struct catalog_pair){ arena_copy(arena, c->node_meta[i].name),
-                                         arena_copy(arena, c->node_meta[i].value) };
     return (struct consul_call){ .op = c->op,
                                  .kind = c->kind,
                                  .name = arena_copy(arena, c->name),
-                                 .tags = tags,
-                                 .n_tags = c->n_tags,
-                                 .passing = c->passing,
-                                 .node_meta = meta,
-                                 .n_node_meta = c->n_node_meta,
                                  .filter_text = arena_copy(arena, c->filter_text) };
 }
 
@@ -223,7 +231,7 @@ const struct consul_snapshot *consul_snapshot_create_from_catalog(const struct c
                                                                   struct arena *arena)
 {
     struct consul_snapshot *s = ARENA_NEW(arena, struct consul_snapshot);
-    struct snapshot_builder b = { .reader = { .call = c, .view = view }, .end = &s->first };
+    struct snapshot_builder b = { .reader = { .call = c, .view = view } };
     s->call = copy_request(c, arena);
     s->datacenter = arena_copy(arena, view->datacenter);
     s->legacy_revision = view->legacy_revision;
@@ -233,10 +241,10 @@ const struct consul_snapshot *consul_snapshot_create_from_catalog(const struct c
         s->service = copy_requested_service(&b);
     } else if (is_list_of_one_node(c->op)) {
         copy_requested_node(&b, s);
+    } else if (c->op == CONSUL_CATALOG_SERVICES) {
+        copy_services(&b, s);
     } else {
-        add_services(&b);
-        if (c->op != CONSUL_CATALOG_SERVICES)
-            add_nodes(&b);
+        copy_nodes(&b, s);
     }
     map_close(&b.readable);
     catalog_copier_close(&b.copier);
@@ -247,9 +255,8 @@ const struct consul_snapshot *consul_snapshot_create_from_catalog(const struct c
 
 struct snapshot_writer {
     struct consul_response_writer t; /* must be first */
-    const struct element *first;
+    const struct consul_snapshot *snapshot;
     size_t bytes_max;
-    bool may_read_node;
 };
 
 /* Permission callback for encoding a catalog snapshot. It allows every service, because the
@@ -259,7 +266,7 @@ static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct snapshot_writer *w = context;
     (void)ns;
-    return service.len || w->may_read_node;
+    return service.len || w->snapshot->may_read_node;
 }
 
 static enum err check_size(void *context, size_t bytes)
@@ -270,21 +277,15 @@ static enum err check_size(void *context, size_t bytes)
 
 static void write_services(struct consul_response_writer *t)
 {
-    const struct element *e = ((struct snapshot_writer *)t)->first;
-    unsigned fields = consul_instance_fields_used_by_filter(t->call->filter);
-    jsonw_object(&t->w);
-    for (; consul_response_is_within_limits(t) && e; e = e->next)
-        consul_write_service_name_and_tags_json(t, e->service, fields);
-    jsonw_object_end(&t->w);
+    const struct consul_snapshot *s = ((struct snapshot_writer *)t)->snapshot;
+    consul_write_service_list(t, s->services, s->n_services);
 }
 
 static void write_nodes(struct consul_response_writer *t)
 {
-    const struct element *e = ((struct snapshot_writer *)t)->first;
+    const struct element *e = ((struct snapshot_writer *)t)->snapshot->first;
     jsonw_array(&t->w);
     for (; consul_response_is_within_limits(t) && e; e = e->next) {
-        if (!consul_node_meta_matches(t, e->node))
-            continue;
         struct list_item_start mark = consul_begin_list_item(t);
         consul_write_node_json(t, e->node);
         (void)consul_apply_filter_to_last_json_item(t, mark, false);
@@ -294,13 +295,12 @@ static void write_nodes(struct consul_response_writer *t)
 
 static void write_checks(struct consul_response_writer *t)
 {
-    const struct element *e = ((struct snapshot_writer *)t)->first;
+    const struct element *e = ((struct snapshot_writer *)t)->snapshot->first;
     t->filters = true;
     t->state = span_is(t->call->name, "any") ? SPAN_NONE : t->call->name;
     jsonw_array(&t->w);
     for (; consul_response_is_within_limits(t) && e; e = e->next)
-        if (consul_node_meta_matches(t, e->node))
-            consul_write_all_checks_on_node_json(t, e->node);
+        consul_write_all_checks_on_node_json(t, e->node);
     jsonw_array_end(&t->w);
 }
 
@@ -321,9 +321,7 @@ void consul_snapshot_write_list_response(const struct consul_snapshot *s, size_t
 {
     struct consul_call call = s->call;
     bool services = call.op == CONSUL_CATALOG_SERVICES, nodes = call.op == CONSUL_CATALOG_NODES;
-    struct snapshot_writer w = { .first = s->first,
-                                 .bytes_max = bytes_max,
-                                 .may_read_node = s->may_read_node };
+    struct snapshot_writer w = { .snapshot = s, .bytes_max = bytes_max };
     struct consul_view view = { .datacenter = s->datacenter,
                                 .legacy_revision = s->legacy_revision,
                                 .may_read = may_read,

@@ -1,26 +1,25 @@
 /* snapshot: writes a large list from a copy of the catalog, so that a worker thread can encode it.
  * It supports:
  * - health/state and catalog/nodes;
- * - catalog/services with ?filter or ?node-meta;
+ * - catalog/services with ?filter;
  * - health/service, health/checks and catalog/service;
- * - the services or checks of one node. These never count as large, but their ?filter can be
- *   expensive. */
+ * - the services or checks of one node. */
 #pragma once
 #include "api/consul/consul.h"
 
 enum {
-    /* A list of the whole catalog counts as large if building it examines more than this number of
+    /* A list of nodes, checks or services counts as large if building it examines more than this number of
      * instances or nodes. */
     CONSUL_LARGE_LIST_ITEMS = 4096,
-    /* A response that lists instances or checks counts as large if its estimated size exceeds this
+    /* Any list counts as large if its estimated size exceeds this
      * many bytes. */
-    CONSUL_LARGE_LIST_BYTES = 16 << 20,
+    CONSUL_LARGE_LIST_BYTES = 4 << 20,
 };
 
 struct consul_snapshot;
 
 /* True if the requested list exceeds CONSUL_LARGE_LIST_ITEMS or CONSUL_LARGE_LIST_BYTES. */
-bool consul_request_is_for_large_list(const struct consul_call *c, const struct catalog *catalog);
+bool consul_request_is_for_large_list(const struct consul_call *c, const struct consul_view *view);
 /* Copies the request, and the part of the catalog that the caller may read, into the arena. */
 const struct consul_snapshot *consul_snapshot_create_from_catalog(const struct consul_call *c,
                                                                   const struct consul_view *view,

@@ -414,7 +414,8 @@ static bool read_info(struct response_writer *t, const struct catalog_instance *
     const struct eureka_call *c = t->call;
     bool by_vip = is_lookup_by_vip(c);
     struct span *plain = &out->texts[EUREKA_VIP_NAME], *secure = &out->texts[EUREKA_SVIP_NAME];
-    if (by_vip && !eureka_instance_might_have_vip(i, c->id))
+    if (by_vip && (eureka_instance_certainly_lacks_vip(i, c->id) ||
+                   !eureka_instance_might_have_vip(i, c->id)))
         return false;
     eureka_info_from_instance(i, &t->scratch, out);
     *plain = without_foreign_vips(t, i, *plain);

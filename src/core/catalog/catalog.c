@@ -62,6 +62,7 @@ struct catalog_ns *catalog_find_or_add_namespace(struct catalog *c, struct span 
     ns->services.type = &services;
     ns->agents.type = &agents;
     ns->spellings.type = &spellings;
+    ns->labels.type = &catalog_label_order;
     tree_insert(&c->namespaces, &name, &ns->node);
     return ns;
 }
@@ -110,6 +111,7 @@ void catalog_free_agent_if_unused(struct catalog *c, struct catalog_agent *a)
 {
     if (a->instances.n || a->itself || a->member)
         return;
+    CHECK(!a->labels);
     tree_remove(&a->ns->agents, &a->text);
     if (a->named)
         tree_remove(&a->ns->spellings, &a->text);
@@ -204,6 +206,7 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     struct catalog_agent *a = i->agent;
     if (i->record)
         catalog_unindex_checks(c, i);
+    catalog_remove_labels(c, i);
     /* Remove the instance from the index of IP addresses. Setting its address to a host name does
      * that, because host names are not indexed. */
     catalog_set_instance_address(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
@@ -325,10 +328,12 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     bool fresh = !i;
     if (l->health)
         catalog_decode_health(kv_value(l->health), &c->spare, r, &h);
-    if (fresh)
+    if (fresh) {
         i = catalog_instance_new(c, a, s, p->id);
-    else
+    } else {
         catalog_unindex_checks(c, i);
+        catalog_remove_labels(c, i);
+    }
     bool has_heartbeat = c->ready && !c->replays && i->record != l->record;
     bool had_record = i->record != NULL;
     c->n_instances += !had_record;
@@ -339,11 +344,13 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     if (!s) {
         a->itself = i;
         catalog_agent_set_address(a, r);
+        catalog_add_labels(c, i, r);
         return;
     }
     i->has_only_service_name = has_only_service_name(s, r);
     bool was_hidden = !fresh && i->hidden;
     place_instance(c, i, s, fresh, h.hidden);
+    catalog_add_labels(c, i, r);
     /* Each service contributes a part to the service list hash. Recomputing a part is costly,
      * because it visits every instance. So invalidate this service's part only if its tags or its
      * visibility may have changed. */
@@ -628,6 +635,7 @@ static void free_ns(struct tree_node *node, void *context)
 {
     struct catalog_ns *ns = (struct catalog_ns *)node;
     struct catalog *c = context;
+    catalog_free_labels(c, ns);
     tree_walk(&ns->agents, free_agent, c);
     tree_walk(&ns->services, free_service, c);
     mem_free(c->alloc, ns, sizeof(*ns) + ns->name.len);

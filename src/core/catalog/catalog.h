@@ -265,8 +265,33 @@ struct catalog_agent {
     /* The record that holds the host's own checks and maintenance mode, or NULL. */
     struct catalog_instance *itself;
     const struct catalog_member *member; /* the cluster member on this host, or NULL */
+    struct catalog_label_use *labels;    /* what catalog_node_matches reads; NULL in a copy */
     int64_t changed; /* the revision of the last change to the host or one of its instances */
 };
+
+/* Returns l->items[k], for a loop that reads the records of all instances in order. Such a loop
+ * mostly waits for memory, so this also starts to load the instances that come next. */
+static inline const struct catalog_instance *catalog_list_read_ahead(const struct catalog_list *l,
+                                                                     uint32_t k)
+{
+    enum { LINE = 64 };
+    if (k + 8 < l->n) {
+        __builtin_prefetch(l->items[k + 8]);
+        __builtin_prefetch(&l->items[k + 8]->service);
+        __builtin_prefetch(l->items[k + 8]->id);
+    }
+    if (k + 4 < l->n) {
+        const struct catalog_instance *i = l->items[k + 4];
+        for (uintptr_t at = 0; at < 4 * LINE; at += LINE)
+            __builtin_prefetch((const void *)((uintptr_t)i->record + at));
+        __builtin_prefetch(&i->agent->text);
+        __builtin_prefetch(&i->agent->itself);
+        __builtin_prefetch(i->agent + 1);
+    }
+    if (k + 2 < l->n)
+        __builtin_prefetch(l->items[k + 2]->agent->itself);
+    return l->items[k];
+}
 
 struct catalog_member {
     struct span name, address; /* address is an IP address in canonical form */
@@ -363,6 +388,27 @@ catalog_next_service_including_empty(struct catalog_iterator *iterator);
 /* Iterates over the agents that have an instance, or checks or maintenance of their own. */
 void catalog_iterate_agents(const struct catalog *c, struct span ns, struct catalog_iterator *out);
 const struct catalog_agent *catalog_next_agent(struct catalog_iterator *iterator);
+
+/* True if the instance is visible and has a check with this status. Its maintenance counts as a
+ * critical check. */
+bool catalog_instance_lists_status(const struct catalog_instance *i, enum catalog_status status);
+struct catalog_node_query {
+    const struct catalog_pair *meta; /* The host's own record must have all these pairs. */
+    size_t n_meta;
+    /* The host or one of its instances must list this status. CATALOG_PASSING demands nothing. */
+    enum catalog_status status;
+};
+bool catalog_node_matches(const struct catalog_agent *a, const struct catalog_node_query *q);
+struct catalog_node_iterator {
+    struct catalog_iterator walk;
+    struct catalog_node_query query;
+    bool by_label;
+};
+/* Like catalog_iterate_agents, for the agents that match. It visits only those that meet the
+ * query's rarest condition. */
+void catalog_iterate_nodes(const struct catalog *c, struct span ns, struct catalog_node_query q,
+                           struct catalog_node_iterator *out);
+const struct catalog_agent *catalog_next_node(struct catalog_node_iterator *iterator);
 
 const struct catalog_agent *catalog_find_agent(const struct catalog *c, struct span ns,
                                                struct span address);

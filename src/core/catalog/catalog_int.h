@@ -80,7 +80,7 @@ static inline const struct catalog_agent *catalog_agent_of_spelling(const struct
 struct catalog_ns {
     struct tree_node node;
     struct span name;
-    struct tree services, agents;
+    struct tree services, agents, labels;
     struct tree spellings; /* the hosts that have a node name, sorted by that name in lower case */
     /* The highest revision of any instance's key in this namespace, or `floor` if that is
      * higher. */
@@ -219,6 +219,15 @@ struct catalog_footprint catalog_footprint_of(const struct catalog *c,
 /* Records that the instance, which had the footprint `before`, has changed at `revision`. */
 void catalog_track_change(struct catalog *c, const struct catalog_key_parts *p,
                           struct catalog_footprint before, int64_t revision);
+
+/* labels.c */
+extern const struct tree_type catalog_label_order;
+/* Gives the host the labels that come from `i`, whose record is `r`. */
+void catalog_add_labels(struct catalog *c, const struct catalog_instance *i,
+                        const struct catalog_record *r);
+/* Takes them away again. Call it before the instance changes. */
+void catalog_remove_labels(struct catalog *c, const struct catalog_instance *i);
+void catalog_free_labels(struct catalog *c, struct catalog_ns *ns);
 
 /* overlay.c */
 enum { CATALOG_INDEX_SHIFT = 8 }; /* see catalog_blocking_query_index */

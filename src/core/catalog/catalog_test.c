@@ -1,3 +1,5 @@
+#include "base/format.h"
+#include "base/prng.h"
 #include "base/test.h"
 #include "core/catalog/catalog_int.h"
 
@@ -384,5 +386,95 @@ TEST(catalog_registration_replaces_the_instance_of_a_member)
     EXPECT(s && s->instances.n == 1 && s->instances.items[0]->port == m.port);
     catalog_set_members(w.c, NULL, 0);
     EXPECT(!service(&w, "consul"));
+    EXPECT(teardown(&w));
+}
+
+static bool record_lists(struct fixture *w, const struct catalog_instance *i,
+                         enum catalog_status status)
+{
+    struct catalog_record r;
+    struct span reason;
+    if (!i || i->hidden)
+        return false;
+    catalog_read_instance_record(i, &w->arena, &r);
+    for (size_t k = 0; k < r.n_checks; k++)
+        if (r.checks[k].status == status)
+            return true;
+    return status == CATALOG_CRITICAL && catalog_instance_is_in_maintenance(i, &w->arena, &reason);
+}
+
+/* Like catalog_node_matches, from the records instead of the index. */
+static bool records_match(struct fixture *w, const struct catalog_agent *a,
+                          struct catalog_node_query q)
+{
+    struct catalog_record r;
+    size_t found = 0;
+    bool has = q.status == CATALOG_PASSING || record_lists(w, a->itself, q.status);
+    for (uint32_t k = 0; k < a->instances.n; k++)
+        has = has || record_lists(w, a->instances.items[k], q.status);
+    catalog_read_agent_record(a, &w->arena, &r);
+    for (size_t k = 0; k < q.n_meta; k++)
+        for (size_t i = 0; i < r.n_meta; i++)
+            found += span_equal(r.meta[i].name, q.meta[k].name) &&
+                     span_equal(r.meta[i].value, q.meta[k].value);
+    return has && found == q.n_meta;
+}
+
+static void change_at_random(struct fixture *w, struct prng *p)
+{
+    static const char *const ids[] = { "", "i1", "i2" };
+    const char *id = ids[prng_below(p, 3)], *name = *id ? "web" : "", *value;
+    const char *status = catalog_status_text((enum catalog_status)prng_below(p, 3));
+    unsigned kind = (unsigned)prng_below(p, CATALOG_KEY_KINDS), x = (unsigned)prng_below(p, 4);
+    const char *key = arena_format(&w->arena, "%sdefault/%s/10.0.0.%d/%s", catalog_prefixes[kind],
+                                   name, (int)prng_below(p, 6), id);
+    if (kind == CATALOG_KEY_RECORD)
+        value = arena_format(&w->arena,
+                             "{\"name\":\"%s\",\"meta\":{\"a\":\"%u\",\"b\":\"%u\"},\"checks\":["
+                             "{\"id\":\"c\",\"type\":\"ttl\",\"initial\":\"passing\"},"
+                             "{\"id\":\"d\",\"type\":\"ttl\",\"initial\":\"%s\"}]}",
+                             name, x / 2, x % 2, status);
+    else if (kind == CATALOG_KEY_HEALTH)
+        value = arena_format(&w->arena, "{\"hidden\":%s,\"checks\":{\"c\":{\"status\":\"%s\"}}}",
+                             x ? "false" : "true", status);
+    else
+        value = x ? CATALOG_NOT_MAINTAINED : "{\"on\":true}";
+    if (prng_below(p, 4))
+        put(w, key, value);
+    else
+        delete_key(w, key);
+}
+
+TEST(catalog_finds_the_nodes_that_their_records_describe)
+{
+    const struct catalog_pair meta[] = { { SPAN("a"), SPAN("1") }, { SPAN("b"), SPAN("0") } };
+    struct fixture w;
+    struct prng p = { 1 };
+    size_t matches[9] = { 0 };
+    setup(&w);
+    for (int step = 1; step <= 3000; step++) {
+        change_at_random(&w, &p);
+        if (step % 500 == 0)
+            catalog_begin_rebuild(w.c);
+        while (catalog_rebuild_step(w.c, w.kv, 5))
+            continue;
+        for (size_t k = 0; k < 9; k++) {
+            struct catalog_node_query q = { meta, k / 3, (enum catalog_status)(k % 3) };
+            struct catalog_iterator all;
+            struct catalog_node_iterator some;
+            catalog_iterate_agents(w.c, SPAN("default"), &all);
+            catalog_iterate_nodes(w.c, SPAN("default"), q, &some);
+            for (const struct catalog_agent *a; (a = catalog_next_agent(&all)) != NULL;) {
+                bool wanted = records_match(&w, a, q);
+                EXPECT(catalog_node_matches(a, &q) == wanted);
+                EXPECT(!wanted || catalog_next_node(&some) == a);
+                matches[k] += wanted;
+            }
+            EXPECT(!catalog_next_node(&some));
+        }
+        arena_reset(&w.arena);
+    }
+    for (size_t k = 1; k < 9; k++)
+        EXPECT(matches[k] > 0 && matches[k] < matches[0]);
     EXPECT(teardown(&w));
 }

@@ -28,12 +28,8 @@ struct catalog_footprint catalog_footprint_of(const struct catalog *c,
     struct catalog_footprint f = { .registered = i != NULL };
     f.host_listed = a && catalog_node_is_listed(a);
     f.host_revision = a && a->itself ? catalog_instance_mod_revision(a->itself) : 0;
-    if (!i || i->hidden)
-        return f;
-    for (size_t k = 0; k < i->n_checks; k++)
-        f.statuses |= 1u << catalog_get_check_status(i, k);
-    if (i->own == CATALOG_MAINTENANCE) /* Maintenance is listed as a critical check. */
-        f.statuses |= 1u << CATALOG_CRITICAL;
+    for (enum catalog_status s = CATALOG_PASSING; i && s <= CATALOG_CRITICAL; s++)
+        f.statuses |= (unsigned)catalog_instance_lists_status(i, s) << s;
     return f;
 }
 

@@ -187,9 +187,9 @@ static void begin_large_list(struct consul_query *q, uint64_t index)
 static bool encode_on_core_thread(struct consul_query *q, const struct catalog *c, struct buf *body,
                                   struct http_answer *out)
 {
-    if (consul_request_is_for_large_list(&q->call, c))
-        return false;
     struct consul_view view = consul_catalog_view_for_caller(q, c);
+    if (consul_request_is_for_large_list(&q->call, &view))
+        return false;
     view.first_attempt = true;
     consul_build_read_response(&q->call, &view, body, &q->owner->arena, out);
     /* On the core thread, ?filter may use only a few evaluation steps. Here, status 400 can only

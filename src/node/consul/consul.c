@@ -2,6 +2,7 @@
  * reads. */
 #include "node/consul/consul_int.h"
 #include <stdio.h>
+#include "api/consul/snapshot.h"
 #include "api/gateway/gateway.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -349,6 +350,14 @@ bool consul_refuse_if_datacenter_was_removed(struct consul_query *q)
     return true;
 }
 
+/* An agent's list needs the worker thread if it is large, or if its filter is expensive. */
+static bool may_need_worker(struct consul_query *q, const struct catalog *c)
+{
+    struct consul_view view = consul_catalog_view_for_caller(q, c);
+    return (q->call.filter && q->call.op != CONSUL_AGENT_MEMBERS) ||
+           consul_request_is_for_large_list(&q->call, &view);
+}
+
 static void look_at_catalog(struct consul_query *q)
 {
     const struct catalog *c = consul_get_catalog_for_query(q);
@@ -367,8 +376,8 @@ static void look_at_catalog(struct consul_query *q)
         read_catalog(q, c);
     else if (q->call.kind == CONSUL_PREPARED)
         consul_execute_prepared_query(q, c);
-    else if (q->call.filter && q->call.op != CONSUL_AGENT_MEMBERS)
-        consul_respond_from_catalog(q, c); /* An expensive filter needs the worker thread. */
+    else if (may_need_worker(q, c))
+        consul_respond_from_catalog(q, c);
     else
         read_agent(q, c);
 }

@@ -493,7 +493,7 @@ static struct encoded encode_copies(const struct encoder *e, size_t budget, stru
 static void copy_instances(struct response_writer *t, const struct catalog_service *s)
 {
     for (uint32_t k = 0; s && k < s->instances.n; k++) {
-        const struct catalog_instance *i = s->instances.items[k];
+        const struct catalog_instance *i = catalog_list_read_ahead(&s->instances, k);
         if ((t->copies->as_targets && !i->port) || !matches_query(t->request, i))
             continue;
         struct catalog_record r = { .n_checks = 0 };
