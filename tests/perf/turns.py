@@ -36,9 +36,8 @@ CONSUL = [*SHORT, "health/state/any", "health/state/passing", "catalog/services"
           "catalog/service/big", "health/checks/big"]
 REGISTRY = ["/v1/services", "/v1/services?counts=true", "/v1/services/big",
             "/v1/services/big:explain", "/sd/prometheus", "/v1/search?q=none", "/v1/timeline",
-            "/v1/status", "/v1/doctor", "/metrics", "/eureka/apps", "/eureka/apps/delta",
-            "/eureka/apps/BIG", "/eureka/vips/big", "/eureka/vips/s7",
-            "/eureka/instances/none"]
+            "/v1/status", "/v1/doctor", "/metrics", "/eureka/vips/s7", "/eureka/apps/BIG",
+            "/eureka/instances/none", "/eureka/apps", "/eureka/apps/delta"]
 CONFIGS = ["/v1/config", "/v1/config?environment=prod", "/v1/config?environment=prod&resolve=true",
            "/v1/config?page_size=1000", "/v1/keys", "/v1/environments", "/v1/export?format=json",
            "/v1/export?format=yaml", "/v1/export?format=env",
