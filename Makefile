@@ -131,6 +131,8 @@ $O/linear: $(filter $O/src/base/%,$(OBJ)) $(addprefix $O/tests/sim/,linear.o lin
 	$(LINK)
 # Many subscribers of /v1/subscribe and a publisher: see its head.
 $O/subscribers: $(filter $O/src/base/%,$(OBJ)) $(call runner,push) ; $(LINK) -lssl -lcrypto
+# The least that a server can do for them.
+$O/bare_push: $(filter $O/src/base/%,$(OBJ)) $(call runner,perf/bare_push) ; $(LINK) -lssl -lcrypto
 # Raft alone, with nothing else that could go wrong.
 $O/sim_raft: $(filter $O/src/base/% $O/src/core/raft/%,$(OBJ)) ; $(LINK)
 $O/sim_raft: $(call runner,sim/raft)
@@ -327,7 +329,7 @@ soak: all
 bench: all
 	@tools/deps.sh bench
 	+@$(MAKE) --no-print-directory $(JOBS) build/release/perf build/release/subscribers \
-		build/release/askers build/release/driver
+		build/release/askers build/release/bare_push build/release/driver
 	@tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
 ifndef AGAINST
 	@tests/py tests/delivery/push.py --measure

@@ -5,6 +5,9 @@
 Each subscription has its own WebSocket connection (tests/push) and a view of ten configs. The
 fleet connects and receives some changes. Then a follower is killed and restarted, and its clients
 reconnect while another client writes. With --plain, the subscribers do not use TLS.
+
+The same fleet then follows three servers that do nothing but send the change and read the
+acknowledgements (bare_push). That shows the limit of the machine.
 """
 import argparse
 import contextlib
@@ -17,10 +20,11 @@ import sys
 import tempfile
 import time
 
-from lib.node import ROOT, free_port
+from lib.node import ROOT, free_port, make_certificate
 from lib.sdk import SecureCluster, poll
 
 SUBSCRIBERS = os.path.join(ROOT, "build", "release", "subscribers")
+BARE_PUSH = os.path.join(ROOT, "build", "release", "bare_push")
 CLIENTS_PER_PROCESS, SPARE_DESCRIPTORS, CONFIGS = 10000, 2000, 10
 
 
@@ -38,6 +42,9 @@ class Fleet:
                 [SUBSCRIBERS, "--clients", str(count), *args],
                 stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
 
+    def servers(self):
+        return [member.process for member in self.cluster.running()]
+
     def close(self):
         for process in self.processes:
             process.kill()
@@ -45,7 +52,9 @@ class Fleet:
 
     def publish(self):
         self.published += 1
-        value = "%d at %d" % (self.published, time.monotonic() * 1e6)
+        self.write("%d at %d" % (self.published, time.monotonic() * 1e6))
+
+    def write(self, value):
         self.cluster.call("PUT", "/v1/config/push/value", dict(value=value))
 
     def await_delivery(self, meanwhile=lambda: None):
@@ -65,10 +74,35 @@ class Fleet:
              lambda counts: counts["running"] >= self.clients, "all clients have acknowledged")
 
 
-def cpu_us(cluster):
+class BareFleet(Fleet):
+    """A fleet that follows bare_push instead of a cluster."""
+
+    def __init__(self, clients, ports, tls_files):
+        super().__init__(None, clients)
+        self.bare = [subprocess.Popen([BARE_PUSH, port, *tls_files], stdin=subprocess.PIPE,
+                                      stdout=subprocess.PIPE, text=True) for port in ports]
+
+    def servers(self):
+        return self.bare
+
+    def close(self):
+        for server in self.bare:
+            server.communicate()
+        super().close()
+
+    def write(self, value):
+        for server in self.bare:
+            print(value, file=server.stdin, flush=True)
+
+    def await_acknowledgements(self):
+        for server in self.bare:
+            assert int(server.stdout.readline()) == self.published
+
+
+def cpu_us(processes):
     ticks = 0
-    for member in cluster.running():
-        with open("/proc/%d/stat" % member.process.pid, encoding="ascii") as f:
+    for process in processes:
+        with open("/proc/%d/stat" % process.pid, encoding="ascii") as f:
             ticks += sum(map(int, f.read().rsplit(")", 1)[1].split()[11:13]))
     return ticks * 1e6 / os.sysconf("SC_CLK_TCK")
 
@@ -83,28 +117,45 @@ def show(what, value, unit=""):
 
 def measure_connecting(cluster, fleet, args):
     fleet.publish()
-    memory, cpu = memory_bytes(cluster), cpu_us(cluster)
+    memory, cpu = memory_bytes(cluster), cpu_us(fleet.servers())
     fleet.start(args)
     fleet.await_delivery()
     fleet.await_acknowledgements()
     show("subscribers", fleet.clients)
     show("server memory per subscriber", (memory_bytes(cluster) - memory) / fleet.clients, "bytes")
-    show("server CPU to connect one", (cpu_us(cluster) - cpu) / fleet.clients, "us")
+    show("server CPU to connect one", (cpu_us(fleet.servers()) - cpu) / fleet.clients, "us")
 
 
-def measure_changes(cluster, fleet, rounds):
-    cpu, received, acknowledged = cpu_us(cluster), [], []
+def measure_changes(fleet, rounds):
+    """Returns the median time until all have acknowledged."""
+    sides = {"server": fleet.servers(), "client": fleet.processes}
+    cpu = {side: cpu_us(processes) for side, processes in sides.items()}
+    received, acknowledged = [], []
     for _ in range(rounds):
         began = time.monotonic()
         fleet.publish()
         received.append(max(report["p99_ms"] for report in fleet.await_delivery()))
         fleet.await_acknowledgements()
         acknowledged.append((time.monotonic() - began) * 1000)
-    show("server CPU per change and subscriber",
-         (cpu_us(cluster) - cpu) / rounds / fleet.clients, "us")
+    for side, processes in sides.items():
+        show("%s CPU per change and subscriber" % side,
+             (cpu_us(processes) - cpu[side]) / rounds / fleet.clients, "us")
     show("until received, p99 of the slowest process, median", statistics.median(received), "ms")
     show("until all have acknowledged, median", statistics.median(acknowledged), "ms")
     show("until all have acknowledged, longest", max(acknowledged), "ms")
+    return statistics.median(acknowledged)
+
+
+def measure_bare(folder, options):
+    print("The same with servers that do nothing else:", flush=True)
+    ports = [str(free_port()) for _ in range(3)]
+    tls_files = () if options.plain else make_certificate(folder)
+    with contextlib.closing(BareFleet(options.clients, ports, tls_files)) as fleet:
+        fleet.publish()
+        fleet.await_acknowledgements()
+        fleet.start(["--port", ",".join(ports), "--fleet", "x", *(["--tls"] if tls_files else [])])
+        fleet.await_delivery()
+        return measure_changes(fleet, options.rounds)
 
 
 def measure_reconnecting(cluster, fleet):
@@ -160,8 +211,10 @@ def main():
         with cluster, contextlib.closing(Fleet(cluster, options.clients)) as fleet:
             args = ["--port", ",".join(ports), "--fleet", prepare(cluster)]
             measure_connecting(cluster, fleet, args + ([] if options.plain else ["--tls"]))
-            measure_changes(cluster, fleet, options.rounds)
+            took_ms = measure_changes(fleet, options.rounds)
             measure_reconnecting(cluster, fleet)
+        show("confman's time until all have acknowledged, beside theirs",
+             100 * took_ms / measure_bare(folder, options), "%")
 
 
 if __name__ == "__main__":
