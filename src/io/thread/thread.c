@@ -1,6 +1,7 @@
 #include "io/thread/thread.h"
 #include <pthread.h>
 #include <linux/ioprio.h>
+#include <sched.h>
 #include <signal.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
@@ -8,7 +9,7 @@
 #include "base/check.h"
 #include "io/thread/thread_int.h"
 
-enum { BACKGROUND_NICE = 10 };
+enum { BACKGROUND_NICE = 10, URGENT_SLICE_NS = 100000 };
 
 struct worker {
     struct alloc *alloc;
@@ -57,11 +58,24 @@ static void step_back(void)
     (void)syscall(SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_PRIO_VALUE(IOPRIO_CLASS_IDLE, 0));
 }
 
+/* Since Linux 6.12, a thread with a shorter time slice can preempt others when it wakes. This needs
+ * no privilege, and earlier kernels ignore it. The inherited policy and priority stay. */
+static void shorten_time_slice(void)
+{
+    struct thread_schedule s = { 0 };
+    if (syscall(SYS_sched_getattr, 0, &s, sizeof(s), 0) != 0 || s.policy != SCHED_OTHER)
+        return;
+    s.slice_ns = URGENT_SLICE_NS;
+    (void)syscall(SYS_sched_setattr, 0, &s, 0);
+}
+
 static void *work(void *context)
 {
     struct worker *w = context;
     if (w->kind == THREAD_BACKGROUND)
         step_back();
+    else if (w->kind == THREAD_URGENT)
+        shorten_time_slice();
     pthread_mutex_lock(&w->lock);
     for (;;) {
         struct job *job = pop(&w->waiting, &w->waiting_end);

@@ -19,8 +19,11 @@ struct job {
 };
 
 /* THREAD_BACKGROUND: processor and disk go first to the others, here and in other processes; as far
- * as the system lets us say so (nice, and an I/O priority that mq-deadline and bfq look at). */
-enum thread_kind { THREAD_NORMAL, THREAD_BACKGROUND };
+ * as the system lets us say so (nice, and an I/O priority that mq-deadline and bfq look at).
+ *
+ * THREAD_URGENT: for short jobs that requests wait for. When the thread wakes, it need not wait for
+ * the end of another thread's time slice. Its share of the processor stays the same. */
+enum thread_kind { THREAD_NORMAL, THREAD_BACKGROUND, THREAD_URGENT };
 
 /* Opens a worker with one thread, which starts at once and runs the jobs in order. */
 struct worker *thread_open(struct alloc *alloc, struct loop *loop, const char *name,

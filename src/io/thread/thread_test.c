@@ -2,7 +2,10 @@
 #include <semaphore.h>
 #include <stdatomic.h>
 #include <string.h>
+#include <sys/syscall.h>
+#include <unistd.h>
 #include "base/test.h"
+#include "io/thread/thread_int.h"
 
 enum { JOBS = 100 };
 
@@ -94,6 +97,35 @@ TEST(thread_two_workers_of_one_loop)
     EXPECT(ran == JOBS && done == JOBS && in_order);
     thread_close(second);
     thread_close(worker);
+    loop_close(loop);
+}
+
+static struct thread_schedule schedule_seen;
+
+static void note_schedule(struct job *job)
+{
+    ((struct count *)job)->runs = 3;
+    EXPECT(syscall(SYS_sched_getattr, 0, &schedule_seen, sizeof(schedule_seen), 0) == 0);
+}
+
+static struct thread_schedule schedule_of(struct worker *w)
+{
+    jobs[0].job.run = note_schedule;
+    thread_submit(w, &jobs[0].job);
+    thread_drain(w);
+    thread_close(w);
+    return schedule_seen;
+}
+
+TEST(thread_urgent_has_a_shorter_time_slice_and_the_same_priority)
+{
+    begin();
+    struct thread_schedule normal = schedule_of(worker);
+    struct thread_schedule urgent = schedule_of(thread_open(&heap, loop, "urgent", THREAD_URGENT));
+    EXPECT(urgent.policy == normal.policy && urgent.nice == normal.nice);
+    /* Before Linux 6.12, every thread reports a slice of 0. */
+    if (normal.policy == SCHED_OTHER && normal.slice_ns)
+        EXPECT(urgent.slice_ns < normal.slice_ns);
     loop_close(loop);
 }
 

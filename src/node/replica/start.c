@@ -228,7 +228,7 @@ enum replica_start_result replica_load_data_dir_or_require_join(struct node *n)
              "--initial-cluster lists several members, but the data directory belongs to a cluster "
              "of one, and this member runs alone; remove the flag if that is intended",
              "data_dir=%s", slog_quote(n->params.data_dir));
-    r->disk = thread_open(&n->alloc, n->loop, "confman-disk", THREAD_NORMAL);
+    r->disk = thread_open(&n->alloc, n->loop, "confman-disk", THREAD_URGENT);
     r->writer = thread_open(&n->alloc, n->loop, "confman-writer", THREAD_BACKGROUND);
     upkeep_open(n);
     proposer_arm_raft_timer(n);
