@@ -8,8 +8,8 @@
 #include "api/consul/consul.h"
 
 enum {
-    /* A list of nodes, checks or services counts as large if building it examines more than this number of
-     * instances or nodes. */
+    /* A list of nodes, checks or services counts as large if building it examines more than
+     * this number of instances or nodes. */
     CONSUL_LARGE_LIST_ITEMS = 4096,
     /* Any list counts as large if its estimated size exceeds this
      * many bytes. */
