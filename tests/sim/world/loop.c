@@ -422,7 +422,7 @@ struct worker *thread_pool_open(struct alloc *alloc, struct loop *loop, const ch
                                 enum thread_kind kind, size_t threads_max)
 {
     struct worker *w = mem_zero(alloc, sizeof(*w));
-    CHECK(name && (kind == THREAD_NORMAL || kind == THREAD_BACKGROUND) && threads_max > 0 && alloc);
+    CHECK(name && kind <= THREAD_URGENT && threads_max > 0 && alloc);
     w->alloc = alloc;
     w->loop = loop;
     w->waiting_end = &w->waiting;
