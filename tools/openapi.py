@@ -450,7 +450,7 @@ def show_schema(name: str, schema: Schema) -> Iterator[str]:
 
 def show_reference(api: Api) -> Iterator[str]:
     yield ("# REST\n\nGenerated from `src/api/rest/route.def` and `src/api/rest/spec` by "
-           "`make docs`. [The guide](../start/guide.md) has examples.\n")
+           "`make docs`. [The guide](../configs/values.md) has examples.\n")
     yield api.intro + "\n## Common parameters\n"
     yield from map(show_parameter, api.shared.values())
     section = ""

@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 
 const DOCS = new URL("docs/", location.href);
 const INDEX = "README.md";
-const FOLDERS = "start concepts configs flags secrets services operate runbooks migrate".split(" ");
+const FOLDERS = "start configs flags secrets services operate runbooks migrate regions".split(" ");
 const HEADINGS = /** @type {const} */ (["h1", "h2", "h3", "h4", "h5", "h6"]);
 /** @type {Record<string, keyof HTMLElementTagNameMap>} */
 const TAGS = {

@@ -152,7 +152,7 @@ export const MANUAL = {
   drafts: "start/ui.md#drafts",
   rollouts: "configs/rollouts.md",
   services: "services/discovery.md",
-  regions: "concepts/regions.md",
+  regions: "regions/model.md",
   mesh: "services/mesh.md",
   deliveries: "configs/push.md",
   keys: "start/ui.md#keys",

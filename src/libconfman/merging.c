@@ -1,5 +1,5 @@
 /* The API for values that merge between regions (CRDTs), such as counters and sets. For such a key,
- * a PUT to /v1/keys/KEY is an operation on the value (docs/concepts/merging.md).
+ * a PUT to /v1/keys/KEY is an operation on the value (docs/regions/merging.md).
  *
  * The same PUT to an ordinary key would store the operation's text as the value. So the client
  * first looks up the CRDT type of the key's prefix. It caches the type and sends it with each

@@ -142,7 +142,7 @@ class Recipes(unittest.TestCase):
         write(self.one, "app.yaml", "timeout: 30\nold/a: 1\n")
         self.assertIn("app/timeout", self.follow("configs/files", "import"))
         bash(self.one, "for e in default prod; do confman import app.yaml --below app/ -e $e; done")
-        self.assertIn("would delete", self.follow("start/guide", "--dry-run"))
+        self.assertIn("would delete", self.follow("configs/values", "--dry-run"))
         self.follow("configs/history", "timeline")
         for line in reversed(self.block("configs/directory", "--kinds").splitlines()):
             bash(self.one, "rm -rf config; " + line)

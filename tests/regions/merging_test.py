@@ -49,7 +49,7 @@ class Merging(unittest.TestCase):
         self.assertEqual(self.eu.ask(method, path, body).json["code"], code, body)
 
     def test_the_guide(self):
-        with open(os.path.join(ROOT, "docs/concepts/merging.md")) as f:
+        with open(os.path.join(ROOT, "docs/regions/merging.md")) as f:
             steps = re.findall(r"^\$ confman (.*)\n([^$`].*)?", f.read(), re.M)
         self.assertGreater(len(steps), 10)
         for command, output in steps:

@@ -44,7 +44,7 @@ class Shard(unittest.TestCase):
             before = list(counts)
             eventually(lambda: any(w.done() for w in writers)
                        or all(now > then + 20 for now, then in zip(counts, before)))
-        with open(os.path.join(ROOT, "docs/operate/shards.md")) as f:
+        with open(os.path.join(ROOT, "docs/regions/shards.md")) as f:
             script = re.search(r"```console\n(.*?)```", f.read(), re.S)[1]
         with ThreadPoolExecutor() as pool:
             writers = [pool.submit(write, i) for i in range(3)]

@@ -52,7 +52,7 @@ def both() -> Iterator[Federation]:
 
 def run_manual(both: Federation, heading: str) -> None:
     """Runs the first block of commands below a heading of the manual's page."""
-    with open(os.path.join(ROOT, "docs/operate/shards.md"), encoding="utf-8") as f:
+    with open(os.path.join(ROOT, "docs/regions/shards.md"), encoding="utf-8") as f:
         script = re.findall(heading + r"\n.*?```console\n(.*?)```", f.read(), re.S)[0]
     first, second = both.regions
     subprocess.run(["bash", "-ec", script], check=True, env=dict(

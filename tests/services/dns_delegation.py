@@ -88,7 +88,7 @@ class Recipes(unittest.TestCase):
         for region in regions:
             eventually(lambda: region.ask("GET", "regions:explain?address=::1&service=web")
                        .body.count(b"serving") == 2)
-        zone = APEX + block("operate/geodns.md", "lb.example.com.")
+        zone = APEX + block("regions/geodns.md", "lb.example.com.")
 
         def resolve(port, subnet):
             answer = ask(port, "www.example.com", use_edns=0,
