@@ -15,6 +15,6 @@ commit=$(git rev-parse HEAD)
 "$@"
 sed -i "s/^\(RELEASE(\"$name\", \)\"\"/\1\"$commit\"/" $table
 sed -i "s/^| $name | in development |/| $name | \`$(printf %.8s "$commit")\` |/" \
-    docs/operate/clusters.md
+    docs/operate/upgrading.md
 echo "release $name is commit $commit. Commit this change together with the next release's row"
 echo "in $table and its version; \"Releases\" in HACKING.md has the steps."

@@ -158,7 +158,7 @@ export const MANUAL = {
   keys: "start/ui.md#keys",
   sinks: "configs/sinks.md",
   rules: "configs/schemas.md",
-  quotas: "operate/quotas.md",
+  quotas: "operate/operations.md#set-quotas-and-rate-limits",
   audit: "operate/audit.md",
   access: "operate/login.md",
   search: "start/ui.md#search",

@@ -39,7 +39,7 @@ def copy(folder, *paths):
 @pytest.mark.skipif(target() != "confman", reason="only for confman")
 def test_the_manual_shows_the_table():
     shown = re.findall(r"^\| (\d+\.\d+) \| (.+) \| (\d+) \| (\d+) \|$",
-                       read("docs/operate/clusters.md"), re.M)
+                       read("docs/operate/upgrading.md"), re.M)
     assert shown == [(r.name, f"`{r.commit[:8]}`" if r.commit else "in development", str(r.level),
                       str(r.checkpoint_format)) for r in TABLE]
 
@@ -68,7 +68,7 @@ def test_everything_has_one_version():
 @pytest.mark.skipif(target() != "confman", reason="only for confman")
 @pytest.mark.skipif(not shutil.which("git"), reason="needs git")
 def test_a_release_is_recorded_once(tmp_path):
-    copy(tmp_path, "tools/release.sh", "src/base/release.def", "docs/operate/clusters.md")
+    copy(tmp_path, "tools/release.sh", "src/base/release.def", "docs/operate/upgrading.md")
     git = ["git", "-c", "user.name=test", "-c", "user.email=test@example.com"]
     for words in (["init"], ["add", "."], ["commit", "-m", "Start"]):
         assert run(tmp_path, *git, *words).returncode == 0
@@ -76,7 +76,7 @@ def test_a_release_is_recorded_once(tmp_path):
     assert run(tmp_path, "tools/release.sh", "false").returncode == 1
     assert run(tmp_path, "tools/release.sh", "true").returncode == 0
     assert f'RELEASE("{name}", "{head}", ' in read("src/base/release.def", tmp_path)
-    assert f"| {name} | `{head[:8]}` |" in read("docs/operate/clusters.md", tmp_path)
+    assert f"| {name} | `{head[:8]}` |" in read("docs/operate/upgrading.md", tmp_path)
     assert "add a row for the next one" in run(tmp_path, "tools/release.sh", "true").stderr
 
 

@@ -22,11 +22,11 @@ from lib.node import confman_only, wait_until
 pytestmark = pytest.mark.cluster
 
 SETUP = ("start/production.md", "Set up a production cluster")
-TOKENS = ("start/production.md", "Join tokens")
+TOKENS = ("start/production.md", "Add a machine with a join token")
 REPLACING = ("runbooks/lost-member.md", "Steps")
 REUSING = ("runbooks/lost-member.md", "Reuse a machine")
 REGIONS = ("start/production.md", "A second region")
-CERTIFICATES = ("start/production.md", "Certificates")
+CERTIFICATES = ("start/production.md", "Rotate certificates and the CA")
 LOST_QUORUM = ("runbooks/lost-quorum.md", "Steps")
 NO_QUORUM = ("runbooks/lost-quorum.md", "The quorum is lost")
 NO_LOGIN = ("runbooks/README.md", "Without a login")

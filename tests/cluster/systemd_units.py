@@ -215,7 +215,7 @@ def test_a_unit_of_0_3_is_replaced_by_hand(box: Container, old_package: Path,
         shutil.copy(Path(ROOT, "contrib", name), box.root / "root")
     box.run("cd; dpkg-deb -x new.deb new; install new/usr/bin/confman /usr/bin/confman")
     page = Path(ROOT, "docs/start/install.md").read_text(encoding="utf-8")
-    steps = page.split("## From the binary archive")[1].split("```")[1].partition("\n")[2]
+    steps = page.split("## Install from the binary archive")[1].split("```")[1].partition("\n")[2]
     box.run("cd\n" + steps.replace("sudo ", "") + "systemctl restart confman")
     box.assert_serves_secret()
 

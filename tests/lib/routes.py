@@ -791,8 +791,8 @@ NOT_RATE_LIMITED = Selection(
            "AGENT_(SELF|MEMBERS|VERSION)",
     eureka="RENEW", health=".*")
 
-# Reads that count against no limit on confman/: those of plain keys, and those that quotas.md
-# limits only by user.
+# Reads that count against no limit on confman/: those of plain keys, and those that are limited
+# only by user.
 NO_PREFIX = Selection(
     etcd=".*", xds=".*",
     rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS FLAG_USAGE ROTATIONS",

@@ -30,7 +30,8 @@ settings:
   auto-compaction-retention: 7d
   audit-log: /dev/stdout
   # backup-url: s3://BUCKET/PREFIX
-  # These three default to a share of the node's memory, whatever the pod may use.
+  # These three default to a share of the node's memory, whatever the pod may use. Raise
+  # them together with resources.
   store-bytes-max: 1GiB
   answer-bytes-max: 256MiB
   queue-bytes-max: 128MiB
@@ -46,6 +47,7 @@ consul:
 dns:
   enabled: false  # Port 53. Queries run as the confman service account "dns".
 
+# For clients outside Kubernetes, also add the name that they use to the certificate.
 service:
   type: ""  # ClusterIP (the default), NodePort or LoadBalancer.
   annotations: {}
@@ -85,7 +87,7 @@ oneMemberPerNode: true
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}
-podLabels: {}
+podLabels: {}  # A workload identity on AKS needs azure.workload.identity/use: "true".
 # The chart creates a ServiceAccount for the members if it has annotations, such as a workload
 # identity for backups or a KMS seal, or if vault.kubernetesLogin is set.
 serviceAccount:

@@ -9,6 +9,10 @@
  * key are found in O(log n) and one step for each. What shrinks a count is never refused, also
  * where a limit was set below what is there.
  *
+ * The server's own keys count too. A full quota on "confman/" or "" can therefore refuse a request
+ * that only overwrites or deletes, if it must first create KEYS_FENCE or store a batch's steps.
+ * Each step of a batch must fit, in key order, and the check in advance reserves nothing.
+ *
  * Invariant: the counts of a prefix are those of the store's newest live versions.
  *
  * Pure: time comes in as an argument. */

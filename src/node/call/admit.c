@@ -288,6 +288,10 @@ static enum err refuse_if_waiting(struct call *call, int64_t wait_ms)
     return wait_ms ? ERR_RATE_LIMITED : ERR_OK;
 }
 
+/* Callers pass the keys that the request names. So a secret that is read through a reference counts
+ * against the config's prefix, and a blocking query counts once however long it waits. Requests
+ * that can span services (subscriptions, xDS, Eureka's lookups by VIP address or instance ID) do
+ * not count against one service's prefix; a limit on the user covers them. */
 enum err admit_check_rate_limit(struct call *call, struct span user, const struct span *keys,
                                 size_t n_keys)
 {
