@@ -10,7 +10,11 @@
  * After fork() a child must not use its parent's clients: it gets CONFMAN_MISUSE.
  *
  * Ownership: what is given in is copied. What comes out belongs to the caller, to be given back
- * by the function named at its struct. Texts are UTF-8 and end with NUL. */
+ * by the function named at its struct. Texts are UTF-8 and end with NUL.
+ *
+ * Only confman_* symbols are exported. Structs that the caller fills in begin with their size, so
+ * that later releases can add fields. An answer has at most 64 MiB, and a live copy at most a
+ * million configs and 65,536 flags. */
 #pragma once
 #include <stddef.h>
 #include <stdint.h>
@@ -97,11 +101,21 @@ struct confman;
 
 /* Does not wait for a server: whoever calls first does. CONFMAN_INVALID (an endpoint that is
  * none, a certificate that cannot be read), CONFMAN_NO_MEMORY, CONFMAN_BUG. *out is to be given
- * to confman_close. */
+ * to confman_close.
+ *
+ * The client connects to a random endpoint, and to no other server but the leader. If a request is
+ * pending and the server is silent for three seconds despite a ping, it moves to another. Host
+ * names are resolved for each connection, and up to 16 addresses are tried; a lookup that fails or
+ * takes over 250 ms gives the previous ones. With a password, the client logs in again when its
+ * token expires. After three refusals it tries only every 10 s, and calls in between get
+ * CONFMAN_LOGIN. */
 CONFMAN_API enum confman_code confman_open(const struct confman_options *options,
                                            struct confman **out, struct confman_error *error);
 /* Waits for the thread's end; calls that still wait get CONFMAN_UNAVAILABLE or CONFMAN_UNKNOWN.
- * Live copies are closed before. NULL is fine. */
+ * Live copies are closed before. NULL is fine.
+ *
+ * A thread that resolves a host name may run on, so do not unload a plugin that links the static
+ * library. The shared library stays loaded after dlclose. */
 CONFMAN_FREE void confman_close(struct confman *c);
 
 /* ---- without a thread: for a program with a loop of its own ---- */
@@ -431,7 +445,17 @@ CONFMAN_API enum confman_code confman_leader(struct confman *c, const char *name
 
 /* A live copy holds the configs below a prefix of one environment, inherited ones too, and the
  * environment's flags if wanted, always as they were at one revision. All copies of a client hang
- * on one stream of one connection. Reading one never waits and needs no server. */
+ * on one stream of one connection. Reading one never waits and needs no server.
+ *
+ * It needs read permission on the prefix in the environment and its ancestors, for flags also on
+ * the shared rules, and with resolve on what the configs refer to. After a reconnection it goes
+ * back to an older revision only if a quorum confirms that, as after a restore.
+ *
+ * A client whose copy has resolve leaves a member that is sealed or has no quorum, unless it holds
+ * a lease or has a write in flight. At a sealed member, the copy keeps its secrets until something
+ * changes. If the server cannot send resolved views, the copy follows the whole environment and its
+ * ancestors, needs permission to read them, and misses changes in other environments until its next
+ * change. */
 struct confman_copy;
 
 struct confman_copy_options {
@@ -559,7 +583,10 @@ struct confman_detail {
 
 /* Each puts the flag's value into *out, or leaves there what the caller has put (its own default)
  * when the flag is disabled, missing (CONFMAN_NOT_FOUND), of another type (CONFMAN_TYPE), failed
- * (CONFMAN_INVALID), or the copy has no flags yet (CONFMAN_UNAVAILABLE). detail may be NULL. */
+ * (CONFMAN_INVALID), or the copy has no flags yet (CONFMAN_UNAVAILABLE). detail may be NULL.
+ *
+ * The server evaluates with the same code. Only CONFMAN_JSON attributes cause an allocation. With a
+ * project's key, a flag whose prerequisite is outside the project fails with GENERAL. */
 CONFMAN_API enum confman_code confman_flag_boolean(struct confman_copy *copy, const char *name,
                                                    const struct confman_attribute *attributes,
                                                    size_t count, int *out,
@@ -628,7 +655,16 @@ CONFMAN_API enum confman_code confman_instance_health(struct confman_instance *i
 /* A live copy of one service: which instances can be called, told by the servers as it changes.
  * For each call an instance is picked, called by the program's own means, and reported. Instances
  * that fail five times in a row are left out for 30 s, the second time for 60 s and so on, but
- * never more than half of them. All of it goes on while no server answers. */
+ * never more than half of them. All of it goes on while no server answers.
+ *
+ * An ejection lasts at most 5 minutes, and a service's only instance is never ejected. The caller's
+ * zone gets 1.4 times its share of healthy instances, so it keeps all calls while 71% are healthy.
+ * CONFMAN_HASH passes over an instance that has more than 1.25 times its share of the load.
+ *
+ * Of the service's mesh/traffic config, the library uses eject, retries.max,
+ * retries.budget_percent, breaker.requests, zones, tls, pick: round, and the weighted split of the
+ * last route. It never sees a request, so it ignores paths, headers, timeouts, mirrors and routes
+ * to other services. */
 struct confman_service;
 
 enum confman_way {

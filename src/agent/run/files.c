@@ -1,4 +1,8 @@
-/* Writes all files of `confman run` together, each under a temporary name first. */
+/* Writes all files of `confman run` together, each under a temporary name first.
+ *
+ * If one file cannot be written, none is replaced, and the change is retried. A symbolic link is
+ * replaced, and a device or pipe is refused. The file of a deleted config is removed only if this
+ * process wrote it, or it is the user's own with mode 0600. */
 #include "agent/run/files.h"
 #include <errno.h>
 #include <fcntl.h>

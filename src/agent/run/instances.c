@@ -1,4 +1,7 @@
-/* Follows the services that templates use. */
+/* Follows the services that templates use.
+ *
+ * During an outage the files keep their instances. --cache-file FILE stores them in
+ * FILE.service-NAME. */
 #include "agent/run/instances.h"
 #include <ctype.h>
 #include <stdlib.h>

@@ -2,7 +2,10 @@
  *
  * A refresh renders the values that the program already has with the latest instances. A change of
  * configs is rendered with the instances that the program already has. So neither kind of change
- * waits for the other to become usable, and neither is blamed for the other's failure. */
+ * waits for the other to become usable, and neither is blamed for the other's failure.
+ *
+ * If the exec: command refuses the instances, the previous ones are put back and the change is
+ * retried. No rollout fails. */
 #include <unistd.h>
 #include "agent/run/running.h"
 #include "base/backoff.h"

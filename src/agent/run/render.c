@@ -1,4 +1,7 @@
-/* Configs and secrets as what a program takes: variables and files. */
+/* Configs and secrets as what a program takes: variables and files.
+ *
+ * An unresolved config is passed as written, unless it refers to a secret or contained one before.
+ * A reference to an unreadable config whose name has a slash is treated like a secret. */
 #include <ctype.h>
 #include <stdlib.h>
 #include <string.h>

@@ -1,4 +1,17 @@
-/* `confman run`: a program with its configs, looked after. */
+/* `confman run`: a program with its configs, looked after.
+ *
+ * Changes are gathered for half a second, and one that alters no variable or file is ignored. The
+ * pause between restarts doubles from a second to a minute, and is reset once the program has run
+ * for 30 s. While secrets cannot be read, the program keeps its values, and rollouts wait for it.
+ *
+ * A revision is acknowledged once the program has started, got its signal, or the exec: command has
+ * succeeded, and with --service once the health check has passed too. Without --service, a program
+ * that starts with a rollout's value is checked by running the exec: command until it succeeds.
+ * Being stopped while the program is unhealthy, as by a liveness probe, counts as a failure. Any
+ * other stop from outside is reported as an orderly shutdown.
+ *
+ * If the program never starts, the exit status is 1 for a refusal, 2 for a usage error, and 3 if
+ * there is neither a server nor a usable cache file. */
 #include <signal.h>
 #include <string.h>
 #include <unistd.h>

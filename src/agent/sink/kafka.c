@@ -2,7 +2,10 @@
  * position to the topic TOPIC.position.
  *
  * A write need not check whether another process has changed the stored position. Once a producer
- * starts, the broker rejects all earlier producers with the same transactional ID. */
+ * starts, the broker rejects all earlier producers with the same transactional ID.
+ *
+ * Missing topics are created with compaction on. A tombstone has its revision in the header
+ * confman-revision. */
 #include "agent/sink/sink.h"
 #include "cli/output.h"
 

@@ -1,5 +1,9 @@
 /* The PostgreSQL sink target. Each batch is one transaction, which also updates the stored change
- * feed position. */
+ * feed position.
+ *
+ * Existing tables are checked at each start by a trial write that is rolled back. Each repair is
+ * verified, because a trigger or rule can drop or change a write; the sink is "failing" until a
+ * comparison succeeds. A dropped history table is recreated empty. */
 #include "agent/sink/sink.h"
 #include "base/number.h"
 

@@ -1,5 +1,9 @@
 /* A sink's session with the server: its lease, its status key, and the pages of changes it
- * reads. */
+ * reads.
+ *
+ * A runner that has failed for a minute gives up the lease, so that another one can try. While the
+ * cluster is out of space, running sinks keep copying, and those in the members can start, but a
+ * separate process cannot, and the stored status can be outdated. */
 #include <inttypes.h>
 #include <poll.h>
 #include <unistd.h>

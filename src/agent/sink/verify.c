@@ -3,7 +3,10 @@
  * It can run while `confman sink run` is writing to the target. It picks a revision, waits until
  * the running sink has reached it, lists the target, and compares the list with the cluster's data
  * at that revision. Configs and flags that changed after that revision are left out, because the
- * target may hold either version. Values are never printed. */
+ * target may hold either version. Values are never printed.
+ *
+ * Authors, change logs and the history table are not compared, nor is a column "definition" of the
+ * type jsonb. */
 #include <inttypes.h>
 #include <poll.h>
 #include "agent/sink/sink.h"

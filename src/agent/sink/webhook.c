@@ -1,4 +1,9 @@
-/* The webhook sink target. Each batch is one POST, signed according to Standard Webhooks 1.0. */
+/* The webhook sink target. Each batch is one POST, signed according to Standard Webhooks 1.0.
+ *
+ * After 413 the size of requests is halved until the next connection, and transactions are split if
+ * necessary. Redirects are not followed. The receiver is asked for its position at the start and
+ * after each failure. If it keeps none, the position is stored in the cluster, and a cluster
+ * without data sends no snapshot, because that would empty the receiver. */
 #include <openssl/hmac.h>
 #include <openssl/sha.h>
 #include "agent/sink/sink.h"

@@ -1,4 +1,8 @@
-/* One flag: from its definition to something that answers. */
+/* One flag: from its definition to something that answers.
+ *
+ * A write is refused if its rule can never succeed, or names a variant that the flag lacks. A
+ * stored flag with such a rule is still evaluated, and can be switched off and rolled back. A cycle
+ * of prerequisites is stored, and fails when it is evaluated. */
 #include "core/flag/flag_int.h"
 #include "base/check.h"
 #include "base/time.h"

@@ -1,5 +1,9 @@
 /* Rules: compiling JSONLogic, running it, and the operations that choose what of their arguments
- * runs. */
+ * runs.
+ *
+ * As in flagd, numbers are doubles, and incomparable values are unequal. A missing attribute equals
+ * no string. List operators take any other value as an empty list. Inside "try", incomparable
+ * values and such non-lists raise an error instead. */
 #include "core/flag/flag_int.h"
 #include "base/hash.h"
 

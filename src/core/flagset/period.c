@@ -1,4 +1,8 @@
-/* Finds the times at which the result of a flag can change without a write. */
+/* Finds the times at which the result of a flag can change without a write.
+ *
+ * These are the ends of a schedule, and the constants that a rule compares with $flagd.timestamp. A
+ * rule that computes with the timestamp gives none. Event streams send an event shortly after
+ * each. */
 #include "core/flagset/flagset_int.h"
 
 static void add_bound(struct flagset_period *p, int64_t at_ms, int64_t now_ms)

@@ -1,5 +1,10 @@
 /* Implements /v1/deliveries: asks every member which config revisions its clients have applied, and
- * merges the members' result pages. */
+ * merges the members' result pages.
+ *
+ * The states are the clients' own reports, which members keep in memory and clients repeat when
+ * they reconnect. A new connection with the same user, client and instance takes over the entry. A
+ * member may not know what a client received elsewhere, so a client that resumes without `resolve`
+ * can be listed as running with an older revision. Rollouts still wait for it. */
 #include "base/check.h"
 #include "api/rest/push/push.h"
 #include "core/rollout/client_error.h"

@@ -1,4 +1,8 @@
-/* GET /v1/document: resolved configs as one file, with an ETag and a long poll. */
+/* GET /v1/document: resolved configs as one file, with an ETag and a long poll.
+ *
+ * All members give the same ETag, unless a value comes from Vault or the environment. It changes
+ * with each version of a secret, but does not help to guess the value. A waiting request fails when
+ * its credential or permission is revoked, or the member stops. */
 #include "api/rest/admin/region.h"
 #include "base/format.h"
 #include "node/call/encode.h"

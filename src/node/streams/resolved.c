@@ -1,5 +1,11 @@
 /* Serves subscriptions with the `resolve` option. Detects when a subscriber's resolved configs may
- * have changed, and sends the differences in a message called a view. */
+ * have changed, and sends the differences in a message called a view.
+ *
+ * A member without a leader sends a view of its local state after a second, unless that is older
+ * than what the client runs, or has a secret while authentication is on. It sends the error
+ * no_leader later, so that the client tries another member. If a stream subscribes to configs and
+ * flags, one subscription gets a view or a progress message whenever the other advances, so that a
+ * client can apply a transaction to both at once. */
 #include "node/streams/resolved.h"
 #include "api/rest/change/rollout.h"
 #include "base/check.h"

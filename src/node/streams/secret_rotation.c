@@ -1,4 +1,8 @@
-/* Finds the subscribers and watches that use a changed secret, and notifies them. */
+/* Finds the subscribers and watches that use a changed secret, and notifies them.
+ *
+ * A notification is sent when the newest version is written, deleted or undeleted, but not when it
+ * expires or its metadata changes. A client that resumes may get one twice. The staggers are spread
+ * evenly over the subscribers with the same client name. */
 #include "node/streams/secret_rotation.h"
 #include <stdlib.h>
 #include "base/format.h"

@@ -118,15 +118,25 @@ static const struct cli_option opt_file = {
     .text = "the sink's settings in YAML. If you give neither this option nor --to, the command "
             "reads /etc/confman/sinks/NAME.yaml"
 };
-static const struct cli_option opt_set = { "set", OPTION_LIST, "NAME=VALUE",
-                                           .text = "one setting, such as prefix=app/" };
+static const struct cli_option opt_set = {
+    "set", OPTION_LIST, "NAME=VALUE",
+    .text = "one setting, as in the file. Scope: environments (default: all), prefix, flags "
+            "(true). Credentials: password_file, secret_file, ca_file. Timing: interval_ms between "
+            "polls (50), check_s between comparisons (10 or more; 0 is never), lease_s until a "
+            "standby takes over (10), timeout_s of a request (30). Redis: key_prefix, ttl_s (3600; "
+            "0 is never). Kafka: partitions (6). Webhook: batch_bytes (524288)"
+};
 static const struct cli_option opt_run_overwrite = {
     "overwrite", OPTION_FLAG, .text = "replace data that somebody else wrote to the target"
 };
-static const struct cli_option opt_resync = { "resync", OPTION_FLAG,
-                                              .text = "rewrite all data at the target first" };
+static const struct cli_option opt_resync = {
+    "resync", OPTION_FLAG,
+    .text = "rewrite all data at the target first, and delete extra entries within the scope. With "
+            "a new target or scope, deleting also needs --overwrite"
+};
 static const struct cli_option opt_run_until_caught_up = {
-    "until-caught-up", OPTION_FLAG, .text = "exit when the target has caught up"
+    "until-caught-up", OPTION_FLAG,
+    .text = "exit when the target has caught up; the status is 3 if interrupted before"
 };
 static const struct cli_option opt_runner = {
     "runner", OPTION_TEXT, "NAME",
@@ -139,7 +149,8 @@ static const struct cli_verb sink_verbs[] = {
       .options = { &opt_to, &opt_file, &opt_set, &opt_run_overwrite, &opt_resync,
                    &opt_run_until_caught_up, &opt_runner } },
     { "verify NAME", VERB_READS, verify,
-      .text = "compare a sink's target with the cluster; exit with 1 if they differ",
+      .text = "compare a sink's target with the cluster; exit with 1 if they differ, and with 3 if "
+              "one cannot be read. A webhook cannot be verified",
       .options = { &opt_to, &opt_file, &opt_set } },
     { "list", VERB_READS, .method = "GET", .path = "/v1/sinks", .print = print_sinks,
       .text = "list sinks, their state, and how many revisions each is behind" },

@@ -1,5 +1,10 @@
 /* Calls of flagd's gRPC services. The caller needs read permission on the flags, and streams are
- * implemented as watches on them. */
+ * implemented as watches on them.
+ *
+ * Failed evaluations have flagd's status codes. ResolveAll reports a failed flag in its metadata
+ * instead, and likewise a list, for which the protocol has no type. A new EventStream names all
+ * readable flags, so that the provider drops them from its cache. Streams end when the
+ * environment's parent changes, or when the caller loses read permission. */
 #include "node/call/call_int.h"
 #include "api/rest/flag/scope.h"
 #include "base/check.h"
