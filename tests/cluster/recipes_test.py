@@ -351,7 +351,9 @@ class Recipes(unittest.TestCase):
 
     def from_etcd(self) -> None:
         page, host, here = "migrate/etcd", self.spare, {r"10\.0\.0\.1:": "10.0.0.4:"}
-        running, *stopped = self.block(page, "--from-endpoint", here).splitlines()
+        running, *stopped = ("confman import etcd --data-dir /var/lib/confman --from-" + source
+                             for source in ("endpoint 10.0.0.4:2379", "snapshot backup.db",
+                                            "data-dir /var/lib/etcd"))
         with server(host, "etcd --data-dir /var/lib/etcd --heartbeat-interval 10 "
                     "--election-timeout 100 --listen-client-urls http://0.0.0.0:2379 "
                     "--advertise-client-urls http://host4:2379"):
@@ -361,8 +363,8 @@ class Recipes(unittest.TestCase):
                 until(self.one, "confman get moved | grep yes")
             bash(self.one, cut_over)
             host.stop(signal.SIGKILL)
-        for line in (self.block("migrate/kubernetes", "import etcd", {"cluster.db": "backup.db"}),
-                     self.block("migrate/kubernetes", "restore", {"backup.snap": "backup.db"}),
+        for line in (self.block(page, "import etcd", {"cluster.db": "backup.db"}),
+                     self.block(page, "restore", {"backup.snap": "backup.db"}),
                      *stopped):
             bash(host, "rm -rf /var/lib/confman; " + line)
         start, link = self.block(page, "ln -s", {"/usr/local/bin": str(self.bin),
@@ -400,7 +402,7 @@ class Recipes(unittest.TestCase):
                         CONFMAN_CACERT="ca.pem", CONFMAN_CERT="ann.pem", CONFMAN_KEY="ann.key")
         for host in self.members:
             until(host, "! ss -Hltn | grep . && rm -r /var/lib/confman")
-        with server(self.one, self.block("migrate/kubernetes", "$PKI", {
+        with server(self.one, self.block("migrate/etcd", "$PKI", {
                 r"\$PKI/": "", r"(server|peer)\.": "n1.", r"\.crt": ".pem"})):
             pass
         with contextlib.ExitStack() as servers:

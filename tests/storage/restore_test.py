@@ -80,7 +80,7 @@ class Restore(unittest.TestCase):
         cluster.close()
 
     def test_documented_restore_makes_one_cluster(self):
-        for page in ("operate/backup.md", "migrate/kubernetes.md"):
+        for page in ("operate/backup.md", "migrate/etcd.md"):
             for words in documented(page, "snapshot restore backup.snap"):
                 if "--copy" not in words:
                     self.follow_recipe(("snapshot", "restore", self.backup), words)
@@ -122,7 +122,7 @@ class Restore(unittest.TestCase):
         self.assertIn("running", confman("get", "still", "--endpoint", stale.endpoint))
 
     def test_documented_import_makes_one_cluster(self):
-        for words in documented("migrate/kubernetes.md", "import etcd"):
+        for words in documented("migrate/etcd.md", "import etcd"):
             self.follow_recipe(("import", "etcd"), words)
 
     def test_a_cluster_of_one_does_not_start_as_one_of_three(self):

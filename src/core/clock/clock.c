@@ -1,5 +1,9 @@
 /* Decides whether a member's wall clock can be trusted, by a majority vote among the voters'
- * clocks. */
+ * clocks.
+ *
+ * While the clock is not trusted, the member pauses whatever acts on the time: it publishes no
+ * scheduled draft, advances no rollout, rotates no CA or transit key, and deletes nothing for its
+ * age. TLS and the log always use the machine's own clock. */
 #include "core/clock/clock.h"
 #include "base/check.h"
 

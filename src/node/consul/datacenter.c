@@ -1,5 +1,10 @@
 /* Selects the catalog for a request's ?dc parameter. A region's name is its datacenter, and other
- * regions are answered from local copies of their catalogs. */
+ * regions are answered from local copies of their catalogs.
+ *
+ * A copy has one check for each instance, "region", which summarizes its service and node checks.
+ * Requests that a copy cannot answer are forwarded to that region, which checks the permissions and
+ * supplies the indexes: ?consistent, KV, transactions, nodes, health/state and the service
+ * "consul". */
 #include "node/consul/consul_int.h"
 #include "core/region/table/table.h"
 

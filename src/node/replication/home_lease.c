@@ -13,7 +13,11 @@
  *
  * Only durations on one member's clock are compared, and that clock also runs during a suspend.
  * Safety does not depend on --region-failover-seconds or on which member leads. A member that
- * restarts begins without a lease. */
+ * restarts begins without a lease.
+ *
+ * There are two gaps. Regions that do not share a prefix are not told when its home moves, so if
+ * they are the majority, they can keep confirming the old home. And a home that was already cut off
+ * when fencing was turned on does not know the setting. */
 #include "node/replication/replication_int.h"
 #include "base/hash.h"
 #include "core/keys/keys.h"

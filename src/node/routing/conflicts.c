@@ -1,6 +1,11 @@
 /* /v1/conflicts: writes that lost against a concurrent write of another region. A caller can list
  * the conflicts of keys that it may read, and restore or discard those of keys that it may
- * write. */
+ * write.
+ *
+ * Each region records a conflict against the value that it held when the other write arrived. A
+ * home key is restored by the home region's record, so that can succeed without force although
+ * another region lists the conflict as superseded. A conflict is hidden while its key has the lost
+ * value. */
 #include "base/format.h"
 #include "core/flagset/flagset.h"
 #include "core/keys/keys.h"

@@ -4,7 +4,9 @@
  *
  * Earlier deletions of plain keys count only as far as their prefixes have shrunk, so a queue is
  * not limited. The sizes come from the store and not from requests, because a queue's producers are
- * often other users on other members, and its consumers often try to delete the same key. */
+ * often other users on other members, and its consumers often try to delete the same key.
+ *
+ * AppRole secret IDs and OIDC sessions count only if they are deleted as raw keys. */
 #include "base/hash.h"
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"

@@ -6,7 +6,10 @@
  *
  * Once the home region is back, our leader sends it a request, on behalf of the original user, that
  * switches the flag off there. The override is deleted only when this region's replicated copy of
- * the flag is off or deleted, so the flag is never on in between. */
+ * the flag is off or deleted, so the flag is never on in between.
+ *
+ * Overriding an inherited flag needs no read permission in the ancestor. The status (202 or 503)
+ * therefore shows a writer whether its definition matches the inherited one. */
 #include "base/format.h"
 #include "core/config/change/kill_switch.h"
 #include "core/flagset/flagset.h"

@@ -1,5 +1,8 @@
 /* Decides whether a call runs here, runs here after a wait, is forwarded to the home region of its
- * keys, or is rejected. */
+ * keys, or is rejected.
+ *
+ * A range delete that is wider than a shared prefix is routed by the keys that this region has. If
+ * none is shared, it deletes only local keys and succeeds, even if shared keys are on their way. */
 #include "base/number.h"
 #include "core/secret/keyring.h"
 #include "node/audit/audit.h"

@@ -110,7 +110,7 @@ bool query_remove_param(struct span *query, const char *name, struct arena *aren
 /* Removes every parameter with this name from a query. */
 void query_remove_params_by_name(struct span *query, struct span name, struct arena *arena);
 
-/* ---- session tokens (docs/reference/region-rules.md) ---- */
+/* ---- session tokens (docs/operate/consistency.md) ---- */
 
 #define SESSION_HEADER "x-confman-session"
 #define REGION_HEADER "x-confman-region"

@@ -9,7 +9,10 @@
  *    come is above the floor. A write that loses to one of ours is saved (hidden.c). If the region
  *    cannot catch up, the restamp is cancelled, because step 3 could override a missing write.
  * 3. Our writes are replicated again in their original order, with timestamps just above the floor.
- *    A write that had won only because of its wrong timestamp becomes a conflict instead. */
+ *    A write that had won only because of its wrong timestamp becomes a conflict instead.
+ *
+ * The history keeps the wrong times, and the policy first-writer still compares those. A session
+ * that had seen the original writes gets session_lost once. */
 #include "core/region/repair/sync_int.h"
 
 /* ---- the floor ---- */

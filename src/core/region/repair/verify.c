@@ -5,7 +5,10 @@
  * So for each writer, we compare the chain hash at the last record that we have applied. We first
  * ask the source for that hash. If the source cannot supply it, we ask the writer's own region. The
  * check must come before the copy, because anti-entropy overwrites our hash, which is the last
- * evidence of a fork. */
+ * evidence of a fork.
+ *
+ * If that region is unreachable too, the copy proceeds unverified and raises the alarm "lost".
+ * Replaced values that had not reached all regions are then kept as conflicts. */
 #include "core/region/repair/sync_int.h"
 
 /* The check for forks asks other regions for each writer's chain hash. This limits the requests per

@@ -3,7 +3,12 @@
  *
  * A failover of the prefix P is recorded by making this region the home of a dummy prefix, P plus a
  * NUL byte. That way, the code for ordinary changes of a home region also stores, replicates and
- * undoes these records. */
+ * undoes these records.
+ *
+ * A restored cluster can reuse versions, without an alarm, if no surviving region knows the lost
+ * cluster's last table. It cannot pick a range that is certainly unused: ranges follow from the
+ * table, which may have changed any number of times. The ranges below 2^31 are too few to derive
+ * them from the time or to choose them at random. */
 #include "core/region/table/era.h"
 #include "core/region/state_int.h"
 
