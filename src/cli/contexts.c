@@ -1,5 +1,9 @@
 /* Reads and writes the file that stores the CLI's contexts. As in kubectl, a context is a named set
- * of connection settings for one cluster. */
+ * of connection settings for one cluster.
+ *
+ * If no stored endpoint answers, a short-lived command falls back to the members of the last login,
+ * provided that the context has a CA and the member has the same cluster ID. The context that
+ * `confman join` creates relies on this, because its only endpoint is the local member. */
 #include "cli/contexts.h"
 #include <stddef.h>
 #include <stdlib.h>

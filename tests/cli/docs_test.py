@@ -51,7 +51,7 @@ SERVERS = {
     "consul.md": ["--listen-consul", "127.0.0.1:8500"],
 }
 # These pages name version numbers, which the data of "First steps" must not change.
-AFTER_FIRST_STEPS = ("secrets.md", "history.md")
+AFTER_FIRST_STEPS = ("history.md",)
 RUN_HERE = ("sh", "sh refused", "sh streams")
 TUTORIALS = ("README.md", "docs/start/start.md", "docs/start/production.md",
              "docs/start/install.md", "docs/start/sdks.md", "docs/runbooks/")

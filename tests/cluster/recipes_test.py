@@ -256,9 +256,12 @@ class Recipes(unittest.TestCase):
         ann = dict(CONFMAN_CONTEXTS="contexts", CONFMAN_PASSWORD_FILE="root.password")
         bash(self.one, "confman context add staging --endpoint host2:2379 --cacert ca.pem "
              "--user root", **ann)
-        self.follow("operate/contexts", "context add", None, **ann)
+        self.follow("operate/login", "context add", None, **ann)
+        bash(self.one, "confman context list; confman context show prod\n"
+             "confman context unset; confman context delete prod\n"
+             "confman login --user ann --context staging", **ann)
         self.follow("operate/login", "whoami", {
-            ".*single sign-on.*": "", "passwd": "passwd --new-password-file agent.token"},
+            "passwd": "passwd --new-password-file agent.token"},
             CONFMAN_CONTEXT="staging", **ann)
         self.follow("migrate/vault", "approle put")
 
@@ -301,7 +304,7 @@ class Recipes(unittest.TestCase):
         with server(self.spare, "%s --seal-transit-ca-file %s" % (start, ca)):
             until(self.spare, "confman secret put own k=v")
             bash(self.spare, rewrap)
-            bash(self.spare, self.block("migrate/moving", "--from-vault", {
+            bash(self.spare, self.block("migrate/vault", "--from-vault", {
                 r"=\.\.\.": "=" + self.root_key, r"(?m)(confman .*)$": r"\1 || test $? = 1"})
                 + "confman secret get app/db | grep kept", VAULT_CACERT=ca)
         write(self.spare, "token", self.root_key)

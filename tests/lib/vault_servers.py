@@ -28,7 +28,7 @@ VARYING = {"accessor", "uuid", "created_time", "updated_time", "deletion_time", 
            "last_updated_time", "expiration_time", "expire_time", "issue_time", "public_key", "ttl",
            "secret_id_accessor", "running_plugin_version", "request_id", "client_token",
            "entity_id", "id"}
-# For the differences that docs/secrets/secrets.md lists: confman's value, given Vault's.
+# For the intended differences: confman's value, given Vault's.
 DOCUMENTED = {
     **dict.fromkeys(("audit_non_hmac_request_keys", "audit_non_hmac_response_keys",
                      "passthrough_request_headers", "allowed_response_headers"), lambda _: ABSENT),

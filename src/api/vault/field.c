@@ -1,5 +1,10 @@
 /* Validates the fields of a Vault request against those its route supports, and normalizes their
- * values. */
+ * values.
+ *
+ * An unsupported field is accepted if it is empty or only repeats a name from the URL, because
+ * clients such as Terraform send those. Unknown query parameters are ignored, as in Vault, unless
+ * ignoring one would lose a condition or a version ("cas", "versions") or read other data (a
+ * snapshot's ID). */
 #include "api/vault/vault.h"
 #include "base/number.h"
 #include "base/text.h"

@@ -1,4 +1,8 @@
-/* Runs the steps of all rotations on the leader of the home region. */
+/* Runs the steps of all rotations on the leader of the home region.
+ *
+ * A password is stored before it is set, so a new leader can finish any rotation. After a leader
+ * change or an unanswered statement, the next password waits 30 seconds. The leader also logs in
+ * with the published password every five minutes, and sets it again if it is refused. */
 #include "base/map.h"
 #include "base/vec.h"
 #include "core/region/region.h"

@@ -1,4 +1,10 @@
-/* Authenticates requests from their headers, and caches the results. */
+/* Authenticates requests from their headers, and caches the results.
+ *
+ * A signed token names its cluster and its user's salted password hash. Another region or a
+ * restored cluster accepts it only if the user still has that hash, so users without a password
+ * must log in again there. Tokens that another system signs lack these claims, and are checked by
+ * their auth revision. After a restart, both of these kinds are refused if any user or role has
+ * changed since their issue. */
 #include "node/identity/login_int.h"
 #include "api/rest/access/access.h"
 #include <openssl/evp.h>

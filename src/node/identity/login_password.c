@@ -1,4 +1,8 @@
-/* Verifies and hashes passwords on worker threads, and issues the resulting tokens. */
+/* Verifies and hashes passwords on worker threads, and issues the resulting tokens.
+ *
+ * An unknown user and a wrong password take the same time and get the same answer. Concurrent
+ * logins with the same user and password share one check, but each wrong one counts as a
+ * failure. */
 #include "node/identity/people/people.h"
 #include "node/identity/login_int.h"
 #include "api/rest/access/access.h"

@@ -7,7 +7,13 @@
  *
  * The record starts with its expiry in Unix milliseconds. For each rule, a space and
  * "RULE,ISSUED,UNTIL" follow (see struct rule_state). Earlier releases read and write only the
- * expiry. */
+ * expiry.
+ *
+ * An older token can prevail until the newer one is verified again, at most a minute later, if both
+ * were issued within a minute or are first used at once. Their order depends on the issuer's clock.
+ * An open stream follows the user's roles but does not update them. Without a quorum, a known
+ * user's token that only adds roles is accepted with the stored roles, but a new user or a token
+ * that revokes a role gets 503. */
 #include "base/format.h"
 #include "base/number.h"
 #include "base/text.h"

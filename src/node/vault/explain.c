@@ -1,5 +1,8 @@
 /* Tells whether a user, a token, an AppRole or a set of policies is allowed to request a path of
- * the Vault API, and which policy or role decides. */
+ * the Vault API, and which policy or role decides.
+ *
+ * The answer is for a request without parameters or wrapping, from any address. For an AppRole, it
+ * ignores the metadata of secret IDs. */
 #include "node/vault/explain.h"
 #include "base/text.h"
 #include "node/vault/vault_int.h"

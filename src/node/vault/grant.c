@@ -1,4 +1,8 @@
-/* Issues tokens for logins and for auth/token/create, and manages token roles. */
+/* Issues tokens for logins and for auth/token/create, and manages token roles.
+ *
+ * Unlike in Vault, a display name is kept as written, token_no_default_policy removes "default"
+ * even if the request names it, and a role for batch tokens need not set "orphan". Batch tokens are
+ * stored like others, but have no accessor, children or cubbyhole, and cannot be renewed. */
 #include "node/vault/vault_int.h"
 #include "base/text.h"
 

@@ -1,4 +1,8 @@
-/* Transit keys: creation, description, configuration, rotation and usage counting. */
+/* Transit keys: creation, description, configuration, rotation and usage counting.
+ *
+ * Members raise the count of encryptions in advance, so it may be too high but never too low. A
+ * version stops encrypting at 2^32, the limit of NIST SP 800-38D. On the built-in mount, a rotation
+ * is answered with 204, as in Vault before 1.14. */
 #include "base/number.h"
 #include "core/region/table/era.h"
 #include "node/vault/key.h"

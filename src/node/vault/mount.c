@@ -7,7 +7,11 @@
  * A mount's data is kept under a storage name ("store") that does not change with its path, so a
  * remount rewrites only one record. If a mount uses the storage name of a built-in mount, the
  * built-in one is hidden. core/mount decides which records are in effect, and
- * core/region/access/parent.c lists the keys that belong to a mount. */
+ * core/region/access/parent.c lists the keys that belong to a mount.
+ *
+ * The mount "team/a" gets the namespace "team:a". Enabling a built-in mount keeps its data. A
+ * mount's first write of metadata or settings can race with disabling the mount, and then appears
+ * in a new mount at that path. */
 #include "base/version.h"
 #include "base/text.h"
 #include "core/keys/keys.h"

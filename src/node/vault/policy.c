@@ -1,4 +1,8 @@
-/* sys/policies: ACL policies and password policies, stored as their source text. */
+/* sys/policies: ACL policies and password policies, stored as their source text.
+ *
+ * The last text of a deleted policy stays in "confman/vault/deleted-policy/NAME", because its rules
+ * may be what restricts a token's other policies. Root can delete that key, which also lets tokens
+ * fall back to the role of that name. */
 #include <strings.h>
 #include "base/text.h"
 #include "core/keys/keys.h"

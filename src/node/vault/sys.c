@@ -1,4 +1,9 @@
-/* Handlers for sys/: the seal, cluster status and tools. */
+/* Handlers for sys/: the seal, cluster status and tools.
+ *
+ * The status routes describe confman's own seal and members, so they report no standby members,
+ * build date, count of encryptions or root token. Routes about Vault's process, such as
+ * sys/host-info, do not exist. --audit-log is not an audit device: the list of devices is empty,
+ * and disabling one has no effect. */
 #include "base/number.h"
 #include "base/version.h"
 #include "io/tcp/tcp.h"

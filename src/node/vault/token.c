@@ -2,7 +2,11 @@
  *
  * An accessor is the first half of the hash in the token's key, so it needs no index. Tokens from
  * before cluster version 8 and tokens with a custom ID have a random accessor, which takes a scan
- * to find. */
+ * to find.
+ *
+ * Lowering the TTLs of a role or mount takes effect at a token's next renewal. Unlike in Vault,
+ * renewing a token without a TTL succeeds and changes nothing. A child that is created while
+ * revoke-orphan runs on its parent may be revoked instead of orphaned. */
 #include "node/vault/vault_int.h"
 #include "base/hash.h"
 #include "base/text.h"

@@ -1,4 +1,7 @@
-/* Dynamic accounts: their roles, their creation and the renewal of their leases (lease.h). */
+/* Dynamic accounts: their roles, their creation and the renewal of their leases (lease.h).
+ *
+ * If the database is down, an ended lease remains until the leader has checked that no account was
+ * created. A lease ends with its token, even a batch token whose TTL is below lease_duration. */
 #include <ctype.h>
 #include "base/text.h"
 #include "node/vault/database/database.h"
