@@ -41,17 +41,13 @@ SERVERS = {
     "start.md": ["--seal-key-file", "seal.key"],
     "secrets.md": ["--seal-key-file", "seal.key"],
     "seal.md": ["--seal-key-file", "seal.key"],
-    "history.md": ["--audit-log", "audit.log", "--seal-key-file", "seal.key"],
     "audit.md": ["--audit-log", "audit.log"],
-    "schemas.md": ["--seal-key-file", "seal.key"],
-    "references.md": ["--seal-key-file", "seal.key"],
+    "values.md": ["--seal-key-file", "seal.key"],
     "backup.md": ["--seal-key-file", "seal.key"],
     "sealed.md": ["--seal-key-file", "seal.key"],
     "leak.md": ["--audit-log", "audit.log", "--seal-key-file", "seal.key"],
     "consul.md": ["--listen-consul", "127.0.0.1:8500"],
 }
-# These pages name version numbers, which the data of "First steps" must not change.
-AFTER_FIRST_STEPS = ("history.md",)
 RUN_HERE = ("sh", "sh refused", "sh streams")
 TUTORIALS = ("README.md", "docs/start/start.md", "docs/start/production.md",
              "docs/start/install.md", "docs/start/sdks.md", "docs/runbooks/")
@@ -276,8 +272,6 @@ class Page:
     def __init__(self, path):
         self.name = os.path.basename(path)
         text = text_of(path)
-        if self.name in AFTER_FIRST_STEPS:
-            text = text_of(os.path.join(DOCS, "start/start.md")) + text
         self.blocks = [(mark.split(), body) for mark, body in FENCE.findall(text)
                        if mark in RUN_HERE]
         self.wrong = []

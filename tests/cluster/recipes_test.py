@@ -34,6 +34,12 @@ PROGRAM = """#!/bin/sh
 env > started
 [ "$2" != 8080 ] || exec python3 -m http.server 8080
 """
+LONG_POLL = """: > etag
+while sleep 1; do
+    status=$(curl -m 70 --etag-compare etag --etag-save etag.new -o new -w '%{http_code}' "$url") &&
+        [ "$status" = 200 ] && mv new loaded && mv etag.new etag
+done
+"""
 
 
 def write(host: Host, name: str, text: str, mode: int = 0o600) -> None:
@@ -140,24 +146,25 @@ class Recipes(unittest.TestCase):
 
     def configs(self) -> None:
         write(self.one, "app.yaml", "timeout: 30\nold/a: 1\n")
-        self.assertIn("app/timeout", self.follow("configs/files", "import"))
+        self.assertIn("app/timeout", bash(
+            self.one, "confman import app.yaml --below app/ -e prod --dry-run"))
         bash(self.one, "for e in default prod; do confman import app.yaml --below app/ -e $e; done")
-        self.assertIn("would delete", self.follow("configs/values", "--dry-run"))
-        self.follow("configs/history", "timeline")
-        for line in reversed(self.block("configs/directory", "--kinds").splitlines()):
-            bash(self.one, "rm -rf config; " + line)
-        self.follow("configs/directory", "role grant")
+        self.assertIn("would delete", bash(self.one, "confman del --prefix app/old/ --dry-run"))
+        bash(self.one, "confman timeline --around 03:12 --prefix payments/")
+        for scope in "--kinds environments,configs,flags", "app/ -e prod":
+            bash(self.one, "rm -rf config; confman export --dir config " + scope)
+        self.follow("configs/directory", "role grant", {"shop/": "app/"})
         bash(self.one, "confman config set app/extra 1 -e prod")
         self.one.run("confman plan config --markdown", 4, CONFMAN_TOKEN=self.key_for("review"))
         bash(self.one, "confman apply config", CONFMAN_TOKEN=self.key_for("deploy"))
         write(self.one, "config-repo/shop.yml", "limit: 1\n")
-        self.assertIn("shop/limit", self.follow("migrate/import", "spring", {"git clone.*": ""}))
+        self.assertIn("shop/limit", self.follow("migrate/spring", "git", {"git clone.*": ""}))
 
     def documents(self) -> None:
-        self.assertIn("timeout: 30", self.follow("configs/document", "curl '"))
-        self.follow("configs/document", "config document")
-        with background(self.one, "reload-app() { cp app.yaml loaded; }\n"
-                        + self.block("configs/document", "etag", SECURE)):
+        url = "'https://host1:2379/v1/document?prefix=app/&environment=prod&format=yaml%s'"
+        self.assertIn("timeout: 30", bash(self.one, "curl " + url % ""))
+        bash(self.one, "confman config document app/ -e prod --format yaml > app.yaml")
+        with background(self.one, "url=%s\n%s" % (url % "&wait_ms=60000", LONG_POLL)):
             until(self.one, "test -e loaded")
             self.one.stop()
             self.one.systemctl("start confman")
@@ -184,11 +191,12 @@ class Recipes(unittest.TestCase):
                         "--client in-$e --token %s -- sleep 600 & done; wait" % self.root_key):
             for environment in "default", "prod":
                 until(self.one, "confman deliveries --state running | grep in-" + environment)
-            start, status = self.block("configs/rollouts", "rollout status").splitlines()
+            start, status = self.block("configs/rollouts", "rollout status",
+                                       {"timeout": "app/timeout"}).splitlines()
             first = bash(self.one, start).split(":")[0]
-            bash(self.one, status.replace("212", first))
-            second = self.follow("configs/rollouts", "--reporters",
-                                 {"billing": "for-root"}).split(":")[0]
+            bash(self.one, status.replace("4", first))
+            second = self.follow("configs/rollouts", "--reporters", {
+                "timeout 60 -e prod": "app/timeout 60", "shop--prod": "for-root"}).split(":")[0]
             bash(self.one, "confman rollout abort %s; confman rollout abort %s" % (first, second))
 
     def sinks(self) -> None:
@@ -219,7 +227,12 @@ class Recipes(unittest.TestCase):
         bash(self.one, heartbeat.replace("default/web/...", instance))
         with background(self.one, self.block(page, "topic=services", SECURE)):
             until(self.one, "grep 'event: services' output")
-        self.follow("configs/history", "release-7", {'default/web/[^"]+': instance})
+        write(self.one, "release.json", json.dumps([
+            {"key": "web/pool", "value": 40},
+            {"kind": "flag", "key": "new-ui", "value": {"percentage": 10}},
+            {"kind": "register", "service": "web", "host": "10.0.0.7", "port": 8080},
+            {"kind": "maintenance", "instance_id": instance, "on": True}]))
+        bash(self.one, "confman apply release.json --change-log 'release 7'")
         self.follow("services/proxies", "traefik")
         token = bash(self.one, "{ confman mesh init; confman secret put web/db k=v; } >&2\n"
                      "mkdir /var/lib/web; confman mesh admit web").strip()
@@ -271,8 +284,10 @@ class Recipes(unittest.TestCase):
                    "confman project key add depot --ci").strip()
         approve = ("id=$(confman draft list --json | grep -o '\"id\": *[0-9]*' | tr -dc 0-9)\n"
                    "CONFMAN_TOKEN=%s confman draft approve $id\n" % self.root_key)
-        self.follow("configs/directory", "--project", {
-            "shop": "depot", "confman draft publish 12": approve + "confman draft publish $id",
+        bash(self.one, "confman export --dir config --project depot; confman apply config",
+             CONFMAN_TOKEN=key)
+        self.follow("configs/directory", "--draft", {
+            "confman draft publish 12": approve + "confman draft publish $id",
             "(?=confman apply config --draft)": "sed -i s/first/next/ $(grep -rl first config)\n"},
             CONFMAN_TOKEN=key)
         self.assertEqual(bash(self.one, "confman config get depot/a -e prod"), "next\n")
@@ -308,7 +323,7 @@ class Recipes(unittest.TestCase):
                 r"=\.\.\.": "=" + self.root_key, r"(?m)(confman .*)$": r"\1 || test $? = 1"})
                 + "confman secret get app/db | grep kept", VAULT_CACERT=ca)
         write(self.spare, "token", self.root_key)
-        start, rest = self.block("configs/references", "vault", {"/run/vault/": ""}).split("\n", 1)
+        start, rest = self.block("configs/values", "vault", {"/run/vault/": ""}).split("\n", 1)
         with server(self.spare, "%s --reference-vault-ca-file %s" % (start, ca)):
             bash(self.spare, "confman role add app\n" + rest
                  + "curl 'localhost:2379/v1/config/app/key?resolve=true' | grep outside")

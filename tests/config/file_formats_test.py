@@ -432,7 +432,7 @@ class FileDialectsTest(History):
     interleaved elements.
 
     The expected values of the dialects are what PHP 8.2's parse_ini_file, MariaDB 10.11's
-    my_print_defaults and uWSGI 2.0's --show-config print, apart from the exceptions in files.md."""
+    my_print_defaults and uWSGI 2.0's --show-config print, apart from the exceptions in ini.c."""
 
     def bring(self, name, content, *options, status=0):
         """Imports a file with this content in place of the last one; returns standard error."""

@@ -1,5 +1,10 @@
 /* Reads the files of a directory into objects, and reports errors with their positions. File names
- * have no meaning, except for the manifest, confman.yaml. */
+ * have no meaning, except for the manifest, confman.yaml.
+ *
+ * Files end with .yaml, .yml or .json. Hidden files, *.md, README, LICENSE, CODEOWNERS and OWNERS
+ * are skipped; any other file is an error. An empty file, folder or field forbids deletions,
+ * because it may come from a missing Git submodule or a failed generator; {} defines nothing on
+ * purpose. {$bytes: BASE64} is a binary value, and {$json: VALUE} gives any value the type json. */
 #include <dirent.h>
 #include <errno.h>
 #include <stdlib.h>

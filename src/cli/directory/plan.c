@@ -1,5 +1,9 @@
 /* Compares a directory with the cluster, and has the server check each step with a dry run.
- * Implements `confman validate` and `confman plan`. */
+ * Implements `confman validate` and `confman plan`.
+ *
+ * Policies, and steps that depend on an earlier step, cannot be checked so, and the plan says how
+ * many there are. A caller who may only read gets the differences without these checks. With
+ * regions, the comparison first waits for the home region's latest writes. */
 #include <errno.h>
 #include <openssl/evp.h>
 #include <stdlib.h>

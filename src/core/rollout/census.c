@@ -1,5 +1,15 @@
 /* The census is the list of a rollout's clients, collected from all members. This file encodes it,
- * sorts the clients into client groups, and counts the groups. */
+ * sorts the clients into client groups, and counts the groups.
+ *
+ * Client names are separate for each user. A service instance belongs to a client if it has the
+ * client's name and instance, or was registered with its X-Confman-Client header, by the same user
+ * or an administrator. The health of an instance that another user registered still counts if that
+ * user can read one of the rollout's keys, or is among the reporters. Clients that cannot read the
+ * keys are ignored.
+ *
+ * By default the reports of every reader are trusted, because applications usually have only read
+ * permission, and labels are not authenticated. A wave waits for a client that polls regularly,
+ * until it has missed three polls. */
 #include "base/take.h"
 #include "core/rollout/rollout_int.h"
 

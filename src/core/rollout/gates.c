@@ -1,5 +1,10 @@
 /* Evaluates a rollout's gates. An unknown result neither passes nor fails a gate; it holds the
- * rollout. */
+ * rollout.
+ *
+ * A query is skipped while its $in or $out matches no host, as $out does in the last wave. If the
+ * first wave already has all hosts, a query with $out holds the rollout instead. Queries and hooks
+ * are tried once before the start, when a hook gets "rollout": 0. Before the first wave there is
+ * nothing to roll back, so "go": false only holds. */
 #include <math.h>
 #include <stdio.h>
 #include "core/rollout/rollout_int.h"

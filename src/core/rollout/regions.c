@@ -1,6 +1,14 @@
 /* Rollouts across regions. The leader of the home region drives the rollout. The leader of every
  * other region evaluates its own clients and writes a report. If a gate fails in a region, that
- * region reverts immediately, even if it cannot reach the home region. */
+ * region reverts immediately, even if it cannot reach the home region.
+ *
+ * A wave's size is computed from the home region's clients, or from another region's if it matches
+ * none there. Elsewhere a percentage selects clients by hash, so it reaches up to about that share.
+ * A read with consistency=home counts as a client of the home region.
+ *
+ * After a forced move, both homes drive the rollout until they reconnect. The new home's state then
+ * wins, unless either rolled it back, the old home finished it, or its draft was rejected, edited
+ * or rolled out again in the other home. */
 #include "core/rollout/rollout_int.h"
 #include "base/format.h"
 

@@ -1,4 +1,7 @@
-/* The formats that can be asserted (draft-bhutton-json-schema-validation-01, 7.3). */
+/* The formats that can be asserted (draft-bhutton-json-schema-validation-01, 7.3).
+ *
+ * "regex" and "idn-hostname" are not asserted, nor are the rules of IDNA: "hostname" does not
+ * decode xn-- labels. */
 #include "base/check.h"
 #include "base/text.h"
 #include "base/time.h"

@@ -3,7 +3,7 @@
  * The server and the command line both read files here, so that they agree on every value. A file
  * that common parsers read differently gets a warning, or is refused if no reading is likely. The
  * text is UTF-8, or UTF-16 with a byte order mark; a .properties or XML file may also be ISO
- * 8859-1. docs/configs/files.md states the rules of each format. */
+ * 8859-1. Each format's reader states its rules. */
 #pragma once
 #include "base/arena.h"
 #include "base/err.h"

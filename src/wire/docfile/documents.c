@@ -1,5 +1,10 @@
 /* Makes one document of a YAML file that has several: the ConfigMaps or objects of a Kubernetes
- * manifest, or else the documents that Spring Boot would apply, merged in order. */
+ * manifest, or else the documents that Spring Boot would apply, merged in order.
+ *
+ * A manifest with one ConfigMap gives its entries, and one with several gives CONFIGMAP/KEY.
+ * Without a ConfigMap, or with the format "yaml", each object becomes KIND/NAME. Spring's documents
+ * with on-cloud-platform are skipped. The documents of any other file are merged only if they give
+ * no name two different values. */
 #include "base/format.h"
 #include "base/number.h"
 #include "base/text.h"

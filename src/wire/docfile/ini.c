@@ -5,7 +5,23 @@
  * that the file's sections suggest, or else the most common meaning of each line, with warnings.
  * Only the syntax is read: names keep their case, and constants and variables are not evaluated.
  * Sources: PHP's zend_ini_scanner.l, MariaDB's my_default.c, uWSGI's core/ini.c and supervisord's
- * options.py. */
+ * options.py.
+ *
+ * dialect      quotes   comment after   name without  repeated name         indented line
+ *                       a value         a value
+ * PHP          removed  ;               skipped       the last counts (1)   a new name
+ * MySQL        removed  #               true          the last counts (2)   a new name
+ * uWSGI        kept     none            true          a list                a new name
+ * supervisord  kept     space, ; or #   refused       the last counts       continues the value
+ * Python       kept     none            true          refused               continues the value
+ * common       removed  space, ; or #   true          a list                continues the value
+ *
+ * (1) x[] and "extension" make a list, and x[key] an object.
+ * (2) Options that add up, such as replicate-do-db, make a list.
+ *
+ * Entries may precede the first section, and [DEFAULT] is an ordinary section. A repeated section
+ * continues the first, except in Python's dialect. MySQL's !include and !includedir are skipped
+ * with a warning. uWSGI's "if-" and "for" blocks are refused. */
 #include "base/format.h"
 #include "base/text.h"
 #include "wire/docfile/docfile_int.h"

@@ -1,3 +1,7 @@
+/* Where the shell and python-dotenv disagree, as on A='x\\y' or "A= # note", the shell's reading
+ * applies. Parsers also disagree on \$NAME outside quotes and on $$NAME: the first character is
+ * kept and the variable is expanded, with a warning. ${secret:...} is a reference even in single
+ * quotes. */
 #include "wire/dotenv/dotenv.h"
 #include <stdbool.h>
 #include <string.h>

@@ -5,7 +5,7 @@
  * or "with \n \r \t \" \\ \$ \` escapes"; quoted ones may go over lines, and follow one another.
  * Outside of '' $NAME and ${NAME} are the value that the file has given NAME before, ${NAME:-text}
  * is text when there is none. Every other ${...} is left as a reference to a config; "${" that is
- * meant as text comes out as "$${" (docs/configs/schemas.md). */
+ * meant as text comes out as "$${" (docs/configs/values.md). */
 #pragma once
 #include <stddef.h>
 #include "base/buf.h"

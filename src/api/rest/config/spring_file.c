@@ -1,6 +1,9 @@
 /* Merges property sources into one file, as EnvironmentController in spring-cloud-config-server
  * does. Every value, even a number, is stored as a jansson string, so that a number keeps its exact
- * digits. The string's first byte is the value's enum spring_kind. */
+ * digits. The string's first byte is the value's enum spring_kind.
+ *
+ * Spring's own limits are kept. A .properties file does not escape backslashes or leading spaces in
+ * values, so Java misreads C:\temp. JSON and YAML split a name at every dot, even in brackets. */
 #include "api/rest/config/export_int.h"
 #include "api/rest/config/spring_int.h"
 #include "base/format.h"

@@ -83,7 +83,7 @@ const struct cli_option opt_to_environment = { "to-environment", OPTION_TEXT, "N
                                                .text = "the environment to compare to (default: "
                                                        "--environment)" };
 const struct cli_option opt_inherited = {
-    "inherited", OPTION_FLAG, .text = "compare inherited values also if the output is piped or JSON"
+    "inherited", OPTION_FLAG, .text = "include inherited values, as a diff on a terminal does"
 };
 
 static const struct cli_verb diff_verbs[] = {

@@ -250,7 +250,7 @@ const struct cli_command import_command = {
     .name = "import",
     .group = GROUP_CONFIGS,
     .summary = "read configs from a file or another system",
-    .text = "import configs from a file (docs/configs/files.md) or from another system "
+    .text = "import configs from a file (docs/configs/values.md) or from another system "
             "(docs/migrate/import.md). A file is imported completely or not at all. To migrate an "
             "etcd cluster, take one snapshot, and run import etcd on that snapshot once for each "
             "member",

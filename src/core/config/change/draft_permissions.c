@@ -1,6 +1,13 @@
 /* Checks permissions on drafts. They follow from the user's permissions on the keys that the draft
  * would change. Nothing that is stored in a draft's own keys ever grants a permission, because
- * clients can write those keys through any API. */
+ * clients can write those keys through any API.
+ *
+ * - Proposing and commenting need propose, put, delete, approve, publish or write.
+ * - Approving needs approve or write. So do rejecting, canceling, editing and deleting, but the
+ *   author needs only propose for those.
+ * - Publishing and scheduling need publish or write.
+ * - A draft that changes an environment's parent or shared rules needs admin there. Its reviewers
+ *   do not, if they may approve a guarded value that it affects. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/account/account.h"
