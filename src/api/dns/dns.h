@@ -35,10 +35,11 @@ enum {
      * the domain. */
     ZONE_DOMAIN_BYTES = 121,
     ZONE_GEO_TTL_S = 30,
-    ZONE_GEO_SHORT_TTL_S = 5, /* the DNS TTL used while regions are failing or recovering */
-    ZONE_SERVERS_MAX = 3,     /* maximum number of NS records in a response */
-    ZONE_TEXTS_MAX = 32,      /* instances whose metadata a TXT response includes */
-    ZONE_CNAMES_MAX = 3,      /* CNAMEs followed in one response */
+    ZONE_GEO_SHORT_TTL_S = 5,  /* the DNS TTL used while regions are failing or recovering */
+    ZONE_SERVERS_MAX = 3,      /* maximum number of NS records in a response */
+    ZONE_TEXTS_MAX = 32,       /* instances whose metadata a TXT response includes */
+    ZONE_TEXT_PAIRS_MAX = 128, /* distinct metadata pairs in a TXT response */
+    ZONE_CNAMES_MAX = 3,       /* CNAMEs followed in one response */
     /* Maximum number of SRV records in one response whose target is a host name. They are costly,
      * because each requires parsing the instance's registration. */
     ZONE_HOSTS_MAX = 100,

@@ -316,7 +316,7 @@ static void put_txt_records(struct dns_lookup *l, struct walk *w)
 {
     const struct catalog_instance *i;
     struct arena *arena = l->view->arena;
-    struct span texts[ZONE_TEXTS_MAX * 4];
+    struct span texts[ZONE_TEXT_PAIRS_MAX];
     size_t n = 0;
     for (int looked = 0; looked < ZONE_TEXTS_MAX && (i = walk_next(w)) != NULL; looked++) {
         struct catalog_record r;

@@ -5,6 +5,7 @@
 #include "wire/http/http.h"
 
 enum { POSTGRES = 1, REDIS = 2, KAFKA = 4, WEBHOOK = 8, ANY = 15, TOPIC_MAX = 240 };
+enum { DEFAULT_BATCH_BYTES = 512 << 10 }; /* of the changes in one request of a webhook */
 
 /* clang-format off */
 #define SETTING(name, ...) { #name, offsetof(struct sink_settings, name), __VA_ARGS__ }
@@ -115,7 +116,7 @@ void sink_settings_init(struct sink_settings *s)
                                  .key_prefix = "",
                                  .ttl_s = 3600,
                                  .partitions = 6,
-                                 .batch_bytes = 512 << 10,
+                                 .batch_bytes = DEFAULT_BATCH_BYTES,
                                  .check_s = -1,
                                  .lease_s = 10,
                                  .interval_ms = 50,

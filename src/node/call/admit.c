@@ -640,7 +640,7 @@ enum err admit_reserve_memory(struct call *call, size_t bytes)
 {
     struct serve *s = call->node->state.serve;
     size_t all = call->reserved.bytes + bytes;
-    if (all > INT32_MAX || all > s->answer_bytes_max) { /* etcd sends no more than MaxInt32 */
+    if (all > ONE_RESPONSE_BYTES_MAX || all > s->answer_bytes_max) {
         admit_count_refusal(call);
         return ERR_ANSWER_TOO_LARGE;
     }

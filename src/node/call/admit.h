@@ -11,9 +11,10 @@ struct conn;
 struct node;
 
 enum {
-    ANSWER_SMALL_BYTES = 64 << 10, /* responses up to this size are not counted */
-    ANSWER_MODEST_BYTES = 1 << 20, /* responses up to this size may exceed a caller's share */
-    ANSWER_SHARE_MS = 60000,       /* how long a caller stays limited to half of the memory */
+    ANSWER_SMALL_BYTES = 64 << 10,      /* responses up to this size are not counted */
+    ANSWER_MODEST_BYTES = 1 << 20,      /* responses up to this size may exceed a caller's share */
+    ANSWER_SHARE_MS = 60000,            /* how long a caller stays limited to half of the memory */
+    ONE_RESPONSE_BYTES_MAX = INT32_MAX, /* etcd sends no more than this either */
 };
 
 /* The response memory of each caller. A caller may use all of it until another caller is refused,

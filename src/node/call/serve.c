@@ -4,6 +4,9 @@
 #include <unistd.h>
 #include "node/replica/replica.h"
 
+/* Limits on the request line and headers of HTTP/1.1. */
+enum { REQUEST_HEAD_BYTES_MAX = 64 << 10, REQUEST_HEADERS_MAX = 100 };
+
 bool conn_any_bytes_sent_this_loop_iteration(const struct node *n)
 {
     return net_did_last_flush_send_data(n->state.serve->net);
@@ -123,8 +126,8 @@ static void open_net(struct node *n)
         .pool = &n->mem.pool.alloc,
         .params = &n->params,
         .events = &conn_events,
-        .http1 = { .head_bytes_max = 64 << 10,
-                   .headers_max = 100,
+        .http1 = { .head_bytes_max = REQUEST_HEAD_BYTES_MAX,
+                   .headers_max = REQUEST_HEADERS_MAX,
                    .body_bytes_max = s->body_bytes_max },
         .large = { .path = REST_LARGE_PATH,
                    .body_bytes_max = REST_LARGE_BYTES_MAX,
