@@ -408,6 +408,7 @@ DOCS = parameters metrics rest errors peer region push cli etcd-flags upgrade-st
 docs: all
 	@mkdir -p docs/reference
 	@for d in $(DOCS); do ./confman docs $$d >docs/reference/$$d.md || exit 1; done
+	@for d in limits keys; do python3 tools/reference.py $$d >docs/reference/$$d.md || exit 1; done
 	@./confman docs man >docs/confman.1
 format:
 	@tools/deps.sh format

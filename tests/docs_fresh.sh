@@ -4,17 +4,23 @@ set -u
 cd "$(dirname "$0")/.." || exit 1
 bad=0
 good=0
+# check FILE COMMAND...
 check() {
-    if "${CONFMAN_BIN:-./confman}" docs "$1" | cmp -s - "$2"; then
+    file=$1
+    shift
+    if "$@" | cmp -s - "$file"; then
         good=$((good + 1))
     else
-        echo "$2 is not what \`confman docs $1\` says: run make docs"
+        echo "$file is not what \`$*\` says: run make docs"
         bad=$((bad + 1))
     fi
 }
 for d in parameters metrics rest errors peer region push cli etcd-flags upgrade-steps; do
-    check $d docs/reference/$d.md
+    check docs/reference/$d.md "${CONFMAN_BIN:-./confman}" docs $d
 done
-check man docs/confman.1
+for d in limits keys; do
+    check docs/reference/$d.md python3 tools/reference.py $d
+done
+check docs/confman.1 "${CONFMAN_BIN:-./confman}" docs man
 echo "$good passed, $bad failed"
 [ "$bad" = 0 ]

@@ -238,6 +238,26 @@ class TransactionTest(DiscoveryTest):
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 ROWS = re.findall(r"^\| `(confman/[^`]+)` \| .* \| (\w+) \| (\w+) \|$",
                   (ROOT / "docs/reference/keys.md").read_text(), re.M)
+# The permissions for a raw read and a raw write. They are written out here, because the page is
+# generated from the table that the server obeys, and would follow a mistake in it.
+NEEDS = {
+    ("key", "key"): """
+        config/ flag/ flagset/ log/ seal-config sink/""",
+    ("key", "all"): """
+        approve/ audit/ delete/ env/ event/ failover fence guard/ health/ identity/ kv-about/
+        kv/ legacy-environments maintenance/ mesh/issuer mesh/revoked/ namespace/ outside/
+        override/ probes propose/ publish/ put/ query/ schema/ secret/ services/ session-node/""",
+    ("key", "root"): """
+        policy/ project/ region-failover revoked/""",
+    ("all", "all"): """
+        batch/ catalog/ conflict/ draft-due/ draft/ kv-lock/ mesh/seen/ revocation/ seal
+        service/ session/ transit/""",
+    ("all", "root"): """
+        account/ approle/ cluster/ca cluster/join/ cluster/member/ cluster/region/
+        cluster/token/ confirmed/ cubbyhole/ database-seen/ database/ directory/ disabled/
+        keyring-new/ keyring/ mesh/ca/ mesh/join/ mesh/ring/ mesh/root mount/ pending/ resolved/
+        rollout-seen/ rollout-state/ rollout/ token/ transit-count/ vault/""",
+}
 ALLOWED = {"key": {"narrow", "broad", "root"}, "all": {"broad", "root"}, "root": {"root"}}
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
 
@@ -281,6 +301,8 @@ class RawAccessTest(UsersTest):
             connection.close()
 
     def test_every_prefix_behaves_as_documented(self):
+        self.assertCountEqual(ROWS, [("confman/" + name, *needs) for needs, names in NEEDS.items()
+                                     for name in names.split()])
         table = (ROOT / "src/core/keys/keys.def").read_text()
         prefixes = [row[0] for row in ROWS]
         self.assertEqual(prefixes, re.findall(r'^KEYS\(\w+, "([^"]+)"', table, re.M))

@@ -5,6 +5,84 @@
 A second client reads /version again and again. "blocked" is the most CPU time that the core thread
 used between two of its responses, so the load of the machine has little effect on it.
 """
+# The known costly requests.
+#
+# This program measured these times with BUILD=release and a seal key, on a busy machine with two
+# cores, where runs differ by up to a factor of two:
+# - A diff, dry run or draft of 2 million JSON values: 0.2 to 0.3 s.
+# - A diff of texts with 1.5 million lines: 0.1 s.
+# - A write that exhausts its budget: 0.35 s on affected values, 0.2 s on uniqueItems, up to 0.5 s
+#   on a pattern.
+# - An import of 22 MB, or of 2 million JSON values: 0.2 s.
+# - A REST list with 17 MB of values, or 4 MB of flags: 0.13 s.
+# - Evaluating all flags of an environment that exceeds --flag-cache-bytes: 30 ms per MB of
+#   definitions.
+# - A gRPC transaction that writes, and sorts and returns 500,000 keys: 0.25 s, or 0.6 s if sorted
+#   by value; 0.1 s with a limit of 10. Plain reads sort in steps.
+# - Nested transactions: 0.15 s for 15,625 puts in JSON; 0.2 s for compares of 2 million keys.
+# - Returning many values from a Consul transaction, or from a transaction or deletion in etcd's
+#   JSON API: 2 to 8 ms per MB.
+# - A request with 60,000 fields to etcd's JSON API, or with 100,000 to Vault's API: 0.2 s.
+# - A large Consul list of 50,000 instances: see docs/reference/performance.md.
+# - Listing one service or the services of one host through Consul or Eureka: 3 to 18 ms per 1,000
+#   instances.
+# - /eureka/apps with 50,000 instances, or a delta with all of them, as in the first 3 minutes after
+#   a start: 80 ms; 0.2 to 0.3 s with authentication and VIP addresses other than the application's
+#   name.
+# - Restoring or backing up a transit key with 1,000 versions: 0.2 s or 60 ms; 0.5 to 2 ms per
+#   version while 32 such requests wait for worker threads.
+# - Writing a config of 1 MB that 100 clients watch: about 0.1 s at a time.
+# - The xDS routes of 1,024 services with 64 routes each, or the first endpoints of 20,000
+#   instances: 0.1 to 0.25 s.
+# - A DNS query that searches 20,000 instances for a tag, without a match: 1 ms; about 10 ms if
+#   their tags all differ. A prepared query that filters by metadata parses every instance.
+# - A deletion, which is applied in steps: about 0.5 s per million keys in all.
+#
+# These are single runs of an unoptimized build:
+# - An xDS stream that names the clusters of 1,024 services with 2,048 route targets each, if no
+#   other stream uses these services: 1.4 s.
+# - Changing a secret while a subscriber has 5,000 configs that each resolve 900 references, and
+#   fail on a broken one before they reach the secret: about 5 s.
+# - Approving or publishing a draft that affects 20,000 values: 1.2 s.
+# - Each request of a Vault token whose policies exceed the cache of 4 MiB: 0.5 s for 6 MB; 1.2 s if
+#   none of them is cached.
+# - A write that exhausts its budget among 198 environments, most of which have 7 ancestors: 0.6 to
+#   1 s; up to 1.3 s if their records were written as raw keys of 4 KB.
+# - An xDS response at the limit of route targets: 0.3 s.
+# - A change of a referenced secret, or the search for the clients of a rollout, with subscribers in
+#   198 environments that each use 5,000 configs with references: 7 to 270 ms. The search for a
+#   secret has no limit.
+# - A Eureka registration with 64 custom VIPs among 20,000 instances, with authentication: 0.2 s. It
+#   reads each instance whose VIP is not its service's name.
+# - A list of 60 MB of drafts that the caller may not read: 4 s, with other requests in between.
+# - Long polls of /v1/document or through Consul's API each read their configs, also after any
+#   change of a user or role. A request of the same user waited 5 s behind 300 polls of 4,000
+#   configs.
+# - After a deletion of 30,000 keys, watches of 1,000 distinct ranges over them caught up in 12 to
+#   17 s, and other lagging watches waited up to 2 s. Watches of equal ranges share their work.
+#
+# Concurrent costly requests run one at a time, with cooldowns between them. The cooldown does not
+# delay a client's first costly request, one that has waited for a password check, or a retry after
+# a conflict. These are another user's longest waits (three members on two cores, unoptimized):
+# - 16 writes that exhaust their budget on a schema's pattern: 0.4 s for a read, 0.4 s for a write.
+# - 48 writing transactions, each with 30 compares of a range of 30,000 keys: 0.6 s for a read, 1.6
+#   s for a write.
+# - 400 writing transactions with one such compare, each on a new connection: 1.3 s for a read, 0.6
+#   s for a write.
+#
+# Smaller costs that grow with the data:
+# - The core thread copies the responses that worker threads encode, at 1 to 4 ms per MB. These
+#   threads have a low priority, so on a saturated host a large response can take seconds.
+# - Adding or removing an instance shifts up to half of each sorted array: 40 KB for a service with
+#   10,000 instances.
+# - The periodic check of the credentials of 8,000 subscribers takes 20 to 40 ms.
+# - After one of a user's 10 roles changes, the next request takes 6 ms with permissions on 100,000
+#   key ranges.
+# - A change of an environment that has children reads all environments. If a guard or schema
+#   exists, so does a write to such an environment or to several, and every write once a stored
+#   reference names an environment. A write of a schema, or below application/, reads all guards.
+# - In Vault's API, a lookup by accessor scans for a token or secret ID with a custom value, and for
+#   a secret ID of an earlier release. An unknown accessor scans all secret IDs of the role.
 import base64
 import concurrent.futures
 import contextlib
