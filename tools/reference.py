@@ -9,6 +9,7 @@ with these additions:
     ITEM | LIMIT        A row. Consecutive rows make a table.
     {NAME}              The value of an enum constant or a macro in src. It must be defined once.
     {NAME@dir/file.c}   The same, from the file whose path ends so.
+    {NAME@file.js}      A whole number that a file of web defines.
     {A * B}             A calculation. The only literals are 1 and 2, as in {NAME - 1}.
     {--name}            A parameter of param.def, followed by its default.
     {NAME UNIT}         The value is in bytes, KiB, us, ms or s, and is printed in a fitting unit.
@@ -116,6 +117,10 @@ def value_of(name: str, place: str, user: str) -> int:
     if name == "INT32_MAX":
         return 2**31 - 1
     found = [c for c in constants()[name] if not place or c.path.endswith("/" + place)]
+    script = SRC.parent / "web" / place
+    if script.suffix == ".js" and script.exists():
+        numbers = re.findall(rf"\b{name} = (\d+)[,;]", script.read_text(encoding="utf-8"))
+        found = [Constant(f"/../web/{place}", number) for number in numbers]
     if user:  # A C file sees its own constants and those of headers.
         found = [c for c in found if c.path == user] or [c for c in found if c.path.endswith(".h")]
     if not found:
@@ -136,7 +141,7 @@ def evaluate(text: str, user: str = "") -> int:
 
     plain = re.sub(r"\((?:u?int\d+_t|size_t)\)|\bU?INT64_C\b", "", text)
     plain = re.sub(r"\b(\d+)[uUlL]+\b", r"\1", plain)
-    plain = re.sub(rf"({NAME})(?:@([\w/]+\.[ch]))?",
+    plain = re.sub(rf"({NAME})(?:@([\w/]+\.(?:c|h|js)))?",
                    lambda m: str(value_of(m[1], m[2] or "", user)), plain)
     try:
         return walk(ast.parse(plain.strip(), mode="eval").body)

@@ -19,6 +19,7 @@ import {
 import { titleIn } from "./scope.js";
 
 const PAGE = 100,
+  EXPORT_MAX = 1000, // lines
   KEYS_SHOWN = 3, // of one line, until it is expanded
   PAUSE_MS = 250;
 const COLUMNS = ["When", "What happened", "API", "Result", ">Revision"];
@@ -126,7 +127,7 @@ export function audit(view) {
   view.watch(["find", "user", "since", "previews"], () => {
     user.value = view.get("user");
     if (since.value !== view.get("since")) since.value = view.get("since");
-    exporter.href = `/v1/audit?${queryOf({ ...filters(), limit: 1000, format: "lines" })}`;
+    exporter.href = `/v1/audit?${queryOf({ ...filters(), limit: EXPORT_MAX, format: "lines" })}`;
     (asked ? soon : read)();
   });
 }
