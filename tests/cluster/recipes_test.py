@@ -236,9 +236,9 @@ class Recipes(unittest.TestCase):
         self.follow("services/proxies", "traefik")
         token = bash(self.one, "{ confman mesh init; confman secret put web/db k=v; } >&2\n"
                      "mkdir /var/lib/web; confman mesh admit web").strip()
-        self.follow("services/certificates", "--exec", {"'nginx.*": "true --once"},
+        self.follow("services/mesh", "--exec", {"'nginx.*": "true --once"},
                     CONFMAN_MESH_JOIN=token)
-        self.follow("services/certificates", "secret get", {"DIR": "/var/lib/web/mesh"})
+        self.follow("services/mesh", "secret get", {"DIR": "/var/lib/web/mesh"})
         bash(self.one, "confman audit --by mesh:default/web --json | grep secret_read")
 
     def agent(self) -> None:
@@ -253,7 +253,7 @@ class Recipes(unittest.TestCase):
              -d '{"Node": "web-7"}'""")
         self.assertEqual(json.loads(bash(
             self.one, "curl 'https://host1:2379/v1/services/db?health=any'")), [])
-        self.follow(page, "grant-role", {"consul-HASH": "for-web"})
+        self.follow("migrate/consul", "grant-role", {"consul-HASH": "for-web"})
         bash(self.spare, "openssl req -x509 -newkey ed25519 -nodes -subj /CN=agent -out agent.pem "
              "-keyout agent-key.pem -addext subjectAltName=IP:10.0.0.4")
         with server(self.spare, self.block(page, "--listen-https", {
@@ -360,6 +360,7 @@ class Recipes(unittest.TestCase):
             self.follow("migrate/import", "--to", {"\n": " --only keys"})
             page = "migrate/consul"
             self.follow(page, "--hold-locks", {"acls,": ""})
+            self.follow(page, "--replace")
             bash(self.spare, """curl -fX PUT 127.0.0.1:8500/v1/catalog/register \\
                  -d '{"Node": "old", "Address": "10.0.0.9", "Service": {"Service": "legacy"}}'""")
             with background(self.one, self.block(page, "host2:8500")):

@@ -6,7 +6,7 @@ It covers keys, locks, transactions, sessions, the catalog, health, filters and 
 concurrently, each on its own names, in which "@" stands for the client. They use narrow tokens
 that `confman import consul` has copied. Blocking queries wait during the writes: each must end when
 its result changes, and no index may fall. The rules marked "Documented" leave out the differences
-that docs/migrate/consul.md and docs/services/dns.md list.
+that docs/migrate/consul.md, docs/services/dns.md and the comments in src/api list.
 tests/sink/peers.sh installs Consul; `make conformance` runs this.
 """
 import argparse

@@ -15,7 +15,7 @@ UUID = re.compile(r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b")
 # Only the type of these fields is compared.
 VARYING = {"CreateIndex", "ModifyIndex", "create_index", "modify_index", "index", "Output",
            "ContentHash"}
-# For the differences that docs/migrate/consul.md lists: confman's value, given Consul's.
+# For the differences that src/api/consul/answer.c lists: confman's value, given Consul's.
 DOCUMENTED = dict.fromkeys(("Index", "LastContact", "KnownLeader", "ConsistencyLevel"),
                            lambda _: ABSENT)
 

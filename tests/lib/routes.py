@@ -806,7 +806,7 @@ HEARTBEATS = Selection(consul="CHECK_(PASS|WARN|FAIL|UPDATE)")
 # A member answers these before it has caught up, because they are about the member itself.
 STATELESS = Selection(health=".*", etcd="/maintenance/status", rest="STATUS")
 
-# Discovery works without a quorum (partitions.md). So do streams, a member's status, and reads of
+# Discovery works without a quorum (discovery.md). So do streams, a member's status, and reads of
 # everything but secrets, users and Consul's keys, which are served from the member's own state.
 WITHOUT_QUORUM = Selection(
     rest="REGISTER HEARTBEAT DEREGISTER MAINTENANCE SD_PROMETHEUS SAY OFREP_.* FLAG_.* LOGOUT "

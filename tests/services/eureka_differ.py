@@ -2,7 +2,7 @@
 
     eureka_differ.py http://127.0.0.1:8761/eureka http://127.0.0.1:2379/eureka
 
-The first is Netflix's server. Exit 1 on a difference that docs/migrate/eureka.md does not list.
+The first is Netflix's server. Exit 1 on a difference that KNOWN does not list.
 """
 import json
 import re
@@ -47,7 +47,7 @@ STEPS = [
 ]
 FORMS = (("json", "full"), ("json", "compact"), ("xml", "full"), ("xml", "compact"))
 TIMES = re.compile(r"Timestamp$")
-# Where docs/migrate/eureka.md explains a difference: the step, and what differs.
+# The differences in docs/migrate/eureka.md and src/api/eureka/answer.c: the step, and what differs.
 KNOWN = (
     (r"lastDirtyTimestamp=x|status( |$)|value=bogus", r"status 500 / 400"),
     (r"apps/(BARE|XM)", r"instanceId: None / "),

@@ -57,7 +57,9 @@ service:
 env: []
 envFrom: []
 
-# Copies the ready endpoints of labelled Services into the registry (docs/services/kubernetes.md).
+# Copies the ready endpoints of labelled Services into the registry (docs/services/discovery.md).
+# If confman runs outside Kubernetes, set `endpoint`, put its ca.crt into the Secret NAME-tls, and
+# apply only `helm template --show-only templates/sync.yaml`.
 sync:
   enabled: false
   name: ""  # Required. It must differ from that of every other sync to the same confman cluster.

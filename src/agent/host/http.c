@@ -1,5 +1,9 @@
 /* Serves Consul's HTTP API by forwarding requests to a member. While no member can be reached, a
- * lookup gets the cached response to the last such lookup with the same credentials. */
+ * lookup gets the cached response to the last such lookup with the same credentials.
+ *
+ * A cached response has the headers X-Cache: HIT and Age. It never expires, unless the request has
+ * ?max_stale or Cache-Control: stale-if-error. A blocking query whose index equals the cached one
+ * waits for a member. A failed write is not retried, because it may have been applied. */
 #include "agent/host/host_int.h"
 #include "api/gateway/gateway.h"
 #include "api/http/dry_run.h"

@@ -12,7 +12,10 @@
  *
  * A write that got no response may be applied late. For example, "enable" times out, a client sends
  * "disable", and then the cluster applies "enable". The agent remembers unanswered writes, and
- * undoes such a change. */
+ * undoes such a change.
+ *
+ * Both repairs can override an operator's change from the same period, which the agent cannot tell
+ * from the write that it expects. */
 #include <errno.h>
 #include "agent/host/host_int.h"
 #include "base/format.h"

@@ -6,7 +6,10 @@
  *
  * A watch that the server ends is resumed at the last version or bookmark. Any failure leads to a
  * new list, and not only an expired version (410): the API server may come back with a restored
- * database, and would then wait silently for a version that it has not reached. */
+ * database, and would then wait silently for a version that it has not reached.
+ *
+ * A dual-stack pod becomes two instances. Their metadata has each named port as port-NAME, and
+ * kubernetes-namespace, kubernetes-service and kubernetes-pod. */
 #include <poll.h>
 #include <stdio.h>
 #include "agent/sync/kube_api.h"

@@ -1,5 +1,10 @@
 /* Compares an owner's instances with the registry, one service at a time, and writes what
- * differs. */
+ * differs.
+ *
+ * An instance that someone else deregisters is back within a minute, but maintenance keeps it out.
+ * The sync registers itself as an instance of "confman-sync". That instance turns critical when the
+ * copy has been out of date for two to four minutes, and has a warning while a change is refused.
+ */
 #include "agent/sync/sync.h"
 #include <ctype.h>
 #include <stdio.h>

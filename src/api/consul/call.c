@@ -1,5 +1,12 @@
 /* Parses an HTTP request into a struct consul_call: its route in route.def, its query and its
- * body. */
+ * body.
+ *
+ * The agent's check updates and deregistrations also accept GET, because python-consul sends that.
+ * An update of an unknown check gets 500 instead of Consul's 404, because that makes older clients
+ * register again. A caller who may not read a service gets the same response as for an unknown ID.
+ *
+ * As in Consul, kv, session/list, catalog/datacenters and agent/health/service ignore ?filter.
+ * Unlike there, "." and ".." are ordinary parts of a key, and node names are case-sensitive. */
 #include <stdio.h>
 #include "api/consul/consul_int.h"
 #include "api/http/dry_run.h"

@@ -1,4 +1,9 @@
-/* Parses the requests and writes the responses of Consul's session endpoints. */
+/* Parses the requests and writes the responses of Consul's session endpoints.
+ *
+ * A session depends on its node's serfHealth unless it has NodeChecks or an empty Checks. Unlike in
+ * Consul, LockDelay is not limited to 60 s, and a session may name serfHealth on an external node
+ * that lacks this check. A session that was created without authentication has no owner, so anyone
+ * with permission on sessions can renew or destroy it. */
 #include "api/consul/decode.h"
 #include "wire/json/json.h"
 

@@ -1,4 +1,11 @@
-/* Writes the records for a service name: its passing and warning instances, in random order. */
+/* Writes the records for a service name: its passing and warning instances, in random order.
+ *
+ * Some answers differ from Consul's. An SRV target is always an "addr" name, and never the node's
+ * name. A TXT query gets the metadata instead of A records. A service with both host names and IP
+ * addresses never gets a CNAME. Empty answers and NXDOMAIN always have a TTL of 0.
+ *
+ * A prepared query selects its own instances, so --dns-only-passing does not apply to it, and its
+ * DNS.TTL overrides --dns-service-ttl. */
 #include "api/dns/dns_int.h"
 #include "base/format.h"
 #include "base/hash.h"

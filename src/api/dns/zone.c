@@ -1,4 +1,8 @@
-/* Sets up the served domains and dispatches each query by the labels of its name. */
+/* Sets up the served domains and dispatches each query by the labels of its name.
+ *
+ * A name in an unknown datacenter gets NXDOMAIN, and one outside the domains gets REFUSED if there
+ * are no recursors. Consul answers both with SERVFAIL. Of two nodes whose names differ only in
+ * case, the one in lower case is preferred. */
 #include "api/dns/dns_int.h"
 #include "base/check.h"
 #include "base/text.h"

@@ -1,4 +1,13 @@
-/* Writes Eureka's responses: applications and instances, in JSON or XML, full or as a delta. */
+/* Writes Eureka's responses: applications and instances, in JSON or XML, full or as a delta.
+ *
+ * A delta has the changes of the last 3 minutes, removals first, or all instances if the member is
+ * younger. It does not show the effect of changed permissions. Clients notice that only if their
+ * counts differ from apps__hashcode.
+ *
+ * Unlike in Eureka, versions__delta is a hash of the content, and lastRenewalTimestamp is the time
+ * of the last change. An instance without an instanceId gets its host name, and XML shows
+ * OUT_OF_SERVICE instead of DOWN. A Java client rejects the whole list if it cannot decode one
+ * instance, so values that it would refuse are replaced or omitted. */
 #include "api/eureka/eureka_int.h"
 #include "base/format.h"
 #include "base/hash.h"

@@ -86,7 +86,7 @@ static const char *read_setting(struct span name, struct span value, struct aren
             return "node.metadata.confman: app, inbound and proxy must be \"IP:PORT\"";
         return text.len > XDS_NAME_MAX ? "node.metadata.confman: a path is over 512 bytes" : NULL;
     }
-    return "node.metadata.confman has an unknown field: see docs/services/xds.md";
+    return "node.metadata.confman has an unknown field: see docs/services/mesh.md";
 }
 
 static struct span copy_truncated(struct arena *arena, struct span text)

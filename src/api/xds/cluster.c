@@ -1,5 +1,8 @@
 /* Builds Cluster resources, which configure connections, load balancing, circuit breaking and
- * ejection for a service. */
+ * ejection for a service.
+ *
+ * gRPC obeys only the breaker's limit on requests. It ejects an instance if over 85% of its calls
+ * in one second fail, provided that there were at least `failures` calls. */
 #include "api/xds/xds_int.h"
 #include "base/format.h"
 #include "base/text.h"

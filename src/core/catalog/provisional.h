@@ -12,7 +12,7 @@
  * that another member reports as merged.
  *
  * Members exchange how long ago a write was accepted (its age) instead of clock readings. This
- * module does no I/O. See docs/services/partitions.md for the rules. */
+ * module does no I/O. See docs/services/discovery.md for what users see. */
 #pragma once
 #include "core/catalog/catalog.h"
 

@@ -6,7 +6,12 @@
  * late, because a proposal may commit long after it was made.
  *
  * A write that changes nothing creates no new version of its key. The accepting member then records
- * the write's time for the existing version. */
+ * the write's time for the existing version.
+ *
+ * The order is not exact. It depends on wall clocks if no reachable member remembers an age, or if
+ * two writes are closer together than the round trip between the members. A copied write is assumed
+ * to have travelled for half of the round trip. The times of writes that change nothing are kept
+ * only in memory, so an older provisional write can win after a restart. */
 #include "base/take.h"
 #include "core/catalog/provisional_int.h"
 

@@ -1,5 +1,13 @@
 /* Resolves conflicts between committed registry writes and pending ones, which were accepted
- * without a quorum. Builds the transactions that commit the pending writes that win. */
+ * without a quorum. Builds the transactions that commit the pending writes that win.
+ *
+ * A write is dropped if its credential has been revoked, but not if the credential has only reached
+ * its original expiry. The store does not say why an expired credential is gone, so one that was
+ * revoked and has also expired counts as expired. One whose life was shortened, such as a rotated
+ * key, can count as revoked. An entry from below cluster version 26 records only its user.
+ *
+ * Another member's copy of a write is merged a second time if the member that merged it first has
+ * stopped. That can restore an earlier state of a check, until the check's next update. */
 #include "base/check.h"
 #include "core/catalog/provisional_int.h"
 

@@ -1,4 +1,7 @@
-/* Writes the HTTP/1.1 request of a health check and parses its response. */
+/* Writes the HTTP/1.1 request of a health check and parses its response.
+ *
+ * A redirect with 307 or 308 keeps the method and body, and any other changes the method to GET.
+ * Authorization and Cookie are not sent to another host. */
 #include "link/probe/probe_int.h"
 #include "base/check.h"
 #include "base/text.h"

@@ -1,4 +1,8 @@
-/* Implements catalog/register and catalog/deregister as a sequence of registry writes. */
+/* Implements catalog/register and catalog/deregister as a sequence of registry writes.
+ *
+ * The sequence is not atomic, so a client must repeat a request that fails. A registration that
+ * races with the deregistration of its node can leave the service without the node's address.
+ * Unlike in Consul, registering a node's ID under a new name keeps the old node. */
 #include "base/check.h"
 #include "node/consul/consul_int.h"
 

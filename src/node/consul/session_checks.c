@@ -1,6 +1,9 @@
 /* Ends a Consul session when its node is deregistered, or one of its health checks fails or is
  * removed. Every member keeps an index from each check to its sessions, so only the affected
- * sessions are examined after a change. The leader ends a session by revoking its lease. */
+ * sessions are examined after a change. The leader ends a session by revoking its lease.
+ *
+ * Only committed states count. A session therefore survives if its check fails and recovers while
+ * the writes are provisional. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "node/consul/consul_int.h"

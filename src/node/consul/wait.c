@@ -1,5 +1,13 @@
 /* Consul's blocking queries. Queries that wait for the same data form a group, called a topic, and
- * are woken together when that data changes. */
+ * are woken together when that data changes.
+ *
+ * A blocking catalog query never returns a lower index than the client sent, because clients such
+ * as Dubbo ignore such a result. A member that is still behind after a short wait adds a multiple
+ * of 10^12 to its own index. Only a request without ?index can therefore see the index fall.
+ *
+ * A query of keys or sessions returns at once if its index is older than the member's start or than
+ * the oldest deletion that the member tracks. A query of an empty prefix also returns when its
+ * parent folder changes, because Spring Cloud Consul watches its prefixes one after another. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/auth/auth.h"

@@ -1,6 +1,9 @@
 /* Runs the mesh CA in a multi-region deployment. Each region's leader keeps that region's issuing
  * certificate and revocation list in confman/mesh/ca/REGION. The leader of the home region copies
- * the regions' revocations into the CA record that all regions share. */
+ * the regions' revocations into the CA record that all regions share.
+ *
+ * A region's new issuer starts to sign one certificate lifetime after all regions have begun to
+ * distribute its revocation list. Until then, the region uses the shared issuer. */
 #include "base/format.h"
 #include "base/hash.h"
 #include "node/mesh/mesh_int.h"
