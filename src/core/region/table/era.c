@@ -347,7 +347,10 @@ static struct region_op build_tie_break(struct region_state *s, struct home_gene
  * over writes that arrive late from the other home, and get version numbers from a higher range.
  *
  * Without this, timestamps would decide between the two homes' writes. A late write could replace
- * ours and lower the key's version, and our next write would then reuse a version number. */
+ * ours and lower the key's version, and our next write would then reuse a version number.
+ *
+ * The extra move can still win against a planned move by the losing region, or against a third
+ * forced move with the first count. The operator must then move the home again. */
 void region_resolve_takeovers(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;
