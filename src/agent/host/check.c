@@ -1,4 +1,8 @@
-/* Runs the node's health checks, as Consul's agent/checks does. */
+/* Runs the node's health checks, as Consul's agent/checks does.
+ *
+ * After a restart, a check has its initial status until its first result; ttl.c has the exception.
+ * A script that times out is killed with its process group. If it survives that, for example under
+ * sudo, it keeps running. */
 #include <stdio.h>
 #include <unistd.h>
 #include "agent/host/host_int.h"

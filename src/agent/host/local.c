@@ -4,7 +4,10 @@
  * Only a member can evaluate permissions, so the same request is also sent to a member. The
  * member's response says which of the agent's entries the caller may see, even for entries that are
  * not in the catalog yet. The response also supplies the state that an operator can set in the
- * cluster: maintenance mode and overridden tags. */
+ * cluster: maintenance mode and overridden tags.
+ *
+ * A blocking query of agent/service/ID with ?hash is only forwarded, so it returns the cluster's
+ * copy of the service. */
 #include "agent/host/host_int.h"
 #include "base/format.h"
 #include "wire/jdoc/jdoc.h"

@@ -7,7 +7,16 @@
  *
  * Without a quorum, members accept writes to /v1/agent/ but not to /v1/catalog/. The agent then
  * postpones its /v1/catalog/ writes or uses /v1/agent/ instead, so that they do not block other
- * writes. */
+ * writes.
+ *
+ * Without a quorum, a new node therefore has no address, and two new hosts with one name do not
+ * notice each other. A new host cannot take the name of a crashed one either, because declaring a
+ * node dead needs a quorum.
+ *
+ * A service may need its own token to be deregistered. If its file is deleted while the agent is
+ * down, that token is lost, and an operator must deregister the service. A rename under the same ID
+ * needs write permission on both names; if it is refused, the old instance keeps its last
+ * status. */
 #include <stdio.h>
 #include "agent/host/host_int.h"
 #include "base/format.h"

@@ -1,5 +1,9 @@
 /* The supervisor process of `confman service sidecar`. It starts, restarts and stops Envoy, the
- * relay and the application in the right order. */
+ * relay and the application in the right order.
+ *
+ * When the application ends, the sidecar shuts down as for SIGTERM, and exits with the
+ * application's status. Envoy has two worker threads, unless ENVOY_CONCURRENCY is set. During a hot
+ * restart, requests have 45 s to finish, but Envoy can close a CONNECT tunnel after 20 s. */
 #include "agent/sidecar/sidecar.h"
 #include <errno.h>
 #include <fcntl.h>

@@ -6,7 +6,10 @@
  * register again. A caller who may not read a service gets the same response as for an unknown ID.
  *
  * As in Consul, kv, session/list, catalog/datacenters and agent/health/service ignore ?filter.
- * Unlike there, "." and ".." are ordinary parts of a key, and node names are case-sensitive. */
+ * Unlike there, "." and ".." are ordinary parts of a key, and node names are case-sensitive.
+ *
+ * At a member, ?cached reads the member's own state and ignores Cache-Control. agent/members
+ * ignores ?wan, and lists the local members. */
 #include <stdio.h>
 #include "api/consul/consul_int.h"
 #include "api/http/dry_run.h"

@@ -3,7 +3,9 @@
  *
  * A selector names a field of the element's JSON. On a list of objects, a condition holds if it
  * holds for any item. A missing map key is unequal to every value. A field that the element omits
- * has the zero value of its type. */
+ * has the zero value of its type.
+ *
+ * As in Consul, "any", "all" and JSON pointers are refused. */
 #pragma once
 #include "base/arena.h"
 #include "base/span.h"

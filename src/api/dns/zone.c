@@ -2,7 +2,11 @@
  *
  * A name in an unknown datacenter gets NXDOMAIN, and one outside the domains gets REFUSED if there
  * are no recursors. Consul answers both with SERVFAIL. Of two nodes whose names differ only in
- * case, the one in lower case is preferred. */
+ * case, the one in lower case is preferred.
+ *
+ * A lookup that needs another region gets SERVFAIL until this member has loaded that region's
+ * catalog. A GeoDNS name returns instances with a warning if none passes in the chosen region, even
+ * with --dns-only-passing. */
 #include "api/dns/dns_int.h"
 #include "base/check.h"
 #include "base/text.h"

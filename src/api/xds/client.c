@@ -1,4 +1,6 @@
-/* Parses config.core.v3.Node, with which a client describes itself in its first request. */
+/* Parses config.core.v3.Node, with which a client describes itself in its first request.
+ *
+ * The settings identity, inbound, app and callers_log are reserved for confman's sidecar. */
 #include "api/xds/xds_int.h"
 #include "base/number.h"
 #include "wire/protobuf/protobuf.h"

@@ -1,4 +1,8 @@
-/* Builds Listener resources: Envoy's inbound and outbound ports, and their gRPC counterparts. */
+/* Builds Listener resources: Envoy's inbound and outbound ports, and their gRPC counterparts.
+ *
+ * Envoy closes a TCP connection that is idle for an hour, and drops the body of a 2xx or 3xx
+ * response to a WebSocket upgrade. Turning path normalization on or off replaces the listener,
+ * which ends long-lived streams after 30 s. */
 #include "api/xds/xds_int.h"
 #include "base/format.h"
 #include "base/text.h"

@@ -6,7 +6,9 @@
  * unacknowledged response per type. A slow client therefore gets fewer, newer responses and needs
  * no queue.
  *
- * Field numbers are those of Envoy's v3 API. This module does no I/O. */
+ * Field numbers are those of Envoy's v3 API. This module does no I/O.
+ *
+ * Streams for a single type, xDS over REST and load reporting are not supported. */
 #pragma once
 #include "api/xds/message.h"
 #include "core/catalog/regions.h"

@@ -1,6 +1,9 @@
 /* Serves resolved configs, read-only, below --consul-config-prefix of Consul's KV. The key
  * PREFIX/ENVIRONMENT/KEY is one config, and PREFIX/ENVIRONMENT:FORMAT/FOLDER is the document of the
- * configs below FOLDER/. */
+ * configs below FOLDER/.
+ *
+ * A list of a parent folder is not handled here, so it shows the Consul keys that this folder
+ * hides, and no configs. Reading configs needs no permission on confman/kv/. */
 #include "base/format.h"
 #include "node/call/encode.h"
 #include "node/consul/consul_int.h"

@@ -2,7 +2,11 @@
  *
  * The sequence is not atomic, so a client must repeat a request that fails. A registration that
  * races with the deregistration of its node can leave the service without the node's address.
- * Unlike in Consul, registering a node's ID under a new name keeps the old node. */
+ * Unlike in Consul, registering a node's ID under a new name keeps the old node.
+ *
+ * The responses tell any authenticated user whether a node name or an instance ID exists. The
+ * address of a host that registers its own services cannot be changed here. A check without a
+ * target keeps an existing TTL check's definition, but replaces any other check. */
 #include "base/check.h"
 #include "node/consul/consul_int.h"
 

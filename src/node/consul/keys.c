@@ -1,4 +1,7 @@
-/* Consul's keys, locks, transactions and sessions (core/coordinate). */
+/* Consul's keys, locks, transactions and sessions (core/coordinate).
+ *
+ * If the leader fails while a session without a TTL is created, a lease without keys can remain.
+ * Unlike in Consul, the index of a list or a missing key is the store's newest revision. */
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"

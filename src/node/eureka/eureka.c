@@ -1,5 +1,9 @@
 /* Handles requests of the Eureka API: authentication, routing, and lookups with a response
- * cache. */
+ * cache.
+ *
+ * No delta corrects a client that has seen a provisional write which was later dropped, if the
+ * client has switched members or its member has restarted. The client notices only if its counts
+ * differ from apps__hashcode. */
 #include "node/eureka/eureka.h"
 #include "base/check.h"
 #include "base/format.h"

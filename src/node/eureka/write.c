@@ -1,5 +1,12 @@
 /* Handles Eureka's registrations, heartbeats and status overrides. One instance can be registered
- * from several hosts. A request takes one or two registry writes per host. */
+ * from several hosts. A request takes one or two registry writes per host.
+ *
+ * A request that fails may have changed only some of these copies, and must be repeated. In a
+ * merge, an edit of the metadata counts as a registration, so it undoes an earlier deregistration
+ * on the other side of a partition.
+ *
+ * If two services register a free VIP address at once, the later registration is withdrawn. Both
+ * keep the address if the member fails before that, or if one was accepted without a quorum. */
 #include "base/check.h"
 #include "base/format.h"
 #include "node/eureka/eureka_int.h"

@@ -3,7 +3,10 @@
  * the regions' revocations into the CA record that all regions share.
  *
  * A region's new issuer starts to sign one certificate lifetime after all regions have begun to
- * distribute its revocation list. Until then, the region uses the shared issuer. */
+ * distribute its revocation list. Until then, the region uses the shared issuer.
+ *
+ * A drained region still takes part in rotations. The certificates of a removed region's issuer are
+ * refused, but those that are not revoked count again if the region rejoins. */
 #include "base/format.h"
 #include "base/hash.h"
 #include "node/mesh/mesh_int.h"

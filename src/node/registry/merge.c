@@ -1,7 +1,12 @@
 /* Commits the registry writes that this member accepted without a quorum, once it has a leader
  * again. Each round obtains a read index, asks the other members for the ages of conflicting
  * writes, authorizes the writes again, and proposes one transaction for each instance. Writes that
- * fail are retried in the next round. */
+ * fail are retried in the next round.
+ *
+ * A registration that renames an instance and replaces its checks also removes a check that was
+ * registered again later without changes. The overriddenStatus of a Eureka registration can be
+ * merged out of order with the other side's changes. An instance that died during the partition can
+ * be listed as healthy for one more TTL. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/reserve/reserve.h"

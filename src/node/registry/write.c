@@ -1,6 +1,13 @@
 /* Writes to the service registry. A transaction is built from this member's state, with compares
  * that fail if that state was stale. A write that finds no quorum in time is accepted provisionally
- * (partition.h). */
+ * (partition.h).
+ *
+ * A write that was proposed in the first seconds of a partition can still commit after it, and then
+ * override a later write that changed nothing. If the two sides give one check ID to different
+ * instances of a host, both may keep it.
+ *
+ * Without a quorum, REST's deregistration of an unknown instance succeeds and leaves a tombstone,
+ * because the other side may have registered it. Consul's and Eureka's fail instead. */
 #include "api/http/http.h"
 #include "core/reserve/reserve.h"
 #include "node/identity/identity.h"

@@ -1,5 +1,9 @@
 /* Authenticates a connection by a mesh certificate, and closes it when the certificate expires or
- * is revoked. */
+ * is revoked.
+ *
+ * A member asks for mesh certificates only once it has loaded the CA. On an older TLS connection, a
+ * request that needs a login and has no other credential gets a temporary error, and the client is
+ * made to reconnect. */
 #include "core/mesh/mesh.h"
 #include "node/call/call_int.h"
 
