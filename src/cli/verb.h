@@ -1,6 +1,6 @@
 /* verb: the tables in which a command declares its verbs (subcommands), and in which each verb
  * declares its arguments and options. The parser, help, the reference pages and shell completion
- * all read these tables. HACKING.md has an example. */
+ * all read these tables. request.h has an example. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>

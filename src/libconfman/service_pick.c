@@ -6,7 +6,11 @@
  * (one of several counter sets) before it loads the table, and decrements it when done.
  *
  * Once the background thread has seen each counter at zero, all remaining readers must have the new
- * table, and the old one is freed. This argument needs sequentially consistent atomics. */
+ * table, and the old one is freed. This argument needs sequentially consistent atomics.
+ *
+ * A thread that is suspended during a pick keeps old tables alive, and once eight are waiting,
+ * further changes wait for it. Hazard pointers would have to detect when a thread exits, which a
+ * library cannot do without global state. */
 #include <stdatomic.h>
 #include "libconfman/service_int.h"
 

@@ -1,5 +1,8 @@
 /* Faults. Episodes come one after another, and each ends by itself. In some runs members are also
- * killed and connections reset at any moment, in the middle of the episodes. */
+ * killed and connections reset at any moment, in the middle of the episodes.
+ *
+ * The table `episodes` has the names for --faults. "set-back" replaces a region's disks by older
+ * copies. It is injected only if --faults names it, because sessions can then go back. */
 #include <stdio.h>
 #include "core/region/region.h"
 #include "core/region/table/table.h"

@@ -1,5 +1,15 @@
 /* sim: whole regions, each the real state machine and leader loop over a list in Raft's place.
- * The properties P1 to P18 are those of docs/internals/invariants.md. */
+ * The properties P1 to P20 are those of docs/internals/invariants.md. Every fifth random run has
+ * seven or eight regions, which replicate through two hubs.
+ *
+ * These directed cases cover failures that are known from other systems:
+ * - deleted keys come back: tombstones_travel, loose_heartbeats, forgotten_deletion
+ * - the last writer silently wins: losers_of_a_comparison
+ * - a wrong clock loses writes: clock_ahead, clock_accepted, clock_restamped
+ * - a returning region reloads all data or loses writes: one_revision, old_origin_after_expulsion
+ * - a restored replica reuses sequence numbers: disk_set_back_20
+ * - a mirror deletes everything: leaving
+ * - a write dies with its region: quorum_outlives_its_region, quorum_buried_everywhere */
 #pragma once
 #include "base/check.h"
 #include "base/prng.h"
