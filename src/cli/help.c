@@ -61,7 +61,24 @@ static void print_other_names(const struct cli_command *const *commands)
     wrap(names, 0, 0);
 }
 
-void help_print_overview(const struct cli_command *const *commands, bool all)
+static void print_term_names(const struct cli_term *terms)
+{
+    char names[LINE_BYTES] = "confman help TERM explains a basic term:";
+    for (; terms->name; terms++)
+        snprintf(names + strlen(names), sizeof(names) - strlen(names), " %s%c", terms->name,
+                 terms[1].name ? ',' : '.');
+    wrap(names, 0, 0);
+}
+
+void help_print_term(const struct cli_term *term)
+{
+    wrap(term->text, 0, 0);
+    printf("\n  %s\n\nRead more in docs/%s, or on any server at\n/ui/manual.html?page=%s\n\n",
+           term->example, term->page, term->page);
+}
+
+void help_print_overview(const struct cli_command *const *commands, const struct cli_term *terms,
+                         bool all)
 {
     static const char *const headings[] = {
         [GROUP_PROJECTS] = "Projects",
@@ -89,6 +106,7 @@ void help_print_overview(const struct cli_command *const *commands, bool all)
     if (!all && !terminal_stdout_is_tty())
         print_other_names(commands);
     wrap(VERB_SYNTAX, 0, 0);
+    print_term_names(terms);
     puts("confman help COMMAND [VERB] shows more, and confman help --all every command.\n"
          "--endpoint HOST:PORT, or CONFMAN_ENDPOINT, chooses the server (127.0.0.1:2379).");
     if (!all)

@@ -3,9 +3,18 @@
 #include <stdio.h>
 #include "cli/verb.h"
 
+/* A basic term that `confman help TERM` explains. */
+struct cli_term {
+    const char *name, *text, *example;
+    const char *page; /* the page of the manual, as a path below docs/ */
+};
+
 int cli_print_version(bool json);
-/* Prints the overview of the everyday commands, or of all. `commands` ends with NULL. */
-void help_print_overview(const struct cli_command *const *commands, bool all);
+/* Prints the overview of the everyday commands, or of all. `commands` ends with NULL, and `terms`
+ * with a row that has no name. */
+void help_print_overview(const struct cli_command *const *commands, const struct cli_term *terms,
+                         bool all);
+void help_print_term(const struct cli_term *term);
 void help_print_markdown(const struct cli_command *const *commands);
 void help_print_man(const struct cli_command *const *commands);
 /* Prints help for the subcommands whose names start with `words`, or for all subcommands if none

@@ -1,5 +1,6 @@
 /* cmd: the commands of the command line, and what their files share. */
 #pragma once
+#include "cli/help.h"
 #include "cli/options.h"
 #include "cli/output.h"
 
@@ -30,6 +31,9 @@ int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64
 
 extern const struct cli_command *const cli_commands[];        /* ends with NULL */
 const struct cli_command *cli_find_command(const char *name); /* NULL if there is none */
+
+extern const struct cli_term cli_terms[];               /* ends with a row that has no name */
+const struct cli_term *cli_find_term(const char *word); /* also by its plural; NULL if unknown */
 
 extern const struct cli_command project_command, config_command, environment_command, run_command,
     deliveries_command, diff_command, apply_command, plan_command, validate_command,

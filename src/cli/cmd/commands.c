@@ -140,19 +140,22 @@ static bool is_help(const char *word)
     return space_separated_list_contains("help --help -h", word);
 }
 
-/* confman help [COMMAND [VERB]] */
+/* confman help [TERM | COMMAND [VERB]] */
 static int help(int argc, char **argv)
 {
     const char *words[2];
     int n = 0;
     bool all = argc && space_separated_list_contains("--all -a all", argv[0]);
     if (argc == 0 || all || argv[0][0] == '-' || is_help(argv[0])) {
-        help_print_overview(cli_commands, all);
+        help_print_overview(cli_commands, cli_terms, all);
         return EXIT_DONE;
     }
-    const struct cli_command *c = cli_find_command(argv[0]);
+    const struct cli_term *term = cli_find_term(argv[0]);
+    const struct cli_command *c = cli_find_command(term ? term->name : argv[0]);
     if (!c)
         return unknown(argv[0]);
+    if (term && argc == 1)
+        help_print_term(term);
     for (; c->verbs && n < 2 && n + 1 < argc; n++) {
         words[n] = argv[n + 1];
         words[n] = command_resolve_alias(c, words, n);
