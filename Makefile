@@ -30,6 +30,7 @@
 # make dist        in build/: a tarball of HEAD that builds without git, and a binary archive
 # make release     run make dist, and record HEAD in the table of releases
 # make docs        what is made from tables: docs/reference, the man page
+# make site        the manual as a static site with search, in build/site; checks its links
 # make format      lay out the C code by .clang-format
 # make clean       delete what was built
 # make help        print this
@@ -213,8 +214,8 @@ $O/gen/cli/commit.h: always
 $O/src/cli/version.o: $O/gen/cli/commit.h
 # The web UI and the manual are embedded in the binary. The reference pages are embedded as they are
 # committed: no rule here makes them, so the binary does not depend on its own output.
-$O/gen/node/call/rest/page_files.h: tools/embed.py $(wildcard web/* docs/* docs/*/* docs/*/*/*) \
-	$(wildcard sdk/*/README.md)
+$O/gen/node/call/rest/page_files.h: tools/embed.py tools/manual.py \
+	$(wildcard web/* docs/* docs/*/* docs/*/*/* sdk/*/README.md)
 	@python3 tools/embed.py web docs $@
 $O/src/node/call/rest/page.o: $O/gen/node/call/rest/page_files.h
 # So does the description of the REST API.
@@ -410,13 +411,16 @@ docs: all
 	@for d in $(DOCS); do ./confman docs $$d >docs/reference/$$d.md || exit 1; done
 	@for d in limits keys; do python3 tools/reference.py $$d >docs/reference/$$d.md || exit 1; done
 	@./confman docs man >docs/confman.1
+site:
+	@tools/deps.sh site
+	@tools/make_site.py build/site
 format:
 	@tools/deps.sh format
 	clang-format-14 -i $$(git ls-files '*.c' '*.h')
 help: ; @sed -n 's/^# make/make/p' Makefile
 clean: ; rm -rf build confman
 .PHONY: all binary libconfman objects fuzzers run demo test check tidy lint unit stories server cluster fuzz mutants race compat compare page conformance arm64 formal soak bench cover install uninstall deb \
-        dist release docs format help clean always
+        dist release docs site format help clean always
 # What is generated is kept, also when a build stops half-way.
 .SECONDARY:
 # Without make's own rules, which it would try on every source and header.

@@ -116,6 +116,7 @@ analyses() {
     step tidy tools/tidy.sh build/asan
     step tidy_test tests/tidy_test.sh
     step deps tests/py tools/deps_check.py
+    step site tools/make_site.py build/site
     step mutants tests/py tests/sim/mutant_table.py
     step lint tools/lint.sh --quick
 }

@@ -17,7 +17,7 @@ install -m 644 README.md LICENSE contrib/confman.service contrib/confman-agent.s
     contrib/confman.sysusers "$tree"
 # The licences of what is included.
 for package in libnghttp2-dev libjansson-dev libyaml-dev libexpat1-dev libmaxminddb-dev \
-    libwslay-dev libjs-codemirror libjs-chart.js libjs-marked; do
+    libwslay-dev libjs-codemirror libjs-chart.js libjs-marked libjs-lunr; do
     install -D -m 644 "/usr/share/doc/$package/copyright" "$tree/licenses/${package%-dev}"
 done
 tar -c -z -f "$2" -C "$scratch" --owner=0 --group=0 --sort=name "$name"

@@ -1,21 +1,23 @@
 #!/bin/sh
 # Installs the Debian packages that are missing, and nothing else:
-# deps.sh [--list] build|run|test|check|conformance|bench|soak|format|deb|arm64.
+# deps.sh [--list] build|run|test|check|conformance|bench|soak|site|format|deb|arm64.
 # --list only names them. --check installs nothing: it names what is missing, and how to get it.
 #   build   what it takes to build and run       test    that, and what `make test` uses
-#   check   test, linters, Chromium, the SDKs' toolchains, and servers such as PostgreSQL
+#   check   test, site, linters, Chromium, the SDKs' toolchains, and servers such as PostgreSQL
 #   conformance   check, the clients whose own suites are run, and promtool
 #   bench   check, wrk, h2load                   deb     build, and what makes packages
 #   soak    check, Patroni and spin
 #   format  clang-format alone                   run     build, and the README's curl and etcdctl
-#   arm64   test, the cross compiler and qemu
+#   arm64   test, the cross compiler and qemu    site    MkDocs and its theme
 # Silent and quick when all is there. Says what it does; uses sudo when it is not run by root.
 set -eu
 
 build="gcc make python3 libc6-dev libnghttp2-dev libssl-dev libjansson-dev libwslay-dev libyaml-dev
        libpq-dev libmariadb-dev librdkafka-dev libp11-kit-dev
        libexpat1-dev zlib1g-dev libzstd-dev libxxhash-dev libcrypt-dev libpcre2-dev
-       libcurl4-openssl-dev libmaxminddb-dev libjs-codemirror libjs-chart.js libjs-marked"
+       libcurl4-openssl-dev libmaxminddb-dev libjs-codemirror libjs-chart.js libjs-marked
+       libjs-lunr"
+site="mkdocs mkdocs-material libjs-lunr"
 test="protobuf-compiler curl openssl ca-certificates iproute2 etcd-server etcd-client
       python3-pytest python3-pytest-xdist python3-pytest-timeout
       python3-etcd3 python3-grpcio python3-protobuf python3-websockets python3-aiohttp
@@ -24,7 +26,7 @@ test="protobuf-compiler curl openssl ca-certificates iproute2 etcd-server etcd-c
 check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy eslint
        node-typescript postgresql-15 redis-server softhsm2 unbound dnsmasq-base haproxy nginx-light
        dnsperf chromium-headless-shell fonts-dejavu-core fonts-inter libfaketime g++ pkg-config
-       protobuf-compiler-grpc python3-pip python3-venv maven openjdk-17-jdk-headless"
+       protobuf-compiler-grpc python3-pip python3-venv maven openjdk-17-jdk-headless $site"
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
         python3-fixtures python3-ddt patroni prometheus pngquant gdnsd bird2
         libmaxmind-db-writer-perl musl-tools mariadb-server-core mariadb-client-core
@@ -42,10 +44,11 @@ check) want="$build $test $check" ;;
 conformance) want="$build $test $check $suites" ;;
 bench) want="$build $test $check wrk nghttp2-client" ;;
 soak) want="$build $test $check patroni spin" ;;
+site) want="$site" ;;
 format) want="clang-format-14" ;;
 deb) want="$build build-essential debhelper dpkg-dev" ;;
 arm64) want="$build $test gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" ;;
-*) echo "usage: tools/deps.sh build|run|test|check|conformance|bench|soak|format|deb|arm64" >&2
+*) echo "usage: tools/deps.sh build|run|test|check|conformance|bench|soak|site|format|deb|arm64" >&2
     exit 2 ;;
 esac
 

@@ -57,7 +57,7 @@ def named():
     """The packages of deps.sh, and what each of them asks for by itself."""
     with open("tools/deps.sh", encoding="utf-8") as f:
         words = set(re.findall(r"[a-z0-9][a-z0-9+.-]+", " ".join(
-            re.findall(r'^(?:build|test|check|suites)="([^"]*)"', f.read(), re.M))))
+            re.findall(r'^(?:build|site|test|check|suites)="([^"]*)"', f.read(), re.M))))
     asked = set()
     for line in lines("dpkg-query", "-W", "-f=${Depends}\n", *sorted(words)):
         asked.update(re.findall(r"(?:^|[,|] )([a-z0-9][a-z0-9+.-]+)", line))

@@ -8,6 +8,8 @@ import pathlib
 import re
 import sys
 
+import manual
+
 TYPES = {
     ".html": "text/html; charset=utf-8",
     ".css": "text/css; charset=utf-8",
@@ -24,10 +26,11 @@ LIBRARIES = {
     "lib-codemirror.css": ["codemirror/lib/codemirror.css"],
     "lib-chart.js": ["chart.js/chart.min.js"],
     "lib-markdown.js": ["marked/marked.min.js"],
+    "lib-lunr.js": ["lunr/lunr.min.js"],
 }
 
 
-def array(name, data):
+def array(name: str, data: bytes) -> list[str]:
     """As a string, which compiles many times faster than a list of numbers."""
     escapes = ["\\%o" % b for b in range(256)]
     lines = ["__extension__ static const uint8_t %s[] =" % name]
@@ -44,49 +47,23 @@ def read_library(part: str) -> bytes:
         return f.read()
 
 
-def list_pages(root):
-    """Maps the file of each user page, details page and SDK guide to its path in the manual."""
-    pages = {}
-    for page in sorted(root.rglob("*.md")):
-        name = page.relative_to(root).as_posix()
-        if not name.startswith("internals/") or name.startswith("internals/details/"):
-            pages[page] = name
-    for page in sorted(root.parent.glob("sdk/*/README.md")):
-        pages[page] = "start/sdk-%s.md" % page.parent.name
-    return pages
-
-
-def read_page(page, pages):
-    """Returns a page's text, with its links to other pages changed to their paths in the manual."""
-    def relink(match):
-        target = pages.get((page.parent / match[0]).resolve())
-        return os.path.relpath(target, os.path.dirname(pages[page]) or ".") if target else match[0]
-
-    return re.sub(r"(?<=\]\()[\w./-]+\.md(?=[#)])", relink, page.read_text(encoding="utf-8"))
-
-
-def read_manual(folder):
-    """Returns the manual's pages, their images, and contents.json with their titles."""
+def read_manual(folder: str) -> dict[str, bytes]:
+    """Returns the manual's pages, their images, contents.json, and sections.json for the search."""
     root = pathlib.Path(folder).resolve()
-    files, contents = {}, []
-    pages = list_pages(root)
+    pages = manual.list_pages(root, internals=False)
+    texts = {name: manual.read_page(page, pages) for page, name in pages.items()}
+    files = {name: text.encode() for name, text in texts.items()}
     for page, name in pages.items():
-        text = read_page(page, pages)
-        title = re.search(r"^# (.+)", text, re.M)
-        contents.append({"path": name, "title": title[1].replace("`", "") if title else name})
-        files[name] = text.encode()
-        for target in re.findall(r"!\[[^]]*\]\(([^):]+)\)", text):
+        for target in re.findall(r"!\[[^]]*\]\(([^):]+)\)", texts[name]):
             image = (page.parent / target).resolve()
             if image.is_file() and root in image.parents:
                 files[image.relative_to(root).as_posix()] = image.read_bytes()
-    # The side bar lists the pages in the order of the manual's table of contents.
-    order = re.findall(r"\]\(([^)#]+)", files.get("README.md", b"").decode())
-    contents.sort(key=lambda x: order.index(x["path"]) if x["path"] in order else len(order))
-    files["contents.json"] = json.dumps(contents).encode()
+    files["contents.json"] = json.dumps(manual.list_contents(texts)).encode()
+    files["sections.json"] = json.dumps(manual.list_sections(texts)).encode()
     return {"docs/" + name: data for name, data in files.items()}
 
 
-def read_all(folder, docs):
+def read_all(folder: str, docs: str) -> tuple[dict[str, bytes], str]:
     """Returns the files and their version. HTML files name the others below the version."""
     files = {name: b"\n".join(map(read_library, parts)) for name, parts in LIBRARIES.items()}
     for name in sorted(os.listdir(folder)):
@@ -102,7 +79,7 @@ def read_all(folder, docs):
     return files, version
 
 
-def main():
+def main() -> None:
     folder, docs, out = sys.argv[1:]
     files, version = read_all(folder, docs)
     lines = ["/* page_files: made from web/ and docs/ by tools/embed.py. */", "#pragma once",

@@ -55,7 +55,7 @@ grep -vE '^(tests|sdk)/' "$work/python" >"$work/types" # sdk/python/check.sh is 
 files test_types '^tests/.*\.py$'
 files shell '\.sh$'
 scripts shell '(sh|bash)$'
-files script '^(web|tests)/.*\.js$'
+files script '^(web|tests|tools)/.*\.js$'
 files page '^web/.*\.js$'
 
 check c -n 16 -P "$(nproc)" tools/lint_c.sh

@@ -1,12 +1,12 @@
 // Shows a page of the manual, which the server has as Markdown below docs/. It needs no sign-in and
 // no quorum. The parser's tokens become elements directly, so no text is ever parsed as HTML.
 import { h } from "./dom.js";
+import { SearchBox } from "./manual_results.js";
 
-/** @typedef {{path: string, title: string}} Page */
+/** @typedef {{path: string, title: string, part: string, label: string}} Page */
 
 const DOCS = new URL("docs/", location.href);
 const INDEX = "README.md";
-const FOLDERS = "start configs flags secrets services operate runbooks migrate regions".split(" ");
 const HEADINGS = /** @type {const} */ (["h1", "h2", "h3", "h4", "h5", "h6"]);
 /** @type {Record<string, keyof HTMLElementTagNameMap>} */
 const TAGS = {
@@ -104,7 +104,8 @@ class Renderer {
       case "image":
         return h("img", { src: new URL(token.href, this.base), alt: textOf(token) });
       case "code": {
-        const block = h("pre", { tabindex: "0" }, token.text);
+        const output = ["text", "console"].includes(token.lang);
+        const block = h("pre", { tabindex: "0", class: output && "output" }, token.text);
         if (token.lang !== "sh not-run") return block;
         return h("figure", {}, block, h("figcaption", {}, "CI does not run this block."));
       }
@@ -122,58 +123,89 @@ class Renderer {
   }
 }
 
-/** @param {Page[]} pages @param {string} current */
+/**
+ * Lists the pages by the parts of the manual's table of contents.
+ * @param {Page[]} pages @param {string} current
+ */
 function contents(pages, current) {
-  /** @type {(page: Page) => string} */
-  const folderOf = (page) => page.path.slice(0, Math.max(0, page.path.indexOf("/")));
-  return [...new Set([...FOLDERS, ...pages.map(folderOf)])].map((folder) => {
-    const inside = pages.filter((x) => folder && folderOf(x) === folder);
-    return (
-      inside.length > 0 &&
-      h(
-        "details",
-        { open: inside.some((x) => x.path === current) },
-        h("summary", {}, folder[0].toUpperCase() + folder.slice(1)),
-        inside.map((x) =>
-          h(
-            "a",
-            { href: addressOf(x.path), "aria-current": x.path === current && "page" },
-            x.title,
-          ),
-        ),
-      )
+  return [...new Set(pages.map((x) => x.part))].filter(Boolean).map((part) => {
+    const inside = pages.filter((x) => x.part === part);
+    return h(
+      "details",
+      { open: inside.some((x) => x.path === current) },
+      h("summary", {}, part),
+      inside.map((x) =>
+        h("a", { href: addressOf(x.path), "aria-current": x.path === current && "page" }, x.label),
+      ),
     );
   });
 }
 
-/** @param {HTMLElement} main */
-async function show(main) {
+/**
+ * Lists the headings of a page. The list is open if the window has room for it beside the text.
+ * @param {HTMLElement} article
+ */
+function outline(article) {
+  const links = [...article.querySelectorAll("h2, h3")].map((x) =>
+    h("a", { href: `#${x.id}`, class: x.localName }, x.textContent),
+  );
+  if (links.length < 2) return "";
+  const wide = matchMedia("(min-width: 75rem)");
+  const list = h("details", { open: wide.matches }, h("summary", {}, "On this page"), links);
+  wide.addEventListener("change", () => (list.open = wide.matches));
+  return h("nav", { class: "outline", "aria-label": "On this page" }, list);
+}
+
+/**
+ * Scrolls to the heading that the address names, or to the row of a table below that heading.
+ * @param {HTMLElement} article
+ */
+function showTarget(article) {
+  const heading = document.getElementById(decodeURIComponent(location.hash.slice(1)));
+  const name = new URLSearchParams(location.search).get("row");
+  const all = [...article.querySelectorAll("[id], tr")];
+  const row = all
+    .slice(heading ? all.indexOf(heading) : 0)
+    .find((x) => x.localName === "tr" && x.firstChild?.textContent === name);
+  row?.classList.add("found");
+  (row || heading)?.scrollIntoView();
+}
+
+/** @param {HTMLElement} main @param {HTMLElement} article */
+async function show(main, article) {
   /** @type {Page[]} */
   const pages = JSON.parse(await read("contents.json"));
   const path = new URLSearchParams(location.search).get("page") || INDEX;
-  main.before(
+  main.after(
     h(
       "nav",
-      { "aria-label": "Contents" },
+      { id: "manual-contents", class: "contents", "aria-label": "Contents" },
       h("a", { class: "brand", href: "manual.html" }, "confman manual"),
       h("a", { href: "./" }, "Open the web UI"),
       contents(pages, path),
     ),
   );
   const page = pages.find((x) => x.path === path);
-  if (!page) throw new Error(`The manual has no page ${path}. Choose one from the contents.`);
+  if (!page) throw new Error(`The manual has no page ${path}. Search for it, or see the contents.`);
   // HTML comments are notes for the authors.
   const parser = /** @type {any} */ (window).marked;
   const tokens = parser.lexer((await read(path)).replace(/^ *<!--[^]*?--> *$/gm, ""));
-  new Renderer(pages, path).render(tokens, main);
+  new Renderer(pages, path).render(tokens, article);
+  main.before(outline(article));
   document.title = `${page.title} · confman manual`;
   // Images move the text below them when they arrive.
-  await Promise.allSettled([...main.querySelectorAll("img")].map((x) => x.decode()));
-  document.getElementById(decodeURIComponent(location.hash.slice(1)))?.scrollIntoView();
+  await Promise.allSettled([...article.querySelectorAll("img")].map((x) => x.decode()));
+  showTarget(article);
 }
 
 document.documentElement.dataset.theme = localStorage.getItem("confman.theme") || "system";
-const main = document.body.appendChild(h("main"));
-show(main).catch((e) =>
-  main.append(h("h1", {}, "This page cannot be shown"), h("p", {}, e.message)),
+const search = new SearchBox(async () => JSON.parse(await read("sections.json")), addressOf);
+const article = h("article");
+const main = h("main", {}, article, search.results);
+document.body.append(
+  h("header", {}, search.form, h("a", { href: "#manual-contents" }, "Contents")),
+  main,
+);
+show(main, article).catch((e) =>
+  article.append(h("h1", {}, "This page cannot be shown"), h("p", {}, e.message)),
 );

@@ -58,8 +58,7 @@ class Files(ServerTest):
     def test_the_manual(self):
         paths = [x["path"] for x in json.loads(self.ask("/ui/docs/contents.json")[2])]
         self.assertIn("reference/cli.md", paths)
-        self.assertEqual({os.path.dirname(x) for x in paths if x.startswith("internals/")},
-                         {"internals/details"})
+        self.assertEqual([x for x in paths if x.startswith("internals/")], [])
         for path in paths:
             status, headers, body = self.ask("/ui/docs/" + path)
             self.assertEqual((status, headers["content-type"]), (200, "text/plain; charset=utf-8"))
@@ -71,13 +70,20 @@ class Files(ServerTest):
         self.assertEqual([x for x in linked if x not in paths], [])
 
     def test_the_manual_has_the_sdk_guides(self):
-        contents = json.loads(self.ask("/ui/docs/contents.json")[2])
+        titles = {x["path"]: x["title"] for x in json.loads(self.ask("/ui/docs/contents.json")[2])}
         overview = self.ask("/ui/docs/start/sdks.md")[2].decode()
         for language in ("Go", "Java", "Node", "Python"):
             name = "sdk-%s.md" % language.lower()
-            self.assertIn(dict(path="start/" + name, title="confman for " + language), contents)
+            self.assertEqual(titles["start/" + name], "confman for " + language)
             self.assertIn("](%s)" % name, overview)
             self.assertIn(b"](sdks.md)", self.ask("/ui/docs/start/" + name)[2])
+
+    def test_the_search_has_every_page(self):
+        contents = json.loads(self.ask("/ui/docs/contents.json")[2])
+        sections = json.loads(self.ask("/ui/docs/sections.json")[2])
+        self.assertEqual({x["path"] for x in sections} | {"README.md"},
+                         {x["path"] for x in contents})
+        self.assertEqual([x["path"] for x in contents if not x["part"]], ["README.md"])
 
     def test_what_is_kept(self):
         """The index is asked for anew; what it names never changes."""

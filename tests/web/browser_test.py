@@ -20,6 +20,7 @@ from lib.projects import Team, enable_auth
 from lib.seal import sealed_node
 from web.demo import shop
 from web.rotating import rotating
+from web.static_site import static_site
 from web.three_regions import three_regions
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -63,6 +64,8 @@ def test_web_ui():
             environment["PAGE_ROTATION"] = servers.enter_context(rotating())
         if wanted("regions_"):
             environment["PAGE_REGIONS"] = servers.enter_context(three_regions())
+        if wanted("manual_site"):
+            environment["PAGE_SITE"] = servers.enter_context(static_site())
         if wanted("joining_"):
             first = servers.enter_context(Site()).machine("first")
             first.init()

@@ -21,6 +21,7 @@ const tests = {
   ...require("./mesh_test.js"),
   ...require("./services_test.js"),
   ...require("./search_test.js"),
+  ...require("./manual_test.js"),
   ...require("./summaries_test.js"),
   ...require("./stale_test.js"),
   ...require("./targets_test.js"),

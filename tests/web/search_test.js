@@ -124,12 +124,13 @@ module.exports = {
     const page = await open("#/flags");
     await page.goto(await page.getByRole("link", { name: "Manual" }).evaluate((x) => x.href));
     await page.getByRole("heading", { level: 1, name: /flags/i }).waitFor();
-    await inspectEveryLook(page, "manual", "prerequisites");
+    await inspectEveryLook(page, "manual", "On this page");
     const pages = await (await fetch(`${BASE}/ui/docs/contents.json`)).json();
-    assert.strictEqual(pages.find((x) => x.path.startsWith("start/")).path, "start/start.md");
+    const sections = await (await fetch(`${BASE}/ui/docs/sections.json`)).json();
     const views = await (await fetch(`${BASE}/ui/views.js`)).text();
     const anchors = new Set(),
       links = views.match(/[\w/-]+\.md[^"]*/g).map((x) => ["views.js", x]);
+    links.push(...sections.map((x) => ["the search", `${x.path}#${x.anchor}`]));
     for (const { path } of pages) {
       await page.goto(`${BASE}/ui/manual.html?page=${path}`);
       await page.locator("main h1[id]").first().waitFor();
