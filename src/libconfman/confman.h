@@ -108,7 +108,10 @@ struct confman;
  * names are resolved for each connection, and up to 16 addresses are tried; a lookup that fails or
  * takes over 250 ms gives the previous ones. With a password, the client logs in again when its
  * token expires. After three refusals it tries only every 10 s, and calls in between get
- * CONFMAN_LOGIN. */
+ * CONFMAN_LOGIN.
+ *
+ * cert_file is read again for each new connection, so it can be a mesh certificate that is
+ * renewed. */
 CONFMAN_API enum confman_code confman_open(const struct confman_options *options,
                                            struct confman **out, struct confman_error *error);
 /* Waits for the thread's end; calls that still wait get CONFMAN_UNAVAILABLE or CONFMAN_UNKNOWN.
@@ -317,7 +320,8 @@ CONFMAN_API enum confman_code confman_txn(struct confman *c, const struct confma
 
 /* ---- keys whose values merge between regions: counters, sets, siblings, max, min ---- */
 
-/* The policy of the key's prefix, as `confman region share` has declared it. */
+/* The policy of the key's prefix, as `confman region share` has declared it. To delete such a key,
+ * or to write one with the policy first-writer, use confman_txn. */
 enum confman_merging {
     CONFMAN_COUNTER = 0,
     CONFMAN_BOUNDED_COUNTER = 1,
@@ -455,7 +459,10 @@ CONFMAN_API enum confman_code confman_leader(struct confman *c, const char *name
  * a lease or has a write in flight. At a sealed member, the copy keeps its secrets until something
  * changes. If the server cannot send resolved views, the copy follows the whole environment and its
  * ancestors, needs permission to read them, and misses changes in other environments until its next
- * change. */
+ * change.
+ *
+ * With resolve, flags and configs arrive together, so a slow external Vault can delay a flag's
+ * change by up to ten seconds. */
 struct confman_copy;
 
 struct confman_copy_options {

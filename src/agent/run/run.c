@@ -11,7 +11,13 @@
  * other stop from outside is reported as an orderly shutdown.
  *
  * If the program never starts, the exit status is 1 for a refusal, 2 for a usage error, and 3 if
- * there is neither a server nor a usable cache file. */
+ * there is neither a server nor a usable cache file.
+ *
+ * SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1 and SIGUSR2 are forwarded. Those that stop a program
+ * also reach its children in its process group. The --session file is read, but never updated.
+ * Without the permission to subscribe, configs are polled about every 2 s and secrets once a
+ * minute. A polled secret, like a new value of ${vault:...}, is applied at a random time within
+ * --spread. */
 #include <signal.h>
 #include <string.h>
 #include <unistd.h>

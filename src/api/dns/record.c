@@ -228,6 +228,8 @@ void dns_zone_put_soa(const struct dns_lookup *l)
     dns_put_soa(l->answer, owner, &soa);
 }
 
+/* The records name the members by their cluster addresses. Their TTL is 0, so resolvers keep using
+ * the parent zone's records. */
 void dns_zone_put_ns_records(const struct dns_lookup *l, enum dns_section section)
 {
     const struct catalog_service *s =

@@ -41,7 +41,8 @@ enum delivery_kind {
     DELIVERY_PREFIX,
     DELIVERY_FLAGS,
     DELIVERY_KINDS,
-    /* Drafts are told of, not run: no client's subscription here. */
+    /* Drafts are told of, not run: no client's subscription here. A subscriber gets the IDs of all
+     * drafts, even of those whose content it may not read. */
     DELIVERY_DRAFTS = DELIVERY_KINDS
 };
 

@@ -1,4 +1,9 @@
-/* Derives Vault's mount table from the stored keys. mount.h lists the table's invariants. */
+/* Derives Vault's mount table from the stored keys. mount.h lists the table's invariants.
+ *
+ * If two home regions created overlapping mounts, the old home's is displaced. A built-in mount is
+ * displaced whichever home wrote to it. If the paths were equal, the displaced mount has default
+ * settings, and its own are in the conflict of confman/mount/PATH/. If one was below the other, it
+ * keeps its settings, and returns when its path is free. */
 #include "core/mount/mount.h"
 #include <string.h>
 #include "base/format.h"

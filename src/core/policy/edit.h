@@ -12,7 +12,11 @@
  * - policy_default;
  * - the set of policies that policy_parse_acl accepts.
  *
- * This module does no I/O. */
+ * This module does no I/O.
+ *
+ * A more specific rule that the winning version added still applies, even below a denied pattern.
+ * Both versions are kept as conflicts. If the merged JSON exceeds 256 KiB, requests that need the
+ * policy fail until it is rewritten. */
 #pragma once
 #include "core/policy/policy.h"
 

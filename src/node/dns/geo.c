@@ -1,5 +1,8 @@
 /* Loads --geo-map and --geo-database, and reloads them on a thread when either changes. An invalid
- * map leaves the previous one in effect. */
+ * map leaves the previous one in effect.
+ *
+ * The database needs the fields country.iso_code and continent.code. A map is invalid if a line is
+ * malformed, or a network has two different lists of regions. */
 #include "core/geo/geo.h"
 #include <stdio.h>
 #include "io/file/file.h"

@@ -104,7 +104,10 @@ static void report_secured(struct transport *t)
 }
 
 /* Handles the end of input. An HTTP/1.1 client may half-close and still want its response (RFC 9112
- * 9.6). */
+ * 9.6).
+ *
+ * A normal close therefore does not cancel a write. Only a reset of the connection or of an HTTP/2
+ * stream does, and only if the write has not been proposed yet. */
 static void on_end_of_input(struct transport *t)
 {
     transport_mark_dirty(t);

@@ -1,4 +1,8 @@
-/* Translates etcd's flags into confman's parameters, with etcd's defaults and checks. */
+/* Translates etcd's flags into confman's parameters, with etcd's defaults and checks.
+ *
+ * For scripts that start etcd, the exit status is 0 after a normal stop, 1 if the server could not
+ * start, and 2 for an unknown flag or an invalid value. A duration is refused as the retention of
+ * the compaction mode "revision", where etcd would take its nanoseconds as revisions. */
 #include "node/offline/etcdstart.h"
 #include <ctype.h>
 #include <stdarg.h>

@@ -1,4 +1,8 @@
-/* `confman import etcd`: creates a data directory with the complete contents of an etcd cluster. */
+/* `confman import etcd`: creates a data directory with the complete contents of an etcd cluster.
+ *
+ * An import from a running etcd saves a temporary snapshot in the data directory DIR, or as
+ * DIR.etcd if that does not exist yet. It fails if the source's HashKV differs from that of the
+ * result. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

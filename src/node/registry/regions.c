@@ -1,5 +1,11 @@
 /* Discovery across regions: the leader publishes this region's catalog once a second, and every
- * member mirrors the catalogs of the others (core/catalog/regions.h). */
+ * member mirrors the catalogs of the others (core/catalog/regions.h).
+ *
+ * The results of checks are published, but not their definitions. A region cannot publish while it
+ * is joining, is being removed or has a wrong clock. A copy that is older than 3 s is the last
+ * choice for failover. Until a joining region has its first copy, lookups that need another region
+ * fail with 503 or SERVFAIL. Consistency levels and X-Confman-Age-Ms cover only local instances,
+ * and a lookup with health=any does not fail over. */
 #include "core/catalog/regions.h"
 #include "base/check.h"
 #include "base/format.h"

@@ -17,7 +17,11 @@
  *
  * There are two gaps. Regions that do not share a prefix are not told when its home moves, so if
  * they are the majority, they can keep confirming the old home. And a home that was already cut off
- * when fencing was turned on does not know the setting. */
+ * when fencing was turned on does not know the setting.
+ *
+ * A fenced home also refuses reads at the level "home", and pauses its rollouts, rotations and
+ * scheduled drafts. --region-failover-seconds turns fencing on in all regions, but unless the mode
+ * is automatic, only the regions that have the option take over. */
 #include "node/replication/replication_int.h"
 #include "base/hash.h"
 #include "core/keys/keys.h"

@@ -10,7 +10,12 @@
  * could hand the region to a forgotten copy of the cluster.
  *
  * Two facts are stored in region-local keys, so that they survive restarts and reach every member:
- * that this cluster was replaced, and that a region has reported a rival. */
+ * that this cluster was replaced, and that a region has reported a rival.
+ *
+ * A cluster on standby may have keys that no active region has, so it does not encrypt, sign or
+ * issue mesh certificates. It still decrypts and verifies, and serves logins and member
+ * certificates, which an operator needs to end the standby. It refuses logouts and local overrides
+ * of flags, which might never reach another region. */
 #include "node/replication/replication_int.h"
 #include "base/format.h"
 #include "core/keys/keys.h"

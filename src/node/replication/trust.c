@@ -12,7 +12,12 @@
  *
  * The leader stores T in a region-local key, so that it is known after a restart, on new members
  * and in backups. The stored value lags, which is safe because it only makes the copy seem
- * older. */
+ * older.
+ *
+ * --region-trust-strict also ends the streams of the users that it refuses. It does not block
+ * logouts, changing one's own password, DNS, or mesh certificates that are issued for a join token
+ * or an old certificate. A removed region counts as outdated at once. Without fencing, a home
+ * always trusts its own users. */
 #include "node/replication/replication_int.h"
 #include <stdlib.h>
 #include "core/region/state.h"

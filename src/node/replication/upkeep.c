@@ -1,5 +1,9 @@
 /* Work that runs every second: trimming the outbox and the conflict list, taking over from lost
- * home regions, and updating the seal key's fingerprint. */
+ * home regions, and updating the seal key's fingerprint.
+ *
+ * A lost or removed home's prefix goes to the first region that is up and shares it. A region
+ * without authentication is skipped while another has it. A region with the only copy of a prefix
+ * is never expelled. */
 #include "node/replication/replication_int.h"
 #include "base/format.h"
 #include "core/keys/keys.h"

@@ -4,7 +4,11 @@
  *
  * This member makes a small read with the consistency level "home". The session token of the
  * response covers every write that the home region has acknowledged, and the call waits until those
- * writes are applied here. This is the equivalent of a read index between regions. */
+ * writes are applied here. This is the equivalent of a read index between regions.
+ *
+ * Logins, token operations and uses of transit keys skip this. An AppRole login with a known role
+ * ID and an unknown secret ID does catch up, so that a new secret ID works everywhere at once. If
+ * the home does not answer, that login is decided on this region's copy. */
 #include "node/routing/routing_int.h"
 
 static struct region_key_placement home_placement(const struct node *n)

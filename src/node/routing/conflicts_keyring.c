@@ -1,6 +1,10 @@
 /* Resolves conflicts on key rings (sets of encryption keys) without losing a key. The keys in the
  * losing write are saved (core/secret/keyring.h). An existing ring is overwritten only to undo the
- * destruction of a transit key. */
+ * destruction of a transit key.
+ *
+ * Such a restore brings back the key's former settings, but never raises min_available_version.
+ * Versions created meanwhile are archived, and still decrypt. A transit key that an expelled or
+ * replaced cluster created cannot decrypt until its conflict is restored. */
 #include "core/secret/keyring.h"
 #include "core/txn/txn.h"
 #include "node/routing/routing_int.h"

@@ -6,7 +6,11 @@
  * not limited. The sizes come from the store and not from requests, because a queue's producers are
  * often other users on other members, and its consumers often try to delete the same key.
  *
- * AppRole secret IDs and OIDC sessions count only if they are deleted as raw keys. */
+ * AppRole secret IDs and OIDC sessions count only if they are deleted as raw keys.
+ *
+ * The secret IDs of an AppRole that is too large for one replicated write are first destroyed in
+ * steps, and stay destroyed if the request then fails. A mount with more than 10,000 secrets cannot
+ * be disabled until enough of them are deleted. */
 #include "base/hash.h"
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"

@@ -4,7 +4,11 @@
  *
  * Such a read waits until this region has applied everything that the session has seen, or is
  * rejected. Reads also wait or are rejected while a new region is still receiving its initial copy
- * of the data. */
+ * of the data.
+ *
+ * A region that has been removed answers most of them with region_absent. An etcd watch whose range
+ * starts before a shared prefix is exempt: it reports the shared keys as they arrive in a joining
+ * region, and as deleted in a removed one. */
 #include "api/rest/access/can_i.h"
 #include "api/rest/admin/search.h"
 #include "api/rest/push/push.h"

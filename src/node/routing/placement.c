@@ -4,7 +4,10 @@
  *
  * The checks use only the region table. They ignore which keys exist, because that differs between
  * regions. The receiving region repeats the checks, because the sender may run an older release or
- * have an older table. */
+ * have an older table.
+ *
+ * A transaction that is not forwarded may write local keys and compare this region's copy of a
+ * shared key, which can be stale. */
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 

@@ -3,7 +3,11 @@
  *
  * To hold back a response, we must first capture it. The code that forwards requests between
  * regions can already capture the responses of every API. To reuse that code, this member forwards
- * the request to itself, as soon as node/replication allows the request to run. */
+ * the request to itself, as soon as node/replication allows the request to run.
+ *
+ * Some requests stay local at every level: Eureka's writes, etcd's lease, member and maintenance
+ * calls, unlocking, and resigning from or observing an election. Without regions, the cluster's own
+ * commit counts as the majority. */
 #include "node/routing/routing_int.h"
 
 struct quorum_call {

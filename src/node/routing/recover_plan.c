@@ -1,5 +1,9 @@
 /* Decides what a recovery does with each conflict, and builds the drafts that offer lost configs
- * and flags for review. */
+ * and flags for review.
+ *
+ * There is one draft for each author, environment and change log message, with the last lost value
+ * of each key. Increments wait while a region is unreachable, and those of a bounded counter until
+ * their writer has rejoined. */
 #include <stdlib.h>
 #include "base/format.h"
 #include "base/number.h"

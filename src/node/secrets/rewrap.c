@@ -11,7 +11,10 @@
  * behind the pass: a write of a new version is conditional on the namespace's keys
  * (region_write_replication_record), and any other write keeps the wrapped keys of the record it
  * read. Another region may still hold or deliver such a use, so with regions the deleted keys are
- * kept (core/secret/keyring.h). */
+ * kept (core/secret/keyring.h).
+ *
+ * After the home has moved, a rotation waits until at least half of the regions know the new home.
+ * It could otherwise overwrite a GLOBAL_QUORUM write that has not arrived yet. */
 #include "base/format.h"
 #include "core/region/region.h"
 #include "core/region/table/table.h"

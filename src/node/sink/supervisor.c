@@ -1,4 +1,7 @@
-/* Keeps one child process running for each sink file, and logs the children's output. */
+/* Keeps one child process running for each sink file, and logs the children's output.
+ *
+ * Added, changed and removed files take effect within two seconds. The children need no login, and
+ * compete with those of the other members for the sink's lease. */
 #include <stdio.h>
 #include "base/backoff.h"
 #include "base/check.h"

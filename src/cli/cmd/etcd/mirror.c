@@ -11,7 +11,12 @@
  * itself is below confman/.
  *
  * Every transaction writes the mark, so the mark's history at the target shows which keys the
- * mirror wrote. Without --overwrite, a walk deletes only those. */
+ * mirror wrote. Without --overwrite, a walk deletes only those.
+ *
+ * The mirror stops, and the target keeps its keys, if the source seems to have lost data: its
+ * revision is below the mark, its first 10,000 keys differ from the copy at the mark's revision, or
+ * a new walk would delete most or all copied keys for no visible reason. --overwrite skips only the
+ * last check, and is refused if the target prefix has secrets, encryption keys or a CA. */
 #include <inttypes.h>
 #include <signal.h>
 #include <stdlib.h>

@@ -1,6 +1,11 @@
 /* `confman region restore-all` and `discard-all`. A region's writes are set aside as conflicts if
  * it has been expelled, or is no longer the home region of their keys. These commands resolve all
- * such conflicts of one region. This file also lists the conflicts for `what-if-lost`. */
+ * such conflicts of one region. This file also lists the conflicts for `what-if-lost`.
+ *
+ * Key rings are restored first, and then the other keys one at a time, oldest first, even those of
+ * one transaction. Conflicts that may undo a revocation are skipped without --force, and one that
+ * cannot be decrypted within 3 s is left. A restore that times out may have been applied although
+ * its conflict is still listed. */
 #include <string.h>
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"

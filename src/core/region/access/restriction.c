@@ -7,7 +7,11 @@
  * restriction.
  *
  * These functions are part of the state machine, so changing the table of fields requires a new
- * cluster version. */
+ * cluster version.
+ *
+ * A merged role can be invalid, as with batch tokens and token_num_uses; logins then fail with an
+ * explanation. If two AppRoles got the same role_id, only one can log in. Password policies grant
+ * no access, so they are not merged. */
 #include "core/region/access/restriction.h"
 #include "base/format.h"
 #include "base/siphash.h"

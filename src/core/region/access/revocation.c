@@ -12,7 +12,12 @@
  *
  * If a Vault mount or AppRole is deleted, its marker makes the home region delete the keys below it
  * too (parent.h). A marker may also hold an edit that made a Vault record stricter (restriction.h),
- * which the home region applies. Stops of flags, rollouts and drafts use markers too (stop.c). */
+ * which the home region applies. Stops of flags, rollouts and drafts use markers too (stop.c).
+ *
+ * If both homes changed a password, the new home's applies. A service account key that either home
+ * rotated loses its grace period. The overwritten value becomes a conflict with the reason
+ * "revoked"; a secret gets one only if its mount was disabled. Other regions can accept the revoked
+ * access for one more round trip. */
 #include "base/format.h"
 #include "core/mount/mount.h"
 #include "core/policy/policy.h"

@@ -10,7 +10,11 @@
  *
  * After a failover, a user may repeat a lost stop and later lift it, by switching the flag on or by
  * scheduling or publishing the draft. That leaves a GRANT_LIFTED marker, which ends all earlier
- * stops, as it would in one cluster. */
+ * stops, as it would in one cluster.
+ *
+ * A draft whose publication was undone must be edited before it is published again. After a
+ * region's removal these markers are kept for 7 days. A later recovery undoes no publication, and
+ * may switch a flag off again. */
 #include "core/flagset/flagset.h"
 #include "core/region/access/grant.h"
 #include "core/region/access/marker.h"

@@ -1,5 +1,10 @@
 /* Stores and decodes conflicts. A write that lost is kept as a local key whose value is a line of
- * JSON followed by the losing value. */
+ * JSON followed by the losing value.
+ *
+ * Conflicts of users and roles store no value, and those of secrets are shown only by their version
+ * numbers. A secret's conflict that was recorded before cluster version 21, or after the secret's
+ * removal, keeps the versions that the removed secret did not have. Before version 23, it also
+ * keeps a version that the old home both wrote and destroyed after the move. */
 #include <inttypes.h>
 #include <stdio.h>
 #include "base/format.h"

@@ -1,7 +1,14 @@
 /* A region numbers its replicated writes under a writer id (origin), and needs a new id after
  * events such as a restore or a disk rollback. This file runs on the leader. It detects that a new
  * id is needed, and decides which write is the last under the old one. origin.c applies the
- * resulting Raft commands. */
+ * resulting Raft commands.
+ *
+ * After a disk rollback, a home's new writes get new versions, so an If-Match with a reused version
+ * fails. Drafts lose their approvals, and drafts and rollouts that are based on a renumbered value
+ * must be recreated. Reused IDs are not repaired, so undoing a batch can affect two batches.
+ *
+ * A region also assumes a rollback if it cannot verify its own history: another region is further
+ * behind than the remembered chain hashes reach, and the leader's outbox lacks those records. */
 #include "core/region/repair/sync_int.h"
 
 static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_t group)

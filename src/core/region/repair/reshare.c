@@ -12,7 +12,12 @@
  *     the whole prefix.
  *
  * Whether an entry is stale depends only on the current table, so a region may skip versions of the
- * table. */
+ * table.
+ *
+ * If all regions on both lists are restored or reverted during step 3, the prefix goes back to one
+ * backup. Before cluster version 23, two restores can cause that without an alarm. Before version
+ * 22, a lost founder must be removed before it is restored. A change that would put an empty region
+ * on both lists is refused until step 3 has ended. */
 #include "core/region/repair/reshare.h"
 #include "core/region/repair/sync_int.h"
 #include "core/region/typed/typed.h"
