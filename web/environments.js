@@ -1,4 +1,5 @@
 // Environments: which there are, which are shown, and what each inherits from.
+// The list does not update by itself: a new environment appears when the view is opened again.
 import { h, complain, dialog, field, menu, note, orStay, plural } from "./dom.js";
 import { call, find, get, peek, queryOf, who } from "./http.js";
 import { checkbox, input, phone, redraw, rowButton, segments, select, table } from "./parts.js";

@@ -160,6 +160,7 @@ async function listFlags(query) {
 }
 
 // By flag, over all environments: evaluations an hour, the last one, and whether it is unused.
+// A flag is marked unused only if the user can read it in every environment.
 async function readUsage(names, prefix) {
   const all = new Map();
   for (const environment of names) {

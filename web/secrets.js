@@ -63,6 +63,7 @@ const randomText = () =>
     .replace(/\//g, "_");
 
 // Old values are never put into the document. A field that is left empty keeps its own.
+// Keeping it takes a read of the current version, which the audit log records.
 function fieldRow(oldName, oldValue) {
   const name = input(oldName),
     old = oldName !== undefined;

@@ -36,7 +36,7 @@ settings:
   answer-bytes-max: 256MiB
   queue-bytes-max: 128MiB
 
-# Further APIs, each with a port in the Service.
+# Further APIs, each with a port in the Service. Those of Vault and Consul use TLS.
 vault:
   enabled: false  # Port 8200.
   # For Vault's Kubernetes login: mounts the pods' token, and binds their ServiceAccount to the
@@ -45,7 +45,7 @@ vault:
 consul:
   enabled: false  # Port 8500.
 dns:
-  enabled: false  # Port 53. Queries run as the confman service account "dns".
+  enabled: false  # Port 53. Queries run as the confman service account "dns"; create it.
 
 # For clients outside Kubernetes, also add the name that they use to the certificate.
 service:
@@ -91,7 +91,8 @@ tolerations: []
 podAnnotations: {}
 podLabels: {}  # A workload identity on AKS needs azure.workload.identity/use: "true".
 # The chart creates a ServiceAccount for the members if it has annotations, such as a workload
-# identity for backups or a KMS seal, or if vault.kubernetesLogin is set.
+# identity for backups or a KMS seal, or if vault.kubernetesLogin is set. For a KMS seal, name the
+# key in settings, and run `confman seal migrate kms --recovery-key`.
 serviceAccount:
   annotations: {}
 # An existing ServiceAccount to use instead.
@@ -101,6 +102,6 @@ serviceAccountName: ""
 podSecurityContext: {}
 securityContext: {}
 priorityClassName: ""
-# For example, a volume for backup-dir.
+# For example, a volume for backups, which you then name as backup-dir in settings.
 extraVolumes: []
 extraVolumeMounts: []

@@ -168,7 +168,9 @@ struct call_request {
     bool is_heartbeat;
     /* If true, a rate limit that refuses the request sets capacity aside for its retry. Otherwise
      * an application's other traffic could keep the limit exhausted, and its failed health checks
-     * would never be reported. */
+     * would never be reported.
+     * The reads with which an agent syncs do the same, so a client that polls them can still delay
+     * a report. */
     bool reserves_retry;
     /* If true, a caller with an invalid credential is treated as anonymous instead of being
      * refused. */
@@ -307,7 +309,11 @@ enum err call_rate_limit_delegated_write(struct call *call, struct span user,
 enum err call_rate_limit_login(struct call_request *request, struct span user) MUST_CHECK;
 /* If --rate-limit-streams is set, counts the opening of a stream against the rate limits of the
  * calling user (r->author) and of the key prefixes that `r` accesses. Fails with
- * ERR_RATE_LIMITED. */
+ * ERR_RATE_LIMITED.
+ *
+ * Events are free, and the prefixes of parent environments are not counted. A push connection and
+ * its first subscription count as one request, and each further subscription as another. An xDS
+ * stream counts once, however many resources it requests. */
 enum err call_admit_stream(struct call *call, const struct request *r) MUST_CHECK;
 /* Counts a request that has no call, such as a DNS query, against a user's rate limit. Returns
  * false if the request exceeds the limit. */

@@ -552,7 +552,11 @@ enum err enroll_rotate_ca(struct enroll_call *c)
     /* Refuse a new CA certificate that has the current CA's key but narrower name constraints. The
      * constraints would also apply to the members' existing certificates, and this member does not
      * know all the names in those. If a member's certificate became invalid, the cluster could lose
-     * the quorum that it needs to undo the change. */
+     * the quorum that it needs to undo the change.
+     *
+     * Wider constraints correct a rotation that is stuck. The former CA stays trusted, but join
+     * tokens from since the rotation began stop working. A member that is down meanwhile needs a
+     * copy of tls/ca.pem from another member. */
     if (x509_narrows_constraints(former.certificate, fresh.record.certificate))
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "this certificate has the current CA's key but narrower name "

@@ -237,7 +237,8 @@ struct node {
 };
 
 /* True if this cluster is a test copy (`snapshot restore --copy`). A test copy may contact only its
- * own members, and the external key service that unseals it. */
+ * own members, and the external key service that unseals it, whose token it does not renew. It
+ * still forwards DNS queries to the recursors, and looks up host names. */
 static inline bool node_is_copy(const struct node *n)
 {
     return cluster_id_is_test_copy(n->header.cluster_id);

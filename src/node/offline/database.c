@@ -132,6 +132,9 @@ bool store_has_non_etcd_keys(const struct machine *m)
     return kv_count(m->kv, SPAN("confman/"), SPAN("confman0")) > 0;
 }
 
+/* The warning omits smaller effects. After a restore from this format, finished drafts count as
+ * expired, and a critical instance stays registered until it is written again. Keys that regions
+ * shared may get other version numbers. */
 void etcd_export_warn_of_omitted_data(const char *path, const struct machine *m)
 {
     if (store_has_non_etcd_keys(m))

@@ -526,6 +526,8 @@ static void describe_limits(struct vault_work *w)
     unsigned access = w->action == run_route ? w->route->access : VAULT_UNMETERED;
     w->pipeline.unmetered = access & VAULT_UNMETERED;
     w->pipeline.is_login = access & VAULT_LOGIN;
+    /* Most routes of sys/, tokens, cubbyholes and auth configurations have no key, and count only
+     * against the limits of the user and of the empty prefix. */
     if (w->action != run_route || !w->key)
         return;
     bool lists = w->request.method == VAULT_LIST && w->names.name[0];

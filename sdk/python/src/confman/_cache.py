@@ -1,4 +1,8 @@
-"""The files with the last known good configs and flags."""
+"""The files with the last known good configs and flags.
+
+Each is replaced atomically, and only its owner can read it. A damaged file is an error only if the
+client has to start from it; the next valid snapshot overwrites it.
+"""
 import codecs
 import contextlib
 import hashlib

@@ -158,6 +158,7 @@ class BaseClient:
             # The flags are closed in a child that was forked while they were being loaded.
             if not self._shared_flags or (self._shared_flags._subscription._closed
                                           and not self._closed):
+                # If configs have already waited for a server in vain, the flags do not wait again.
                 waits = not any(config._awaits_server for config in self._configs())
                 self._shared_flags = self._flags_class(
                     self._add(FlagSubscription(self._session, cache, on_error, waits)))

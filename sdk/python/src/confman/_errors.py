@@ -27,7 +27,9 @@ class ConflictError(ConfmanError):
 
 class RestartNeeded(ConfmanError):
     """Raise it in `on_change` if only a restart can apply the new value. The old value stays, and
-    a rollout waits instead of rolling back. `on_error` gets one that names the changed configs."""
+    a rollout waits instead of rolling back. `on_error` gets one that names the changed configs.
+
+    The cache file stays as it is. The state also ends if the configs return to accepted values."""
 
 
 class CacheError(ConfmanError):

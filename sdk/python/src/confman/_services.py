@@ -157,7 +157,8 @@ class Service(Subscription):
 
 
 class Registration:
-    """Made by `Client.register`. A thread sends its heartbeats."""
+    """Made by `Client.register`. A thread sends its heartbeats, and registers the instance again
+    if the server has lost it."""
 
     id: str
     """The ID under which the instance is listed; "" until a background registration succeeds."""

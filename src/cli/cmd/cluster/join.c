@@ -241,6 +241,8 @@ static int store_answer(struct join *j)
     if (status == EXIT_DONE)
         status = setup_validate_peer_certs(s, jsonr_get_text(j->answer, "peer_trusted"));
     if (status == EXIT_DONE && seal_key.len) {
+        /* The key arrives in hexadecimal, and init writes it as raw bytes. The two files therefore
+         * differ, but either works on any member. */
         setup_set_setting(s, "seal-key-file", setup_file_path(s, "seal.key"));
         status = setup_write_file(s, "seal.key", ARENA_JOIN(j->arena, seal_key, SPAN("\n")));
     }
