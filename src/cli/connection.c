@@ -1,5 +1,11 @@
 /* Combines command line options, environment variables and the stored context into the settings of
- * a connection. */
+ * a connection.
+ *
+ * If --context selects another cluster than CONFMAN_ENDPOINT or CONFMAN_CONTEXT, it wins, and the
+ * TLS and login variables are ignored. --token and --user override a stored login. So does
+ * --password-file if the context has a user, but CONFMAN_PASSWORD_FILE does not. A context is used
+ * only for its endpoints and known members, which are compared as text. With both --endpoint and
+ * --context, the context's cluster must list the endpoint as a member. */
 #include "cli/connection.h"
 #include <stdlib.h>
 #include <string.h>

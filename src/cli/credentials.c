@@ -1,4 +1,7 @@
-/* Who we say we are: a password from where it does not show. */
+/* Who we say we are: a password from where it does not show.
+ *
+ * A password is read once. After a member has refused it, a long-running command does not send it
+ * there again for REFUSAL_REMEMBERED_MS, to stay below the limit on wrong passwords. */
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>

@@ -2,7 +2,11 @@
  *
  * A member that is cut off from its peers holds a request until the client times out, which leaves
  * the outcome of a write unknown. A command with several endpoints therefore checks that a member
- * has a leader before it sends the request there. */
+ * has a leader before it sends the request there.
+ *
+ * A read that hangs is retried at the next endpoint, except for streams and downloads. A REST write
+ * is never retried, because it may have several steps. A watch notices a hung member once its
+ * stream has been idle for --timeout. */
 #pragma once
 #include "base/err.h"
 #include "base/span.h"

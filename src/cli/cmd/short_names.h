@@ -2,7 +2,10 @@
  *
  * A verb's row says which of its arguments and options are names, and of what (cli_verb.names,
  * cli_option.names). They are rewritten before the handler runs, so handlers, messages and dry runs
- * see only full names. A name that already starts with the project's prefix stays as it is. */
+ * see only full names. A name that already starts with the project's prefix stays as it is.
+ *
+ * So does a name below "application/", which Spring applications share. --namespace and --ns
+ * override the project. */
 #pragma once
 #include "cli/options.h"
 #include "wire/json/json.h"

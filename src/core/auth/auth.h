@@ -13,7 +13,10 @@
  * a user may do is kept as two rows of disjoint ranges, made when first asked for after a change;
  * they point into the permissions.
  *
- * Pure and deterministic. */
+ * Pure and deterministic.
+ *
+ * Granting a range again replaces its permission type. etcd can keep both types if another range of
+ * the role starts at the same key. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -2,7 +2,11 @@
  *
  * A write is refused if its rule can never succeed, or names a variant that the flag lacks. A
  * stored flag with such a rule is still evaluated, and can be switched off and rolled back. A cycle
- * of prerequisites is stored, and fails when it is evaluated. */
+ * of prerequisites is stored, and fails when it is evaluated.
+ *
+ * A "$ref" to a missing shared rule fails with PARSE_ERROR, unless the flag is switched off. An
+ * evaluation that exceeds a limit fails with GENERAL. A negative weight counts as 0, as in
+ * flagd. */
 #include "core/flag/flag_int.h"
 #include "base/check.h"
 #include "base/time.h"

@@ -1,5 +1,9 @@
 /* Who may ask for what, as etcd has it (server/etcdserver/apply/auth.go, v3_server.go). A type that
- * has no rule here is for root. */
+ * has no rule here is for root.
+ *
+ * Permissions must cover a request's whole range, and may come from several roles. "prev_kv" also
+ * needs read permission. Attaching, renewing or revoking a lease needs write permission on each of
+ * its keys, and listing its keys needs read permission on them. */
 #include "base/check.h"
 #include "core/keys/keys.h"
 #include "core/machine/long.h"

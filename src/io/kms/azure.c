@@ -3,7 +3,10 @@
  * vault's address is not stored, so that stored data never decides where a token is sent.
  *
  * Credentials are looked up in the order of the Azure SDKs' DefaultAzureCredential. The first
- * source that the environment configures is the only one that is tried. */
+ * source that the environment configures is the only one that is tried.
+ *
+ * The sources are AZURE_CLIENT_SECRET, AZURE_FEDERATED_TOKEN_FILE (a workload identity), and then a
+ * managed identity. */
 #include "io/kms/kms_int.h"
 
 #define PREFIX "azure:"

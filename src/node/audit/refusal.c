@@ -1,4 +1,7 @@
-/* Decides whether a refused or canceled call needs an audit record. */
+/* Decides whether a refused or canceled call needs an audit record.
+ *
+ * Refused renewals of leases and sessions are logged, unless these have expired. A request that is
+ * refused for its size can be logged as "oversized", and may then lack the user's name. */
 #include "api/etcd/etcd.h"
 #include "api/rest/admin/region.h"
 #include "api/rest/rest.h"

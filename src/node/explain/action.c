@@ -1,4 +1,9 @@
-/* Translates a verb on a resource into the requests that have to be authorized. */
+/* Translates a verb on a resource into the requests that have to be authorized.
+ *
+ * "write" checks both put and delete. "approve" checks approving a draft and approving waves, and
+ * one of them is enough. "override" checks a put through etcd's API. "admin" checks a config's
+ * schema, whatever the environment, or a flag's shared rules. Nothing that depends on a particular
+ * request is checked, such as values, quotas, running rollouts or ownership. */
 #include "api/rest/secret/secret.h"
 #include "core/coordinate/coordinate.h"
 #include "node/config/config.h"

@@ -3,7 +3,10 @@
  * The counts are in a fixed-size table in this node's memory. Each set has eight entries, and the
  * oldest is evicted. Successful logins have a separate table, so that no number of failures can
  * evict them. Keys are salted hashes, so an attacker cannot choose collisions. The code is pure;
- * times are from loop_now_ms. */
+ * times are from loop_now_ms.
+ *
+ * An address that reaches its limit for all users together blocks only the users who have not
+ * logged in from it within THROTTLE_SUCCESS_MS. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -1,4 +1,9 @@
-/* Fetches an issuer's discovery document and keys, and verifies token signatures with them. */
+/* Fetches an issuer's discovery document and keys, and verifies token signatures with them.
+ *
+ * Keys are fetched at startup and every hour, and after an unknown key or a wrong signature. Until
+ * that fetch, such a bearer token is refused, whereas an interactive login waits. A fetch needs
+ * HTTPS except on loopback, and honours HTTPS_PROXY. A failed fetch ends no stream, even after the
+ * cached keys have stopped authenticating new requests. */
 #include <stdio.h>
 #include "base/check.h"
 #include "node/identity/oidc_int.h"

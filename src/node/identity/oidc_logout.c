@@ -1,6 +1,8 @@
 /* OIDC logout. A user who signs out of confman is redirected to the issuer (OpenID Connect
  * RP-Initiated Logout 1.0), and the issuer notifies confman when a user signs out there
- * (Back-Channel Logout 1.0). */
+ * (Back-Channel Logout 1.0).
+ *
+ * A back-channel logout does not end a login that is still in progress. */
 #include "base/check.h"
 #include "base/format.h"
 #include "base/text.h"

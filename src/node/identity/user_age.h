@@ -6,7 +6,12 @@
  * was issued before that start, login.c uses these rules instead:
  * - If the token contains a password ID, that must be the ID of the user's current password.
  * - If it contains none, it is rejected if any user or role changed after the token was issued and
- *   before this member started. */
+ *   before this member started.
+ *
+ * Such a member estimates from its history of user and role changes when authentication was last
+ * disabled. The estimate can be too late, and then a valid token is refused. That history covers
+ * 400 days, so a token's TTL should be shorter. A standalone cluster without a private key checks
+ * all tokens by their revision. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -1,5 +1,7 @@
 /* Wraps and unwraps the seal key with a KMS: a cloud service, the operator's command or the
- * built-in PKCS#11 command. seal_transit.c schedules these jobs and retries them. */
+ * built-in PKCS#11 command. seal_transit.c schedules these jobs and retries them.
+ *
+ * If a command fails, the seal's status shows the beginning of its standard error. */
 #include <stdio.h>
 #include "io/kms/kms.h"
 #include "io/pkcs11/pkcs11.h"

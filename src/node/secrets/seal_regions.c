@@ -6,7 +6,12 @@
  * the root keys concurrently, the winning keys can still be decrypted, whichever write wins.
  *
  * If a region has its own configuration for the same seal key, it uses that instead of the
- * replicated one, because the region may use a different KMS. */
+ * replicated one, because the region may use a different KMS.
+ *
+ * If the old and the new home both change the seal, the new home's is kept, and the other becomes a
+ * conflict. A sealed leader still merges key rings, because it only copies encrypted keys. After a
+ * split, a member that still has its former seal key in memory saves it in the store, encrypted
+ * with the current one, unless the current seal is a key file. */
 #include "base/text.h"
 #include "core/region/region.h"
 #include "core/region/table/table.h"

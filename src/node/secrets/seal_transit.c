@@ -1,7 +1,11 @@
 /* Auto-unseal: another server's transit engine (link/transit) encrypts and decrypts the seal key.
  * This file sends the requests on a worker thread, schedules them, and manages the token. Once the
  * node has the key it no longer depends on that server, so secrets stay available during an
- * outage. */
+ * outage.
+ *
+ * Before the leader uses a newly encrypted seal key, it checks that the server can decrypt it, so a
+ * token without that permission fails at once. A sealed member retries at once when its token file
+ * changes. */
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/backoff.h"

@@ -8,7 +8,12 @@
  * A "deny" that applies to one of the token's creators also applies to the token (creators.c). A
  * deleted policy grants nothing, but still restricts the tokens that list it (policy.c). The same
  * holds for the policy of a role that the token's user has lost, and for one that is named like
- * the user's role in a project. */
+ * the user's role in a project.
+ *
+ * A request that a rate limit refuses does not count against a token's num_uses, unless the refusal
+ * comes from another region. Other failed requests count. A write is authorized with this region's
+ * copy, so it can get 403 until a new policy has replicated. Unlike in Vault, required_parameters
+ * must match in case. */
 #include "node/vault/vault_int.h"
 #include "base/text.h"
 

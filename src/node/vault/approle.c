@@ -2,7 +2,11 @@
  *
  * A role is a JSON record. Each secret ID is a separate key, named by the ID's hash. Below cluster
  * version 8, a role is stored as a struct bearer_role that embeds its secret IDs. When such a role
- * is converted to JSON, those secret IDs stay in its "secret_ids" field. */
+ * is converted to JSON, those secret IDs stay in its "secret_ids" field.
+ *
+ * Unlike in Vault, a login without role_id gets 400 instead of 500. A login does not use up its
+ * secret ID if there is no space for its token. It does if the space runs out or the leader fails
+ * during the login. */
 #include "base/hash.h"
 #include "core/bearer/role_json.h"
 #include "core/region/region.h"

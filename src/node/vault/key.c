@@ -2,7 +2,9 @@
  *
  * Members raise the count of encryptions in advance, so it may be too high but never too low. A
  * version stops encrypting at 2^32, the limit of NIST SP 800-38D. On the built-in mount, a rotation
- * is answered with 204, as in Vault before 1.14. */
+ * is answered with 204, as in Vault before 1.14.
+ *
+ * Unlike in Vault, min_encryption_version can be set back to 0 after a trim. */
 #include "base/number.h"
 #include "core/region/table/era.h"
 #include "node/vault/key.h"

@@ -1,5 +1,10 @@
 /* The KV secrets engine, versions 1 and 2. It translates requests for node/secrets, which
- * executes them. */
+ * executes them.
+ *
+ * By Vault's rule, the larger of a secret's and its mount's max_versions applies, and versions
+ * beyond it stay until the next write. Unlike in Vault, oldest_version is 0 while version 1 is
+ * kept, version 0 in a list of versions is refused, and a PATCH of a deleted secret gets 404 even
+ * if it lacks a required "cas". */
 #include "node/vault/vault_int.h"
 #include "api/rest/secret/secret.h"
 #include "base/text.h"

@@ -4,7 +4,9 @@
  * Nothing is stored between the two requests, so any member can serve the callback. The OAuth state
  * holds a random value, the start time and the redirect URI. The PKCE verifier and the nonce are
  * hashes of the state and of client_nonce, which only the client knows. A changed state or another
- * client therefore cannot redeem the code. The issuer ensures that a code is used only once. */
+ * client therefore cannot redeem the code. The issuer ensures that a code is used only once.
+ *
+ * Only redirects to the user's own machine are allowed, and a "role" is refused. */
 #include "node/vault/vault_int.h"
 #include "base/number.h"
 #include "base/text.h"

@@ -1,7 +1,14 @@
 /* vault: the HashiCorp Vault API (api/vault), on its own listeners and on the native ones.
  *
  * Vault clients read and write the secrets of node/secrets. Their tokens and AppRoles are keys in
- * the store (core/bearer). The transit engine uses keys that are encrypted with a root key. */
+ * the store (core/bearer). The transit engine uses keys that are encrypted with a root key.
+ *
+ * Small differences from Vault 2.0.1: the lists of mounts have "secret/" even on a new server, but
+ * not "identity/" or "agent-registry/". There is no policy "default-ceiling".
+ * sys/internal/ui/mounts reports KV version 2 for an unknown mount, because the first write creates
+ * the namespace. A tune refuses audit_non_hmac keys and lists of headers unless they are empty. A
+ * "/32" in token_bound_cidrs and a final line break in jwt_validation_pubkeys are read back as
+ * written. Errors and warnings can have other texts. */
 #pragma once
 #include <stdbool.h>
 #include "base/arena.h"

@@ -387,7 +387,9 @@ const struct cli_command context_command = {
     .summary = "store how to reach each cluster",
     .text = "a context stores the endpoints, TLS files and login of one cluster. Commands use the "
             "current context unless you give --context. Options and environment variables override "
-            "the context's settings",
+            "the context's settings. The verb add stores no password, and no option that comes "
+            "from a variable. Contexts are kept in ~/.config/confman/contexts, or in the file "
+            "that CONFMAN_CONTEXTS names",
     .example = "confman context add prod --endpoint 10.0.0.1:2379,10.0.0.2:2379 --cacert ca.pem",
     .verbs = context_verbs,
     .local = true,

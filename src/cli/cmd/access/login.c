@@ -167,7 +167,8 @@ const struct cli_command login_command = {
     .group = GROUP_ACCESS,
     .summary = "log in",
     .text = "log in and store the session for later commands. By default, the command uses single "
-            "sign-on (OIDC) in a browser. With --user, it uses a password",
+            "sign-on (OIDC) in a browser. With --user, it uses a password. The session is stored "
+            "in the current context, or else in ~/.config/confman/sessions (CONFMAN_SESSIONS)",
     .example = "confman login --user ann",
     .verbs = login_verbs,
 };

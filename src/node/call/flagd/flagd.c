@@ -4,7 +4,10 @@
  * Failed evaluations have flagd's status codes. ResolveAll reports a failed flag in its metadata
  * instead, and likewise a list, for which the protocol has no type. A new EventStream names all
  * readable flags, so that the provider drops them from its cache. Streams end when the
- * environment's parent changes, or when the caller loses read permission. */
+ * environment's parent changes, or when the caller loses read permission.
+ *
+ * ResolveInt returns any 64-bit integer exactly. ResolveAll and ResolveObject round integers above
+ * 2^53, because the protocol sends their numbers as doubles. */
 #include "node/call/call_int.h"
 #include "api/rest/flag/scope.h"
 #include "base/check.h"

@@ -1,4 +1,8 @@
-/* The connections of a database mount: config, reset and rotate-root, and the mount's removal. */
+/* The connections of a database mount: config, reset and rotate-root, and the mount's removal.
+ *
+ * Each job opens its own connection, so there is no pool to configure. A change of the URL needs
+ * the password again, so that the stored one never reaches another host. Either value of
+ * password_authentication sends a hash, of the kind that PostgreSQL's password_encryption names. */
 #include "node/vault/database/database.h"
 
 #define SHOWN_FIELDS                                                                               \
