@@ -1,5 +1,8 @@
 /* Applies a plan step by step, and undoes it if a step fails or a signal arrives. Every write,
- * including those of an undo, is conditional on the state that this process last saw. */
+ * including those of an undo, is conditional on the state that this process last saw.
+ *
+ * If the plan cannot be printed, nothing is changed. If printing fails later, the exit status still
+ * says what happened to the cluster. */
 #include <signal.h>
 #include "cli/changes.h"
 #include "cli/directory/directory_int.h"

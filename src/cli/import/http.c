@@ -253,7 +253,10 @@ static const char *namespaces_path(struct http_source *s, const struct apollo_cl
 }
 
 /* Imports what Apollo's clients get: the latest release, without unpublished edits. An Apollo
- * cluster that has no release uses the release of the cluster "default". */
+ * cluster that has no release uses the release of the cluster "default".
+ *
+ * A public namespace is imported under the application that owns it. An application that links to
+ * it gets only its own overrides. */
 static void import_namespace(struct http_source *s, const struct apollo_cluster *p,
                              const struct jdoc *about)
 {

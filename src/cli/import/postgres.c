@@ -1,5 +1,7 @@
 /* Import reader for PostgreSQL. It reads the tables described in docs/configs/sinks.md, or the rows
- * of a user's query, in one snapshot. */
+ * of a user's query, in one snapshot.
+ *
+ * A client certificate is given in the connection URL. */
 #include "cli/import/import_int.h"
 #include "cli/options.h"
 #include "cli/output.h"

@@ -1,5 +1,7 @@
 /* Import reader for Redis. It reads strings and hashes or, with --format cache, the keys described
- * in docs/configs/sinks.md. */
+ * in docs/configs/sinks.md.
+ *
+ * The URL takes the same forms as a Redis sink's, including Sentinel and TLS. */
 #include "base/vec.h"
 #include "cli/import/import_int.h"
 #include "cli/options.h"

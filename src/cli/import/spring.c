@@ -1,5 +1,9 @@
 /* Import reader for a checkout of a Spring Cloud Config repository. It produces the keys that
- * /spring serves. */
+ * /spring serves.
+ *
+ * Without --source-profiles, the "eu" of shop-eu.yml is a profile if shop.yml exists or another
+ * file uses that profile. A .properties file overrides .yml, which overrides .yaml. The {cipher}
+ * values of all imported branches refer to the same secrets. */
 #include <ctype.h>
 #include <stdlib.h>
 #include <sys/stat.h>

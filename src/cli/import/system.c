@@ -4,7 +4,10 @@
  * The whole source is read, and each environment becomes one /v1/import request (a "unit"), which
  * writes only the differences. All requests pass a dry run before the first real one is sent.
  * --follow repeats this, and also applies deletions. A marker key on the server records which
- * environments the import has taken over. */
+ * environments the import has taken over.
+ *
+ * If a whole environment disappears from the source, --follow and --until-caught-up delete its
+ * configs, but --replace keeps them. */
 #include <signal.h>
 #include <unistd.h>
 #include "base/check.h"

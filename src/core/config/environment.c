@@ -1,4 +1,8 @@
-/* Environments: the keys of their configs and records, and inheritance between them. */
+/* Environments: the keys of their configs and records, and inheritance between them.
+ *
+ * A read at an earlier revision uses the parent that the environment had then. It fails as
+ * compacted if the history no longer has that record, even if there was no parent; own=true avoids
+ * this. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"

@@ -2,7 +2,10 @@
  *
  * Two concurrent writes can form a cycle that neither forms alone. So each write carries compares
  * on all keys that its check read (read_set_build_compares). The later write then fails and is
- * checked again. */
+ * checked again.
+ *
+ * A raw write or a new parent can still create a cycle unnoticed. Reading an affected config then
+ * fails. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/config/config_int.h"

@@ -1,5 +1,7 @@
 /* Finds references that a write would leave dangling by deleting their target. A reference does not
- * dangle if a parent environment still provides the target. */
+ * dangle if a parent environment still provides the target.
+ *
+ * The check can miss a reference that is written at the same moment as the deletion. */
 #include "base/check.h"
 #include "base/format.h"
 #include "base/text.h"

@@ -4,7 +4,10 @@
  * A key is looked up like any config: in the requested environment, then in its parents. An
  * inherited config therefore sees the overrides of the inheriting environment. In JSON, a string
  * that consists of a single reference is replaced by the value with its own type. Everywhere else
- * the value is inserted as text. */
+ * the value is inserted as text.
+ *
+ * References in the names of JSON fields are not resolved. A secret's field that is null counts as
+ * missing. */
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"

@@ -1,5 +1,8 @@
 /* Patterns: ECMA-262 with the flag u, told to pcre2. What the two write alike but mean otherwise is
- * rewritten, what only pcre2 knows is refused; matching is bounded in steps, depth and memory. */
+ * rewritten, what only pcre2 knows is refused; matching is bounded in steps, depth and memory.
+ *
+ * A pattern that does not start with ^ is tried at every position, so its steps can grow with the
+ * square of the text's length. */
 #include "core/pattern/pattern.h"
 #include "base/buf.h"
 #include "base/check.h"

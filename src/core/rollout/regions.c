@@ -8,7 +8,11 @@
  *
  * After a forced move, both homes drive the rollout until they reconnect. The new home's state then
  * wins, unless either rolled it back, the old home finished it, or its draft was rejected, edited
- * or rolled out again in the other home. */
+ * or rolled out again in the other home.
+ *
+ * A region holds the rollout while it is out of space, has a wrong clock or a CORRUPT alarm, is
+ * fenced, is catching up or is being removed. The bake time restarts afterwards. A drained region
+ * still takes part. */
 #include "core/rollout/rollout_int.h"
 #include "base/format.h"
 

@@ -3,7 +3,12 @@
  * An announced shutdown proves nothing, because shutdown hooks also run after a crash. So the
  * processes that a wave reaches are on trial: each that ends, and has no running successor, is
  * suspect. A deployment brings successors, and a scale-down also hits the units outside the wave.
- * A successor that ends again and again is in a crash loop, which roster.c detects. */
+ * A successor that ends again and again is in a crash loop, which roster.c detects.
+ *
+ * One suspect is tolerated, plus errors_max. If it was the wave's only unit, another replaces it
+ * after ten seconds. With the default waves, a value that crashes the application thus reaches at
+ * most two units. If the comparison with the other units leaves doubt, the rollout is held until an
+ * operator advances or aborts it. */
 #include "core/rollout/rollout_int.h"
 
 /* A wave with a majority of suspects passes if the other units end at least a third as often. */

@@ -1,5 +1,8 @@
 /* Decides whether a caller gets a rollout's old or new values. The decision uses a hash of the
- * caller's labels. That hash function and its input must never change. */
+ * caller's labels. That hash function and its input must never change.
+ *
+ * Repeating a rollout therefore picks the same canary. A read at an earlier revision gets what the
+ * caller's wave had then, or the stored value once that revision is compacted. */
 #include "base/number.h"
 #include "base/text.h"
 #include "core/flagset/flagset.h"

@@ -1,7 +1,13 @@
 /* Determines the waves of a rollout, and the range of client hashes that each covers.
  *
  * A wave of 10% gets 10% of the actual client groups. Taking 10% of the hash range would be too
- * imprecise: with ten groups, that range would contain no group about a third of the time. */
+ * imprecise: with ten groups, that range would contain no group about a third of the time.
+ *
+ * Under a required rollout, only clients of the guarded environments and their descendants count as
+ * units. Other clients join by hash and can cause a rollback, but are never the canary, and no wave
+ * waits for them. If a wave selects by label and matches nothing in a guarded environment, a later
+ * wave makes an extra stop for a canary there. Such a stop lasts one bake time and needs no
+ * approval. */
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/rollout/rollout_int.h"

@@ -3,7 +3,10 @@
  * A secret without a lease is cached for reference-vault-cache-s. A leased secret is renewed after
  * one third of its lease. It is served only during the first two thirds, so that the reader has
  * time to use it. Failures are cached briefly too. Times come from loop_lasting_ms, which keeps
- * running while the machine sleeps. */
+ * running while the machine sleeps.
+ *
+ * If Vault fails for another reason than a missing secret, a list fails as a whole with 503, so
+ * that applications keep their current values. */
 #include <stdio.h>
 #include "api/rest/rest.h"
 #include "base/check.h"

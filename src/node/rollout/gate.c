@@ -2,7 +2,9 @@
  *
  * The URLs come from the server's parameters and never from a plan; otherwise anyone who can write
  * configs could make the members send requests anywhere. The URLs may contain passwords, so they
- * are never shown. */
+ * are never shown.
+ *
+ * Redirects are not followed. */
 #include "base/format.h"
 #include "base/text.h"
 #include "io/fetch/fetch.h"

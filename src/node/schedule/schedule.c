@@ -4,7 +4,10 @@
  *
  * A new leader needs no state from the previous one. Each scheduled draft has a key that the
  * publishing transaction deletes, so the next leader finds the remaining drafts, and two leaders
- * cannot publish the same draft twice. */
+ * cannot publish the same draft twice.
+ *
+ * Drafts that are due together are ordered by time and ID. One that loses a race with another write
+ * is retried after the others. */
 #include "node/schedule/schedule.h"
 #include "base/check.h"
 #include "core/config/config.h"

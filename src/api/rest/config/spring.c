@@ -22,7 +22,11 @@
  * One application.yml can hold several YAML documents, separated by "---", and some may apply only
  * to certain profiles. Their order decides which value wins. To preserve it, the helper config maps
  * each property to the position of the YAML document that set it. Properties from per-profile
- * files, such as application-prod.yml, are not listed. */
+ * files, such as application-prod.yml, are not listed.
+ *
+ * It applies only to active profiles whose environment has no parent or the parent "default". In
+ * "default" it numbers the unconditional documents, and -1 marks a value that never overrides a
+ * profile's. Other APIs see it as an ordinary config. */
 #define NUMBERS "@on-profile"
 
 enum {

@@ -1,5 +1,8 @@
 /* Stores batches. A batch is an import, rollback or undo that is split into several transactions
- * (steps). It has one key for its metadata, and one for each pending or completed step. */
+ * (steps). It has one key for its metadata, and one for each pending or completed step.
+ *
+ * With regions, a batch that ran before the home region was set up cannot be undone. Its prefix can
+ * be rolled back to a time instead. */
 #include <stdio.h>
 #include "base/check.h"
 #include "core/config/change/promote.h"

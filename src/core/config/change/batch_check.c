@@ -3,7 +3,10 @@
  *
  * Each step is validated against the state that the whole batch will produce, not the state after
  * that step. The reason is that a value can depend on several keys of the batch, and be invalid
- * until all of them are written. */
+ * until all of them are written.
+ *
+ * Guards apply to the state after each step, but a guard's deletion limit is checked only when the
+ * batch starts. Flags are validated only before each step. */
 #include "core/config/change/draft_conflicts.h"
 #include "core/config/check_int.h"
 

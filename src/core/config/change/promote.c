@@ -1,4 +1,6 @@
-/* Plans a promotion. The store can change between steps, so no pointers into it are kept. */
+/* Plans a promotion. The store can change between steps, so no pointers into it are kept.
+ *
+ * A promoted flag keeps the hash that it has in the source, so that users get the same variants. */
 #include "core/config/change/promote.h"
 #include "core/config/change/batch.h"
 #include "core/config/change/flag_hash.h"

@@ -1,4 +1,7 @@
-/* Builds and authorizes the transactions that start, advance and finish rollouts. */
+/* Builds and authorizes the transactions that start, advance and finish rollouts.
+ *
+ * A key that a rollout creates is not stored yet. A rollback or import that would delete it
+ * therefore only warns, and does not end the rollout, even with now=true. */
 #include "core/config/change/rollout.h"
 #include "base/check.h"
 #include "base/format.h"

@@ -5,7 +5,10 @@
  * can only make it stricter.
  *
  * Then the plans of the different values are merged, and none of them takes precedence. The result
- * must be at least as strict as each of them, or the rollout is refused. */
+ * must be at least as strict as each of them, or the rollout is refused.
+ *
+ * The required waves are the list that is smallest at every step, so 5%,50%,all conflicts with
+ * 10%,25%,all. */
 #include "base/check.h"
 #include "core/config/guard/impact.h"
 #include "core/rollout/rollout.h"
