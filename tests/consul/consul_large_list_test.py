@@ -161,11 +161,10 @@ class ConsulLargeListTest(unittest.TestCase):
         for (path, key), expected in small.items():
             self.assertEqual(self.ok(path, key=key), expected, path)
         self.assertFalse(self.has_worker())  # None of these paths selects a large instance.
-        for i in range(120):
+        for i in range(20):
             self.ok("catalog/register", dict(
                 Node="n2", SkipNodeUpdate=True,
-                Service=dict(Service="web", ID=f"big{i}", Tags=["t2"],
-                             Meta={f"k{k}": "v" * 500 for k in range(60)}),
+                Service=dict(Service="web", ID=f"big{i}", Tags=["t2", *LONG_TAGS]),
                 Checks=[dict(CheckID=f"big{i}:{k}", Name="c", ServiceID=f"big{i}", Status=status)
                         for k, status in enumerate(["warning" if i % 2 else "passing"] * 10)]))
         for (path, key), expected in small.items():
@@ -232,14 +231,14 @@ class ConsulLargeListTest(unittest.TestCase):
         keys = self.enable_auth()
         small = {(path, key): self.ok(path, key=key) for path in paths for key in keys}
         self.assertFalse(self.has_worker())
-        self.register_large_instances(range(20))
+        self.register_large_instances(range(5))
         for (path, key), expected in small.items():
             self.assertEqual(without_large(json.loads(self.ok(path, key=key))),
                              json.loads(expected), path)
             self.assertTrue(self.has_worker())
         self.ok("agent/service/deregister/db", method="PUT")
         self.assertEqual(list(json.loads(self.ok("agent/services"))),
-                         [*sorted(f"large{i}" for i in range(20)), "web"])
+                         [*(f"large{i}" for i in range(5)), "web"])
 
     def test_a_filtered_agent_list_is_current_and_belongs_to_its_host(self) -> None:
         self.start("--trusted-proxies", "127.0.0.1")

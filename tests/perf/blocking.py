@@ -71,8 +71,7 @@ used between two of its responses, so the load of the machine has little effect 
 #   s for a write.
 #
 # Smaller costs that grow with the data:
-# - The core thread copies the responses that worker threads encode, at 1 to 4 ms per MB. These
-#   threads have a low priority, so on a saturated host a large response can take seconds.
+# - The core thread copies the responses that worker threads encode, at 1 to 4 ms per MB.
 # - Adding or removing an instance shifts up to half of each sorted array: 40 KB for a service with
 #   10,000 instances.
 # - The periodic check of the credentials of 8,000 subscribers takes 20 to 40 ms.

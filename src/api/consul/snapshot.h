@@ -11,9 +11,9 @@ enum {
     /* A list of nodes, checks or services counts as large if building it examines more than this
      * number of instances or nodes. */
     CONSUL_LARGE_LIST_ITEMS = 4096,
-    /* Any list counts as large if its estimated size exceeds this many bytes. The worker thread has
-     * a low priority, so on a busy host a lower limit would slow down ordinary lookups. */
-    CONSUL_LARGE_LIST_BYTES = 16 << 20,
+    /* Any list counts as large if its estimated size exceeds this many bytes. Writing and
+     * compressing that much takes the core thread about 8 ms. */
+    CONSUL_LARGE_LIST_BYTES = 2 << 20,
 };
 
 struct consul_snapshot;

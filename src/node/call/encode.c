@@ -64,9 +64,10 @@ static void enqueue(struct call *call, struct encoder *encoder, call_store_encod
     static const struct work_ops ops = { .gone = on_call_ended };
     struct node *n = call->node;
     struct serve *s = n->state.serve;
+    /* A client waits for each job. At a low priority, it would wait for seconds on a busy host. */
     if (!s->encode_worker)
-        s->encode_worker = thread_pool_open(&n->alloc, n->loop, "confman-encode", THREAD_BACKGROUND,
-                                            ENCODE_THREADS);
+        s->encode_worker =
+            thread_pool_open(&n->alloc, n->loop, "confman-encode", THREAD_NORMAL, ENCODE_THREADS);
     struct encode_job *j = ARENA_NEW(&call->arena, struct encode_job);
     *j = (struct encode_job){ .job = { .run = run_job, .done = finish_job },
                               .call = call,
