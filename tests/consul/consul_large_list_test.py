@@ -252,7 +252,7 @@ class ConsulLargeListTest(unittest.TestCase):
 
     def test_pretty_and_responses_of_the_core_thread_are_limited(self) -> None:
         self.start()
-        self.register_large_instances(range(2))
+        self.register_large_instances(range(1))
         plain = json.loads(self.ok("health/service/web"))
         self.assertFalse(self.has_worker())
         status, pretty, index = self.request("health/service/web?pretty")
@@ -260,7 +260,7 @@ class ConsulLargeListTest(unittest.TestCase):
         self.assertGreater(index, 0)
         self.assertTrue(self.has_worker())
 
-        self.register_large_instances(range(2, 70))
+        self.register_large_instances(range(1, 70))
         self.assertEqual(len(json.loads(self.ok("health/service/web"))), 70)
         self.assertEqual(self.request("health/service/web?pretty")[:2],
                          (413, b"The response is too large to indent: remove ?pretty"))
