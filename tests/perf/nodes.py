@@ -13,6 +13,7 @@ from lib.cluster import Cluster
 from lib.node import ROOT
 
 from cluster import failover
+from syncs import shared_sync_p99_us
 
 LOAD = os.environ.get("LOAD_BIN", os.path.join(ROOT, "build", "release", "perf"))
 KEYS = 10000
@@ -70,6 +71,10 @@ def calls(table, clusters, options):
     shapes = [(8, 32)] if options.quick else [(options.nodes, 1), (8, 32)]
     for c, s in shapes:
         row("put at all", c, s, as_it_is, "put")
+    table.alone("bare write and sync, %d at once" % options.nodes, "us, p99",
+                [shared_sync_p99_us(options.nodes) for _ in range(options.runs)])
+    if options.only == "writes":
+        return
     for cluster in clusters:
         for m in cluster.members.values():
             m.stop()
@@ -118,6 +123,8 @@ def compare(table, options):
         for c in clusters:
             c.start()
         calls(table, clusters, options)
+        if options.only == "writes":
+            return
         elections(table, clusters, options)
     finally:
         for c in clusters:

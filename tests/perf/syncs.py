@@ -5,12 +5,13 @@ import statistics
 import tempfile
 import time
 import urllib.request
+from concurrent.futures import ProcessPoolExecutor
 
 BLOCK, BLOCKS = 4096, 2048
 
 
-def bare_sync_us(folder):
-    """The median time to write and sync one block of a preallocated file, as the log does."""
+def time_syncs(folder):
+    """The microseconds to write and sync each block of a preallocated file, as the log does."""
     with tempfile.NamedTemporaryFile(dir=folder, buffering=0) as f:
         for _ in range(BLOCKS):
             f.write(bytes(BLOCK))
@@ -21,7 +22,18 @@ def bare_sync_us(folder):
             os.pwrite(fd, data, block * BLOCK)
             took.append((time.monotonic() - began) * 1e6)
         os.close(fd)
-    return statistics.median(took)
+    return took
+
+
+def bare_sync_us(folder):
+    return statistics.median(time_syncs(folder))
+
+
+def shared_sync_p99_us(writers):
+    """While that many processes sync their own files, like members that share a disk."""
+    with ProcessPoolExecutor(writers) as pool:
+        took = sum(pool.map(time_syncs, [None] * writers), [])
+    return statistics.quantiles(took, n=100)[-1]
 
 
 class LogSyncs:

@@ -142,7 +142,7 @@ const struct cli_command database_command = {
     .group = GROUP_FEATURES,
     .summary = "name the databases whose passwords rotate",
     .text = "manage the databases in which confman changes passwords. Only root may use this "
-            "command.",
+            "command",
     .example = "confman database set main --url postgres://db:5432/shop --admin manager",
     .verbs = database_verbs,
 };
@@ -260,7 +260,7 @@ const struct cli_command rotation_command = {
     .summary = "rotate the database password in a secret",
     .text = "change the password of the idle one of two database accounts, and publish it in the "
             "fields username and password of a secret. The old password is retired once every "
-            "subscribed instance runs the new version.",
+            "subscribed instance runs the new version",
     .example = "confman rotation set db --database main --accounts shop_a,shop_b --every 30d",
     .verbs = rotation_verbs,
 };
