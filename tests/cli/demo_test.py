@@ -1,4 +1,4 @@
-"""`make demo` starts, and the README's rollout and figures are what the README says."""
+"""`make demo` starts, its rollout runs as the manual shows, and the README's figures agree."""
 import os
 import pathlib
 import re
@@ -62,7 +62,8 @@ class Readme(unittest.TestCase):
 
     @pytest.mark.check
     def test_the_demo_stops_the_bad_config(self):
-        command, shown = re.search(r"```console\n\$ \./confman (.*?)\n(.*?)```", README,
+        page = pathlib.Path(ROOT, "docs/configs/rollouts.md").read_text(encoding="utf-8")
+        command, shown = re.search(r"```console\n\$ \./confman (.*?)\n(.*?)```", page,
                                    re.S).groups()
         port, folder = consecutive_free_ports(), self.enterContext(tempfile.TemporaryDirectory())
         env = dict(os.environ, CONFMAN_BIN=confman_bin(), PORT=str(port), TMPDIR=folder)

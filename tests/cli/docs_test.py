@@ -36,6 +36,7 @@ from lib.node import ROOT, Node, confman_bin, free_port, target
 DOCS = os.path.join(ROOT, "docs")
 # What a page says of the server, beyond what `make run` starts.
 SERVERS = {
+    "README.md": ["--seal-key-file", "seal.key"],
     "projects.md": ["--seal-key-file", "seal.key"],
     "first-week.md": ["--audit-log", "audit.log", "--seal-key-file", "seal.key"],
     "start.md": ["--seal-key-file", "seal.key"],
