@@ -15,7 +15,7 @@
 # make race        unit tests and the black-box suite under ThreadSanitizer
 # make compat      each release's suite and clients against this tree; R=0.2, P=clients, T=name select
 # make compare AGAINST=COMMIT   every route and verb must behave as in that commit or binary; T=vault selects
-# make page        the page at /ui/ in Chromium: main paths, accessibility; PICTURES=docs/ui makes new ones
+# make page        the page at /ui/ in Chromium: main paths, accessibility; PICTURES=DIR saves screenshots
 # make conformance the black-box suite, and those of packaged clients, on Debian's etcd and ./confman
 # make arm64       cross-compile build/arm64/confman, and test it under qemu
 # make formal      spin checks the model of Raft: minutes; T=ask_early runs one search
