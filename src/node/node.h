@@ -17,7 +17,7 @@ int node_check_settings(int argc, char **argv);
 int node_run_etcd(int argc, char **argv);
 
 /* `confman snapshot status|verify|restore|list`, with parameters of the server: argv from that verb
- * on. Returns the exit status (docs/operate/backup.md).
+ * on. Returns the exit status, which `confman help snapshot verify` explains.
  *
  * `__fetch-backup FILE TARGET` writes the plaintext of a remote or encrypted backup to TARGET, and
  * does nothing for other files. It prints all messages on standard output. */

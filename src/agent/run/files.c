@@ -2,7 +2,7 @@
  *
  * If one file cannot be written, none is replaced, and the change is retried. A symbolic link is
  * replaced, and a device or pipe is refused. The file of a deleted config is removed only if this
- * process wrote it, or it is the user's own with mode 0600. */
+ * or an earlier run wrote it (is_ours). */
 #include "agent/run/files.h"
 #include <errno.h>
 #include <fcntl.h>

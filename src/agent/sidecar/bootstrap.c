@@ -1,8 +1,8 @@
 /* Prepares the startup settings of Envoy, gRPC and the application: ports, bootstrap files and
  * environment variables.
  *
- * A port that no option sets is a free one from PORT_FIRST on, and is kept across restarts. The
- * application finds its certificate in CONFMAN_MESH_DIR. */
+ * A port that no option sets is a random free one, and is kept across restarts. The application
+ * finds its certificate in CONFMAN_MESH_DIR. */
 #include <arpa/inet.h>
 #include <ctype.h>
 #include <limits.h>

@@ -5,9 +5,10 @@
  * counts differ from apps__hashcode.
  *
  * Unlike in Eureka, versions__delta is a hash of the content, and lastRenewalTimestamp is the time
- * of the last change. An instance without an instanceId gets its host name, and XML shows
- * OUT_OF_SERVICE instead of DOWN. A Java client rejects the whole list if it cannot decode one
- * instance, so values that it would refuse are replaced or omitted. */
+ * of the last change. An instance without an instanceId gets its host name. A single instance in
+ * XML keeps the status OUT_OF_SERVICE, which Eureka shows there as DOWN. A Java client rejects the
+ * whole list if it cannot decode one instance, so values that it would refuse are replaced or
+ * omitted. */
 #include "api/eureka/eureka_int.h"
 #include "base/format.h"
 #include "base/hash.h"

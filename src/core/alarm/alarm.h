@@ -37,7 +37,7 @@ bool alarm_is(const struct alarms *a, struct alarm which);
 bool alarm_any(const struct alarms *a, enum alarm_type type); /* NONE: of any type */
 const char *alarm_name(enum alarm_type type);                 /* "NOSPACE" */
 
-/* Checkpoint: u32 count, then u64 member and u8 type each (docs/internals/formats/disk.md). Load
- * into an empty one takes what save wrote, and no more, from the front of in: ERR_CORRUPT. */
+/* Checkpoint: u32 count, then u64 member and u8 type each. Load into an empty one takes what save
+ * wrote, and no more, from the front of in: ERR_CORRUPT. */
 void alarm_save(const struct alarms *a, struct buf *out);
 enum err alarm_load(struct alarms *a, struct span *in) MUST_CHECK;

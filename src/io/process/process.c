@@ -236,8 +236,8 @@ void process_usage(struct process_usage *out)
         out->descriptors_max = (int64_t)limit.rlim_cur;
 }
 
-/* Measured with answers of 300 KB (docs/reference/performance.md): a third of the CPU. By itself
- * the C library maps such blocks anew each time, or trims the heap's end behind them. */
+/* Measured with answers of 300 KB: a third of the CPU. By itself the C library maps such blocks
+ * anew each time, or trims the heap's end behind them. */
 void process_keep_memory(void)
 {
     enum { MAP_FROM_BYTES = 16 << 20, TRIM_BEYOND_BYTES = 32 << 20, GROW_BYTES = 1 << 20 };

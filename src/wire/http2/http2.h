@@ -1,6 +1,6 @@
 /* http2: one HTTP/2 connection, server's or client's side (RFC 9113). Header blocks are read by
  * nghttp2's HPACK decoder; frames, windows and the encoder are ours, for they are most of what a
- * small request costs (docs/internals/benchmarks.md).
+ * small request costs (docs/internals/decisions.md).
  *
  * Bytes in by h2_feed, out by h2_output; events come as calls from both (on_close from h2_output
  * too, when the last frame of a stream leaves), neither of which must be entered again from
