@@ -1,5 +1,5 @@
 // Every view of the demo shop in both themes and on a phone: axe finds nothing, and nothing is
-// wider than the screen. These are the pictures of docs/ui.
+// wider than the screen. The pictures of docs/ui are chosen from these.
 const { api, close, inspect, inspectEveryLook, open, openShop, row } = require("./browser.js");
 
 const RETRY = "configs?environment=prod&prefix=checkout/&key=checkout/retry";

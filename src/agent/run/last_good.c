@@ -8,10 +8,8 @@
  * A third file has the hash of configs that the program has refused, so that its next start does
  * not use them. The hash does not depend on the values of secrets.
  *
- * Values are cached 5 s after they were reported as applied (1 s if there is no file yet), or when
- * the program exits with status 0. A program that fails right after the start is started once more
- * with the cached values, but only with --service, signal: or exec:, because any other program may
- * be a batch job that must not run twice. */
+ * Values are cached once the program has run well with them (SETTLE_MS in run.c), or when it exits
+ * with status 0. */
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>

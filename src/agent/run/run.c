@@ -1,8 +1,7 @@
 /* `confman run`: a program with its configs, looked after.
  *
- * Changes are gathered for half a second, and one that alters no variable or file is ignored. The
- * pause between restarts doubles from a second to a minute, and is reset once the program has run
- * for 30 s. While secrets cannot be read, the program keeps its values, and rollouts wait for it.
+ * A change that alters no variable or file is ignored. While secrets cannot be read, the program
+ * keeps its values, and rollouts wait for it.
  *
  * A revision is acknowledged once the program has started, got its signal, or the exec: command has
  * succeeded, and with --service once the health check has passed too. Without --service, a program

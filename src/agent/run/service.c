@@ -1,9 +1,8 @@
 /* `confman run --service`: registers the child process as a service instance and reports its
  * health.
  *
- * The check runs every 2 s, and three failures in a row remove the instance from lookups. --drain
- * also delays restarts; a second signal skips it, and Ctrl-C reaches the program directly. In a
- * project, a start from the cache needs --ns, unless the credential is the project's key. */
+ * --drain also delays restarts; a second signal skips it, and Ctrl-C reaches the program directly.
+ * In a project, a start from the cache needs --ns, unless the credential is the project's key. */
 #include <string.h>
 #include "agent/run/check.h"
 #include "agent/run/run.h"

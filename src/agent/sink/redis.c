@@ -1,8 +1,5 @@
 /* The Redis sink target. Each batch is one MULTI transaction, guarded by a WATCH on the key that
- * stores the change feed position.
- *
- * All keys are rewritten after a third of ttl_s, without publishing, which also restores evicted
- * ones. With ttl_s 0 they are rewritten once per connection, to remove an earlier expiry. */
+ * stores the change feed position. */
 #include "agent/sink/sink.h"
 #include "base/number.h"
 #include "cli/output.h"

@@ -298,7 +298,8 @@ static int open_target(struct runner *r)
 
 /* ---- snapshots ---- */
 
-/* Returns when the sink must next rewrite the target's keys to renew their TTL.
+/* Returns when the sink must next rewrite the target's keys to renew their TTL. A rewrite publishes
+ * nothing, and also restores evicted keys.
  *
  * Returns INT64_MAX if no TTL is configured. In that case the sink rewrites the keys just once,
  * after it connects, to remove any TTL that earlier settings left on them. */

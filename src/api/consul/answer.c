@@ -1,10 +1,9 @@
 /* Writes the responses of Consul's agent, catalog, health and status read endpoints.
  *
- * Some fields differ from Consul's. A node without an ID gets one that is derived from its name or
- * address. An instance that returns while its tombstone exists keeps its CreateIndex. Checks are
- * listed in the order of their registration, with the service's current tags. Empty lists are never
- * null, and ContentHash is not Consul's hash. The bodies of prepared queries and read-only
- * transactions lack Index, LastContact, KnownLeader and ConsistencyLevel. */
+ * Some fields differ from Consul's. An instance that returns while its tombstone exists keeps its
+ * CreateIndex. Checks are listed in the order of their registration, with the service's current
+ * tags. Empty lists are never null, and ContentHash is not Consul's hash. The bodies of prepared
+ * queries and read-only transactions lack Index, LastContact, KnownLeader and ConsistencyLevel. */
 #include <stdio.h>
 #include "api/consul/select.h"
 #include "base/check.h"

@@ -1,9 +1,8 @@
 /* Parses and validates check definitions. The fields follow Consul's agent/structs/check_type.go
  * and check_definition.go.
  *
- * Shell, ProxyHTTP, ProxyGRPC and OutputMaxSize have no effect. Unlike in Consul, the thresholds
- * for successes and failures also apply to a check's first result, except for a first success of a
- * check that the members run. */
+ * Unlike in Consul, the thresholds for successes and failures also apply to a check's first result,
+ * except for a first success of a check that the members run. */
 #include "api/consul/check.h"
 #include "base/check.h"
 #include "base/format.h"

@@ -168,7 +168,8 @@ static struct span local_replies(struct arena *a)
 
 /* Turns on path normalization if the service has access rules with paths. Without it, a rule for
  * "/v1/pay" would not match "/v1/./pay". Other services get the path unchanged, because some APIs
- * give "%2F" and "//" a meaning. */
+ * give "%2F" and "//" a meaning. A "try" rule does not turn it on, because it must not change any
+ * call. */
 static struct span normalization(struct xds_builder *m)
 {
     struct arena *a = m->arena;

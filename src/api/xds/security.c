@@ -1,8 +1,5 @@
 /* Builds the mutual TLS settings and the RBAC rules for callers. Envoy gets its certificates as
- * secrets from its sidecar; gRPC gets them from the provider "confman" in its bootstrap config.
- *
- * If an "allow" rule has paths, Envoy normalizes all of the service's paths, so that /v1/../admin
- * cannot pass as /v1/. A "try" rule does not turn this on, because it must not change any call. */
+ * secrets from its sidecar; gRPC gets them from the provider "confman" in its bootstrap config. */
 #include "api/xds/xds_int.h"
 #include "base/format.h"
 

@@ -1,9 +1,6 @@
 /* Validates a transaction before it is written: configs against schemas, guards and references, and
  * new schemas and guards for being well-formed. It inspects the operations, so it works for any
- * route that produced them.
- *
- * A schema sees a config as the JSON value that REST returns, so bytes that are not UTF-8 are
- * validated as a base64 string. */
+ * route that produced them. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/check_int.h"

@@ -1,8 +1,7 @@
 /* Finds the times at which the result of a flag can change without a write.
  *
- * These are the ends of a schedule, and the constants that a rule compares with $flagd.timestamp. A
- * rule that computes with the timestamp gives none. Event streams send an event shortly after
- * each. */
+ * A rule that computes with $flagd.timestamp, instead of comparing it with a constant, gives no
+ * such time. Event streams send an event shortly after each time. */
 #include "core/flagset/flagset_int.h"
 
 static void add_bound(struct flagset_period *p, int64_t at_ms, int64_t now_ms)

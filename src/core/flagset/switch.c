@@ -3,10 +3,7 @@
  * Applications evaluate flags with their own copy of libconfman, which refuses a field that it does
  * not know. A flag that is off therefore uses only fields that every release understands: it has
  * "kill", and its off variant as its default. If that replaces another default, the other one is
- * kept in the metadata until the flag is switched on.
- *
- * OFREP gives the off variant the reason DEFAULT, because Go's provider discards a value that has
- * the reason DISABLED. */
+ * kept in the metadata until the flag is switched on. */
 #include "core/flagset/flagset_int.h"
 
 static void put_field(struct span name, struct span value, struct buf *out)

@@ -1,7 +1,4 @@
-/* Writes the HTTP/1.1 request of a health check and parses its response.
- *
- * A redirect with 307 or 308 keeps the method and body, and any other changes the method to GET.
- * Authorization and Cookie are not sent to another host. */
+/* Writes the HTTP/1.1 request of a health check and parses its response. */
 #include "link/probe/probe_int.h"
 #include "base/check.h"
 #include "base/text.h"

@@ -1,8 +1,7 @@
 /* Turns changes into PostgreSQL statements. The SQL is constant; each column of a batch is one
  * parameter, an array in binary format (see array_recv in PostgreSQL's arrayfuncs.c).
  *
- * A value that is not UTF-8, or has a zero byte, is stored in base64 with the type "bytes". A
- * flag's percentage is rounded down, and is NULL if it has only rules. */
+ * A value that is not UTF-8, or has a zero byte, is stored in base64 with the type "bytes". */
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/number.h"

@@ -1,8 +1,6 @@
 /* Turns changes into Redis commands.
  *
- * The version of a config is in config:version:KEY:ENVIRONMENT, and the position in
- * confman:sink:NAME. So that no config collides with a version key, a leading "version:" is written
- * as "version%3A", and "version%" as "version%25". */
+ * The position is stored in confman:sink:NAME. */
 #include <stdio.h>
 #include "link/sink/sink.h"
 #include "wire/json/json.h"

@@ -1,9 +1,9 @@
 /* The audit log: formats one JSON line per audited request.
  *
- * A write without an outcome after one second gets a record with the result "asked", and a second
- * record with the same request ID later. A forwarded write is logged by the region that makes it,
- * and by the forwarding region only if it is refused. A write that changes nothing is logged too,
- * except for registrations and heartbeats, which clients repeat constantly. */
+ * A write without an outcome after one second gets two records with one request ID. A forwarded
+ * write is logged by the region that makes it, and by the forwarding region only if it is refused.
+ * A write that changes nothing is logged too, except for registrations and heartbeats, which
+ * clients repeat constantly. */
 #include "node/audit/action.h"
 #include "node/audit/audit_int.h"
 #include "api/rest/rest.h"

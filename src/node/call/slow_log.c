@@ -1,9 +1,7 @@
 /* Logs the requests that took longer than --slow-request-us, with their caller. It never logs
  * values, query strings or headers.
  *
- * Streams, blocking queries and waits for locks are slow by design, and are not logged. Paths of
- * Consul's, Vault's and Eureka's APIs are cut after three segments, because later ones can hold a
- * token. */
+ * Streams, blocking queries and waits for locks are slow by design, and are not logged. */
 #include <stdio.h>
 #include "base/format.h"
 #include "base/text.h"

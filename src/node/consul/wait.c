@@ -2,8 +2,8 @@
  * are woken together when that data changes.
  *
  * A blocking catalog query never returns a lower index than the client sent, because clients such
- * as Dubbo ignore such a result. A member that is still behind after a short wait adds a multiple
- * of 10^12 to its own index. Only a request without ?index can therefore see the index fall.
+ * as Dubbo ignore such a result (consul_keep_index_monotonic). Only a request without ?index can
+ * see the index fall.
  *
  * A query of keys or sessions returns at once if its index is older than the member's start or than
  * the oldest deletion that the member tracks. A query of an empty prefix also returns when its

@@ -1,9 +1,6 @@
 /* Finds the address that a check or a redirect names, and restricts it to the instance's own
  * addresses and the networks in --probe-allow. This keeps clients from making a member connect to
- * other hosts (SSRF).
- *
- * A host name is looked up every 30 s. Its numerically lowest address is used, preferably IPv4, and
- * is kept if a later lookup fails. */
+ * other hosts (SSRF). */
 #include <stdio.h>
 #include <stdlib.h>
 #include "io/tcp/tcp.h"

@@ -1,8 +1,7 @@
 /* Verifies the tokens of OIDC issuers and maps their claims to users and roles.
  *
  * A claim that a token lacks is requested from the userinfo endpoint. If that takes over 2 s for a
- * bearer token, the endpoint is skipped for a minute. The ID token of a login to the web UI is
- * refused as a bearer token, because a logout puts it into a URL. */
+ * bearer token, the endpoint is skipped for a minute. */
 #include "node/identity/oidc.h"
 #include "node/identity/oidc_int.h"
 #include "node/identity/people/people.h"

@@ -2,8 +2,8 @@
  * that name environment variables.
  *
  * Each member has its own leases, and does not renew them after a restart. Paths below auth/ and
- * sys/, and variables that begin with CONFMAN_, cannot be read. Without the reference-* parameters,
- * ${env:NAME} and ${vault:...} name configs in environments of those names. */
+ * sys/ cannot be read. Without the reference-* parameters, ${env:NAME} and ${vault:...} name
+ * configs in environments of those names. */
 #include <stdlib.h>
 #include "base/format.h"
 #include "core/keys/keys.h"

@@ -12,8 +12,7 @@
  * therefore shows a writer whether its definition matches the inherited one.
  *
  * An override is not in the flag's history or in an export. It is dropped, with the alarm "lost",
- * if the home has deleted the flag, or has switched it off and on again since. That compares two
- * regions' clocks, so the write that switched it off may be up to 2 s older than the override. */
+ * if the home has deleted the flag, or has switched it off and on again since. */
 #include "base/format.h"
 #include "core/config/change/kill_switch.h"
 #include "core/flagset/flagset.h"

@@ -1,8 +1,6 @@
 /* Transit keys: creation, description, configuration, rotation and usage counting.
  *
- * Members raise the count of encryptions in advance, so it may be too high but never too low. A
- * version stops encrypting at 2^32, the limit of NIST SP 800-38D. On the built-in mount, a rotation
- * is answered with 204, as in Vault before 1.14.
+ * Members raise the count of encryptions in advance, so it may be too high but never too low.
  *
  * Unlike in Vault, min_encryption_version can be set back to 0 after a trim. */
 #include "base/number.h"

@@ -5,8 +5,8 @@
  * become an array. XML that does not fit this mapping is refused. White space in text is kept,
  * unlike in wire/xml, which follows Eureka's protocol.
  *
- * A file is refused if it has or names a DTD, or if an element has both text and children. Names
- * keep their namespace prefixes. Comments and processing instructions are dropped. */
+ * A file is refused if an element has both text and children. Names keep their namespace prefixes.
+ * Comments and processing instructions are dropped. */
 #include <expat.h>
 #include "base/text.h"
 #include "wire/docfile/docfile_int.h"

@@ -1,10 +1,9 @@
 /* Rights as people say them, roles x environments x prefixes x verbs, as ranges of keys. What a
  * verb stands for is a table; a permission that came by another way is shown as it is.
  *
- * A grant of admin is stored as two permissions, on the environment and on the prefix's schemas.
- * Revoking one of several such grants can therefore remove a permission that another needs. A
- * revocation is planned again if the role changes meanwhile; the last attempt is applied
- * regardless, so that other changes cannot prevent it. */
+ * Revoking one of several grants of admin can remove a permission that another needs
+ * (revoked_ranges). A revocation is planned again if the role changes meanwhile; the last attempt
+ * is applied regardless, so that other changes cannot prevent it. */
 #include "api/rest/rest_int.h"
 #include "api/rest/access/access.h"
 #include "api/rest/access/summary.h"
