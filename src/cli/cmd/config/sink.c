@@ -122,9 +122,10 @@ static const struct cli_option opt_set = {
     "set", OPTION_LIST, "NAME=VALUE",
     .text = "one setting, as in the file. Scope: environments (default: all), prefix, flags "
             "(true). Credentials: password_file, secret_file, ca_file. Timing: interval_ms between "
-            "polls (50), check_s between comparisons (10 or more; 0 is never), lease_s until a "
-            "standby takes over (10), timeout_s of a request (30). Redis: key_prefix, ttl_s (3600; "
-            "0 is never). Kafka: partitions (6). Webhook: batch_bytes (524288)"
+            "polls (50), check_s between comparisons (10, or longer if they are slow; 0 is never), "
+            "lease_s until a standby takes over (10), timeout_s of a request (30). Redis: "
+            "key_prefix, ttl_s (3600; 0 is never). Kafka: partitions (6). Webhook: batch_bytes "
+            "(524288)"
 };
 static const struct cli_option opt_run_overwrite = {
     "overwrite", OPTION_FLAG, .text = "replace data that somebody else wrote to the target"
