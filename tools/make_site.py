@@ -156,6 +156,8 @@ def main() -> None:
         sys.exit(__doc__)
     out = Path(sys.argv[1]).resolve()
     docs = Path(sys.argv[2]).resolve() if sys.argv[2:] else ROOT / "docs"
+    if docs.is_relative_to(out) or out.is_relative_to(docs):
+        sys.exit("OUT is emptied, so it must be apart from the pages in %s" % docs)
     logging.basicConfig(format="site: %(message)s")
     with tempfile.TemporaryDirectory() as folder:
         if faults := make_site(docs, Path(folder), out):

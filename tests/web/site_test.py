@@ -26,3 +26,9 @@ def test_pages_read_as_on_github(tmp_path):
 def test_a_bad_link_fails_the_build(tmp_path, link, named):
     made = make_site(tmp_path, {**FILES, "docs/ref/bee.md": "# Bees\n\n" + link})
     assert made.returncode == 1 and named in made.stderr
+
+
+@pytest.mark.parametrize("out", [".", "docs", "docs/ref"])
+def test_the_pages_are_not_deleted(tmp_path, out):
+    assert make_site(tmp_path, FILES, out).returncode == 1
+    assert (tmp_path / "docs/ref/ant.md").exists()

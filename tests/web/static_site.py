@@ -23,12 +23,12 @@ FILES = {
 }
 
 
-def make_site(folder: Path, files: dict[str, str]) -> subprocess.CompletedProcess:
-    """Writes the files below `folder`, and builds the site in its subfolder ui."""
+def make_site(folder: Path, files: dict[str, str], out: str = "ui") -> subprocess.CompletedProcess:
+    """Writes the files below `folder`, and builds the site in its subfolder `out`."""
     for name, text in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
-    return subprocess.run([Path(ROOT, "tools/make_site.py"), folder / "ui", folder / "docs"],
+    return subprocess.run([Path(ROOT, "tools/make_site.py"), folder / out, folder / "docs"],
                           capture_output=True, text=True)
 
 
