@@ -170,6 +170,7 @@ def test_a_terminal_names_a_mistake():
                 ("snapshot get backup.snap", "is none of save"),
                 ("server -dev", "unknown parameter --dev")):
             assert text in node.cli.on_terminal(*line.split()), line
+        assert "does not exist yet" not in node.cli.on_terminal("config", "get", "a", "-e", "mesh")
 
 
 def test_a_new_server_guides_a_beginner():
