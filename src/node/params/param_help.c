@@ -109,7 +109,8 @@ void param_print_markdown(void)
 {
     printf("# Parameters\n\n"
            "Generated from `src/node/params/param.def` by `make docs`.\n"
-           "For the syntax of values, see [Settings](../operate/operations.md#change-a-setting).\n\n"
+           "For the syntax of values, see "
+           "[Settings](../operate/operations.md#change-a-setting).\n\n"
            "| flag and YAML name | variable | default | range | unit | meaning |\n"
            "|---|---|---|---|---|---|\n");
     for (size_t i = 0; i < PARAM_COUNT; i++) {
