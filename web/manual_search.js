@@ -12,56 +12,110 @@
 
 const FIELDS = { heading: 2, title: 1, text: 1.5, code: 0.5 };
 // Tables for look-up have nearly every word, and would hide the page that teaches the task.
-const LOOK_UP = /^(reference|internals)\//;
+const LOOK_UP = /^(reference|internals|glossary|quirks)\b/;
+// These pages repeat everyday words for a special subject, which a query must name to mean them.
+const SPECIAL = /^migrate\/\w+|^regions\/\w+|mesh|agent|sdk-\w+/;
 const LOOK_UP_WEIGHT = 0.4,
-  RELATED_WEIGHT = 0.6;
+  SPECIAL_WEIGHT = 0.6,
+  RELATED_WEIGHT = 0.6,
+  PAGE_WEIGHT = 0.5;
 const RESULTS_MAX = 20,
   RESULTS_PER_PAGE = 3,
   QUERY_WORDS_MAX = 24,
   SNIPPET_WORDS = 30;
 
-// The verb "roll back" is one word, so that it finds the noun "rollback".
+// The verb "roll back" is one word, so that it finds the noun "rollback". So are other phrases
+// whose parts would mislead.
 const WORD = new RegExp(
   "\\b(?:roll(?:s|ed|ing)? (?:back|out)|(?:back|set|look) up|fail(?:s|ed)? over|" +
-    "log(?:ged)? (?:in|out))\\b|[\\p{L}\\p{N}]+",
+    "(?:log|sign)(?:g?ed)? (?:in|out)|shut down|read[ -]only|data cent(?:er|re)s?|" +
+    "make sure|for good|\\p{L}+n['’]t)\\b|[\\p{L}\\p{N}]+",
   "giu",
 );
-/** Words that mean the same, but have different stems. */
-const SAME = new Map([
-  ["configuration", "config"],
-  ["configurations", "config"],
-  ["cert", "certificate"],
-  ["certs", "certificate"],
-  ["env", "environment"],
-  ["k8s", "kubernetes"],
-  ["postgres", "postgresql"],
-  ["prod", "production"],
-  ["app", "application"],
-  ["apps", "application"],
-]);
+/** Words that mean the same, but have different stems. Each counts as the first of its group. */
+const SAME = new Map(
+  [
+    "config configuration configurations",
+    "certificate cert certs",
+    "environment env envs",
+    "variable var vars",
+    "kubernetes k8s",
+    "postgresql postgres",
+    "database db",
+    "production prod",
+    "application app apps",
+    "authentication auth",
+    "repository repo",
+    "datacenter datacenters datacentre datacentres",
+    "login signin",
+    "logout signout",
+    "permanently forgood forever",
+    "lose lost loss",
+    "forget forgot forgotten",
+    "die dead died dies",
+    "break broke broken",
+    "write wrote written",
+    "keep kept",
+    "hold held holder",
+    "send sent",
+    "steal stolen",
+    "leave left",
+    "fail failure failures",
+    "expire expiry",
+    "recover recovery",
+    "revoke revocation",
+    "delete deletion deletions",
+    "old older",
+    "new newer",
+    "large larger big",
+    "slow slower slowly",
+  ].flatMap((group) => group.split(" ").map((word, _, [first]) => [word, first])),
+);
 /** Words that people use for each other. One in a query also finds the others, with less weight. */
 const RELATED = [
-  "node member",
+  "node member server",
+  "host machine server",
   "setting config",
+  "change update edit modify",
   "undo revert rollback",
-  "lose lost forgot",
+  "lose forget",
   "delete remove",
   "permanently destroy erase",
   "maximum max limit largest",
+  "large size",
   "ssl https tls",
   "access permission",
-  "colleague teammate person people user",
+  "colleague teammate employee person people user",
   "approve review",
   "turn switch toggle enable",
   "enable setup configure",
-  "crash die down outage unreachable",
+  "crash die down outage unreachable lose",
   "create add new",
+  "see show list view",
+  "reject refuse deny block prevent",
+  "invalid wrong bad",
+  "notify alert warn",
+  "restart reboot",
+  "migrate move import",
+  "percent percentage",
+  "gradually wave canary",
+  "temporary dynamic",
+  "script pipeline ci",
+  "datacenter region",
+  "compare diff difference",
+  "verify check test validate",
+  "several multiple",
   "memory ram",
   "openapi swagger",
 ].map((words) => words.split(" "));
 // Lunr ignores these words, but "switch a flag off", "who changed it" and "no leader" need them.
 const MEANINGFUL = new Set(["off", "who", "no"]);
-const FILLER = new Set("confman s t m don doesn without want need way possible much".split(" "));
+const FILLER = new Set(
+  (
+    "confman s t m without want need way possible much many happen happens makesure getting " +
+    "someone something anymore now still good best really please"
+  ).split(" "),
+);
 
 export class ManualIndex {
   /** @param {any} lunr @param {Section[]} sections */
@@ -74,7 +128,11 @@ export class ManualIndex {
     builder.tokenizer = (/** @type {string} */ text) => this.terms(text).map((x) => this.token(x));
     builder.b(0.5);
     for (const [name, boost] of Object.entries(FIELDS)) builder.field(name, { boost });
-    sections.forEach((section, id) => builder.add({ ...section, id }));
+    sections.forEach((section, id) => {
+      // A path such as migrate/consul.md often has a word that the title lacks.
+      const title = `${section.title} ${section.path.replace(/\.md$/, "")}`;
+      builder.add({ ...section, id, title });
+    });
     this.index = builder.build();
   }
 
@@ -91,7 +149,8 @@ export class ManualIndex {
   stem(word) {
     const known = this.stems.get(word);
     if (known !== undefined) return known;
-    const lower = word.toLowerCase().replace(/(s|ged|ed|ing)? /, "");
+    // Joins the parts of a phrase, and drops words such as "doesn't".
+    const lower = word.toLowerCase().replace(/(s|ged|ed|ing)?[ -]|^.+n['’]t$/, "");
     const token = this.token(SAME.get(lower) || lower);
     const counts = MEANINGFUL.has(lower) || (!FILLER.has(lower) && this.lunr.stopWordFilter(token));
     const stem = counts ? String(this.lunr.stemmer(token)) : "";
@@ -142,24 +201,44 @@ export class ManualIndex {
 
   /**
    * Scores the sections that have any of the terms. A question has words that its answer lacks, so
-   * no term is required; but a section gains by having more of the terms, above all rare ones.
+   * no term is required; but a section gains by having more of the terms, above all rare ones,
+   * and by being on a page that has them.
    * @param {string[]} terms @param {Set<string>} matched
    */
   score(terms, matched) {
     /** @type {Map<Section, {sum: number, covered: number}>} */
     const found = new Map();
+    /** @type {Map<string, number>} */
+    const pages = new Map();
     for (const term of new Set(terms)) {
       const scores = this.scoreTerm(term, matched);
       const rarity = Math.log(1 + this.sections.length / scores.size);
+      /** @type {Map<string, number>} */
+      const inPage = new Map();
       for (const [section, score] of scores) {
         const { sum, covered } = found.get(section) || { sum: 0, covered: 0 };
         found.set(section, { sum: sum + score, covered: covered + rarity });
+        // Each further section that has the term adds less to its page.
+        inPage.set(section.path, Math.hypot(score, inPage.get(section.path) || 0));
       }
+      for (const [path, score] of inPage) pages.set(path, score + (pages.get(path) || 0));
     }
-    return [...found].map(([section, x]) => ({
-      section,
-      score: x.sum * x.covered * (LOOK_UP.test(section.path) ? LOOK_UP_WEIGHT : 1),
-    }));
+    return [...found].map(([section, { sum, covered }]) => {
+      // The entries of a page for look-up have nothing to do with each other.
+      const page = LOOK_UP.test(section.path) ? sum : pages.get(section.path) || 0;
+      const score = (sum + PAGE_WEIGHT * page) * covered * this.weight(section, terms);
+      return { section, score };
+    });
+  }
+
+  /**
+   * Returns a factor that favours the pages for everyday tasks.
+   * @param {Section} section @param {string[]} terms
+   */
+  weight({ path }, terms) {
+    if (LOOK_UP.test(path)) return LOOK_UP_WEIGHT;
+    const subject = path.match(SPECIAL)?.[0];
+    return subject && !this.terms(subject).some((x) => terms.includes(x)) ? SPECIAL_WEIGHT : 1;
   }
 
   /**
@@ -176,7 +255,7 @@ export class ManualIndex {
       1 +
       (0.5 * pairs.length) / Math.max(1, terms.length - 1) +
       (0.5 * shared) / Math.max(heading.length, terms.length) +
-      (heading.join() === terms.join() ? 1.5 : 0)
+      (heading.join() === terms.join() ? 2.5 : 0)
     );
   }
 

@@ -10,6 +10,9 @@ const SECTIONS = [
   section("a.md", "Backups", `${"Filler. ".repeat(80)}A secret may be rotated by ${MARKUP}.`),
   section("b.md", "Rotating secrets", "It writes a new version."),
   section("c.md", "Rollback", "How do I do it?"),
+  section("d.md", "What happens", "Make sure of it."),
+  section("migrate/vault.md", "Vault tokens", "They end."),
+  section("e.md", "Expired tokens", "They end when a member dies."),
 ];
 const found = (page) => page.locator(".results li a");
 const headings = (page) => found(page).locator("strong").allTextContents();
@@ -58,10 +61,19 @@ module.exports = {
       ["revert", "Rollback"],
       ["backu", "Backups"],
       ["rollbak", "Rollback"],
+      ["what happens to a dead node", "Expired tokens"],
     ]) {
       await box.fill(query);
       await page.see(`for “${query}”`);
       assert.deepStrictEqual(await headings(page), [heading]);
+    }
+    for (const [query, heading] of [
+      ["token", "Expired tokens"],
+      ["migrate a token", "Vault tokens"],
+    ]) {
+      await box.fill(query);
+      await page.see(`for “${query}”`);
+      assert.strictEqual((await headings(page))[0], heading);
     }
     for (const query of [MARKUP, "title:* +^~ constructor __proto__", "the"]) {
       await page.goto(new URL(`?q=${encodeURIComponent(query)}`, page.url()).href);
