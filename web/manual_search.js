@@ -105,6 +105,7 @@ const RELATED = [
   "compare diff difference",
   "verify check test validate",
   "several multiple",
+  "split partition",
   "memory ram",
   "openapi swagger",
 ].map((words) => words.split(" "));
