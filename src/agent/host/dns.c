@@ -1,5 +1,6 @@
 /* Forwards DNS queries to the cluster members, over the transport (UDP or TCP) that the client
- * chose. If no member responds, the client gets the cached reply to the same question.
+ * chose. If no member responds, or all answer SERVFAIL, the client gets the cached reply to the
+ * same question.
  *
  * The question includes the DNSSEC bits and the client's subnet, but not the transport. A query
  * without any reply gets SERVFAIL. A member's REFUSED, even from a rate limit, removes the

@@ -42,7 +42,7 @@ static void respond_with_text(struct consul_query *q, int status, struct span te
 
 /* Returns the other regions that a prepared query can fail over to, or NULL. If our copy of a
  * region's catalog is staler than the request allows, that region's `catalog` is NULL in the
- * result. */
+ * result. ?leader and ?consistent allow an age of CATALOG_AWAY_MS. */
 static const struct catalog_regions *usable_regions(const struct consul_query *q)
 {
     struct node *n = q->owner->node;
