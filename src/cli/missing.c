@@ -8,7 +8,6 @@
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
-#include "core/mesh/mesh.h"
 #include "wire/protobuf/etcd_pb.h"
 
 static bool is_about_flags(const struct options *o)
@@ -177,7 +176,8 @@ bool cli_warn_if_unknown_environment(const struct options *o, const char *name)
     const json_t *one;
     const char *suggestion = NULL;
     size_t i;
-    if (strcmp(name, "default") == 0 || strcmp(name, MESH_ENVIRONMENT) == 0)
+    /* The server gives these two a meaning, even while they are empty. */
+    if (strcmp(name, "default") == 0 || strcmp(name, "mesh") == 0)
         return false;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/environments");
