@@ -246,6 +246,7 @@ class Outcomes(unittest.TestCase):
             f.write("a: [1,\n")
         for line, status, said in (
                 ("get configs", 1, "get configs: no key found; try --prefix"),
+                ("backup", 2, "use confman snapshot"), ("help review", 2, "confman draft"),
                 ("get none --prefix --stream", 1, "no key found in this range"),
                 ("config get there -e stgae", 1, "stgae does not exist yet; did you mean stage?"),
                 ("flag enable f -e stgae", 1, "did you mean stage?"),

@@ -399,6 +399,7 @@ class RunFallbackTest(SecretsCase):
         self.await_line("start app good -")
         self.config("host", "bad")
         self.assertEqual(process.wait(60), 1)
+        self.assertIn("start it again to use those values", process.stderr.read())
         # The good values fail too, so the current ones get another attempt.
         for host in "good\n", "bad\n":
             process = self.start("--cache-file", self.cache, script='echo "$HOST"; exit 1')

@@ -646,7 +646,11 @@ static bool on_program_failed(struct running *r)
      * must not run a second time with other values. */
     bool is_daemon =
         r->change.action == ACTION_SIGNAL || r->change.action == ACTION_EXEC || r->served;
-    return (r->changed || is_daemon) && fall_back(r, why) && !r->changed && !r->ending;
+    if (!(r->changed || is_daemon) || !fall_back(r, why))
+        return false;
+    if (r->changed)
+        cli_error(EXIT_DONE, "run: exiting with the program; start it again to use those values");
+    return !r->changed && !r->ending;
 }
 
 static void finish(struct running *r)

@@ -108,6 +108,8 @@ static int unknown(const char *name)
         { "endpoint",
           "use confman status or confman doctor for health, or confman hash for hashkv" },
         { "env envs", "use confman environment" },
+        { "backup backups restore", "use confman snapshot" },
+        { "review reviews", "confman guard requires a review, and confman draft carries it out" },
         { "start serve ui web", "confman server runs a server, with the web UI at its address" },
     };
     const char *names[COMMANDS + 1] = { "help" };
