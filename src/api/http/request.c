@@ -28,12 +28,14 @@ bool http_path_pattern_match(const struct http_path_pattern *f, struct span path
 
 bool http_method_in_list(const char *methods, struct span method)
 {
+    /* Every request comes here. For such short words, a loop is much faster than strcspn. */
     for (const char *m = methods; *m;) {
-        size_t n = strcspn(m, ", ");
-        if (span_equal(method, span_of(m, n)))
+        size_t n = 0;
+        while (m[n] && m[n] != ',' && m[n] != ' ')
+            n++;
+        if (n && span_equal(method, span_of(m, n)))
             return true;
-        m += n;
-        m += strspn(m, ", ");
+        m += n ? n : 1;
     }
     return false;
 }

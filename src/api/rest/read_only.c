@@ -65,6 +65,16 @@ static uint64_t bit_of(const uint8_t *name)
     return 1ull << (name[0] * 5 + name[1]) % 64;
 }
 
+/* For each shape, the bits of all its fields. It is filled before main runs. */
+static uint64_t field_bits[sizeof(shapes) / sizeof(*shapes)];
+
+__attribute__((constructor)) static void collect_field_bits(void)
+{
+    for (size_t i = 0; i < sizeof(shapes) / sizeof(*shapes); i++)
+        for (struct span rest = span_text(shapes[i].fields); rest.len;)
+            field_bits[i] |= bit_of(span_cut(&rest, ' ').data);
+}
+
 /* Spares an ordinary write the cost of being parsed twice. It searches only for the names that
  * begin like one of the body's strings. */
 static bool mentions_any(struct span body, const struct shape *s)
@@ -73,6 +83,8 @@ static bool mentions_any(struct span body, const struct shape *s)
     for (size_t i = 0; i + 2 < body.len; i++)
         if (body.data[i] == '"' && body.data[i + 1] >= 'a')
             begun |= bit_of(body.data + i + 1);
+    if (!(begun & field_bits[s - shapes]))
+        return false;
     for (struct span rest = span_text(s->fields); rest.len;) {
         struct span name = span_cut(&rest, ' ');
         if (begun & bit_of(name.data) && memmem(body.data, body.len, name.data, name.len))
