@@ -113,6 +113,8 @@ class Table(unittest.TestCase):
             eventually(lambda: not api.Range(stored, timeout=PATIENCE).kvs)
         eventually(lambda: prefix(ap, "typo/")["writable"])
         ap.cli("put", "typo/b", "2")
+        self.assertIn("regions that get a copy: eu\n",
+                      us.cli(*"region share typo/ home --force --dry-run".split()))
         replace = "region share typo/ replicated us eu --force".split()
         for command in replace, [*replace, "--dry-run"]:
             self.assertIn("ap would delete its copy before eu has one", us.cli(*command, status=1))

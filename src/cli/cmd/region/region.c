@@ -252,53 +252,61 @@ static int run_in_all_regions(const struct options *o, struct arena *arena)
     return status;
 }
 
-/* Appends to `out` the regions that replicate the key prefix now, but will no longer do so after
- * `region share --force`. */
-static void list_dropped_regions(const struct options *o, struct buf *out)
+/* Appends to `out` the regions that `region share --force` changes most: with a list of regions,
+ * those that lose the shared prefix; without a list, those that gain it. */
+static void list_changed_regions(const struct options *o, const json_t *status, struct buf *out)
 {
-    struct buf path;
-    const json_t *rule, *region;
+    const json_t *rule, *region, *holder, *holders = NULL;
     size_t i, k;
-    if (!option_flag(o, "force") || o->n_args == 3)
-        return;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/regions");
-    json_t *status = door_try(o, "GET", &path, SPAN_NONE);
-    buf_text(out, status ? "" : " those that are not named");
     json_array_foreach(json_object_get(status, "prefixes"), i, rule)
     {
-        if (strcmp(jsonr_get_string(rule, "prefix"), o->args[1]) != 0)
-            continue;
-        json_array_foreach(json_object_get(rule, "regions"), k, region)
-        {
-            bool stays = false;
-            for (int arg = 3; arg < o->n_args; arg++)
-                stays = stays || span_is(jsonr_string_to_span(region), o->args[arg]);
-            if (!stays)
-                buf_format(out, " %.*s", SPAN_ARG(jsonr_string_to_span(region)));
-        }
+        if (strcmp(jsonr_get_string(rule, "prefix"), o->args[1]) == 0)
+            holders = json_object_get(rule, "regions");
     }
-    json_decref(status);
-    buf_close(&path);
+    json_array_foreach(json_object_get(status, "regions"), i, region)
+    {
+        const char *name = jsonr_get_string(region, "name");
+        bool has = false, named = false;
+        json_array_foreach(holders, k, holder)
+        {
+            has = has || span_is(jsonr_string_to_span(holder), name);
+        }
+        for (int arg = 3; arg < o->n_args; arg++)
+            named = named || strcmp(name, o->args[arg]) == 0;
+        if (holders && (o->n_args > 3 ? has && !named : !has))
+            buf_format(out, " %s", name);
+    }
 }
 
-static bool deletes_copies(const struct options *o)
+/* Neither change can be undone: a copy is deleted, or data leaves the regions that it was kept in.
+ * `--force` allows both, and may have been given for the policy alone. */
+static bool deletes_or_spreads_copies(const struct options *o)
 {
-    struct buf names;
+    struct buf path, names;
+    if (!option_flag(o, "force"))
+        return false;
+    buf_open(&path, &cli_heap);
     buf_open(&names, &cli_heap);
-    list_dropped_regions(o, &names);
-    bool deletes = names.len > 0;
-    if (deletes && dry_run_is_active())
-        dry_run_add_detail("regions that delete their copy:%.*s", SPAN_ARG(buf_all(&names)));
+    buf_text(&path, "/v1/regions");
+    json_t *status = door_try(o, "GET", &path, SPAN_NONE);
+    if (!status)
+        buf_text(&names, o->n_args > 3 ? " those that are not named" : " all that have none");
+    list_changed_regions(o, status, &names);
+    bool changes = names.len > 0;
+    if (changes && dry_run_is_active())
+        dry_run_add_detail("regions that %s copy:%.*s", o->n_args > 3 ? "delete their" : "get a",
+                           SPAN_ARG(buf_all(&names)));
+    json_decref(status);
     buf_close(&names);
-    return deletes;
+    buf_close(&path);
+    return changes;
 }
 
 static int run_share(const struct options *o, struct arena *arena)
 {
     cli_warn_if_name_contains_asterisk(o->args[1]);
     if (dry_run_is_active())
-        deletes_copies(o);
+        deletes_or_spreads_copies(o);
     return request_run(o, arena);
 }
 
@@ -362,8 +370,8 @@ static const struct cli_option opt_drain_force = {
 };
 static const struct cli_option opt_share_force = {
     "force", OPTION_FLAG,
-    .text = "allow changing a shared prefix's policy or removing regions from it; removed regions "
-            "delete their copies"
+    .text = "allow changing a shared prefix's policy, extending it to all regions, or removing "
+            "regions from it; removed regions delete their copies"
 };
 static const struct cli_option opt_reason = {
     "reason", OPTION_TEXT, "expelled|moved|local|revoked|repair|concurrent",
@@ -417,7 +425,7 @@ static const struct cli_verb region_verbs[] = {
       .text = "share a prefix with all regions or the listed regions; repeat the command to change "
               "the list",
       .options = { &opt_webhook, &opt_share_force }, .would = "share prefix $1 with the policy $2",
-      .destroys_if = deletes_copies },
+      .destroys_if = deletes_or_spreads_copies },
     { "unshare PREFIX", VERB_WRITES, .method = "POST", .path = "/v1/regions:unshare",
       .body = "{prefix=$1}", .print = print_done, .patient = true,
       .text = "stop sharing a prefix; each region keeps its copy as local keys",
