@@ -171,8 +171,9 @@ class SyncKubernetes(unittest.TestCase):
             endpoint_slice("stats", "c", [pod], ports=ports, labels={"confman/port": "metrics"}),
             endpoint_slice("typo", "d", [pod], labels={"confman/port": "htp"}),
             endpoint_slice("bare", "e", ["0.0.0.0", "10.0.0.3"], ports=None))
-        self.expect("shop-bare", "10.0.0.3")
         rest = self.node.rest
+        self.sync.wait(lambda: "confman-sync" in rest.get("services"), "the last registration")
+        self.assertEqual(hosts(rest, "shop-bare"), ["10.0.0.3"])
         web, = rest.get("services/shop-web")
         self.assertEqual((web["port"], web["zone"], web["tags"]), (80, "z1", ["sync-east"]))
         self.assertEqual(web["metadata"], {
