@@ -9,7 +9,7 @@ import urllib.request
 from lib import oidc
 from lib.cluster import Cluster
 from lib.issuer import Issuer
-from lib.node import wait_until
+from lib.node import confman_only, wait_until
 from lib.projects import FLAG, ProjectTest, Team, add_user
 from lib.seal import sealed_node
 from lib.vault_servers import Client, Confman
@@ -174,6 +174,7 @@ def test_logins_through_sso_and_vault():
         assert not any(x in json.dumps(rows) for x in (token, role["secret_id"], "mistyped"))
 
 
+@confman_only
 def test_a_search_of_one_member_says_so():
     with Cluster(3, args=["--audit-log", "/dev/stdout"]) as cluster:
         one, two, _ = cluster.members.values()
@@ -184,6 +185,7 @@ def test_a_search_of_one_member_says_so():
         assert json.loads(whole.stdout)["object"] == "k" and not whole.stderr
 
 
+@confman_only
 def test_a_stalled_socket_as_stdout_hangs_nothing():
     node, (ours, theirs) = sealed_node(args=["--audit-log", "/dev/stdout"]), socket.socketpair()
     theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
@@ -199,6 +201,7 @@ def test_a_stalled_socket_as_stdout_hangs_nothing():
             node.close()
 
 
+@confman_only
 def test_secrets_wait_for_syslog():
     node = sealed_node()
     path = os.path.join(node.folder, "syslog")

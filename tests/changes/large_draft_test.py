@@ -3,7 +3,7 @@ import json
 import unittest
 
 from lib.cluster import Cluster
-from lib.node import Node, wait_until
+from lib.node import Node, confman_only, wait_until
 from lib.pipelined import pipelined
 from lib.projects import ProjectTest, Team, enable_auth
 
@@ -102,6 +102,7 @@ class LargeDraftTest(ProjectTest):
         self.assertIn("blocked", self.root.get("drafts/%d" % draft["id"])["approvals"])
 
 
+@confman_only
 class ServersTest(unittest.TestCase):
     def test_a_forged_batch_writes_only_what_was_approved(self):
         node, real = self.enterContext(Node()), dict(a="1", b="2")

@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 
-from lib.node import Node
+from lib.node import Node, confman_only
 from lib.seal import sealed_node
 from lib.verbs import Fixture, verbs
 
@@ -155,6 +155,7 @@ def test_a_pipe_gets_the_whole_values_of_a_promotion(cli):
     assert "x" * 80 in cli.output("promote --from source --to default")
 
 
+@confman_only
 def test_a_terminal_names_a_mistake():
     with Node() as node:
         for line, text in (
@@ -173,6 +174,7 @@ def test_a_terminal_names_a_mistake():
         assert "does not exist yet" not in node.cli.on_terminal("config", "get", "a", "-e", "mesh")
 
 
+@confman_only
 def test_a_new_server_guides_a_beginner():
     with Node(args=["--log-level", "info"]) as node:
         assert "--seal-key-file seal.key" in node.log_tail()

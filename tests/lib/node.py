@@ -148,8 +148,17 @@ class Node(NodeClients):
         try:
             wait_until(self.ready, READY_SECONDS, "the server is ready")
         except AssertionError as e:
+            self.skip_if_etcd_lacks_option()
             raise AssertionError("%s\n%s" % (e, self.log_tail())) from None
         return self
+
+    def skip_if_etcd_lacks_option(self):
+        """A test that needs one of confman's own options does not apply to etcd in its place."""
+        if self.kind == target() == "etcd":
+            with open(self.log_path, encoding="utf-8", errors="replace") as log:
+                for line in log:
+                    if line.startswith("flag provided but not defined"):
+                        raise unittest.SkipTest("etcd: " + line.strip())
 
     def ready(self):
         if self.process.poll() is not None:

@@ -6,7 +6,7 @@ import shlex
 import subprocess
 import tempfile
 
-from lib.node import Node, confman_bin, free_port
+from lib.node import Node, confman_bin, confman_only, free_port
 from lib.projects import ProjectTest, Team, add_user
 
 
@@ -275,6 +275,7 @@ class ShortNames(CliTest):
                                        project=""), "2\n")
 
 
+@confman_only
 def test_a_key_selects_its_project_without_authentication():
     with Node() as node:
         node.cli.must("project", "create", "shop")
