@@ -13,7 +13,7 @@ from lib.recording import STABLE_ROWS, TEXT_ROWS, Recording, differences
 from lib.regions import Federation
 from lib.release import RELEASES
 from lib.route_client import SECONDS, Client
-from lib.route_setup import REFUSAL_FORMATS
+from lib.route_setup import MOUNTS, REFUSAL_FORMATS
 from lib.seal import sealed_node
 from lib.web import curl
 
@@ -34,6 +34,7 @@ INTENDED = [
      "A grant no longer covers confman/log/ENVIRONMENT/, which could be another environment's."),
     (r"propertySources\[\d\]\.name: .* -> 'confman:", "Sources are named as in Spring's server."),
     (r"sys/unseal \w+ header\.x-confman-age-ms", "Unsealing is not a read."),
+    (r"sys/plugins/catalog root body\$\.data\.(secret|detailed)", "The database engine is new."),
     (r"login/.*mount_type: 'userpass' -> ''", "As in Vault, a login has no mount type."),
     (r"TaggedAddresses: {} -> missing", "As in Consul, the field is omitted when empty."),
     (r"^consul \w+ /v1/agent/.* read status: (404|500) -> 403",
@@ -72,7 +73,7 @@ class ReleasedRoutes(Recording):
         with mock.patch.dict(os.environ, CONFMAN_BIN=binary), node, \
                 mock.patch.dict(REFUSAL_FORMATS, ofrep=""), \
                 contextlib.closing(Client(node, {})) as self.client:
-            self.populate()
+            self.populate(mounts=[path for path in MOUNTS if path != "mounts/database"])
             for one in TEXT_ROWS + released_rows():
                 self.record_row(one)
                 self.record_store()

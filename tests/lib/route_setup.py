@@ -50,7 +50,10 @@ def create_users(client):
                         for name, role in accounts.items()})
 
 
-def create_resources(client):
+MOUNTS = ("mounts/kv", "mounts/database", "auth/jwt", "auth/kubernetes")
+
+
+def create_resources(client, mounts=MOUNTS):
     for path, body in (("roles/some", {}), ("environments/prod", {}), ("schemas/s", {}),
                        ("guards/g", {}), ("service-accounts/ci", dict(roles=[]))):
         client.root("PUT", "/v1/" + path, body)
@@ -73,7 +76,7 @@ def create_resources(client):
     client.root("POST", "/v1/import?format=json&environment=many",     # large enough for a batch
                 {"k%d" % i: HIDDEN for i in range(121)})
     client.root("POST", "/v1/mesh/init", {})
-    for path in ("mounts/kv", "mounts/database", "auth/jwt", "auth/kubernetes"):
+    for path in mounts:
         client.root("POST", "/v1/sys/" + path, dict(type=path.split("/")[1]), "vault")
 
 

@@ -71,10 +71,11 @@ class Drills:
             wait_until(lambda: len(self.keys()) == len(others) + 2, SECONDS, "old ones are deleted")
             self.assertEqual(node.rest.metric("confman_backups_failed_total"), 0)
         self.assertLessEqual(set(others), set(self.keys()))
-        self.assertGreater(json.loads(confman("snapshot", "list", url, "--json"))["backups"]
-                           [len(others)]["size_bytes"], 20 << 20)
+        own = json.loads(confman("snapshot", "list", url, "--json"))["backups"][len(others)]
+        self.assertGreater(own["size_bytes"], 20 << 20)
         restored = Node()
-        confman("snapshot", "restore", url, "--seal-key", str(key), "--data-dir", restored.data)
+        confman("snapshot", "restore", own["url"], "--seal-key", str(key),
+                "--data-dir", restored.data)
         with restored:
             self.assertEqual(raw_get(restored, "19"), value)
 
