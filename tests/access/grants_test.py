@@ -248,7 +248,7 @@ NEEDS = {
         kv/ legacy-environments maintenance/ mesh/issuer mesh/revoked/ namespace/ outside/
         override/ probes propose/ publish/ put/ query/ schema/ secret/ services/ session-node/""",
     ("key", "root"): """
-        policy/ project/ region-failover revoked/""",
+        migrated policy/ project/ region-failover revoked/""",
     ("all", "all"): """
         batch/ catalog/ conflict/ draft-due/ draft/ kv-lock/ mesh/seen/ revocation/ seal
         service/ session/ transit/""",

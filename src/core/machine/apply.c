@@ -475,6 +475,15 @@ bool machine_is_legacy(const struct machine *m, int64_t revision)
     return revision > 0 && (is_at_legacy_level(m) || revision <= m->legacy_revision);
 }
 
+bool machine_supports(const struct machine *m, enum machine_feature feature)
+{
+    if (m->level < MACHINE_LEVEL_0_5)
+        return false;
+    bool has_only_new_data = m->first_level >= MACHINE_LEVEL_0_5 && !m->has_joined;
+    return feature == FEATURE_0_5 || has_only_new_data ||
+           kv_get(m->kv, keys_prefix(KEYS_MIGRATED), 0);
+}
+
 static enum err apply_level(struct apply *a)
 {
     struct machine *m = a->machine;
@@ -482,7 +491,8 @@ static enum err apply_level(struct apply *a)
         m->legacy_revision = kv_revision(m->kv);
         limit_mark_legacy(m->limit);
     }
-    m->began_at_0_4 |= m->level == MACHINE_LEVEL_FIRST && a->request->level >= MACHINE_LEVEL_0_4;
+    if (m->level == MACHINE_LEVEL_FIRST && a->request->level >= MACHINE_LEVEL_0_4)
+        m->first_level = a->request->level;
     if (m->level < a->request->level)
         m->level = a->request->level;
     if (m->level >= MACHINE_LEVEL_0_4 && !m->usage_since_ms)
@@ -564,7 +574,7 @@ static enum err apply_region(struct apply *a)
         begin(a);
     if (joined) {
         revoke_vault_tokens(a);
-        a->machine->began_at_0_4 = false;
+        a->machine->has_joined = true;
     }
     if (replaced)
         put_rejoin_key(a);

@@ -33,7 +33,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 32
+#define MACHINE_LEVEL 33
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -121,6 +121,7 @@ enum {
 
     MACHINE_LEVEL_0_2 = 9,  /* the cluster version of release 0.2 */
     MACHINE_LEVEL_0_4 = 32, /* every command, rule and format that came after release 0.3 */
+    MACHINE_LEVEL_0_5 = 33, /* the same after release 0.4; see machine_supports */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
@@ -146,8 +147,10 @@ struct machine {
     /* The store's revision when the cluster version rose from that of release 0.1 or 0.2 straight
      * to MACHINE_LEVEL_0_4 or above, or 0 if it never did. See machine_is_legacy. */
     int64_t legacy_revision;
-    /* True if the cluster has never run an earlier release, and has not joined other regions. */
-    bool began_at_0_4;
+    /* The version at which the cluster began. It is 0 if that was before MACHINE_LEVEL_0_4, and can
+     * be 0 for a cluster that joined other regions at that version. */
+    uint8_t first_level;
+    bool has_joined;    /* it has joined other regions, whose shared data may be older */
     uint8_t level;      /* in force */
     uint32_t digest;    /* rolling over all commands applied and what they answered, and members */
     struct buf members; /* machine_members_now */
@@ -166,6 +169,17 @@ struct machine {
  * created then keeps the rules of those releases where 0.3 changed them. A cluster that has run 0.3
  * has no such objects, because its users may rely on the rules of 0.3. */
 bool machine_is_legacy(const struct machine *m, int64_t revision);
+
+/* What a cluster gains during a rolling upgrade from release 0.4. */
+enum machine_feature {
+    /* Every member knows the commands and records of release 0.5. Without it, a request that needs
+     * one is refused with ERR_LEVEL. */
+    FEATURE_0_5,
+    /* In addition, the home region has recorded what old objects must keep (node/migration). A
+     * refusal that would cut running traffic without that record begins only now. */
+    FEATURE_MIGRATED,
+};
+bool machine_supports(const struct machine *m, enum machine_feature feature);
 
 /* ---- requests: what any door can ask ---- */
 
@@ -488,6 +502,7 @@ struct reply {
             size_t n;
             uint64_t id; /* MEMBER_...: whom it was about */
             uint64_t cluster, self, leader, term, last_index, commit_index, applied_index, level;
+            bool migrated; /* FEATURE_MIGRATED */
         } members;
         struct {
             bool enabled;

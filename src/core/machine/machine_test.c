@@ -534,7 +534,7 @@ TEST(machine_level_only_rises)
     save_all(&b, &all, ends, 9);
     uint8_t *level = &all.data[ends[0] - 10];
     struct span head = span_of(all.data, ends[0]);
-    EXPECT(all.data[1] == 11 && *level == MACHINE_LEVEL && machine_load_check(head) == ERR_OK);
+    EXPECT(all.data[1] == 12 && *level == MACHINE_LEVEL && machine_load_check(head) == ERR_OK);
     *level = MACHINE_LEVEL + 1;
     EXPECT(machine_load_check(head) == ERR_FORMAT);
     *level = MACHINE_LEVEL_FIRST;

@@ -23,8 +23,9 @@
 #include "core/machine/shared.h"
 
 enum {
-    FORMAT = 11, /* the head has the legacy revision */
+    FORMAT = 12, /* the head has the cluster's first version */
     /* Written as long as the level in force may be older than what came after them. */
+    FORMAT_WITHOUT_FIRST = 11, /* the head has the legacy revision */
     FORMAT_WITHOUT_LEGACY = 10, /* there is a journal */
     FORMAT_WITHOUT_JOURNAL = 9, /* the store's records tell when keys came to be */
     FORMAT_WITHOUT_BIRTHS = 8,
@@ -78,7 +79,8 @@ static struct buf *begin_piece(struct machine_save *s, enum piece_kind kind)
 
 static uint32_t format_at(uint8_t level)
 {
-    return level >= MACHINE_LEVEL_0_4       ? FORMAT
+    return level >= MACHINE_LEVEL_0_5       ? FORMAT
+           : level >= MACHINE_LEVEL_0_4     ? FORMAT_WITHOUT_FIRST
            : level >= MACHINE_LEVEL_JOURNAL ? FORMAT_WITHOUT_LEGACY
            : level >= MACHINE_LEVEL_BIRTHS  ? FORMAT_WITHOUT_JOURNAL
            : level >= MACHINE_LEVEL_KEEPS   ? FORMAT_WITHOUT_BIRTHS
@@ -107,8 +109,12 @@ struct machine_save *machine_save_open(struct machine *m, struct alloc *alloc)
         buf_u8(head, m->level);
     if (m->level >= MACHINE_LEVEL_0_4)
         buf_u64(head, (uint64_t)m->legacy_revision);
-    if (m->began_at_0_4)
+    if (m->level >= MACHINE_LEVEL_0_5) {
+        buf_u8(head, m->first_level);
+        buf_u8(head, m->has_joined);
+    } else if (m->first_level && !m->has_joined) {
         buf_u8(head, 1);
+    }
     lease_save(m->lease, begin_piece(s, PIECE_LEASES));
     buf_span(begin_piece(s, PIECE_MEMBERS), machine_members_now(m));
     auth_save(m->auth, begin_piece(s, PIECE_AUTH));
@@ -189,8 +195,15 @@ static enum err load_head(struct machine *m, struct span *s)
     if (l->format > FORMAT_WITHOUT_LEGACY && (!span_u64(s, &legacy) || legacy > revision))
         return ERR_CORRUPT;
     m->legacy_revision = (int64_t)legacy;
-    m->began_at_0_4 = l->format > FORMAT_WITHOUT_LEGACY && span_equal(*s, SPAN("\1"));
-    *s = span_from(*s, m->began_at_0_4);
+    uint8_t joined = 0;
+    if (l->format > FORMAT_WITHOUT_FIRST) {
+        if (!span_u8(s, &m->first_level) || !span_u8(s, &joined) || joined > 1)
+            return ERR_CORRUPT;
+    } else if (l->format == FORMAT_WITHOUT_FIRST && span_equal(*s, SPAN("\1"))) {
+        m->first_level = MACHINE_LEVEL_0_4;
+        *s = span_from(*s, 1);
+    }
+    m->has_joined = joined;
     return m->level > MACHINE_LEVEL ? ERR_FORMAT : ERR_OK;
 }
 

@@ -149,6 +149,14 @@ void subsystems_tick(struct node *n)
             n->subsystems.table[i]->tick(n);
 }
 
+const struct subsystem *subsystems_migrate(struct node *n, struct txn *t)
+{
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->migrate && n->subsystems.table[i]->migrate(n, t))
+            return n->subsystems.table[i];
+    return NULL;
+}
+
 void subsystems_tick_during_shutdown(struct node *n)
 {
     for (size_t i = 0; i < n->subsystems.n; i++)

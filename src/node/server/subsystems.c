@@ -29,6 +29,7 @@
 #include "node/identity/identity.h"
 #include "node/replication/replication.h"
 #include "node/mesh/mesh.h"
+#include "node/migration/migration.h"
 #include "node/provider/provider.h"
 #include "node/replica/flush.h"
 #include "node/replica/replica.h"
@@ -96,6 +97,7 @@ static const struct subsystem server_subsystem = { .name = "server",
 static const struct subsystem *const subsystems[] = {
     &replica_subsystem,
     &config_subsystem,
+    &migration_subsystem,
     &schedule_subsystem,
     &audit_subsystem,
     &batches_subsystem,

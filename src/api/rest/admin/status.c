@@ -125,6 +125,7 @@ void rest_build_cluster_response(const struct rest_call *call, const struct kv *
     jsonw_put_number(w, "commit_index", (int64_t)reply->members.commit_index);
     jsonw_put_number(w, "applied_index", (int64_t)reply->members.applied_index);
     jsonw_put_number(w, "level", (int64_t)reply->members.level);
+    jsonw_put_bool(w, "migrated", reply->members.migrated);
     jsonw_put_array(w, "members");
     for (size_t i = 0; i < reply->members.n; i++)
         member_write(w, reply, &reply->members.items[i]);

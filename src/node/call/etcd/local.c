@@ -145,6 +145,7 @@ static void members_of(const struct call *call, struct reply *reply)
     reply->members.commit_index = replica_commit_index(n);
     reply->members.applied_index = n->machine.applied_index;
     reply->members.level = n->machine.level;
+    reply->members.migrated = machine_supports(&n->machine, FEATURE_MIGRATED);
 }
 
 void call_answer_locally(struct call *call, const struct request *r)

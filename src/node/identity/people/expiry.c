@@ -20,7 +20,7 @@ static int64_t ttl_ms(const struct node *n)
 {
     if (n->params.oidc_role_ttl >= 0)
         return n->params.oidc_role_ttl * 1000;
-    return n->machine.began_at_0_4 || kv_get(n->machine.kv, SPAN(ON_BY_DEFAULT), 0) ? DEFAULT_TTL_MS
+    return (n->machine.first_level && !n->machine.has_joined) || kv_get(n->machine.kv, SPAN(ON_BY_DEFAULT), 0) ? DEFAULT_TTL_MS
                                                                                     : 0;
 }
 
@@ -165,7 +165,7 @@ void oidc_expire_roles(struct node *n)
         n->machine.level < MACHINE_LEVEL_0_4 || !cluster_can_serve_reads(n) ||
         !replica_is_home_region_leader(n) || !replica_clock_is_trusted(n))
         return;
-    if (n->machine.began_at_0_4 && regions_current_table(n->machine.regions) &&
+    if (n->machine.first_level && !n->machine.has_joined && regions_current_table(n->machine.regions) &&
         !kv_get(n->machine.kv, SPAN(ON_BY_DEFAULT), 0))
         write_key(n, SPAN(ON_BY_DEFAULT), "on");
     struct auth_names users;
