@@ -780,6 +780,14 @@ struct draft {
     const struct jdoc *marks;
     const struct jdoc *changes, *base;
     const struct jdoc *earlier_authors; /* the authors of its earlier edits; may be NULL */
+    const struct jdoc *key_holders;     /* see draft_key_holders; may be NULL */
+    struct draft_rollback {
+        bool happened;   /* The draft was rejected because its rollout was rolled back. */
+        int64_t rollout; /* 0 if release 0.4 recorded the rollback */
+        /* The user who aborted the rollout, or the gate that failed. Otherwise only `why` says what
+         * happened. */
+        struct span by, gate;
+    } rollback;
     enum draft_state state;
     int64_t at_ms;    /* scheduled publication time */
     bool forced, now; /* the options force=true and now=true, if it was scheduled with them */

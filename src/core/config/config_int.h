@@ -352,7 +352,7 @@ enum err draft_authorize_publish(const struct change_set *c) MUST_CHECK;
  * name. */
 const char *draft_explain_publish_denial(const struct change_set *c, struct arena *arena);
 /* Checks that as_user (empty for the caller) may review the changes. For every key, that needs
- * either the "approve" permission, or both put and delete. */
+ * the verb "approve" or "write". */
 enum err draft_authorize_review_of_all_keys(const struct change_set *c,
                                             struct span as_user) MUST_CHECK;
 /* Checks that the caller may review the draft. Either of these is enough:
