@@ -151,6 +151,7 @@ struct machine {
      * be 0 for a cluster that joined other regions at that version. */
     uint8_t first_level;
     bool has_joined;    /* it has joined other regions, whose shared data may be older */
+    bool was_imported;  /* it began with the data of an etcd cluster */
     uint8_t level;      /* in force */
     uint32_t digest;    /* rolling over all commands applied and what they answered, and members */
     struct buf members; /* machine_members_now */
@@ -654,3 +655,6 @@ bool machine_piece_store(struct span piece, struct span *records);
  * follows from what it has, leases get their keys. Keys whose lease is not there get one that lasts
  * LEASE_TTL_MAX_S; *granted counts them. ERR_CORRUPT. */
 enum err machine_import_end(struct machine *m, uint64_t *granted) MUST_CHECK;
+/* Prepares a loaded backup for becoming a new cluster's state, so that a compaction keeps the
+ * history of its configs, and old objects are migrated. */
+void machine_prepare_restore(struct machine *m);

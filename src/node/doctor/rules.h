@@ -63,6 +63,7 @@ struct doctor_member {
     struct peer_facts facts;
     struct peer_tls_fault tls_fault;
     bool bad_seal_file;
+    bool dir_copied;    /* its data directory was copied or moved, and not confirmed */
     bool backups_leave; /* its scheduled backups go to another machine */
     struct peer_backup_fault
         backup_fault; /* `why` is empty if unknown, or hidden from the caller */

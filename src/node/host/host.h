@@ -213,6 +213,8 @@ struct states {
     struct enroll *enroll;
     /* True if building the service catalog was postponed until the members' addresses are known. */
     bool catalog_awaits_members;
+    /* True if this member is sealed, and another one may not be (node/doctor/facts.c). */
+    bool defers_to_unsealed;
     bool stopping;
     bool again; /* the next loop iteration must run without waiting */
     /* Output was sent, so streams that wait for space in a send queue may continue. */
