@@ -90,6 +90,18 @@ def make_certificate(folder):
     return cert, key
 
 
+def override(command: list[str], args: list[str]) -> list[str]:
+    """Appends the arguments. Of an option that is then repeated, only the last stays, because
+    the server refuses two values."""
+    groups: list[list[str]] = [[]]
+    for word in map(str, command + args):
+        if word.startswith("--"):
+            groups.append([])
+        groups[-1].append(word)
+    last = {group[0].split("=")[0]: group for group in groups[1:]}
+    return groups[0] + [word for group in last.values() for word in group]
+
+
 class Node(NodeClients):
     shows_certificate = False   # to a server that requires one, when asking whether it is ready
 
@@ -124,7 +136,7 @@ class Node(NodeClients):
                        "--listen", self.endpoint, "--log-level", "warn"]
         if self.cert:
             command += ["--cert-file", self.cert, "--key-file", self.key]
-        return command + self.args
+        return override(command, self.args)
 
     def give_spare(self):
         """A server without a data directory fills two segments with zeros: its first and a spare.
