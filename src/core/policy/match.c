@@ -214,10 +214,18 @@ void policy_find_matching_rules(struct policy_match *m, json_t *policy)
     }
 }
 
+const char *policy_deny_pattern(json_t *policy, size_t i)
+{
+    json_t *rule = json_array_get(policy, i);
+    const char *pattern = json_string_value(json_array_get(rule, 0));
+    bool denies = json_integer_value(json_array_get(rule, 2)) & POLICY_DENY;
+    return denies ? pattern + (pattern[0] == '/') : NULL;
+}
+
 bool policy_has_deny(json_t *policy)
 {
     for (size_t i = 0; i < json_array_size(policy); i++)
-        if (json_integer_value(json_array_get(json_array_get(policy, i), 2)) & POLICY_DENY)
+        if (policy_deny_pattern(policy, i))
             return true;
     return false;
 }

@@ -60,6 +60,8 @@ struct policy_match {
 };
 void policy_find_matching_rules(struct policy_match *m, json_t *policy);
 bool policy_has_deny(json_t *policy); /* policy may be NULL */
+/* Returns the path pattern of the policy's rule number `i` if that is a "deny", or else NULL. */
+const char *policy_deny_pattern(json_t *policy, size_t i);
 /* True if the most specific matching pattern, which decides access, has no wildcard. */
 bool policy_best_match_has_no_wildcard(const struct policy_match *m);
 /* True if the matched rules allow a request with these parameters. */

@@ -261,6 +261,12 @@ struct span secret_settings_key(struct span name_space, struct arena *arena)
     return span_of(p, sizeof(SECRET_SETTINGS) - 1 + name_space.len);
 }
 
+bool secret_key_affects_denies(struct span key)
+{
+    return span_starts(key, SPAN("confman/policy/")) || span_starts(key, SPAN("confman/mount/")) ||
+           span_starts(key, SPAN("confman/vault/deleted-policy/"));
+}
+
 /* ---- changes ---- */
 
 enum err secret_check(const struct secret *s, const struct secret_settings *all,
@@ -271,10 +277,22 @@ enum err secret_check(const struct secret *s, const struct secret_settings *all,
     return s->check_required || all->check_required ? ERR_SECRET_VERSION : ERR_OK;
 }
 
+int64_t secret_versions_kept(const struct secret *s, const struct secret_settings *all)
+{
+    int64_t larger = s->versions_max > all->versions_max ? s->versions_max : all->versions_max;
+    return larger ? larger : SECRET_VERSIONS_DEFAULT;
+}
+
+int64_t secret_lifetime_ms(const struct secret *s, const struct secret_settings *all)
+{
+    int64_t own = s->delete_after_ms, shared = all->delete_after_ms;
+    return !own || (shared && shared < own) ? shared : own;
+}
+
 int64_t secret_deleted_then(const struct secret *s, const struct secret_settings *all,
                             int64_t now_ms)
 {
-    int64_t after = s->delete_after_ms ? s->delete_after_ms : all->delete_after_ms;
+    int64_t after = secret_lifetime_ms(s, all);
     return after ? now_ms + after : 0;
 }
 
@@ -317,13 +335,12 @@ int64_t secret_next_number(const struct secret *s, int64_t era, int64_t writes)
 enum err secret_add(struct secret *s, const struct secret_settings *all,
                     const struct secret_version *v)
 {
-    int64_t own = s->versions_max ? s->versions_max : all->versions_max;
-    size_t keep = (size_t)(own ? own : SECRET_VERSIONS_DEFAULT);
-    bool more = s->vault_retention && (size_t)all->versions_max > keep;
+    size_t kept = (size_t)secret_versions_kept(s, all);
+    size_t own = s->versions_max ? (size_t)s->versions_max : kept;
     CHECK(v->number > s->current);
-    drop_oldest(s, (more ? (size_t)all->versions_max : keep) - 1);
+    drop_oldest(s, kept - 1);
     /* Versions beyond the secret's own maximum give way, rather than make the write fail. */
-    while (s->n >= keep && sealed_bytes(s) + v->sealed.len > SECRET_RECORD_MAX)
+    while (s->n >= own && sealed_bytes(s) + v->sealed.len > SECRET_RECORD_MAX)
         drop_oldest(s, s->n - 1);
     if (sealed_bytes(s) + v->sealed.len > SECRET_RECORD_MAX)
         return ERR_SECRET_FULL;
@@ -364,8 +381,6 @@ static void configure(struct secret *s, const struct secret_ask *a)
         s->delete_after_ms = a->delete_after_ms;
     if (a->custom.data)
         s->custom = a->custom;
-    if (a->versions_max > 0 && !s->vault_retention)
-        drop_oldest(s, (size_t)s->versions_max);
 }
 
 void secret_change(struct secret *s, const struct secret_ask *a, int64_t now_ms)

@@ -70,15 +70,12 @@ struct secret_version {
 struct secret {
     int64_t current; /* newest number given; 0: none yet */
     int64_t created_ms, updated_ms;
-    int64_t versions_max;    /* 0: the namespace's, or SECRET_VERSIONS_DEFAULT */
+    int64_t versions_max;    /* 0: not set; see secret_versions_kept */
     bool check_required;     /* a write must say which version it takes the place of */
-    int64_t delete_after_ms; /* a new version is deleted after this long; 0: the namespace's */
+    int64_t delete_after_ms; /* 0: not set; see secret_lifetime_ms */
     struct span custom;      /* what its users say of it: a JSON object of texts; "": nothing */
     struct secret_version versions[SECRET_VERSIONS_MAX]; /* oldest first */
     size_t n;
-    /* Not stored. As in Vault, the larger of its own and the namespace's versions_max applies,
-     * and only a new version removes old ones. */
-    bool vault_retention;
 };
 
 void secret_write(const struct secret *s, struct buf *out);
@@ -92,7 +89,7 @@ bool secret_has_same_settings(const struct secret *a, const struct secret *b);
 /* ---- what holds for all secrets of a namespace: "confman/namespace/<namespace>" ---- */
 
 struct secret_settings {
-    int64_t versions_max;    /* of secrets that say nothing; so below */
+    int64_t versions_max;    /* 0: not set */
     int64_t delete_after_ms; /* 0: never */
     bool check_required;
     bool reason_required; /* whoever reads a secret says why */
@@ -199,7 +196,9 @@ struct secret_ask {
     int64_t version;              /* GET: 0 is the newest */
     bool has_check;
     bool unversioned; /* PUT: earlier versions are dropped, as in Vault's KV version 1 */
-    int64_t check;    /* PUT: the newest version must be this; 0: there is none */
+    /* With has_check. PUT: the newest version must be this, and 0 means that there is none.
+     * CONFIGURE: the secret's updated_ms. SETTINGS_PUT: the version of the settings. */
+    int64_t check;
     int64_t numbers[SECRET_VERSIONS_MAX]; /* DELETE (none: the newest), UNDELETE, DESTROY */
     size_t n_numbers;
     struct span data;   /* PUT: the JSON object, clear; PATCH: the patch */
@@ -215,8 +214,23 @@ struct secret_ask {
     bool renew;                /* INIT */
     bool to_file, to_kms;      /* MIGRATE; else to the transit */
     bool recovery_key;         /* MIGRATE to a transit server or KMS: return the new seal key */
-    bool reset; /* UNSEAL: forget shares that came before. data: the share, as text */
+    bool reset;        /* UNSEAL: forget shares that came before. data: the share, as text */
+    struct span proof; /* UNSEAL: the result of cipher_prove for the seal key, in hexadecimal */
+    bool by_root;      /* UNSEAL: Vault's API has authenticated the caller as root */
 };
+
+/* One use of secrets, which a "deny" in a Vault policy can forbid. */
+struct secret_access {
+    enum secret_verb verb; /* SECRET_LIST is for a folder, whose key ends with a slash. */
+    struct span key;       /* the store key of a secret, of a namespace's settings or of the seal */
+    /* If true, the use is any use of `key`, or of the keys up to range_end, whatever the verb. */
+    bool raw;
+    struct span range_end;
+};
+/* True if a write of this store key can change what a "deny" forbids: it is a policy, a deleted
+ * policy or a mount. */
+bool secret_key_affects_denies(struct span key);
+
 /* Returns the request that reads a secret for a reference in a config. */
 static inline struct secret_ask secret_ask_for_reference(struct span name_space, struct span path)
 {
@@ -232,7 +246,9 @@ struct secret_answer {
     const struct secret *secret;            /* all but STATUS, LIST, ROTATE, REMOVE */
     const struct secret_version *version;   /* GET, PUT */
     struct span data;                       /* GET, SUBKEYS: clear; EXPORT */
-    const struct secret_settings *settings; /* SETTINGS_... */
+    const struct secret_settings *settings; /* of the secret's namespace */
+    int64_t settings_version;
+    bool written; /* The request has changed something. */
     int64_t now_ms;
     const struct span *names; /* LIST: those with more below them end with "/" */
     size_t n_names;
@@ -272,6 +288,10 @@ int64_t secret_next_number(const struct secret *s, int64_t era, int64_t writes);
  * than SECRET_RECORD_MAX. */
 enum err secret_add(struct secret *s, const struct secret_settings *all,
                     const struct secret_version *v) MUST_CHECK;
+/* As in Vault, the larger number of versions and the shorter lifetime apply, if both the secret and
+ * its namespace have such a setting. A lifetime of 0 has no end. */
+int64_t secret_versions_kept(const struct secret *s, const struct secret_settings *all);
+int64_t secret_lifetime_ms(const struct secret *s, const struct secret_settings *all);
 /* When a version that is put now is deleted by itself; 0: never. */
 int64_t secret_deleted_then(const struct secret *s, const struct secret_settings *all,
                             int64_t now_ms);

@@ -101,6 +101,16 @@ void cipher_id(const uint8_t key[CIPHER_KEY], uint8_t id[CIPHER_ID])
     cipher_wipe(digest, sizeof(digest));
 }
 
+void cipher_prove(const uint8_t key[CIPHER_KEY], uint8_t proof[CIPHER_HASH])
+{
+    static const char label[] = "confman unseal";
+    uint8_t input[sizeof(label) - 1 + CIPHER_KEY];
+    memcpy(input, label, sizeof(label) - 1);
+    memcpy(input + sizeof(label) - 1, key, CIPHER_KEY);
+    cipher_hash(span_of(input, sizeof(input)), proof);
+    cipher_wipe(input, sizeof(input));
+}
+
 /* ---- the key of a file ---- */
 
 enum { FILE_MAX = 128, HEX = 2 * CIPHER_KEY, BASE64 = (CIPHER_KEY + 2) / 3 * 4 };

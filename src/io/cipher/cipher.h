@@ -24,6 +24,8 @@ enum { CIPHER_HASH = 32 };
 void cipher_hash(struct span data, uint8_t out[CIPHER_HASH]); /* SHA-256 */
 /* What tells keys apart, and tells nothing of them. */
 void cipher_id(const uint8_t key[CIPHER_KEY], uint8_t id[CIPHER_ID]);
+/* Shows that the caller has the key, without revealing it: SHA-256("confman unseal" + key). */
+void cipher_prove(const uint8_t key[CIPHER_KEY], uint8_t proof[CIPHER_HASH]);
 void cipher_wipe(void *data, size_t len); /* the compiler does not leave it out */
 
 /* The key in a file: its 32 bytes, or those as 64 hexadecimal digits or as base64, and a newline.

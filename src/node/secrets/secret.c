@@ -575,23 +575,11 @@ static void rotate(struct call *call, struct secret_work *w)
         fail_request(w, e);
 }
 
-static bool was_imported(struct node *n, const struct secret_ask *a)
-{
-    struct buf mark;
-    buf_open(&mark, &n->alloc);
-    buf_format(&mark, SECRETS_IMPORT_MARK, arena_text(&n->turn, a->name_space),
-               arena_text(&n->turn, a->path));
-    bool found = secrets_store_get(n, buf_all(&mark)) != NULL;
-    buf_close(&mark);
-    return found;
-}
-
 /* Executes a request on a single secret, whose record has been read into w. */
 static void execute_on_secret(struct call *call, struct secret_work *w)
 {
     const struct secret_ask *a = call->rest->secret;
     bool gets = a->verb == SECRET_GET || a->verb == SECRET_SUBKEYS;
-    w->secret.vault_retention = !gets && (w->responder || was_imported(call->node, a));
     struct secret_answer known = { .secret = &w->secret, .version = secret_find(&w->secret, 0) };
     bool deleted = known.version && !is_readable(call->node, known.version);
     bool creates = !w->mod_revision && (a->verb == SECRET_PUT || a->verb == SECRET_CONFIGURE);

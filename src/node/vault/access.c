@@ -3,7 +3,7 @@
  * A token carries a list of names: the policies it was given, or the roles of its user. Each name
  * grants the ACL policy of that name and the key permissions of the role of that name. If the
  * best-matching policy rule is a "deny", the request is rejected. Otherwise either a policy or a
- * role can allow it.
+ * role can allow it. deny.c applies a user's "deny" rules to the other APIs.
  *
  * A "deny" that applies to one of the token's creators also applies to the token (creators.c). A
  * deleted policy grants nothing, but still restricts the tokens that list it (policy.c). The same
@@ -19,7 +19,7 @@
 
 static const struct auth *auth_of(const struct vault_work *w)
 {
-    return w->node->machine.auth;
+    return w->auth ? w->auth : w->node->machine.auth;
 }
 
 bool vault_token_has_root_access(struct vault_work *w, const struct bearer_token *t)
@@ -224,6 +224,15 @@ bool vault_authenticate(struct vault_work *w)
         return vault_deny(w, ERR_REGION_DISTRUST);
     w->has_use_limit = t->uses != 0;
     return true;
+}
+
+bool vault_sender_is_root(struct vault_work *w)
+{
+    bool is_root = cluster_can_serve_reads(w->node) && authenticate(w) == ERR_OK &&
+                   !w->caller.token.uses && vault_token_has_root_access(w, &w->caller.token);
+    if (is_root && w->caller.key.len)
+        vault_set_caller(w, &w->caller.token);
+    return is_root;
 }
 
 /* Consumes one use of a token that has a use limit. The new count is committed before the request's
@@ -432,11 +441,20 @@ static unsigned common_capabilities(const struct vault_match *m)
     return common;
 }
 
+const struct vault_match *vault_find_deny(struct vault_work *w, const struct bearer_token *t,
+                                          const char *path, bool folder)
+{
+    const struct vault_match *m = match_policies(w, t, path, folder);
+    while (m && m->rule.capabilities != POLICY_DENY)
+        m = m->next;
+    return m;
+}
+
 static bool creator_is_denied(struct vault_work *w, const struct vault_creator *creators,
                               const char *path, bool folder)
 {
     for (const struct vault_creator *c = creators; c; c = c->next)
-        if (common_capabilities(match_policies(w, &c->token, path, folder)) == POLICY_DENY)
+        if (vault_find_deny(w, &c->token, path, folder))
             return true;
     return false;
 }

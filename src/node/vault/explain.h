@@ -4,6 +4,7 @@
 #include "core/bearer/bearer.h"
 
 struct node;
+struct secret_access;
 
 /* Answers a `confman auth can-i` query about a Vault path. If is_user is set, the query is about a
  * confman user. Otherwise its user field must have the form "accessor:ID", "approle:NAME" or
@@ -23,3 +24,7 @@ bool vault_preview_login(struct node *n, struct span name, struct arena *arena,
                          struct bearer_token *out);
 bool vault_preview_userpass(struct node *n, struct span user, struct arena *arena,
                             struct bearer_token *out);
+/* True if a "deny" forbids the access to a user of `auth`. Only then does it set *out. */
+bool vault_explain_deny(struct node *n, const struct auth *auth, struct span user,
+                        const struct secret_access *access, struct arena *arena,
+                        struct can_i_result *out);

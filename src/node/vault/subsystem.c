@@ -29,6 +29,7 @@ static bool open(struct node *n)
                                           lane == VAULT_LANE_CONVERT ? 1 : VAULT_LANE_THREADS);
     buf_open(&s->swept, &n->alloc);
     arena_open_small(&s->mounts_arena, &n->alloc);
+    arena_open_small(&s->denies.arena, &n->alloc);
     map_open(&s->role_ids, &n->alloc);
     s->role_ids_seed = loop_random();
     vault_leases_open(n);
@@ -55,6 +56,7 @@ static void close_state(struct node *n)
     json_decref(s->key_sets);
     buf_close(&s->swept);
     arena_close(&s->mounts_arena);
+    arena_close(&s->denies.arena);
     map_close(&s->role_ids);
     token_counts_close(&s->tokens);
     mem_free(&n->alloc, s, sizeof(*s));
@@ -69,6 +71,7 @@ static void forget_role_ids(struct node *n)
 
 static void changed(struct node *n, const struct machine_done *d)
 {
+    bool affects_denies = false;
     token_counts_apply_changes(&n->state.vault->tokens, d->own, d->n_own);
     for (size_t i = 0; i < d->n_own; i++) {
         struct span key = kv_key(d->own[i].now);
@@ -77,12 +80,17 @@ static void changed(struct node *n, const struct machine_done *d)
             n->state.vault->mounts_valid = false;
         if (span_starts(key, SPAN(BEARER_ROLES)) || span_starts(key, SPAN(VAULT_RECORDS "data/")))
             forget_role_ids(n);
+        affects_denies |= secret_key_affects_denies(key);
+    }
+    if (affects_denies) {
+        n->state.vault->denies.valid = false;
+        subsystems_recheck_permissions(n);
     }
 }
 
 static void forget_caches(struct node *n)
 {
-    n->state.vault->mounts_valid = false;
+    n->state.vault->mounts_valid = n->state.vault->denies.valid = false;
     forget_role_ids(n);
 }
 

@@ -18,6 +18,7 @@ struct call;
 struct bearer_token;
 struct http_request;
 struct node;
+struct secret_access;
 struct subsystem;
 
 extern const struct subsystem vault_subsystem; /* must be listed after secrets_subsystem */
@@ -25,9 +26,11 @@ extern const struct subsystem vault_subsystem; /* must be listed after secrets_s
 /* Handles a Vault request on the native listener, where every route requires authentication. */
 void vault_handle_native_request(struct call *call, const struct http_request *r);
 
-/* True if the token's user has or once had a role whose Vault policy contains a "deny" rule. A
- * policy that cannot be parsed counts as containing one. `t` must be a token that gets its
- * permissions from its user's roles. */
+/* True if a "deny" in the policy of one of the user's roles forbids the access. */
+bool vault_denies_access(struct node *n, struct span user, const struct secret_access *access);
+/* True if the token's user has lost a role whose Vault policy contains a "deny" rule. That rule
+ * still binds the token, and only Vault's API enforces it. A policy that cannot be parsed counts as
+ * containing one. `t` must be a token that gets its permissions from its user's roles. */
 bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t);
 /* Adds the user's present roles to t->user_roles. Returns true if the token has changed. */
 bool vault_token_record_roles(struct node *n, struct bearer_token *t, struct arena *arena);

@@ -58,6 +58,16 @@ enum vault_lane {
 /* Maximum threads per pool; a thread starts when the others are busy. */
 enum { VAULT_LANE_THREADS = 4 };
 
+/* The store keys on which the "deny" rules of the last checked user can have an effect (deny.c). */
+struct deny_cache {
+    struct arena arena;
+    bool valid;
+    struct span user;
+    int64_t revision;
+    uint64_t auth_revision;
+    const struct key_prefix *prefixes;
+};
+
 struct vault_state {
     struct token_counts tokens;
     struct vault_sql *running; /* the database jobs of requests */
@@ -68,6 +78,7 @@ struct vault_state {
     bool mounts_valid;
     struct map role_ids; /* hashes of the scanned AppRole mounts and of their role IDs */
     uint64_t role_ids_seed;
+    struct deny_cache denies;
     /* The remaining fields are set up by the first call of vault_state. */
     json_t *records, *policies; /* parse caches, keyed by source text */
     size_t cached_bytes;
@@ -100,6 +111,7 @@ struct vault_work {
     struct span rate_key;
     struct call *call;
     struct node *node;
+    const struct auth *auth; /* the users and roles of a hypothetical request, or NULL */
     struct arena *arena;
     struct vault_request request;
     struct rest_call rest;
@@ -286,6 +298,8 @@ const char *vault_mount_store_key_prefix(struct vault_work *w, const struct vaul
 /* ---- access.c: authentication, and authorization by policies and roles ---- */
 
 bool vault_authenticate(struct vault_work *w);
+/* For a route that needs no token: true if the request has one of root's all the same. */
+bool vault_sender_is_root(struct vault_work *w);
 /* Counts the request against the token's num_uses, once. Returns false if that needs a write, after
  * which the request runs again. */
 bool vault_consume_token_use(struct vault_work *w);
@@ -306,6 +320,9 @@ struct vault_match {
     struct vault_match *next;
 };
 const struct vault_match *vault_match_request_to_policies(struct vault_work *w);
+/* Returns the "deny" rule that decides about the path for this token, or NULL. */
+const struct vault_match *vault_find_deny(struct vault_work *w, const struct bearer_token *t,
+                                          const char *path, bool folder);
 /* True if the rule grants what the request needs, and allows its parameters and wrapping. */
 bool vault_policy_rule_allows_request(struct vault_work *w, const struct policy_match *rule,
                                       json_t *given);
@@ -444,6 +461,8 @@ void vault_expire_secret_ids(struct node *n);
 /* Call this on a complete transaction that deletes all secret IDs below `prefix`. If it is too
  * large to replicate, it is replaced by a deletion of secret IDs, and the handler runs again. */
 bool vault_delete_many_secret_ids(struct vault_work *w, const char *prefix);
+/* Keeps a later import from bringing back the contents of a mount that is being disabled. */
+void vault_record_disabled_mount(struct vault_work *w, const struct vault_mount *m);
 /* True if the store key is the prefix of all secrets of a project. */
 bool vault_is_project_root(struct vault_work *w, const char *key);
 /* Passes the request to node/secrets, which executes it. */
