@@ -153,9 +153,6 @@ static void walk_account(struct walk *w, struct span value)
         if (keeps(w, siphash(kind, span_of(k->hash, ACCOUNT_HASH), SPAN_NONE)))
             a.keys[kept++] = *k;
     }
-    /* The tokens of a revoked key end even if another key has taken them over. */
-    for (size_t i = 0; kept < a.n && i < kept; i++)
-        a.keys[i].inherits_ms = 0;
     a.n = kept;
     account_write(&a, &w->out);
 }
