@@ -202,6 +202,7 @@ void peer_encode(const struct peer_frame *f, uint8_t version, struct buf *out)
 uint8_t peer_since(enum peer_type type)
 {
     return peer_is_greeting(type)    ? 1 /* said in that one, by whoever knows it */
+           : type >= PEER_AUDIT_ASK  ? 33
            : type >= PEER_USAGE_ASK  ? 32
            : type > PEER_TURN_END    ? 25
            : type >= PEER_TOKEN_USED ? 23
