@@ -182,7 +182,7 @@ class Recipes(unittest.TestCase):
         write(self.one, "server", PROGRAM, 0o700)
         bash(self.one, "mkdir -p var/cache/app mnt/keys; confman secret put app/db password=kept\n"
              "confman config set app/password '${secret:secret/app/db#password}'")
-        for word in "--port 80", "--follow-secrets", "--cache-key-file":
+        for word in "--port 80", "--spread", "--cache-key-file":
             self.follow("configs/run", word)
         self.follow("configs/run", "--cache-key-file", {".*urandom.*": "rm started"},
                     CONFMAN_ENDPOINT="127.0.0.1:1", CONFMAN_TIMEOUT="100ms")
