@@ -19,6 +19,7 @@ struct node;
 struct origin;
 struct reply;
 struct request;
+struct secret_access;
 struct secret_ask;
 struct watch_stream;
 
@@ -75,6 +76,7 @@ struct hooks {
     const struct http_api *apis;            /* tried in order; ends with an empty entry */
     const struct regional_hooks *regions;
 
+    bool (*vault_denies)(struct node *n, struct span user, const struct secret_access *access);
     bool (*vault_token_has_deny)(struct node *n, const struct bearer_token *t);
     bool (*vault_record_user_roles)(struct node *n, struct bearer_token *t, struct arena *arena);
     enum err (*secret_lend)(struct call *call, const struct secret_ask *request, struct span *data);

@@ -144,6 +144,7 @@ static const struct hooks hooks = {
     .rest = server_rest_handlers,
     .apis = server_http_apis,
     .audit_write = audit_log_internal_write,
+    .vault_denies = vault_denies_access,
     .vault_token_has_deny = vault_token_has_deny_rule,
     .vault_record_user_roles = vault_token_record_roles,
     .secret_lend = secrets_read_for_reference,
