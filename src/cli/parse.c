@@ -35,7 +35,8 @@ static const struct cli_option globals[] = {
     { "password-file", OPTION_TEXT, "FILE",
       .text = "read the password of --user from this file; - is standard input "
               "(CONFMAN_PASSWORD_FILE)" },
-    { "token", OPTION_TEXT, "TOKEN", .text = "a token to authenticate with (CONFMAN_TOKEN)" },
+    { "token", OPTION_TEXT, "TOKEN",
+      .text = "a token to authenticate with (CONFMAN_TOKEN, or in the file CONFMAN_TOKEN_FILE)" },
     { "session", OPTION_TEXT, "FILE",
       .text = "session token file, to read your own writes in any region (CONFMAN_SESSION)" },
     { "consistency", OPTION_TEXT, "LEVEL",
