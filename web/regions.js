@@ -218,8 +218,7 @@ const changePrefix = (p, names) => {
     submit: async () => {
       if (String((await currentRule(p.prefix))?.regions) !== String(p.regions))
         throw new Error("Somebody changed its regions meanwhile. Cancel, and open it again.");
-      // An empty list would mean all regions.
-      const force = chosen.size > 0 && [...p.regions].some((x) => !chosen.has(x));
+      const force = [...p.regions].some((x) => !chosen.has(x));
       return call("POST", `/v1/regions:share?force=${force}`, {
         prefix: p.prefix,
         policy: p.policy,
@@ -661,7 +660,7 @@ const changeFailoverMode = (f) => {
   const mode = select(
     "",
     ["manual", "automatic", "unfenced"],
-    f.mode === "unset" ? "manual" : f.mode,
+    f.mode,
   );
   const seconds = input(String(f.seconds || 60), { type: "number", min: 3 });
   return dialog({

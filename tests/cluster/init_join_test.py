@@ -373,12 +373,12 @@ class OneMember(unittest.TestCase):
         self.assertEqual(restored.read("tls/ca.pem"), first.read("tls/ca.pem"))
         self.site.machine("second").join(restored.start().token())
 
-    def test_a_restore_says_what_etcds_format_lacks(self):
+    def test_a_backup_in_etcds_format_is_restored(self):
         first, restored = self.first, self.site.machine("from-etcd")
-        first.root("snapshot", "save", "partial", "--etcd")
-        done = restored.run("init", *restored.options(), "--restore", first.path("../partial"),
+        first.root("snapshot", "save", "whole", "--etcd")
+        done = restored.run("init", *restored.options(), "--restore", first.path("../whole"),
                             "--seal-key", first.path("seal.key"))
-        self.assertEqual(done.stderr.count("lacks the types of configs"), 1, done.stderr)
+        self.assertNotIn("warning", done.stderr)
 
 
 @confman_only

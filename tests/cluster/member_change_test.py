@@ -161,7 +161,8 @@ class CancelChangeTest(unittest.TestCase):
         wait_until(lambda: b"\nleader: 0\n" in curl(leader.url + "/health/ready").body, 30,
                    "the leader has stepped down")
         self.assertIn("reaches 1 of 3", leader.cli.run("doctor", "--user", ROOT).stdout)
-        for words in ("seal", "status"), ("snapshot", "save", leader.folder + "/backup"):
+        for words in ("seal", "status"), ("snapshot", "save", leader.folder + "/backup",
+                                          "--consistency", "serializable"):
             self.assertEqual(leader.cli.run(*words, "--user", "root:wrong").returncode, 1)
             done = leader.cli.run(*words, "--user", ROOT)
             self.assertEqual(done.returncode, 0, done.stderr)

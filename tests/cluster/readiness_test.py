@@ -66,7 +66,8 @@ def test_commands_exit_with_3_at_a_member_without_data(tmp_path: Path) -> None:
     with closing(cluster):
         member = cluster.members[1].start()
         wait_until(lambda: connects(member.port), SECONDS, "the member listens")
-        for args in ("service", "list"), ("snapshot", "save", str(tmp_path / "backup")):
+        for args in ("service", "list"), ("snapshot", "save", str(tmp_path / "backup"),
+                                          "--consistency", "serializable"):
             done = subprocess.run([confman_bin(), *args, "--endpoint", member.endpoint],
                                   capture_output=True, timeout=SECONDS, check=False)
             assert done.returncode == 3, done.stderr

@@ -1,5 +1,6 @@
 """Takes and restores backups with the command line."""
 import os
+import shutil
 import subprocess
 
 from lib.node import confman_bin
@@ -40,3 +41,9 @@ def save(node, name, *options):
     path = os.path.join(node.folder, name)
     ask(node, "snapshot", "save", path, *options)
     return path
+
+
+def copy_disk(data: str, image: str) -> str:
+    """Copies a data directory like a snapshot of its disk, which is later put back in its place.
+    The server cannot tell that from the original."""
+    return shutil.copytree(data, image, ignore=shutil.ignore_patterns("location"))

@@ -15,7 +15,7 @@ import urllib.request
 import grpc
 
 from lib.etcd_api import Api, pb
-from lib.node import Node, confman_bin, free_port, target, wait_until
+from lib.node import Node, confman_bin, free_port, target, override, wait_until
 from lib.proxy import Proxy
 
 READY_SECONDS = 60
@@ -60,7 +60,7 @@ class ConfmanKind:
             command += ["--join", m.joins]
         else:
             command += ["--initial-cluster", ",".join("%s=%s" % p for p in m.first_members)]
-        return command + m.args
+        return override(command, m.args)
 
 
 KINDS = {"etcd": EtcdKind, "confman": ConfmanKind}

@@ -77,7 +77,7 @@ def test_the_setting_waits_for_the_upgrade_of_all_regions() -> None:
         eventually(lambda: all(r["health"] != "down" for r in eu.get("regions")["regions"]))
         for words in ["failover-mode", "manual"], ["mark", "us", "shard"]:
             assert "us is below cluster version 32" in eu.cli("region", *words, status=1)
-        assert failover(us) == failover(eu) == dict(mode="unset", fencing=False, shards=[])
+        assert failover(us) == failover(eu) == dict(mode="unfenced", fencing=False, shards=[])
 
 
 @pytest.mark.check
@@ -127,14 +127,23 @@ def test_a_shard_gives_no_majority() -> None:
         assert writes(us)
 
 
-def test_regions_without_the_setting_are_unfenced_and_get_advice() -> None:
-    advice = "A home region that is cut off keeps writing"
-    with Federation(eu=1, us=1, ap=1) as f:
-        eu, us, _ = f.join()
+def test_the_migration_records_that_old_regions_are_unfenced() -> None:
+    advice, key = "A home region that is cut off keeps writing", b"confman/region-failover"
+    with Federation(["--hold-level", "32"], eu=1, us=1, ap=1) as f:
+        eu, us, ap = f.join()
         assert advice not in findings(us)   # it was chosen
-        with contextlib.closing(eu.door.api()) as api:
-            api.DeleteRange(pb.DeleteRangeRequest(key=b"confman/region-failover"), timeout=PATIENCE)
-        eventually(lambda: failover(us) == dict(mode="unset", fencing=False, shards=[]))
+        eu.cli("region", "share", "p/", "replicated", "eu", "us")
+        assert "name the prefix's regions" in ap.cli("region", "share", "p/", "home", "--force",
+                                                     status=1)
+        eu.door.etcd.delete(key)    # as in regions that release 0.3 set up
+        for region in us, ap, eu:
+            assert failover(region) == dict(mode="unfenced", fencing=False, shards=[])
+            region.door.stop()
+            region.door.args += ["--hold-level", "0"]
+            region.door.start().wait_ready()
+        eventually(lambda: us.get("cluster")["migrated"])
+        f.settle()
+        assert us.door.etcd.get(key) == b"unfenced 0" and not failover(us)["fencing"]
         assert findings(us)[advice]["severity"] == "advice"
         us.cli(*findings(us)[advice]["action"].split("run: confman ")[1].split())
         assert failover(us)["fencing"] and advice not in findings(us)
@@ -146,6 +155,7 @@ def test_regions_without_the_setting_are_unfenced_and_get_advice() -> None:
                              (["mark", "mars", "shard"], "region")):
             assert cause in us.cli("region", *words, status=1)
         us.cli("region", "failover-mode", "unfenced", "--dry-run")
+        eu.door.etcd.delete(key)
         assert failover(eu) == dict(mode="manual", fencing=True, shards=[])
 
 

@@ -5,7 +5,6 @@
 import contextlib
 import glob
 import os
-import shutil
 import struct
 import subprocess
 import threading
@@ -17,6 +16,7 @@ import dns.message
 import dns.query
 import pytest
 
+from lib.backups import copy_disk
 from lib.cluster import TOKEN, Member, free_port
 from lib.etcd_api import pb
 from lib.node import confman_bin, make_certificate
@@ -408,7 +408,7 @@ class Alarms(Regions):
     def test_a_fork_lasts_until_all_regions_can_be_reached(self):
         eu, us, ap = self.regions(eu=1, us=1, ap=1)
         eu.door.stop()
-        shutil.copytree(eu.door.data, eu.door.data + ".old")
+        copy_disk(eu.door.data, eu.door.data + ".old")
         start(eu.door)
         put(eu, "old")
         self.equal()
@@ -598,7 +598,7 @@ class Origins(Regions):
         eu, us = self.regions(eu=1, us=1)
         put(eu, "common")
         eu.door.stop()
-        shutil.copytree(eu.door.data, eu.door.data + ".old")
+        copy_disk(eu.door.data, eu.door.data + ".old")
         start(eu.door)
         for i in range(10):
             put(eu, "old%d" % i)
@@ -621,7 +621,7 @@ class Origins(Regions):
         put(eu, "k")
         self.equal()
         us.door.stop()
-        shutil.copytree(us.door.data, us.door.data + ".old")
+        copy_disk(us.door.data, us.door.data + ".old")
         start(us.door)
         eu.do("DELETE", "keys/r/k")
         self.equal()

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from lib.backups import copy_disk
 from lib.etcd_api import pb
 from lib.issuer import Issuer
 from lib.node import wait_until
@@ -214,7 +215,7 @@ class Fork(unittest.TestCase):
         f.settle()
         eu.door.stop()
         ap.door.stop()
-        shutil.copytree(ap.door.data, ap.door.data + ".old")
+        copy_disk(ap.door.data, ap.door.data + ".old")
         start(ap)
         ap.do("PUT", "keys/r/k", "lost")
         us.sees("r/k", "lost")

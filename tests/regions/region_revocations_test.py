@@ -2,11 +2,11 @@
 import base64
 import contextlib
 import os
-import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from lib.backups import copy_disk
 from lib.etcd_api import pb
 from lib.region_secrets import TEXT, Readable, decrypts, encrypt, put, reads, transit, vault
 from lib.regions import PATIENCE, Federation, eventually, request
@@ -528,7 +528,7 @@ class Revocations(Readable):
     def take_image(self):
         self.all.settle()
         self.eu.door.stop()
-        shutil.copytree(self.eu.door.data, self.all.folder + "/image")
+        copy_disk(self.eu.door.data, self.all.folder + "/image")
         self.eu.door.start().wait_ready(PATIENCE)
 
     def start_from_image(self):

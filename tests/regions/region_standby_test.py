@@ -2,13 +2,13 @@
 import contextlib
 import itertools
 import os
-import shutil
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from lib.backups import copy_disk
 from lib.region_secrets import TEXT, decrypts, encrypt, transit, vault
 from lib.regions import PATIENCE, Federation, eventually, request
 
@@ -257,7 +257,7 @@ class Standby(unittest.TestCase):
         f = self.enterContext(Federation(eu=1, us=1))
         eu, us = f.join()
         eu.door.stop()
-        shutil.copytree(eu.door.data, eu.door.data + ".old")
+        copy_disk(eu.door.data, eu.door.data + ".old")
         eu.door.start().wait_ready(PATIENCE)
         eventually(lambda: eu.ask("PUT", "config/k", dict(value=1)).status < 300)
         f.settle()

@@ -95,6 +95,24 @@ class Table(unittest.TestCase):
         for conflict in us.get("conflicts?prefix=lost/")["items"]:
             us.cli("region", "discard", conflict["id"])
 
+    def test_what_a_change_of_a_prefix_omits_stays(self) -> None:
+        eu, us, ap = self.eu, self.us, self.ap
+
+        def rule() -> tuple[str, list[str]]:
+            self.all.settle()
+            eventually(lambda: prefix(us, "people/")["writable"] or prefix(eu, "people/")["writable"])
+            return prefix(eu, "people/")["policy"], prefix(eu, "people/")["regions"]
+        eu.cli("region", "share", "people/", "replicated", "eu", "us")
+        eu.cli("put", "people/ann", "Oslo")
+        for region, policy in (eu, "home"), (ap, "replicated"):
+            rule()
+            region.cli("region", "share", "people/", policy, "--force")
+            assert rule() == (policy, ["eu", "us"])
+        self.assertEqual(ap.ask("GET", "keys/people/ann").status, 421)
+        eu.do("POST", "regions:share?force=true", dict(prefix="people/", regions=["*"]))
+        assert rule() == ("replicated", ["eu", "us", "ap"])
+        ap.sees("people/ann", "Oslo")
+
     def test_a_prefix_is_corrected(self):
         eu, us, ap = self.eu, self.us, self.ap
         eu.cli("region", "share", "typo/", "replicated")
@@ -114,7 +132,7 @@ class Table(unittest.TestCase):
         eventually(lambda: prefix(ap, "typo/")["writable"])
         ap.cli("put", "typo/b", "2")
         self.assertIn("regions that get a copy: eu\n",
-                      us.cli(*"region share typo/ home --force --dry-run".split()))
+                      us.cli(*"region share typo/ home * --force --dry-run".split()))
         replace = "region share typo/ replicated us eu --force".split()
         for command in replace, [*replace, "--dry-run"]:
             self.assertIn("ap would delete its copy before eu has one", us.cli(*command, status=1))

@@ -2,13 +2,13 @@
 tests/sink/chaos.py kills real targets."""
 import json
 import os
-import shutil
 import threading
 import unittest
 from pathlib import Path
 
 import pytest
 
+from lib.backups import copy_disk
 from lib.node import Node, confman_only, free_port, make_certificate, wait_until
 from lib.sink_case import FLAG, MARKER, SinkCase, raw_put, values
 from lib.sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli,
@@ -191,7 +191,7 @@ class RedisTest(SinkCase):
         """The same revisions are written a second time, with other contents."""
         node, copy = self.node, self.node.folder + "/copy"
         node.stop()
-        shutil.copytree(node.data, copy)
+        copy_disk(node.data, copy)
         put(node.start(), "lost", 1)
         self.sync()
         node.stop()

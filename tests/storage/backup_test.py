@@ -216,19 +216,6 @@ class Verify(unittest.TestCase):
                 self.verify(DAMAGED, "cannot be decrypted: " + key, backup, "--seal-key-file",
                             self.node.key_file)
 
-    def test_etcds_format_says_what_it_lacks(self):
-        backup, data = self.node.folder + "/told.db", self.node.folder + "/told"
-        for words in (("snapshot", "save", backup, "--etcd", "--endpoint", self.node.endpoint),
-                      ("snapshot", "status", backup),
-                      ("snapshot", "restore", backup, "--data-dir", data, "--dry-run"),
-                      ("import", "etcd", "--from-snapshot", backup, "--data-dir", data,
-                       "--dry-run")):
-            done = attempt(*words)
-            self.assertEqual(done.returncode, 0, done)
-            self.assertIn("lacks the types of configs", done.stderr)
-        self.assertIn("lacks the types of configs", self.node.log_tail())
-        self.assertFalse(os.path.exists(data))
-
     def test_mesh_init_does_not_replace_a_ca_that_it_cannot_read(self):
         good = raw_get(self.node, "confman/mesh/root")
         self.addCleanup(raw_put, self.node, "confman/mesh/root", good)

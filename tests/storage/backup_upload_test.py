@@ -5,6 +5,7 @@ import os
 import pathlib
 import re
 import tempfile
+import time
 import unittest
 from unittest import mock
 
@@ -44,6 +45,16 @@ def await_failure(node, cause):
     """A slow attempt is overdue too, so this first waits for the cause."""
     wait_until(lambda: cause in node.log_tail(), SECONDS, cause)
     assert node.rest.metric(OVERDUE) == 1
+
+
+def flip(data: bytes, at: int) -> bytes:
+    return data[:at] + bytes([data[at] ^ 1]) + data[at + 1:]
+
+
+def dated(name: str, seconds: int) -> str:
+    """The name of the same cluster's backup so many seconds from now."""
+    return "%s-%s.snap" % (name.rsplit("-", 1)[0],
+                           time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(time.time() + seconds)))
 
 
 def findings(node):
@@ -117,7 +128,8 @@ class UploadTest(UploadCase):
                    str(self.top / "other.key"), "--endpoint", node.endpoint)
         self.fails(DAMAGED, "no scheduled backup", "snapshot", "status", URL + "none")
         self.fails(DAMAGED, "NoSuchKey", "snapshot", "status", URL + "none.snap")
-        self.fails(DAMAGED, "is not a backup", "snapshot", "status", listed[0]["url"])
+        self.fails(DAMAGED, "is not a backup", "snapshot", "status", listed[0]["url"],
+                   "--backup-unencrypted")
         self.fails(DAMAGED, "NoSuchBucket", "snapshot", "list", "s3://none")
         self.fails(DAMAGED, "SignatureDoesNotMatch", "snapshot", "list", URL + "?region=us-east-2")
 
@@ -149,12 +161,13 @@ class UploadTest(UploadCase):
         verify = ["snapshot", "verify", str(backup), "--seal-key", self.key]
         confman(*verify)
         whole, box = backup.read_bytes(), (256 << 10) + 28
-        head = 12 + int.from_bytes(whole[8:12], "little")
+        head = 28 + int.from_bytes(whole[8:12], "little")
         header, one, two, rest = (whole[:head], whole[head:head + box],
                                   whole[head + box:head + 2 * box], whole[head + 2 * box:])
         self.assertTrue(rest)
         for damaged in (header + one + two, header + two + one + rest, header, whole[:6],
-                        whole + b"\n", whole[:30] + bytes([whole[30] ^ 1]) + whole[31:]):
+                        whole + b"\n", flip(whole, 12), flip(whole, 20), flip(whole, 46),
+                        whole[:4] + b"\1" + whole[5:12] + whole[28:]):    # without its name
             backup.write_bytes(damaged)
             self.fails(DAMAGED, "is damaged or truncated", *verify)
 
@@ -186,7 +199,40 @@ class SlowUploadTest(UploadCase):
     def test_unencrypted_by_choice(self):
         with Node(args=["--backup-url", URL, "--backup-unencrypted"]) as node:
             wait_until(lambda: node.rest.metric(UPLOADS), SECONDS, "an upload")
-        self.fails(0, "is not encrypted", "snapshot", "status", URL)
+        restore = ("restore", "--data-dir", str(self.top / "data"))
+        for verb, *more in ("status",), ("verify",), restore:
+            self.fails(DAMAGED, "is not encrypted", "snapshot", verb, URL, *more)
+            confman("snapshot", verb, "--backup-unencrypted", URL, *more)
+
+    def test_uploads_on_request_push_no_backup_out(self) -> None:
+        with Node(args=self.args + ["--backup-keep", "2", "--backup-interval-s", "1h"]) as node:
+            first = wait_until(lambda: list(self.s3.objects), SECONDS, "an upload")[0]
+            young, old = dated(first, -6000), dated(first, -7300)
+            self.s3.objects.update({young: b"scheduled", old: b"scheduled"})
+            while len(set(self.s3.objects) - {young, old}) < 3:
+                ask(node, "snapshot", "upload")
+        self.assertEqual(set(self.s3.objects) & {first, young, old}, {first, young})
+
+    def test_a_renamed_backup_is_refused(self) -> None:
+        verify = ("snapshot", "verify", "--seal-key", self.key)
+        with Node(args=self.args + ["--hold-level", "32"]) as node:
+            undated = wait_until(lambda: list(self.s3.objects), SECONDS, "an upload")[0]
+            self.fails(0, "time cannot be verified", *verify, URL)
+            node.stop()
+            node.args = self.args + OFTEN
+            node.start()
+            await_fresh_upload(node)
+        genuine, newest = dict(self.s3.objects), dated(undated, 60)
+        self.assertEqual(attempt(*verify, URL).stderr.count("warning"), 0)
+        self.restored("s3://backups/" + undated, "--seal-key", self.key)
+        other = re.sub("-[0-9a-f]{16}-", "-0000000000000001-", undated)
+        for source, name, cause in ((max(genuine), newest, "was uploaded as"),
+                                    (undated, newest, "is older than its name says"),
+                                    (undated, other, "is from another cluster")):
+            self.s3.objects[name] = genuine[source]
+            self.fails(DAMAGED, cause, *verify, URL if name == newest else "s3://backups/" + name)
+        self.s3.objects[PREFIX + "archived.snap"] = genuine[max(genuine)]
+        confman(*verify, URL + "archived.snap")
 
     def test_a_cluster_that_starts_empty_again_leaves_the_old_backups(self):
         with Cluster(1, args=self.args + OFTEN + ["--backup-keep", "1"]) as cluster:

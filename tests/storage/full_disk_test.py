@@ -218,7 +218,7 @@ class FullDisks(unittest.TestCase):
         for endpoints, current in ((full.endpoint, False),
                                    (full.endpoint + "," + leader.endpoint, True)):
             done = run(endpoints, leader.folder, "snapshot", "save", leader.folder + "/backup",
-                       "--output", "json")
+                       "--output", "json", *(() if current else ("--consistency", "serializable")))
             self.assertEqual(done.returncode, 0, done.stderr)
             self.assertEqual(json.loads(done.stdout)["confirmed_current"], current)
             self.assertEqual("may lack acknowledged writes" in done.stderr, not current)

@@ -18,9 +18,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.check]
 
 @confman_only
 class Recovery(unittest.TestCase):
-    def grow(self, first, name, token=None):
+    def grow(self, first, name, token=None, options=()):
         new = first.site.machine(name)
-        new.join(token or first.token())
+        new.join(token or first.token(), *options)
         new.start()
         wait_until(lambda: first.voters() == sorted([first.name, name]), 60, name + " votes")
         self.assertIn("kept", new.root("secret", "get", "s").stdout)
@@ -228,7 +228,7 @@ class Recovery(unittest.TestCase):
         a, vault = site.machine("a"), "127.0.0.1:%d" % free_port()
         a.init("--set", "vault-listen=" + vault)
         a.start().root("secret", "put", "s", "k=kept")
-        b = self.grow(a, "b")
+        b = self.grow(a, "b", options=("--set", "vault-listen="))
         shares = a.json("seal", "migrate", "shamir", "--shares", 2, "--threshold", 2)["keys"]
         a.stop()    # writes a checkpoint with the new seal
         a.start().root("role", "add", "after-the-checkpoint")

@@ -142,7 +142,8 @@ class SnapshotTest(unittest.TestCase):
         """Who watches from a revision that the restored store does not reach is told to read anew:
         etcd's clients, and ours."""
         node = self.node()
-        for words in (("--bump-revision", "1000"), ("--mark-compacted",),
+        for words in (("--bump-revision", "1000", "--mark-compacted=false"),
+                      ("--bump-revision", "1000", "--bump-revision", "7"),
                       ("--bump-revision", "-1", "--mark-compacted"),
                       ("--bump-revision", "0", "--mark-compacted"),
                       ("--bump-revision", "1e3", "--mark-compacted")):

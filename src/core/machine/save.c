@@ -1,7 +1,8 @@
 /* A checkpoint is a row of pieces. A piece is one byte of kind, then (numbers little-endian):
  *
  *   1 HEAD     u32 format, u64 applied index, u64 its term, u32 digest, u64 revision,
- *              from format 7 on u8 level, from format 11 on u64 legacy revision     the first
+ *              from format 7 on u8 level, from format 11 on u64 legacy revision,
+ *              from format 12 on u8 first level, u8 enum origin                      the first
  *   2 LEASES   as lease_save; id and TTL alone before format 3                         the second
  *   5 MEMBERS  the membership's bytes; not in format 1                                 the third
  *   6 AUTH     as auth_save; not before format 4                                       the fourth
@@ -25,7 +26,7 @@
 enum {
     FORMAT = 12, /* the head has the cluster's first version */
     /* Written as long as the level in force may be older than what came after them. */
-    FORMAT_WITHOUT_FIRST = 11, /* the head has the legacy revision */
+    FORMAT_WITHOUT_FIRST = 11,  /* the head has the legacy revision */
     FORMAT_WITHOUT_LEGACY = 10, /* there is a journal */
     FORMAT_WITHOUT_JOURNAL = 9, /* the store's records tell when keys came to be */
     FORMAT_WITHOUT_BIRTHS = 8,
@@ -35,6 +36,9 @@ enum {
     FORMAT_WITHOUT_MEMBERS = 1,
     ATTACH_PAGE = 1000
 };
+/* Bits that say where a cluster's data came from. An import has no cluster version yet, so its head
+ * in format 6 ends with ORIGIN_IMPORTED. */
+enum origin { ORIGIN_JOINED = 1, ORIGIN_IMPORTED = 2 };
 enum piece_kind {
     PIECE_NONE,
     PIECE_HEAD,
@@ -111,9 +115,11 @@ struct machine_save *machine_save_open(struct machine *m, struct alloc *alloc)
         buf_u64(head, (uint64_t)m->legacy_revision);
     if (m->level >= MACHINE_LEVEL_0_5) {
         buf_u8(head, m->first_level);
-        buf_u8(head, m->has_joined);
+        buf_u8(head, (m->has_joined ? ORIGIN_JOINED : 0) | (m->was_imported ? ORIGIN_IMPORTED : 0));
     } else if (m->first_level && !m->has_joined) {
         buf_u8(head, 1);
+    } else if (m->level == MACHINE_LEVEL_FIRST && m->was_imported) {
+        buf_u8(head, ORIGIN_IMPORTED);
     }
     lease_save(m->lease, begin_piece(s, PIECE_LEASES));
     buf_span(begin_piece(s, PIECE_MEMBERS), machine_members_now(m));
@@ -174,6 +180,24 @@ void machine_save_close(struct machine_save *s)
 
 /* ---- loading ---- */
 
+static bool load_origin(struct machine *m, struct span *s)
+{
+    uint32_t format = m->loading.format;
+    uint8_t origin = 0;
+    if (format > FORMAT_WITHOUT_FIRST) {
+        if (!span_u8(s, &m->first_level) || !span_u8(s, &origin))
+            return false;
+    } else if (format == FORMAT_WITHOUT_FIRST && span_equal(*s, SPAN("\1"))) {
+        m->first_level = MACHINE_LEVEL_0_4;
+        *s = span_from(*s, 1);
+    } else if (format == FORMAT_WITHOUT_LEVEL && span_u8(s, &origin) && origin != ORIGIN_IMPORTED) {
+        return false;
+    }
+    m->has_joined = origin & ORIGIN_JOINED;
+    m->was_imported = origin & ORIGIN_IMPORTED;
+    return origin <= (ORIGIN_JOINED | ORIGIN_IMPORTED);
+}
+
 static enum err load_head(struct machine *m, struct span *s)
 {
     struct machine_loading *l = &m->loading;
@@ -195,15 +219,8 @@ static enum err load_head(struct machine *m, struct span *s)
     if (l->format > FORMAT_WITHOUT_LEGACY && (!span_u64(s, &legacy) || legacy > revision))
         return ERR_CORRUPT;
     m->legacy_revision = (int64_t)legacy;
-    uint8_t joined = 0;
-    if (l->format > FORMAT_WITHOUT_FIRST) {
-        if (!span_u8(s, &m->first_level) || !span_u8(s, &joined) || joined > 1)
-            return ERR_CORRUPT;
-    } else if (l->format == FORMAT_WITHOUT_FIRST && span_equal(*s, SPAN("\1"))) {
-        m->first_level = MACHINE_LEVEL_0_4;
-        *s = span_from(*s, 1);
-    }
-    m->has_joined = joined;
+    if (!load_origin(m, s))
+        return ERR_CORRUPT;
     return m->level > MACHINE_LEVEL ? ERR_FORMAT : ERR_OK;
 }
 
@@ -411,7 +428,18 @@ enum err machine_load_end(struct machine *m)
 enum err machine_import_end(struct machine *m, uint64_t *granted)
 {
     m->applied_index = m->applied_term = 1;
+    m->was_imported = true;
     *granted = 0;
     enum err err = kv_hash(m->kv, 0, &m->digest);
     return err ? err : attach(m, granted);
+}
+
+/* confman's keys without a cluster version come from a backup in etcd's format that release 0.4 or
+ * an earlier one wrote. They must not pass for the data of a new cluster. */
+void machine_prepare_restore(struct machine *m)
+{
+    if (m->level >= MACHINE_LEVEL_KEEPS || !kv_has_keys(m->kv, SPAN("confman/"), SPAN("confman0")))
+        return;
+    m->level = m->level == MACHINE_LEVEL_FIRST ? MACHINE_LEVEL_0_4 : MACHINE_LEVEL_KEEPS;
+    machine_level_begins(m);
 }

@@ -227,21 +227,36 @@ bool s3_list(struct s3 *s, const char *start, s3_visitor *visit, void *context)
 
 /* ---- reading ---- */
 
+static bool get_range(struct bucket *b, unsigned long long at, size_t len, struct fetch *f)
+{
+    *f = (struct fetch){ .url = object_url(b, NULL),
+                         .headers = { arena_format(&b->call.arena, "Range: bytes=%llu-%llu", at,
+                                                   at + len - 1) },
+                         .n_headers = 1,
+                         .timeout_ms = PART_TIMEOUT_MS };
+    return send_request(b, f);
+}
+
 bool s3_get(struct s3 *s, s3_consumer *consume, void *context)
 {
     struct bucket b;
     bool good = open_bucket(&b, s), more = true;
     for (unsigned long long at = 0; good && more; at += PART_BYTES) {
-        struct fetch f = { .url = object_url(&b, NULL),
-                           .headers = { arena_format(&b.call.arena, "Range: bytes=%llu-%llu", at,
-                                                     at + PART_BYTES - 1) },
-                           .n_headers = 1,
-                           .timeout_ms = PART_TIMEOUT_MS };
-        good = send_request(&b, &f) && consume(context, buf_all(&b.response));
+        struct fetch f;
+        good = get_range(&b, at, PART_BYTES, &f) && consume(context, buf_all(&b.response));
         more = f.status == 206 && b.response.len == PART_BYTES;
         good = good || f.status == 416; /* the object ended with the previous part */
     }
     return close_bucket(&b, s, good);
+}
+
+bool s3_get_start(struct s3 *s, size_t len, s3_consumer *consume, void *context)
+{
+    struct bucket b;
+    struct fetch f = { 0 };
+    bool good =
+        open_bucket(&b, s) && get_range(&b, 0, len, &f) && consume(context, buf_all(&b.response));
+    return close_bucket(&b, s, good || f.status == 416);
 }
 
 /* ---- writing ---- */

@@ -26,4 +26,6 @@ bool s3_list(struct s3 *s, const char *start, s3_visitor *visit, void *context);
 bool s3_put(struct s3 *s, const char *name, s3_producer *produce, void *context);
 /* Reads the object that the URL itself names. */
 bool s3_get(struct s3 *s, s3_consumer *consume, void *context);
+/* Reads at most the first `len` bytes of that object. */
+bool s3_get_start(struct s3 *s, size_t len, s3_consumer *consume, void *context);
 bool s3_delete(struct s3 *s, const char *name);

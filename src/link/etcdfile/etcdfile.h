@@ -4,6 +4,7 @@
  * of main, '_', 8 bytes of sub, big-endian, and 't' behind a deletion; its value is the message
  * mvccpb.KeyValue. "lease" has leasepb.Lease by id. "meta" has what is compacted (scheduled, and
  * finished) and the index of the newest entry that is in it. Users and roles stand in "auth...".
+ * A database that confman wrote also has the rest of its state, in a bucket of its own (state.c).
  *
  * Reading takes any bytes. Pure. */
 #pragma once
@@ -28,6 +29,7 @@ struct etcdfile_info {
     int64_t versions, leases;
     uint64_t leases_missing; /* that keys hang on and the database does not have */
     bool bumped; /* it has a mark of etcdutl's restore --bump-revision, which is no key's version */
+    uint64_t cluster; /* the confman cluster whose complete state was loaded, or 0 */
 };
 
 struct etcdfile {
@@ -45,6 +47,11 @@ struct etcdfile {
  * is nothing to close. */
 enum err etcdfile_open(struct etcdfile *f, struct span file, struct machine *m,
                        struct alloc *alloc) MUST_CHECK;
+/* Loads the complete state from a database that confman wrote, in place of etcdfile_load. Returns
+ * ERR_NOT_FOUND, and changes nothing, for any other database. ERR_CORRUPT means that the database
+ * has changed since, and ERR_FORMAT that a newer release wrote it. Then m must be reset, and the
+ * file opened again. */
+enum err etcdfile_load_state(struct etcdfile *f) MUST_CHECK;
 /* Loads about n versions. ERR_END: all is loaded, and m stands at index 1 of term 1. ERR_CORRUPT;
  * then m is good for machine_close alone. Keys whose lease is missing get one that lasts for ever
  * (LEASE_TTL_MAX_S): in etcd they live on too. */
@@ -64,6 +71,15 @@ void etcdfile_write_back(struct bbolt_writer *w, const struct machine *m, int64_
 struct span etcdfile_revision(const struct kv_record *v, uint8_t out[ETCDFILE_REVISION_MAX]);
 size_t etcdfile_value_size(struct span key, const struct kv_record *v);
 void etcdfile_value(struct span key, const struct kv_record *v, struct buf *out);
+
+/* The last bucket: the pieces of the checkpoint from which the database is made, numbered from 1.
+ * `versions` counts those in the bucket "key", and `has` says whether one is among them. A piece
+ * that cannot be parsed gives ERR_CORRUPT or ERR_FORMAT. */
+typedef bool etcdfile_has_version(void *context, int64_t revision, uint32_t sub);
+void etcdfile_write_state_begin(struct bbolt_writer *w, uint64_t cluster, uint64_t versions);
+enum err etcdfile_write_state_piece(struct bbolt_writer *w, uint64_t number, struct span piece,
+                                    etcdfile_has_version *has, void *context) MUST_CHECK;
+void etcdfile_write_state_end(struct bbolt_writer *w);
 
 /* ---- the log: member/wal/NUMBER-INDEX.wal, in order of their names ---- */
 

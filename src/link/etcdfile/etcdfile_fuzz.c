@@ -49,8 +49,9 @@ static void load(struct alloc *heap, struct span file)
     machine_open(&m, heap);
     enum err e = etcdfile_open(&f, file, &m, heap);
     if (e == ERR_OK) {
-        while ((e = etcdfile_load(&f, 10)) == ERR_OK)
-            ;
+        if (etcdfile_load_state(&f) == ERR_NOT_FOUND)
+            while ((e = etcdfile_load(&f, 10)) == ERR_OK)
+                ;
         etcdfile_close(&f);
     }
     if (e == ERR_END)

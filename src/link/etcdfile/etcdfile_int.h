@@ -11,6 +11,9 @@ static inline void etcdfile_put_number(uint8_t *p, uint64_t v)
         p[i] = (uint8_t)v;
 }
 
+/* Parses a key of the bucket "key": main, '_', sub, and 't' for a deletion. */
+bool etcdfile_take_revision(struct span s, int64_t *revision, int64_t *sub, bool *tombstone);
+
 enum err etcdfile_load_auth(const struct bbolt *db, bool enabled, uint64_t revision,
                             struct auth *auth, struct alloc *alloc) MUST_CHECK;
 void etcdfile_write_auth(struct bbolt_writer *w, const struct auth *a, struct alloc *alloc);

@@ -15,8 +15,7 @@ static bool take_number(struct span *s, int64_t *out)
     return v <= INT64_MAX;
 }
 
-/* main, '_', sub, and 't' for a deletion. */
-static bool take_revision(struct span s, int64_t *revision, int64_t *sub, bool *tombstone)
+bool etcdfile_take_revision(struct span s, int64_t *revision, int64_t *sub, bool *tombstone)
 {
     if (!take_number(&s, revision) || s.len == 0 || s.data[0] != '_')
         return false;
@@ -34,7 +33,8 @@ static void take_meta(struct etcdfile_info *i, struct span key, struct span valu
     int64_t number, sub;
     bool tombstone;
     bool compact = span_is(key, "scheduledCompactRev") || span_is(key, "finishedCompactRev");
-    if (compact && take_revision(value, &number, &sub, &tombstone) && number > i->compact_revision)
+    if (compact && etcdfile_take_revision(value, &number, &sub, &tombstone) &&
+        number > i->compact_revision)
         i->compact_revision = number; /* what is scheduled, a start of etcd carries out */
     else if (span_is(key, "consistent_index") && take_number(&value, &number))
         i->index = (uint64_t)number;
@@ -131,7 +131,7 @@ static enum err load_version(struct etcdfile *f, struct span key, struct span va
     int64_t sub;
     bool tombstone;
     arena_reset(&f->arena);
-    if (!take_revision(key, &v.mod_revision, &sub, &tombstone) || sub > UINT32_MAX ||
+    if (!etcdfile_take_revision(key, &v.mod_revision, &sub, &tombstone) || sub > UINT32_MAX ||
         pb_key_value_decode(value, &f->arena, &pair) != ERR_OK)
         return ERR_CORRUPT;
     f->revision = v.mod_revision;

@@ -86,7 +86,7 @@ static void finish_attempt(struct schedule *b)
     int64_t wait_s = n->params.backup_interval_s;
     CHECK(b->busy && !b->barrier);
     b->busy = false;
-    cipher_wipe(b->upload.key, sizeof(b->upload.key));
+    cipher_wipe(b->upload.envelope.key, sizeof(b->upload.envelope.key));
     b->failed = b->err != ERR_OK;
     b->skipped = b->err == ERR_DISK_FULL;
     if (!b->failed)
@@ -133,7 +133,7 @@ static void upload_run(struct job *job)
     b->err = backup_upload_send(&b->upload, &b->source);
     storage_close_outgoing_checkpoint(&b->source);
     bool prunes = b->err == ERR_OK && b->upload.url && b->folder.keep != SIZE_MAX;
-    b->prune_err = prunes ? backup_upload_prune(&b->upload, b->folder.keep) : ERR_OK;
+    b->prune_err = prunes ? backup_upload_prune(&b->upload, b->folder.keep, b->interval_s) : ERR_OK;
 }
 
 static void upload_done(struct job *job)
@@ -161,6 +161,8 @@ static bool encrypts(const struct schedule *b)
 /* Returns why this member cannot make the backup now, or NULL. */
 static const char *why_blocked(const struct schedule *b)
 {
+    if (b->node->params.data_dir_is_copied)
+        return COPIED_DIR ". " COPIED_DIR_ADVICE;
     if (!b->folder.dir && b->node->machine.level < MACHINE_LEVEL_0_4)
         return "uploads need cluster version 32; upgrade all members";
     if (!encrypts(b) || seal_is_unsealed(b->node))
@@ -171,12 +173,9 @@ static const char *why_blocked(const struct schedule *b)
                : "this member is sealed, so it cannot encrypt the backup";
 }
 
-/* The ID in the names of uploads. A cluster that has lost its disks and starts empty with the same
- * initial-cluster gets its old cluster ID again. It must neither delete the old backups nor pass
- * for their source, so the time at which it reached cluster version 32 is mixed in. */
 static uint64_t series_of(const struct node *n)
 {
-    return n->header.cluster_id ^ (uint64_t)n->machine.usage_since_ms;
+    return backup_name_series(n->header.cluster_id, n->machine.usage_since_ms);
 }
 
 /* A new seal key makes an upload due, so that the current key opens the newest backup. */
@@ -194,9 +193,14 @@ static void follow_seal_key(struct schedule *b)
 static void create_key(struct schedule *b)
 {
     follow_seal_key(b);
-    cipher_random(b->upload.key, sizeof(b->upload.key));
+    cipher_random(b->upload.envelope.key, sizeof(b->upload.envelope.key));
     buf_reset(&b->header);
-    envelope_write_header(secrets_wrap_backup_key(b->node, b->upload.key), &b->header);
+    /* While the cluster can be downgraded, release 0.4 must be able to read its backups. */
+    b->upload.envelope.name = machine_supports(&b->node->machine, FEATURE_0_5)
+                                  ? b->upload.name
+                                  : (struct backup_name){ 0 };
+    envelope_write_header(&b->upload.envelope,
+                          secrets_wrap_backup_key(b->node, b->upload.envelope.key), &b->header);
     b->upload.header = buf_all(&b->header);
 }
 
@@ -276,9 +280,9 @@ static void begin_when_current(struct schedule *b)
             fail_attempt(b, why_blocked(b));
             return;
         }
+        b->upload.name.cluster = series_of(n);
         if (encrypts(b))
             create_key(b);
-        b->upload.name.cluster = series_of(n);
         n->state.backups->awaits_checkpoint = b;
         download_open_checkpoint(n, on_checkpoint);
     }
@@ -338,13 +342,19 @@ static void tick_schedule(struct schedule *b)
      * postpone the next one by a whole interval. */
     bool scans = b->requested || (replica_is_caught_up_leader(n) && !cluster_awaits_region(n) &&
                                   loop_now_ms(n->loop) >= b->look_ms && may_be_due(b, now_s));
-    if (!scans && (!b->folder.dir || file_free_bytes(n->params.data_dir) >= member_bytes))
+    if (!scans && (!b->folder.dir || n->params.data_dir_is_copied ||
+                   file_free_bytes(n->params.data_dir) >= member_bytes))
         return;
     b->busy = true;
     b->serves_request = b->requested;
     b->requested = false;
     b->began_ms = loop_now_ms(n->loop);
     b->now_s = now_s;
+    if (n->params.data_dir_is_copied) { /* the folder and the bucket may be the original's */
+        b->was_blocked = true;
+        fail_attempt(b, why_blocked(b));
+        return;
+    }
     b->upload.name = (struct backup_name){ series_of(n), now_s };
     b->upload.reserved_bytes = member_bytes;
     /* Keep the known time of the newest backup in case the folder scan fails. A successful scan
@@ -573,7 +583,7 @@ static void end_backups(struct node *n)
         if (b->worker)
             thread_close(b->worker);
         b->worker = NULL;
-        cipher_wipe(b->upload.key, sizeof(b->upload.key));
+        cipher_wipe(b->upload.envelope.key, sizeof(b->upload.envelope.key));
     }
 }
 

@@ -27,7 +27,7 @@ enum { BACKUP_URL_BYTES = PATH_MAX };
 struct backup_input {
     char name[BACKUP_URL_BYTES]; /* the file or URL, for messages */
     char path[PATH_MAX];         /* where this process can read it */
-    bool encrypted;
+    bool encrypted, from_bucket;
     int fd; /* of the temporary file at `path`, or -1 */
     char why[BACKUP_URL_BYTES + 1024];
 };
@@ -37,7 +37,8 @@ struct backup_input {
  * The caller closes the input, also after a failure. */
 enum err backup_input_open(struct backup_input *in, const char *name, bool restores) MUST_CHECK;
 /* Replaces an encrypted input by its plaintext, with the seal settings of `n` or with `shares`.
- * Returns ERR_SEALED if the seal key is missing, and ERR_SHARE if it is wrong. */
+ * Returns ERR_SEALED if the seal key is missing, and ERR_SHARE if it is wrong. An object in a
+ * bucket must also be the backup that its name says. */
 enum err backup_input_decrypt(struct backup_input *in, struct node *n,
                               struct span shares) MUST_CHECK;
 void backup_input_close(struct backup_input *in);

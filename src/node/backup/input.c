@@ -160,6 +160,89 @@ enum err backup_print_list(const char *url, bool json, char *why)
     return good ? ERR_OK : ERR_IO;
 }
 
+/* ---- whether an object is what its name says ---- */
+
+#define RENAMED                                                                                    \
+    "Somebody has copied or renamed it. Choose another with confman snapshot list; to use it "     \
+    "anyway, download it and name the file"
+
+/* Returns the cluster part of the name that the decrypted backup had when it was uploaded. */
+static uint64_t read_series(const struct backup_input *in, struct alloc *alloc)
+{
+    char why[STORAGE_WHY_MAX];
+    struct storage_load l;
+    struct machine m;
+    struct span piece, records;
+    if (storage_open_checkpoint_file(&l, in->path, why) != ERR_OK)
+        return 0;
+    machine_open(&m, alloc);
+    while (!m.usage_since_ms && storage_read_checkpoint_piece(&l, &piece, why) == ERR_OK &&
+           !machine_piece_store(piece, &records) && machine_load(&m, piece) == ERR_OK)
+        ;
+    uint64_t series = backup_name_series(l.cluster, m.usage_since_ms);
+    machine_close(&m);
+    storage_close_checkpoint(&l);
+    return series;
+}
+
+static bool note_format(void *context, struct span start)
+{
+    *(bool *)context |= envelope_has_name(start);
+    return true;
+}
+
+/* An upload of release 0.4 does not say when it was made. But a cluster never returns to that
+ * format, so such an upload cannot be newer than one that does. */
+static enum err check_undated(struct backup_input *in, const char *prefix,
+                              struct backup_name claimed)
+{
+    char name[BACKUP_NAME_BYTES], url[BACKUP_URL_BYTES];
+    struct s3 s = { .url = prefix };
+    struct backup_listing l;
+    bool good = backup_listing_read(&l, &s), follows_dated = false;
+    s.url = url;
+    for (size_t i = l.objects.n; good && !follows_dated && i-- > 0;) {
+        struct backup_name other = l.objects.items[i].name;
+        if (other.cluster != claimed.cluster || other.at_s >= claimed.at_s)
+            continue;
+        backup_name_format(other, BACKUP_SUFFIX, name);
+        format_url(prefix, name, url);
+        /* An object that cannot be read, as in an archive tier, must not prevent a restore. */
+        (void)s3_get_start(&s, ENVELOPE_START_BYTES, note_format, &follows_dated);
+    }
+    backup_listing_close(&l);
+    if (follows_dated)
+        return fail(in, ERR_CORRUPT, "is older than its name says. " RENAMED);
+    fputs(
+        "warning: the backup was uploaded at cluster version 32, so its time cannot be verified\n",
+        stderr);
+    return ERR_OK;
+}
+
+/* `actual` is the authenticated name. An object that is not named like a scheduled backup claims
+ * no time, and is never taken for the newest. */
+static enum err check_name(struct backup_input *in, struct backup_name actual, struct alloc *alloc)
+{
+    char prefix[BACKUP_URL_BYTES], text[BACKUP_NAME_BYTES + 1], why[400];
+    struct backup_name claimed;
+    int end = (int)strcspn(in->name, "?"), start = end;
+    while (in->name[start - 1] != '/')
+        start--;
+    snprintf(text, sizeof(text), "%.*s", end - start, in->name + start);
+    if (!backup_name_parse(text, BACKUP_SUFFIX, &claimed) ||
+        (actual.at_s == claimed.at_s && actual.cluster == claimed.cluster))
+        return ERR_OK;
+    if (actual.at_s) {
+        backup_name_format(actual, BACKUP_SUFFIX, text);
+        snprintf(why, sizeof(why), "was uploaded as %s. " RENAMED, text);
+        return fail(in, ERR_CORRUPT, why);
+    }
+    if (read_series(in, alloc) != claimed.cluster)
+        return fail(in, ERR_CORRUPT, "is from another cluster than its name says. " RENAMED);
+    snprintf(prefix, sizeof(prefix), "%.*s%s", start, in->name, in->name + end);
+    return check_undated(in, prefix, claimed);
+}
+
 /* ---- opening ---- */
 
 enum err backup_input_open(struct backup_input *in, const char *name, bool restores)
@@ -169,40 +252,39 @@ enum err backup_input_open(struct backup_input *in, const char *name, bool resto
     *in = (struct backup_input){ .fd = -1 };
     snprintf(in->name, sizeof(in->name), "%s", name);
     snprintf(in->path, sizeof(in->path), "%s", name);
-    enum err e = s3_is_url(name) ? download(in, name, restores) : ERR_OK;
+    in->from_bucket = s3_is_url(name);
+    enum err e = in->from_bucket ? download(in, name, restores) : ERR_OK;
     /* If the file cannot be opened, the code that reads it reports why. */
     if (e == ERR_OK && stat(in->path, &st) == 0 && S_ISREG(st.st_mode) &&
         file_open(in->path, FILE_CACHED, &f) == ERR_OK) {
         in->encrypted = envelope_is_encrypted(f);
         file_close(f);
     }
-    if (e == ERR_OK && s3_is_url(name) && !in->encrypted)
-        fputs("warning: the backup is not encrypted, so anyone who can write to the bucket could "
-              "have made it\n",
-              stderr);
     return e;
 }
 
 enum err backup_input_decrypt(struct backup_input *in, struct node *n, struct span shares)
 {
     char why[SECRETS_WHY_MAX] = "";
-    uint8_t key[CIPHER_KEY];
+    struct envelope envelope;
     struct file *from, *to;
     struct buf wrapped;
     if (file_open(in->path, FILE_CACHED, &from) != ERR_OK)
         return fail(in, ERR_IO, file_why());
     buf_open(&wrapped, &n->alloc);
-    enum err e = envelope_read_header(from, &wrapped);
+    enum err e = envelope_read_header(from, &envelope, &wrapped);
     if (e == ERR_OK)
-        e = secrets_unwrap_backup_key(n, buf_all(&wrapped), shares, key, why);
+        e = secrets_unwrap_backup_key(n, buf_all(&wrapped), shares, envelope.key, why);
     if (e == ERR_OK && (e = create_temporary(in, &to)) == ERR_OK) {
-        e = envelope_decrypt(from, &wrapped, key, to);
+        e = envelope_decrypt(from, &wrapped, &envelope, to);
         file_close(to);
     }
-    cipher_wipe(key, sizeof(key));
+    cipher_wipe(envelope.key, sizeof(envelope.key));
     buf_close(&wrapped);
     file_close(from);
-    if (e == ERR_OK || in->why[0])
+    if (e == ERR_OK)
+        return in->from_bucket ? check_name(in, envelope.name, &n->alloc) : e;
+    if (in->why[0])
         return e;
     if (e == ERR_SEALED || e == ERR_SHARE)
         snprintf(in->why, sizeof(in->why), "%s is encrypted, and %s", in->name, why);

@@ -49,38 +49,45 @@ void backup_listing_close(struct backup_listing *l)
     VEC_CLOSE(&l->objects, &l->alloc);
 }
 
-/* As in a folder, backups that are dated in the future are ignored. */
-static enum err scan(struct backup_upload *u, size_t keep, int64_t *newest_s)
+/* Lists this cluster's backups. As in a folder, those that are dated in the future are ignored. */
+static bool list_own(const struct backup_upload *u, struct s3 *s, struct backup_listing *l)
 {
-    struct s3 s = { .url = u->url, .stop = u->cancelled };
-    struct backup_listing l;
-    char text[BACKUP_NAME_BYTES];
-    size_t seen = 0;
-    bool good = backup_listing_read(&l, &s);
-    if (good)
-        *newest_s = 0;
-    for (size_t i = l.objects.n; good && i-- > 0;) {
-        struct backup_name name = l.objects.items[i].name;
-        if (name.cluster != u->name.cluster || name.at_s > u->name.at_s)
-            continue;
-        if (!seen)
-            *newest_s = name.at_s;
-        backup_name_format(name, BACKUP_SUFFIX, text);
-        good = seen++ < keep || s3_delete(&s, text);
+    bool good = backup_listing_read(l, s);
+    size_t kept = 0;
+    for (size_t i = 0; i < l->objects.n; i++) {
+        struct backup_name name = l->objects.items[i].name;
+        if (name.cluster == u->name.cluster && name.at_s <= u->name.at_s)
+            l->objects.items[kept++] = l->objects.items[i];
     }
-    backup_listing_close(&l);
-    return good ? ERR_OK : fail(u, s.why);
+    l->objects.n = kept;
+    return good;
 }
 
 enum err backup_upload_find_newest(struct backup_upload *u, int64_t *out)
 {
-    return scan(u, SIZE_MAX, out);
+    struct s3 s = { .url = u->url, .stop = u->cancelled };
+    struct backup_listing l;
+    bool good = list_own(u, &s, &l);
+    if (good)
+        *out = l.objects.n ? l.objects.items[l.objects.n - 1].name.at_s : 0;
+    backup_listing_close(&l);
+    return good ? ERR_OK : fail(u, s.why);
 }
 
-enum err backup_upload_prune(struct backup_upload *u, size_t keep)
+/* The oldest go first, because a bucket's retention policy refuses to delete the newer ones. */
+enum err backup_upload_prune(struct backup_upload *u, size_t keep, int64_t interval_s)
 {
-    int64_t newest_s;
-    return scan(u, keep, &newest_s);
+    struct s3 s = { .url = u->url, .stop = u->cancelled };
+    struct backup_listing l;
+    char text[BACKUP_NAME_BYTES];
+    bool good = list_own(u, &s, &l);
+    for (size_t i = 0; good && i + keep < l.objects.n; i++) {
+        struct backup_name name = l.objects.items[i].name;
+        backup_name_format(name, BACKUP_SUFFIX, text);
+        good = u->name.at_s - name.at_s < (int64_t)keep * interval_s || s3_delete(&s, text);
+    }
+    backup_listing_close(&l);
+    return good ? ERR_OK : fail(u, s.why);
 }
 
 /* ---- producing the file ---- */
@@ -107,7 +114,7 @@ static bool read_chunk(void *context, struct buf *out, bool *last)
     if (!at)
         buf_span(out, u->header);
     if (u->header.len)
-        envelope_write_chunk(u->key, r->chunks, *last, chunk, out);
+        envelope_write_chunk(&u->envelope, r->chunks, *last, chunk, out);
     else
         buf_span(out, chunk);
     r->chunks++;

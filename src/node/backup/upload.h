@@ -29,7 +29,7 @@ struct backup_upload {
     struct backup_name name; /* of the backup to send */
     uint64_t reserved_bytes; /* space that must stay free in data_dir */
     struct span header;      /* of the envelope; empty to send the backup unencrypted */
-    uint8_t key[CIPHER_KEY];
+    struct envelope envelope;
     char *why; /* STORAGE_WHY_MAX bytes */
 };
 
@@ -39,5 +39,6 @@ enum err backup_upload_find_newest(struct backup_upload *u, int64_t *out) MUST_C
 /* Verifies the checkpoint, and sends it. */
 enum err backup_upload_send(struct backup_upload *u,
                             const struct storage_source *source) MUST_CHECK;
-/* Of this cluster's backups in the bucket up to u->name, deletes all but the newest `keep`. */
-enum err backup_upload_prune(struct backup_upload *u, size_t keep) MUST_CHECK;
+/* Deletes this cluster's backups in the bucket that are `keep` intervals older than u->name, so
+ * that uploads on request push no scheduled one out. The newest `keep` stay however old they are. */
+enum err backup_upload_prune(struct backup_upload *u, size_t keep, int64_t interval_s) MUST_CHECK;

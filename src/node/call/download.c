@@ -246,9 +246,6 @@ bool download_begin(struct node *n, struct call *call)
     d->call = call;
     call_push_work_item(call, &d->work, &download_work);
     d->etcd = call->method != NULL;
-    if (d->etcd && store_has_non_etcd_keys(&n->machine))
-        slog(SLOG_WARN, "a client takes a backup in etcd's format", "problem=%s",
-             slog_quote("it " DATABASE_LACKS));
     n->metrics.downloads++;
     audit_event(call, "snapshot", NULL, NULL, 0, ERR_OK);
     open_source(d);

@@ -99,7 +99,7 @@ static bool probe(struct database_call *c, const struct database_record *d,
                   SPAN_ARG(d->name), SPAN_ARG(d->user), c->probe_error);
     if (c->probed)
         return !c->probe_error;
-    if (node_is_copy(c->node))
+    if (node_is_copy(c->node) || c->node->params.data_dir_is_copied)
         *e = FAIL(c, ERR_DATABASE_CONFLICT, "%s", database_why_inactive(c->node, d));
     if (*e || (*e = database_decrypt(c->node, d->name, d->password, &job.user_password)))
         return false;

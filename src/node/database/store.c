@@ -1,5 +1,6 @@
 /* Reads the records of databases and rotations, and encrypts their passwords. */
 #include "node/database/database_int.h"
+#include "base/copy_mark.h"
 #include "node/call/call.h"
 #include "node/replication/replication.h"
 
@@ -121,6 +122,8 @@ const char *database_why_inactive(struct node *n, const struct database_record *
 {
     if (node_is_copy(n))
         return "this cluster is a test copy, which connects to no database";
+    if (n->params.data_dir_is_copied)
+        return COPIED_DIR ". " COPIED_DIR_ADVICE;
     if (database_is_paused(n, d))
         return arena_format(&n->turn,
                             "database %.*s is paused, because this cluster was restored from a "

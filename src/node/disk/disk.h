@@ -149,6 +149,8 @@ enum err storage_open_newest_checkpoint(struct storage *s, struct storage_load *
  * ERR_IO. */
 enum err storage_read_checkpoint_piece(struct storage_load *l, struct span *piece,
                                        char *why) MUST_CHECK;
+/* Makes the first piece the next one to be read. */
+void storage_rewind_checkpoint(struct storage_load *l);
 void storage_close_checkpoint(struct storage_load *l);
 
 /* ---- sending a checkpoint file to another node ---- */

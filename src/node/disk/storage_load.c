@@ -81,6 +81,12 @@ enum err storage_load_outgoing_checkpoint(struct storage_load *l,
                        : storage_format_system_error(e, why);
 }
 
+void storage_rewind_checkpoint(struct storage_load *l)
+{
+    l->offset = CHECKPOINT_HEAD;
+    l->pieces = l->bytes = 0;
+}
+
 void storage_close_checkpoint(struct storage_load *l)
 {
     file_close(l->file);

@@ -1,12 +1,14 @@
-/* Collects the status data (facts) that this member reports to `confman doctor`, and logs warnings
- * about certificates that are about to expire. */
+/* Collects the status data (facts) that this member reports to `confman doctor`, logs warnings about
+ * certificates that are about to expire, and finds out whether all members are sealed. */
 #include "node/doctor/facts.h"
 #include "base/time.h"
 #include "base/version.h"
+#include "core/secret/secret.h"
 #include "core/sink/sink.h"
 #include "node/backup/backup.h"
 #include "node/call/call.h"
 #include "node/params/slog.h"
+#include "node/secrets/secrets.h"
 
 enum {
     /* Seconds between samples of the metrics. Two samples are kept, and the doctor reports the
@@ -129,4 +131,42 @@ void doctor_sample_metrics_and_check_certs(struct node *n, struct facts_history 
         h->newer = read_counters(n);
     }
     warn_of_expiry(n, h);
+}
+
+/* ---- whether all members are sealed ---- */
+
+static size_t find_sealed(const struct facts_history *h, uint64_t member)
+{
+    size_t i = 0;
+    while (i < h->n_sealed && h->sealed[i] != member)
+        i++;
+    return i;
+}
+
+void doctor_note_seal(struct facts_history *h, uint64_t member, bool sealed)
+{
+    size_t i = find_sealed(h, member);
+    if (!sealed && i < h->n_sealed)
+        h->sealed[i] = h->sealed[--h->n_sealed];
+    else if (sealed && i == h->n_sealed && i < RAFT_MEMBERS_MAX)
+        h->sealed[h->n_sealed++] = member;
+}
+
+/* A member that has not answered yet counts as unsealed. Until this one has its state, it cannot
+ * tell whether it is sealed, and defers as if it were. */
+void doctor_compare_seals(struct node *n, struct facts_history *h)
+{
+    const struct cluster *all = replica_members(n);
+    bool unknown = !replica_has_caught_up_once(n) || !cluster_can_serve_reads(n);
+    bool sealed = !unknown && kv_get(n->machine.kv, SPAN(SECRET_SEAL), 0) && !seal_is_unsealed(n);
+    n->state.defers_to_unsealed = unknown;
+    if (!sealed)
+        h->n_sealed = 0;
+    for (const struct member *m = all->members; sealed && m < all->members + all->n; m++) {
+        if (m->id == n->header.member_id || !peers_protocol_version(n, m->id))
+            continue;
+        n->state.defers_to_unsealed |= find_sealed(h, m->id) == h->n_sealed;
+        if (peers_protocol_version(n, m->id) >= peer_since(PEER_FACTS))
+            peers_send(n, m->id, &(struct peer_frame){ .type = PEER_FACTS_ASK });
+    }
 }

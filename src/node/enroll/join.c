@@ -161,21 +161,46 @@ static enum err check_pending_joins(struct enroll_call *c, const struct enroll_p
     return ERR_OK;
 }
 
-static enum err write_seal(struct enroll_call *c)
+static void write_setting(void *context, const char *name, const char *value)
+{
+    jsonw_put_string(context, name, value);
+}
+
+/* Settings can hold credentials, so they need the same consent as the seal key. Paths below the
+ * member's directory, which holds managed-tls-dir, are moved to the new member's. */
+static void write_settings(struct enroll_call *c, struct param_sharing with)
+{
+    const struct params *p = &c->node->params;
+    const char *slash = strrchr(p->managed_tls_dir, '/');
+    if (!p->managed_tls_dir[0])
+        return;
+    if (slash)
+        jsonw_put_text(&c->w, "settings_dir",
+                       span_of(p->managed_tls_dir, (size_t)(slash - p->managed_tls_dir)));
+    jsonw_put_object(&c->w, "settings");
+    param_list_shared(p, with, write_setting, &c->w);
+    jsonw_object_end(&c->w);
+}
+
+static enum err write_seal_and_settings(struct enroll_call *c, bool other_region)
 {
     static const char *const obstacles[] = {
-        [SEAL_SOURCE_EXTERNAL] = "the cluster's seal is a transit server or a KMS; give its "
-                                 "settings to confman join with --set seal-...=VALUE",
+        [SEAL_SOURCE_EXTERNAL] = "the cluster's seal is a transit server or a KMS, whose settings "
+                                 "a member without --managed-tls-dir does not send; give them to "
+                                 "confman join with --set seal-...=VALUE",
         [SEAL_SOURCE_REPLACED_FILE] = "the cluster's seal key is being replaced; complete that "
                                       "with confman secret rotate, and try again",
     };
     uint8_t *key = arena_alloc(&c->arena, CIPHER_KEY);
     char *digits = arena_zero(&c->arena, 2 * CIPHER_KEY + 1);
-    if (c->args->own_seal) {
+    enum seal_source source = seal_export_key_for_join(c->node, key);
+    bool copies_seal =
+        !c->args->own_seal && source == SEAL_SOURCE_EXTERNAL && c->node->params.managed_tls_dir[0];
+    write_settings(c, (struct param_sharing){ other_region, copies_seal });
+    if (c->args->own_seal || copies_seal) {
         jsonw_put_text(&c->w, "seal", seal_encode_for_join(c->node));
         return ERR_OK;
     }
-    enum seal_source source = seal_export_key_for_join(c->node, key);
     if (source == SEAL_SOURCE_SHARES)
         return ERR_OK;
     if (source != SEAL_SOURCE_FILE)
@@ -247,7 +272,7 @@ static enum err write_response(struct enroll_call *c, const struct enroll_pendin
         write_region(c, a->region);
     else
         write_members(c, a->replaces);
-    return write_seal(c);
+    return write_seal_and_settings(c, a->region.len != 0);
 }
 
 enum err enroll_handle_join(struct enroll_call *c)

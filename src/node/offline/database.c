@@ -55,12 +55,17 @@ static enum err check_hash(const struct database *d, struct span *file, char *wh
                                            "its checksum is wrong; take another snapshot");
 }
 
+static bool has_own_keys(const struct machine *m)
+{
+    return kv_has_keys(m->kv, SPAN("confman/"), SPAN("confman0"));
+}
+
 /* Decides whether to accept a file without a checksum. A copy of etcd's member/snap/db never has
  * one, and is accepted. A backup should have one, and is refused. The file is taken to be a backup
  * if it contains confman's reserved keys, or if its size is not a multiple of SECTOR. */
 static enum err check_missing_hash(const struct database *d, const struct machine *m, char *why)
 {
-    if (!d->skip_hash && (d->size_bytes % SECTOR || store_has_non_etcd_keys(m)))
+    if (!d->skip_hash && (d->size_bytes % SECTOR || has_own_keys(m)))
         return storage_format_path_error(
             ERR_CORRUPT, why, d->path,
             "has no checksum, so it may be damaged; use another backup, or confman "
@@ -88,23 +93,57 @@ static enum err load_all(struct etcdfile *f)
     return e == ERR_END ? ERR_OK : e;
 }
 
+/* The warning omits smaller effects. Finished drafts count as expired, and a critical instance stays
+ * registered until it is written again. Keys that regions shared may get other version numbers. */
+static void warn_of_omitted_data(const char *path)
+{
+    fprintf(
+        stderr,
+        "warning: %s was last written by etcd, or by confman 0.4 or earlier, so it lacks the "
+        "types of configs (they come back as strings), authors, times, history before the last "
+        "compaction, quotas, the timeline, running rollouts and the membership of regions. With "
+        "authentication, unpublished drafts must be proposed again\n",
+        path);
+}
+
+/* Loads confman's whole state if the file has it, and otherwise what etcd would find there. */
+static enum err load_contents(struct etcdfile *f, struct span file, struct machine *m)
+{
+    enum err e = etcdfile_open(f, file, m, m->alloc);
+    if (e != ERR_OK)
+        return e;
+    e = etcdfile_load_state(f);
+    if (e == ERR_CORRUPT) {
+        etcdfile_close(f);
+        machine_reset(m);
+        if ((e = etcdfile_open(f, file, m, m->alloc)) != ERR_OK)
+            return e;
+        e = ERR_NOT_FOUND;
+    }
+    if (e == ERR_NOT_FOUND)
+        e = load_all(f);
+    etcdfile_close(f);
+    return e;
+}
+
 static enum err load(struct database *d, struct span file, struct machine *m, char *why)
 {
     struct etcdfile f;
-    enum err e = etcdfile_open(&f, file, m, m->alloc);
+    enum err e = load_contents(&f, file, m);
     if (e != ERR_OK)
         return storage_format_path_error(
             e, why, d->path,
             e == ERR_FORMAT ? "has a newer database format than this version supports"
-                            : "is no database of etcd's, or damaged");
-    e = load_all(&f);
-    if (e == ERR_CORRUPT)
-        storage_format_path_error(e, why, d->path, "is damaged: its contents are inconsistent");
-    if (e == ERR_OK && d->check)
-        e = d->check(d->context, f.info.index);
+                            : "is no database of etcd's, or is damaged");
     d->info = f.info;
-    etcdfile_close(&f);
-    return e;
+    if (!f.info.cluster && has_own_keys(m))
+        warn_of_omitted_data(d->path);
+    machine_prepare_restore(m);
+    /* etcdutl's --bump-revision has raised the revision in etcd's buckets only. */
+    if (f.info.compact_revision > kv_revision(m->kv) &&
+        kv_skip(m->kv, f.info.compact_revision - kv_revision(m->kv)) != ERR_OK)
+        return storage_format_path_error(ERR_CORRUPT, why, d->path, "has too high a revision");
+    return d->check ? d->check(d->context, f.info.index) : ERR_OK;
 }
 
 enum err database_load_etcd_file(struct database *d, struct machine *m, char *why)
@@ -125,22 +164,4 @@ enum err database_load_etcd_file(struct database *d, struct machine *m, char *wh
         e = check_missing_hash(d, m, why);
     mapped_close(whole);
     return e;
-}
-
-bool store_has_non_etcd_keys(const struct machine *m)
-{
-    return kv_count(m->kv, SPAN("confman/"), SPAN("confman0")) > 0;
-}
-
-/* The warning omits smaller effects. After a restore from this format, finished drafts count as
- * expired, and a critical instance stays registered until it is written again. Keys that regions
- * shared may get other version numbers. */
-void etcd_export_warn_of_omitted_data(const char *path, const struct machine *m)
-{
-    if (store_has_non_etcd_keys(m))
-        fprintf(stderr,
-                "warning: %s is in etcd's format, which " DATABASE_LACKS
-                ". With authentication, scheduled and other unpublished drafts must be proposed "
-                "again\n",
-                path);
 }

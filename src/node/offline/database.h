@@ -2,7 +2,6 @@
  * --etcd` or an etcd data directory. */
 #pragma once
 #include <stdbool.h>
-#include "base/backup_format.h"
 #include "base/err.h"
 #include "core/machine/machine.h"
 #include "link/etcdfile/etcdfile.h"
@@ -24,14 +23,9 @@ struct database {
     uint64_t size_bytes;       /* the file's size; set by database_load_etcd_file */
 };
 
-/* Loads and verifies the database into an empty state machine, which is then at index 1, term 1.
+/* Loads and verifies the database into an empty state machine. Unless confman wrote the file
+ * (info.cluster), the machine is then at index 1, term 1.
  * Prints progress and warnings to standard error. After an error (ERR_NOT_FOUND, ERR_LOCKED,
  * ERR_CORRUPT, ERR_FORMAT, ERR_IO, or one from the `check` callback), `why` (STORAGE_WHY_MAX bytes)
  * has a message and only machine_close may be called. */
 enum err database_load_etcd_file(struct database *d, struct machine *m, char *why) MUST_CHECK;
-
-/* True if the store has any of confman's reserved keys. An export in etcd's file format would then
- * lose some of the state. */
-bool store_has_non_etcd_keys(const struct machine *m);
-/* Warns on standard error if an export in etcd's file format loses some of confman's state. */
-void etcd_export_warn_of_omitted_data(const char *path, const struct machine *m);

@@ -428,6 +428,8 @@ enum err etcdstart_convert_to_params(const struct etcd_given *g, struct params *
         e = apply_flag(g, (enum etcd_flag)i, p, why);
     if (e == ERR_OK)
         e = apply_special_flags(g, p, why);
+    if (!p->auto_compaction_retention[0]) /* etcd compacts only on request */
+        snprintf(p->auto_compaction_retention, PARAM_TEXT_MAX, "0");
     return e == ERR_OK ? param_check(p, why) : e;
 }
 

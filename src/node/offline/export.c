@@ -25,13 +25,14 @@ struct export
     struct storage_load load;
     struct machine m; /* the state without the key-value store */
     char why[STORAGE_WHY_MAX];
-    enum { READING, COUNTING, WRITING, HASHING, ENDED } phase;
+    enum { READING, COUNTING, COUNTING_STATE, WRITING, WRITING_STATE, HASHING, ENDED } phase;
     int64_t compact_revision;
     bool store;     /* the store's pieces have begun; only one other piece follows */
     struct buf key; /* key of the current version */
     uint64_t key_at;
     VEC(struct version_location) places;
-    size_t key_first, next; /* indexes into places; key_first is the current key's first version */
+    size_t key_first; /* the index in `places` of the current key's first version */
+    size_t next;      /* counts the versions, and then the pieces, that the pass has written */
     struct bbolt_writer writer;
     bool writer_open;
     struct bbolt_size size;
@@ -144,12 +145,38 @@ static void begin_pass(struct export *x, struct buf *out)
     x->next = 0;
 }
 
-static struct bbolt_size end_pass(struct export *x)
+static void end_versions(struct export *x)
 {
     bbolt_write_bucket(&x->writer, "key");
     etcdfile_write_back(&x->writer, &x->m, x->compact_revision, &x->alloc);
+    etcdfile_write_state_begin(&x->writer, x->load.cluster, x->places.n);
+    storage_rewind_checkpoint(&x->load);
+    x->next = 0;
+    x->phase++;
+}
+
+static bool has_version(void *context, int64_t revision, uint32_t sub)
+{
+    const struct export *x = context;
+    const struct version_location wanted = { .revision = revision, .sub = sub };
+    return x->places.n &&
+           bsearch(&wanted, x->places.items, x->places.n, sizeof(wanted), compare_revisions);
+}
+
+/* Passes the checkpoint's next piece to the writer, or ends the pass. */
+static enum err add_state_piece(struct export *x)
+{
+    struct span piece;
+    enum err e = storage_read_checkpoint_piece(&x->load, &piece, x->why);
+    if (e == ERR_OK)
+        return etcdfile_write_state_piece(&x->writer, ++x->next, piece, has_version, x);
+    if (e != ERR_END)
+        return e;
+    etcdfile_write_state_end(&x->writer);
     x->writer_open = false;
-    return bbolt_write_end(&x->writer);
+    x->size = bbolt_write_end(&x->writer);
+    x->phase++;
+    return ERR_OK;
 }
 
 static enum err read_piece(struct export *x)
@@ -184,10 +211,8 @@ static void count_some(struct export *x)
         r.letter = p->deletion ? 'T' : 'V';
         bbolt_write(&x->writer, etcdfile_revision(&r, revision), span_of(NULL, p->size));
     }
-    if (x->next < x->places.n)
-        return;
-    x->size = end_pass(x);
-    x->phase = WRITING;
+    if (x->next == x->places.n)
+        end_versions(x);
 }
 
 /* ---- writing ---- */
@@ -245,12 +270,8 @@ static enum err write_some(struct export *x)
         begin_pass(x, &x->out);
     while (e == ERR_OK && x->next < x->places.n && x->out.len < EXPORT_STEP_BYTES)
         e = write_version(x, &x->places.items[x->next++]);
-    if (e == ERR_OK && x->next == x->places.n) {
-        end_pass(x);
-        x->phase = HASHING;
-    }
-    CHECK(EVP_DigestUpdate(x->hash, x->out.data, x->out.len) == 1);
-    x->written += x->out.len;
+    if (e == ERR_OK && x->next == x->places.n)
+        end_versions(x);
     return e;
 }
 
@@ -276,12 +297,20 @@ enum err export_next_chunk(struct export *x, struct span *out)
     case WRITING:
         e = write_some(x);
         break;
+    case COUNTING_STATE:
+    case WRITING_STATE:
+        e = add_state_piece(x);
+        break;
     case HASHING:
         write_hash(x);
         break;
     case ENDED:
         e = ERR_END;
         break;
+    }
+    if (x->phase != ENDED) {
+        CHECK(EVP_DigestUpdate(x->hash, x->out.data, x->out.len) == 1);
+        x->written += x->out.len;
     }
     *out = buf_all(&x->out);
     return e;

@@ -1,10 +1,10 @@
 /* export: converts a checkpoint to an etcd database file, followed by the checksum that etcdctl and
  * etcdutl expect. Maintenance.Snapshot sends this file.
  *
- * A checkpoint is ordered by key and the database by revision, so the checkpoint is read twice. The
- * first pass records the location of each version (32 bytes each), and the second reads them in
- * revision order. The file's size is known before its first byte, and only one value is in memory
- * at a time.
+ * A checkpoint is ordered by key and the database by revision, so the export first records the
+ * location of each version (32 bytes each), and then reads them in revision order. The checkpoint's
+ * pieces follow, without those values, so that confman restores its whole state from the file. All
+ * of this is first only counted, because the file's size must be known before its first byte.
  *
  * The work is done in bounded steps, on any one thread at a time. */
 #pragma once

@@ -29,6 +29,7 @@ struct import {
     const char *endpoint, *snapshot, *data_dir; /* the source; exactly one is set */
     struct restore_options words;
     bool bumped;                  /* the source was restored with --bump-revision */
+    uint64_t cluster;             /* the source's ID if it is a confman cluster, or 0 */
     char *source_words[ARGS_MAX]; /* options for the client */
     int n_source;
     char endpoint_word[1024];    /* --endpoint=... */
@@ -141,8 +142,10 @@ static enum err load(struct import *i)
         d.check = check_index;
     enum err e = database_load_etcd_file(&d, &i->m, i->why);
     i->bumped = d.info.bumped;
-    if (e == ERR_OK)
-        etcd_export_warn_of_omitted_data(i->file, &i->m);
+    i->cluster = d.info.cluster;
+    /* An import moves a cluster, whose watchers must be able to resume. A file that confman wrote
+     * is a backup, though. */
+    i->words.has_bump |= !i->words.marks && !i->cluster;
     return e == ERR_LOCKED ? path_error(i, e, i->file,
                                         "is in use: stop that etcd first, or import with "
                                         "--from-endpoint")
@@ -214,7 +217,8 @@ static int import(struct import *i)
         unlink(i->file); /* removes our download */
     if (status == 0)
         status = print_summary(i);
-    if (status == 0 && snapshot_restore_in_place(&i->m, &i->params, 0, &i->words, i->why) != ERR_OK)
+    if (status == 0 &&
+        snapshot_restore_in_place(&i->m, &i->params, i->cluster, &i->words, i->why) != ERR_OK)
         status = print_error(1, i->why);
     return status;
 }

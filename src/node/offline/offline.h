@@ -1,6 +1,7 @@
 /* offline: code that needs no running server. It has the tools for data directories and backups,
  * handles etcd's command-line flags, and exports a checkpoint as an etcd database. */
 #pragma once
+#include "base/copy_mark.h"
 #include "node/offline/database.h"
 #include "node/offline/etcdflag.h"
 #include "node/offline/etcdstart.h"
@@ -21,3 +22,9 @@ void test_copy_disable_production_settings(struct params *p);
  * settings that could affect production and returns true. The peer addresses are kept, because the
  * member has just joined with them. With --settings-for-copy, changes nothing and returns false. */
 bool test_copy_on_join(struct params *p);
+
+/* Sets p->data_dir_is_copied. Call it before the server starts. */
+void data_dir_check_location(struct params *p);
+/* Records where the data directory is, unless it has such a record. That is due in a new directory,
+ * and after `confman member confirm-move`, so call it every second. */
+void data_dir_record_location(struct params *p);

@@ -51,9 +51,7 @@ static enum err read_any(struct database d, struct machine *m, struct snapshot_i
     if (!database_file_has_etcd_format(file))
         return snapshot_read(file, m, out, why);
     enum err e = database_load_etcd_file(&d, m, why);
-    *out = (struct snapshot_info){ .size_bytes = d.size_bytes };
-    if (e == ERR_OK)
-        etcd_export_warn_of_omitted_data(file, m);
+    *out = (struct snapshot_info){ .cluster = d.info.cluster, .size_bytes = d.size_bytes };
     return e;
 }
 
@@ -64,6 +62,16 @@ enum err snapshot_read_any(const char *file, struct machine *m, bool skip_hash,
 }
 
 /* ---- restoring ---- */
+
+enum err snapshot_bump_revision(struct machine *m, int64_t revisions, char *why)
+{
+    machine_prepare_restore(m);
+    enum err e = revisions ? kv_skip(m->kv, revisions) : ERR_OK;
+    if (e != ERR_OK)
+        snprintf(why, STORAGE_WHY_MAX, "--bump-revision: no revision can be as high as %lld + %lld",
+                 (long long)kv_revision(m->kv), (long long)revisions);
+    return e;
+}
 
 static enum err write_state(struct storage *s, struct machine *m)
 {

@@ -20,6 +20,14 @@ struct snapshot_info {
 enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info *out,
                        char *why) MUST_CHECK;
 
+/* A restore skips at least this many revisions, unless --bump-revision says otherwise. It is the
+ * number that etcd's manual recommends. */
+enum { RESTORE_BUMP = 1000000000 };
+
+/* Skips the revisions that lost writes may have had, and compacts the store, so that a client that
+ * resumes is told to read again. Configs and flags keep their history. */
+enum err snapshot_bump_revision(struct machine *m, int64_t revisions, char *why) MUST_CHECK;
+
 struct snapshot_restore {
     const char *dir;          /* must be absent or empty (restore_dir_check_target_is_empty) */
     uint64_t cluster, member; /* differ from those of the backup */
@@ -35,8 +43,8 @@ struct snapshot_restore {
 enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o,
                           char *why) MUST_CHECK;
 
-/* Reads a backup in either format. For etcd's, the cluster and pieces fields of out are 0, and a
- * warning is printed if it lacks some of confman's data. */
+/* Reads a backup in either format. For etcd's, out->pieces is 0, and so is out->cluster unless the
+ * file has confman's whole state. */
 enum err snapshot_read_any(const char *file, struct machine *m, bool skip_hash,
                            struct snapshot_info *out, char *why) MUST_CHECK;
 
@@ -54,7 +62,9 @@ void snapshot_print_error(const char *name, const char *path, const char *why);
 
 /* The options of a restore that are not server parameters. The first three are etcdutl's. */
 struct restore_options {
-    int64_t bump;          /* --bump-revision (with --mark-compacted): revisions to skip */
+    int64_t bump;          /* --bump-revision: revisions to skip */
+    bool has_bump;         /* if false, the restore chooses the number */
+    bool marks;            /* --mark-compacted was given */
     bool skip_hash;        /* --skip-hash-check */
     const char *advertise; /* --initial-advertise-peer-urls; NULL if not given */
     bool copy;             /* --copy: make a test copy, which contacts no other system */

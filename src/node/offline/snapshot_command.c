@@ -6,6 +6,7 @@
 #include <string.h>
 #include "base/buf.h"
 #include "base/check.h"
+#include "base/crc.h"
 #include "core/raft/raft.h"
 #include "io/loop/loop.h"
 #include "node/host/new_cluster.h"
@@ -160,32 +161,37 @@ static bool parse_bump(const char *text, int64_t *out)
 
 enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *out, char *why)
 {
-    bool mark = false, bad = false;
-    const char *value = NULL, *bump = NULL;
+    bool mark = true, has_mark = false, bad = false;
+    const char *value = NULL, *bump = NULL, *wrong = NULL;
     int n = 0;
     *out = (struct restore_options){ 0 };
     for (int i = 0; i < *argc; i++) {
         bool number = is_option(argv[i], "--bump-revision", &value);
         if (number || is_option(argv[i], "--initial-advertise-peer-urls", &value)) {
             value = value ? value : ++i < *argc ? argv[i] : "";
-            *(number ? &bump : &out->advertise) = value;
-        } else if (!parse_bool_option(argv[i], "--mark-compacted", &mark, &bad) &&
-                   !parse_bool_option(argv[i], "--copy", &out->copy, &bad) &&
+            const char **to = number ? &bump : &out->advertise;
+            if (*to && strcmp(*to, value) != 0)
+                wrong = "give --bump-revision and --initial-advertise-peer-urls only once each";
+            *to = value;
+        } else if (parse_bool_option(argv[i], "--mark-compacted", &mark, &bad)) {
+            has_mark = true;
+        } else if (!parse_bool_option(argv[i], "--copy", &out->copy, &bad) &&
                    !parse_bool_option(argv[i], "--dry-run", &out->dry_run, &bad) &&
                    !parse_bool_option(argv[i], "--skip-hash-check", &out->skip_hash, &bad)) {
             argv[n++] = argv[i];
         }
     }
     *argc = n;
-    const char *wrong = NULL;
     if (bad)
         wrong = "--copy, --dry-run, --mark-compacted and --skip-hash-check are true or false";
     else if (bump && !parse_bump(bump, &out->bump))
         wrong = "--bump-revision must be a number: the revisions to add to the restored store";
-    /* Require --bump-revision and --mark-compacted together. If a restore used just one of them,
-     * watchers would silently miss events. */
-    else if ((out->bump > 0) != mark)
-        wrong = "--bump-revision and --mark-compacted go together: give both, or neither";
+    /* With a bump but no compaction, watchers would silently miss events. */
+    else if (bump && has_mark && (out->bump > 0) != mark)
+        wrong = "--bump-revision and --mark-compacted disagree: a restore compacts exactly if it "
+                "skips revisions. Leave out --mark-compacted";
+    out->has_bump = bump || !mark;
+    out->marks = has_mark && mark;
     snprintf(why, STORAGE_WHY_MAX, "%s", wrong ? wrong : "");
     return wrong ? ERR_BAD_REQUEST : ERR_OK;
 }
@@ -226,13 +232,15 @@ static void derive_token(struct params *p, const struct machine *m, uint64_t clu
         snprintf(p->initial_cluster_token + n, capacity - n, " and %lld", (long long)bump);
 }
 
-static enum err bump(struct machine *m, int64_t revisions, char *why)
+/* Returns a multiple of RESTORE_BUMP that depends only on --initial-cluster-token, so that all
+ * members get the same. Nothing records how far an earlier restore of the same backup has come. With
+ * another token, the two almost always count in ranges that are far apart. A client of the earlier
+ * one then finds its revision compacted or in the future, and is told to read again either way. */
+static int64_t choose_bump(const char *token)
 {
-    enum err e = revisions ? kv_skip(m->kv, revisions) : ERR_OK;
-    if (e != ERR_OK)
-        snprintf(why, STORAGE_WHY_MAX, "--bump-revision: no revision can be as high as %lld + %lld",
-                 (long long)kv_revision(m->kv), (long long)revisions);
-    return e;
+    enum { RANGES = 1000 }; /* keeps revisions exact in JavaScript through 9,000 restores */
+    uint32_t range = strcmp(token, "confman") == 0 ? 0 : crc32c(0, token, strlen(token)) % RANGES;
+    return (int64_t)RESTORE_BUMP * (1 + range);
 }
 
 static void print_next_step(const struct params *p, size_t count)
@@ -275,7 +283,8 @@ static void print_result(const struct machine *m, const struct params *p,
     }
     printf("%s: cluster %llx, member %llx, of %zu, at revision %lld%s\n", p->data_dir,
            (unsigned long long)o->cluster, (unsigned long long)o->member, count,
-           (long long)kv_revision(m->kv), words->bump ? ", compacted there" : "");
+           (long long)kv_revision(m->kv),
+           kv_compact_revision(m->kv) == kv_revision(m->kv) ? ", compacted there" : "");
     if (words->copy)
         printf("This is a test copy: " COPY_OMITS " stay off.\n");
     else if (kv_count(m->kv, SPAN("confman/database/server/"), SPAN("confman/database/server0")))
@@ -306,14 +315,15 @@ enum err snapshot_restore_in_place(struct machine *m, struct params *p, uint64_t
                  "--initial-cluster; a member that joins needs only an empty data directory");
         return ERR_BAD_REQUEST;
     }
-    derive_token(p, m, cluster, words->bump);
+    int64_t bump = words->has_bump ? words->bump : choose_bump(p->initial_cluster_token);
+    derive_token(p, m, cluster, bump);
     buf_open(&infos, m->alloc);
     buf_open(&encoded, m->alloc);
     enum err e = words->advertise ? apply_advertised_url(p, words->advertise, why) : ERR_OK;
     if (e == ERR_OK)
         e = new_cluster_compute_members(p, members, &count, &o.cluster, &o.member, &infos, why);
     if (e == ERR_OK)
-        e = bump(m, words->bump, why);
+        e = snapshot_bump_revision(m, bump, why);
     if (e == ERR_OK) {
         raft_members_encode(members, count, &encoded);
         o.members = buf_all(&encoded);
@@ -365,7 +375,7 @@ static int restore(struct machine *m, int argc, char **argv, const char *path)
     if (argc < 2 || strncmp(argv[1], "--", 2) == 0)
         return print_error(2, "usage: confman snapshot restore FILE --data-dir DIR [--name NAME "
                               "--initial-cluster NAME=HOST:PORT,... --initial-cluster-token TEXT] "
-                              "[--bump-revision N --mark-compacted] [--copy] [--dry-run]");
+                              "[--bump-revision N] [--copy] [--dry-run]");
     argc -= 2;
     if (snapshot_parse_options(&argc, argv + 2, &words, why) != ERR_OK ||
         param_read(&params, argc, argv + 2, why) != ERR_OK)

@@ -160,7 +160,9 @@ static enum err force_loaded(struct takeover *t, uint64_t cluster, uint64_t self
     slog(SLOG_WARN,
          "forcing a new cluster of one member; writes that only the other members have are lost",
          "members_before=%zu revision=%lld", count, (long long)kv_revision(t->m.kv));
-    return write_sole_member(t, cluster_id_regenerate(cluster), self, info.peer_url);
+    /* A sole member that only changes its address has lost no writes. */
+    enum err e = snapshot_bump_revision(&t->m, count > 1 ? RESTORE_BUMP : 0, t->why);
+    return e ? e : write_sole_member(t, cluster_id_regenerate(cluster), self, info.peer_url);
 }
 
 static enum err force_own_dir(struct takeover *t)
@@ -222,21 +224,26 @@ static enum err convert_etcd_dir(struct takeover *t)
     enum err e = database_load_etcd_file(&d, &t->m, t->why);
     if (e != ERR_OK)
         return e == ERR_NOT_FOUND ? refuse(t, etcd_refusal) : e;
-    if (store_has_non_etcd_keys(&t->m))
-        slog(SLOG_WARN, "confman's data is restored from etcd's format", "problem=%s",
-             slog_quote("it " DATABASE_LACKS));
     slog(SLOG_INFO, "converting etcd's data directory", "revision=%lld",
          (long long)kv_revision(t->m.kv));
-    if (p->force_new_cluster)
-        return write_sole_member(t, loop_random() | 1, loop_random() >> 1 | 1,
-                                 span_text(p->listen_peers));
+    if (p->force_new_cluster) {
+        e = snapshot_bump_revision(&t->m, RESTORE_BUMP, t->why);
+        return e ? e
+                 : write_sole_member(t, loop_random() | 1, loop_random() >> 1 | 1,
+                                     span_text(p->listen_peers));
+    }
     snprintf(p->name, sizeof(p->name), "%s", t->etcd.name);
     snprintf(p->initial_cluster, sizeof(p->initial_cluster), "%s", t->etcd.members);
-    snprintf(p->initial_cluster_token, sizeof(p->initial_cluster_token), "etcd");
+    /* etcdutl has derived this ID from its --initial-cluster-token. */
+    snprintf(p->initial_cluster_token, sizeof(p->initial_cluster_token), "etcd %llx",
+             (unsigned long long)t->etcd.log.cluster);
     snprintf(p->data_dir, sizeof(p->data_dir), "%s", t->next);
     p->join[0] = 0;
-    return snapshot_restore_in_place(&t->m, p, t->etcd.log.cluster,
-                                     &(struct restore_options){ .silent = true }, t->why);
+    /* The operator may have chosen the revision with etcdutl's --bump-revision. */
+    const struct restore_options options = {
+        .silent = true, .has_bump = d.info.bumped && d.info.compact_revision == kv_revision(t->m.kv)
+    };
+    return snapshot_restore_in_place(&t->m, p, t->etcd.log.cluster, &options, t->why);
 }
 
 static void detect_etcd_dir(void *context, const char *name)

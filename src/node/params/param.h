@@ -17,6 +17,9 @@ struct params {
 #undef PARAM_FIELD_TEXT
 #undef PARAM_FIELD_NUMBER
 #undef PARAM_FIELD_FLAG
+    /* No setting, but found at the start: data_dir was copied or moved, and nobody has confirmed the
+     * move. The member must not act on other systems, which may still belong to the original. */
+    bool data_dir_is_copied;
     /* Settings that were accepted but are probably mistakes. The caller reports them. */
     char warnings[PARAM_WARNINGS_MAX][PARAM_WHY_MAX];
     int n_warnings;
@@ -41,6 +44,15 @@ void param_remove_repeated_items(char *list);
 /* Returns the value, or the parameter's maximum with a warning if the value is larger. */
 int64_t param_cap(struct params *p, const char *name, int64_t value);
 bool param_exists(const char *name);
+
+struct param_sharing {
+    bool other_region; /* the machine starts a new region */
+    bool seal;         /* it needs the settings of a transit or KMS seal */
+};
+typedef void param_visitor(void *context, const char *name, const char *value);
+/* Visits the settings that a joining machine takes over. */
+void param_list_shared(const struct params *p, struct param_sharing with, param_visitor *visit,
+                       void *context);
 
 void param_print_help(void);        /* prints `confman server --help` to standard output */
 void param_print_help_all(void);    /* prints `confman server --help-all` */

@@ -38,6 +38,11 @@ bool param_is_list(const struct param *param);
 /* Parses and stores a value. `source` names the source in messages. */
 enum err param_set_value(struct params *p, const struct param *param, const char *value,
                          const char *source, char *why) MUST_CHECK;
+bool param_is_default(const struct params *p, const struct param *param);
+/* Writes the value in a form that param_set_value accepts. Equal values give equal texts. */
+void param_format_value(const struct params *p, const struct param *param,
+                        char out[PARAM_TEXT_MAX]);
+bool param_has_value(const struct params *p, const struct param *param, const char *formatted);
 void param_set_default(struct params *p, const struct param *param);
 /* Resets a parameter to its default. Call it if the given value, `null_text`, is a word that means
  * "not set", such as YAML's "null". There is one exception: if the parameter is a path and a file

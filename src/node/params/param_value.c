@@ -195,6 +195,32 @@ enum err param_set_value(struct params *p, const struct param *param, const char
     UNREACHABLE("a known type");
 }
 
+void param_format_value(const struct params *p, const struct param *param, char out[PARAM_TEXT_MAX])
+{
+    const void *field = (const char *)p + param->offset;
+    if (param->type == PARAM_NUMBER)
+        snprintf(out, PARAM_TEXT_MAX, "%lld", (long long)*(const int64_t *)field);
+    else if (param->type == PARAM_FLAG)
+        snprintf(out, PARAM_TEXT_MAX, *(const bool *)field ? "true" : "false");
+    else
+        snprintf(out, PARAM_TEXT_MAX, "%s", (const char *)field);
+}
+
+bool param_has_value(const struct params *p, const struct param *param, const char *formatted)
+{
+    char value[PARAM_TEXT_MAX];
+    param_format_value(p, param, value);
+    return strcmp(value, formatted) == 0;
+}
+
+bool param_is_default(const struct params *p, const struct param *param)
+{
+    const void *field = (const char *)p + param->offset;
+    return param->type == PARAM_NUMBER ? *(const int64_t *)field == param->value
+           : param->type == PARAM_FLAG ? *(const bool *)field == (param->value != 0)
+                                       : strcmp(field, param->value_text) == 0;
+}
+
 void param_set_default(struct params *p, const struct param *param)
 {
     char why[PARAM_WHY_MAX], number[32];

@@ -45,8 +45,7 @@ void cluster_add_journal_event_if_restored(struct node *n)
     if (!replica_is_caught_up_leader(n) || n->machine.level < MACHINE_LEVEL_JOURNAL ||
         journal_get_cluster_id(n->machine.journal) == id)
         return;
-    /* Report the store's current revision. It differs from the backup's revision if the restore
-     * used --bump-revision. */
+    /* The restore has skipped revisions, so this is not the backup's. */
     snprintf(revision, sizeof(revision), "continues at revision %lld",
              (long long)kv_revision(n->machine.kv));
     event.tell.more = span_text(revision);

@@ -18,11 +18,16 @@ enum {
     SAMPLE_MIN_MS = 1000,     /* minimum time between samples */
 };
 
+static const char *retention_of(const struct params *p)
+{
+    return p->auto_compaction_retention[0] ? p->auto_compaction_retention : "24h";
+}
+
 bool compactor_open(struct node *n)
 {
     struct compactor *c = &n->state.replica->compactor;
     const struct params *p = &n->params;
-    const char *keep = p->auto_compaction_retention, *why = "";
+    const char *keep = retention_of(p), *why = "";
     char *end;
     long long number = strtoll(keep, &end, 10);
     bool whole = keep[0] && !*end && number >= 0, periodic;
@@ -116,8 +121,12 @@ static int64_t held_by_sinks(struct node *n, int64_t revision)
     return held < revision ? held : revision;
 }
 
+/* The default applies only to a cluster that has had it from its start, also after a restore.
+ * Clients of older or imported data may rely on reading old revisions. */
 bool replica_compacts_automatically(const struct node *n)
 {
+    if (!n->params.auto_compaction_retention[0])
+        return n->machine.first_level >= MACHINE_LEVEL_0_5 && !n->machine.was_imported;
     return n->state.replica->compactor.keep_ms || n->state.replica->compactor.keep_revisions;
 }
 
@@ -163,6 +172,5 @@ void compactor_tick(struct node *n)
     c->asked = revision;
     n->metrics.auto_compactions++;
     slog(SLOG_INFO, "compacting", "revision=%lld mode=%s retention=%s", (long long)revision,
-         slog_quote(n->params.auto_compaction_mode),
-         slog_quote(n->params.auto_compaction_retention));
+         slog_quote(n->params.auto_compaction_mode), slog_quote(retention_of(&n->params)));
 }

@@ -143,7 +143,7 @@ static enum region_refusal validate_hello(const struct replication *r,
 {
     const struct node *n = r->n;
     if (transfer_is_loading_snapshot(n) || n->state.stopping ||
-        (node_is_copy(n) && h->cluster != n->header.cluster_id))
+        ((node_is_copy(n) || n->params.data_dir_is_copied) && h->cluster != n->header.cluster_id))
         return REGION_REFUSED_NOT_READY;
     if (n->machine.level < request_since(&(struct request){ .type = REQUEST_REGION }))
         return REGION_REFUSED_LEVEL;

@@ -2,7 +2,8 @@
  * writing, whether another region takes over by itself, and which regions are only shards.
  *
  * The setting is one key of the home region of confman/. Its value is "MODE SECONDS SHARD...". The
- * first region writes it when it gets its name. Regions that an earlier release set up lack it. */
+ * first region writes it when it gets its name. Regions that release 0.3 or an earlier one set up
+ * have no mode, and are unfenced; the migration records that. */
 #include "node/replication/task.h"
 #include "base/number.h"
 #include "base/text.h"
@@ -15,7 +16,8 @@ struct stored {
     struct span shards;
 };
 
-static struct stored read_setting(const struct node *n)
+/* The mode is 0 if none is stored. */
+static struct stored read_stored(const struct node *n)
 {
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_REGION_FAILOVER), 0);
     struct stored s = { .shards = v ? kv_value(v) : SPAN_NONE };
@@ -23,6 +25,21 @@ static struct stored read_setting(const struct node *n)
     if (!number_read(span_cut(&s.shards, ' '), &s.seconds) || s.mode != REGION_FAILOVER_AUTOMATIC)
         s.seconds = 0;
     return s;
+}
+
+static struct stored read_setting(const struct node *n)
+{
+    struct stored s = read_stored(n);
+    if (!s.mode)
+        s.mode = machine_supports(&n->machine, FEATURE_MIGRATED) ? REGION_FAILOVER_MANUAL
+                                                                 : REGION_FAILOVER_UNFENCED;
+    return s;
+}
+
+bool region_failover_was_chosen(const struct node *n)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_REGION_FAILOVER), 0);
+    return read_stored(n).mode && !span_is(kv_author(n->machine.kv, v), "migration");
 }
 
 struct region_failover region_get_failover(const struct node *n)
@@ -111,6 +128,17 @@ static struct span wanted_value(struct node *n, const struct region_admin_task *
     return arena_take(&n->turn, &b);
 }
 
+bool failover_migrate(struct node *n, struct txn *t)
+{
+    struct span key = keys_prefix(KEYS_REGION_FAILOVER);
+    if (!regions_current_table(n->machine.regions) || read_stored(n).mode)
+        return false;
+    txn_require_unchanged(t, n->machine.kv, key);
+    struct span value = wanted_value(n, &(struct region_admin_task){ .shard = false });
+    t->ops[t->n_ops++] = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .value = value } };
+    return true;
+}
+
 /* Returns true if the store has the value. Otherwise proposes it, and *e receives the result. */
 static bool store(struct replication *r, struct region_admin_task_run *t, struct span value,
                   enum err *e)
@@ -137,10 +165,11 @@ void region_task_store_default_failover(struct replication *r, struct region_adm
     if (store(r, t, wanted_value(r->n, &manual), &e))
         region_task_schedule_next_step(r, t, region_task_await_all);
     else if (e != ERR_OK)
-        EXPLAIN(t,
-                "the region has its name, but fencing is not on: %s. Run: confman region "
-                "failover-mode manual",
-                err_native_text(e));
+        EXPLAIN(
+            t,
+            "the region has its name, but its failover mode is not stored: %s. Run: confman region "
+            "failover-mode manual",
+            err_native_text(e));
 }
 
 /* Waits for the other regions, so that an outage right after the command finds the new setting. */

@@ -1,5 +1,6 @@
 /* Maintains this member's outbound connections to other regions, and what is known about each. */
 #include "node/replication/replication_int.h"
+#include "base/copy_mark.h"
 
 enum {
     /* How long to keep connecting to a removed region that does not know that it was removed. That
@@ -123,6 +124,8 @@ static void dial(struct replication *r, struct remote_region *x, struct span url
     snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARG(url));
     if (node_is_copy(r->n) && !c->member)
         snprintf(x->error, sizeof(x->error), "this cluster is a test copy, and calls no region");
+    else if (r->n->params.data_dir_is_copied && !c->member)
+        snprintf(x->error, sizeof(x->error), COPIED_DIR "; see confman doctor");
     else if (!region_conn_has_local_peer_listener(r->n))
         snprintf(x->error, sizeof(x->error), "this member was started without --listen-peers");
     else if (c->line ? !region_conn_set_address(c->line, x->url)

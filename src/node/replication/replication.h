@@ -105,6 +105,8 @@ struct region_failover {
 };
 enum { FENCED_REGIONS_MIN = 3 }; /* voters that fencing and automatic failover need */
 struct region_failover region_get_failover(const struct node *n);
+/* True if an operator, or the default for new regions, has set the mode. */
+bool region_failover_was_chosen(const struct node *n);
 
 /* ---- GLOBAL_QUORUM requests, on any member ---- */
 

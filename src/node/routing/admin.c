@@ -322,11 +322,41 @@ static void answer_dry_run(struct call *call, bool here)
         call_answer_dry_run(call, "whether the other regions are ready and agree", NULL);
 }
 
+/* Completes a request to share a prefix with what the prefix has now, so that the request changes
+ * only what it names. In the table, an empty list means all regions, including later ones, which a
+ * request asks for with "*". Returns true if it has filled in a list of regions. */
+static bool complete_sharing(struct call *call)
+{
+    struct region_rest_request *a = call->rest->regions;
+    const struct region_table *t = regions_current_table(call->node->machine.regions);
+    const struct region_prefix_rule *rule = region_get_prefix_rule(t, a->prefix);
+    if (rule && !a->has_policy) {
+        a->kind = rule->kind;
+        a->type = rule->type;
+    }
+    if (a->n_list == 1 && span_is(a->list[0], "*")) {
+        a->n_list = 0;
+        return false;
+    }
+    /* Without `force` and a list, the table's rule keeps its regions anyway. */
+    if (!rule || a->n_list || !a->force || rule->group == 1)
+        return false;
+    a->list = ARENA_ARRAY(&call->arena, struct span, t->n_regions);
+    for (size_t i = 0; i < t->n_regions; i++)
+        if (region_is_in_replication_group(t, t->regions[i].name, rule->group))
+            a->list[a->n_list++] = arena_copy(&call->arena, t->regions[i].name);
+    if (!a->n_list) /* all its regions were removed, so there is nobody to keep */
+        a->list[a->n_list++] =
+            arena_copy(&call->arena, regions_local_name(call->node->machine.regions));
+    return true;
+}
+
 static void dispatch(struct call *call)
 {
     const struct region_rest_request *a = call->rest->regions;
     struct node *n = call->node;
     struct routing_call_state *x = routing_get_call_state(call);
+    bool keeps_list = a->verb == REGIONS_SHARE && complete_sharing(call);
     struct span actor = a->verb == REGIONS_FAILOVER ? a->name : actor_of(n->machine.regions, a);
     bool here = span_equal(actor, regions_local_name(n->machine.regions));
     if (!here && region_find_index_by_name(regions_current_table(n->machine.regions), actor) < 0)
@@ -341,6 +371,10 @@ static void dispatch(struct call *call)
         region_recover_handle_rest(call);
     else if (here && (replica_is_leader(n) || !replica_leader_id(n)))
         run_here(call);
+    /* The request is forwarded as it came, and release 0.4 would share with all regions. */
+    else if (keeps_list && !machine_supports(&n->machine, FEATURE_MIGRATED))
+        call_refuse_http(call, ERR_LEVEL,
+                         "until all regions are upgraded, name the prefix's regions");
     else
         forward_call_to_region(x, actor,
                                x->reads ? FORWARD_TIMEOUT_MS : a->wait_ms + FORWARD_TIMEOUT_MS,

@@ -312,20 +312,36 @@ static void on_held_signal(void *context, int fd, int events)
     }
 }
 
+struct location_watch {
+    struct loop_timer timer;
+    struct node *node;
+};
+
+static void watch_location(void *context)
+{
+    struct location_watch *w = context;
+    data_dir_record_location(&w->node->params);
+    loop_timer_set(w->node->loop, &w->timer, loop_now_ms(w->node->loop) + NODE_TICK_MS);
+}
+
 static int run(struct params *p)
 {
     process_keep_memory();
     int signals = process_open_signalfd(); /* stays open until the process exits */
     if (!data_dir_force_or_convert(p))
         return 1;
+    data_dir_check_location(p);
     /* a crash may have left the directory without an identity till now */
     test_copy_disable_production_settings(p);
     struct node *n = node_open(p, LOG_SEGMENT_BYTES);
     if (!n)
         return 1;
     loop_watch(n->loop, signals, LOOP_READ, on_held_signal, n);
+    struct location_watch w = { .timer = { .callback = watch_location, .context = &w }, .node = n };
+    watch_location(&w);
     if (!node_serve(n))
         return 1;
+    loop_timer_clear(n->loop, &w.timer);
     int status = n->state.server->failed;
     node_close(n);
     return status;

@@ -130,20 +130,22 @@ static const char *take_option(const char *option, int *argc, char **argv)
 struct command {
     struct node *node;
     const char *key_file, *share_file;
-    char **settings; /* the server parameters that configure the seal */
+    char **settings; /* the server parameters that open a backup */
     int n_settings;
     struct buf shares;
     struct backup_input input;
 };
 
-/* Collects the settings of the seal, and also removes them from the arguments unless `keep`. */
+/* Collects the settings that open a backup, and also removes them from the arguments unless `keep`. */
 static void find_seal_settings(struct command *c, int *argc, char **argv, bool keep)
 {
     int kept = 0;
     bool is_value = false;
     for (int i = 0; i < *argc; i++) {
-        bool is_name = !is_value && (span_starts(span_text(argv[i]), SPAN("--seal-")) ||
-                                     span_starts(span_text(argv[i]), SPAN("--config")));
+        bool is_name =
+            !is_value && (span_starts(span_text(argv[i]), SPAN("--seal-")) ||
+                          span_starts(span_text(argv[i]), SPAN("--backup-unencrypted")) ||
+                          span_starts(span_text(argv[i]), SPAN("--config")));
         if (is_name || is_value)
             c->settings[c->n_settings++] = argv[i];
         if (keep || !(is_name || is_value))
@@ -180,9 +182,15 @@ static int open_input(struct command *c, const char *name, bool restores)
     struct backup_input *in = &c->input;
     if (backup_input_open(in, name, restores) != ERR_OK)
         return fail(DAMAGED, NULL, in->why);
-    if (!in->encrypted)
+    if (!in->encrypted && !in->from_bucket)
         return 0;
     int status = c->node->state.secrets ? 0 : open_seal(c);
+    if (!status && !in->encrypted)
+        return c->node->params.backup_unencrypted
+                   ? 0
+                   : fail(DAMAGED, in->name,
+                          "is not encrypted, so anyone who can write to the bucket could have made "
+                          "it. If your cluster uploads such backups, add --backup-unencrypted");
     enum err e = status ? ERR_OK : backup_input_decrypt(in, c->node, buf_all(&c->shares));
     if (e == ERR_OK)
         return status;

@@ -166,8 +166,8 @@ static void reconcile_child(struct child *c)
 static void on_tick(struct node *n)
 {
     struct sinks *s = n->state.sinks;
-    if (!s || node_is_copy(n) || n->state.stopping || !cluster_can_serve_reads(n) ||
-        !read_folder(n))
+    if (!s || node_is_copy(n) || n->params.data_dir_is_copied || n->state.stopping ||
+        !cluster_can_serve_reads(n) || !read_folder(n))
         return;
     for (size_t i = 0; i < SINKS_MAX; i++)
         if (s->children[i].name[0])

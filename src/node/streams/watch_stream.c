@@ -460,12 +460,10 @@ void watch_stream_list_secret_watches(struct node *n, struct secret_rotation *r)
 
 /* ---- catching up ---- */
 
-static void end_compacted(struct node *n, struct watcher *w)
+static void end_compacted_at(struct node *n, struct watcher *w, int64_t compacted)
 {
     struct watch_stream *s = w->owner;
-    int64_t compacted = kv_compact_revision(n->machine.kv), id = w->id;
-    int64_t rejoined = watcher_rejoin_compact_revision(n, w);
-    compacted = rejoined > compacted ? rejoined : compacted;
+    int64_t id = w->id;
     n->metrics.watch_compacted++;
     if (s->etcd) {
         /* etcd omits the header revision from this response. */
@@ -483,6 +481,13 @@ static void end_compacted(struct node *n, struct watcher *w)
                        rest_watch_encode_compacted_event(compacted, form_of(s), &n->apply));
     if (!s->ends)
         end_later(s, call_flagd(s->call) ? ERR_COMPACTED : ERR_OK); /* the client reconnects */
+}
+
+static void end_compacted(struct node *n, struct watcher *w)
+{
+    int64_t compacted = kv_compact_revision(n->machine.kv);
+    int64_t rejoined = watcher_rejoin_compact_revision(n, w);
+    end_compacted_at(n, w, rejoined > compacted ? rejoined : compacted);
 }
 
 static bool has_drained(const struct watcher *w)
@@ -616,6 +621,15 @@ static bool must_refetch_at_start(struct node *n, int64_t start_revision)
            start_revision <= kv_revision_at(n->machine.kv, all.key, all.end, INT64_MAX);
 }
 
+/* True if a watch from this revision on shows that its client has seen writes that the store lacks.
+ * etcd's API allows a watch from a future revision, so there it takes a restore to suspect that. */
+static bool starts_ahead(const struct watch_stream *s, int64_t start_revision)
+{
+    const struct node *n = s->node;
+    return start_revision > kv_revision(n->machine.kv) + 1 &&
+           (!s->etcd || n->machine.was_imported || node_was_restored_after(n, 0));
+}
+
 static void add_watcher(struct watch_stream *s, const struct request *request, enum err e)
 {
     const struct watch_request *r = &request->watch;
@@ -642,8 +656,8 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     if (is_ofrep(s) && !s->first && must_refetch_at_start(n, r->start_revision))
         call_send_text(s->call, rest_watch_encode_compacted_event(kv_revision(n->machine.kv),
                                                                   REST_REFETCH, &n->turn));
-    if (!s->etcd && r->start_revision > kv_revision(n->machine.kv) + 1) {
-        s->ahead = r->start_revision - 1;
+    if (starts_ahead(s, r->start_revision)) {
+        s->ahead = r->start_revision > s->ahead ? r->start_revision - 1 : s->ahead;
         s->ahead_barrier = read_barrier_begin(n);
     }
     struct watcher *w = watch_add(n->state.streams->hub, &spec, kv_revision(n->machine.kv));
@@ -876,6 +890,23 @@ bool stream_member_has_caught_up(struct node *n, uint64_t barrier)
     return false;
 }
 
+static void end_ahead(struct watch_stream *s, int64_t revision)
+{
+    struct node *n = s->node;
+    s->ahead = 0;
+    if (!s->etcd) {
+        n->metrics.watch_compacted++;
+        call_send_text(s->call, rest_watch_encode_compacted_event(revision, form_of(s), &n->apply));
+        call_end(s->call, ERR_OK); /* the client reconnects */
+        return;
+    }
+    for (struct watcher *w = s->first, *next; w; w = next) {
+        next = w->link[1];
+        if (w->next_revision > revision + 1)
+            end_compacted_at(n, w, revision);
+    }
+}
+
 /* A client that resumes from a revision that a restored state lacks would get no events until the
  * store reaches it. It is told to read everything again instead. */
 void watch_stream_end_if_ahead_of_store(struct node *n)
@@ -883,14 +914,10 @@ void watch_stream_end_if_ahead_of_store(struct node *n)
     int64_t revision = kv_revision(n->machine.kv);
     for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
         next = s->next;
-        if (s->ahead <= revision || s->call->ended) {
+        if (s->ahead <= revision || s->call->ended)
             s->ahead = 0;
-        } else if (stream_member_has_caught_up(n, s->ahead_barrier)) {
-            n->metrics.watch_compacted++;
-            call_send_text(s->call,
-                           rest_watch_encode_compacted_event(revision, form_of(s), &n->apply));
-            call_end(s->call, ERR_OK); /* the client reconnects */
-        }
+        else if (stream_member_has_caught_up(n, s->ahead_barrier))
+            end_ahead(s, revision);
     }
     arena_reset(&n->apply);
 }

@@ -218,6 +218,7 @@ static enum err read_body_fields(const struct request_parser *r, const struct jd
 {
     struct region_rest_request *a = r->request;
     struct span policy = SPAN("home");
+    a->has_policy = jdoc_get(body, "policy") != NULL;
     enum err e = change_text(body, "prefix", REGION_PREFIX_MAX, r->arena, &a->prefix, r->detail);
     if (e == ERR_OK)
         e = change_text(body, "region", REGION_NAME_MAX, r->arena, &a->name, r->detail);

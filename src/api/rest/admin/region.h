@@ -68,7 +68,8 @@ struct region_rest_request {
     struct span webhook;          /* conflict webhook URL; used by REGIONS_SHARE */
     struct span address, service; /* used by REGIONS_EXPLAIN */
     bool force, dry_run;
-    bool shard; /* used by REGIONS_MARK */
+    bool shard;      /* used by REGIONS_MARK */
+    bool has_policy; /* if false, `kind` and `type` are the defaults for a new prefix */
     enum region_failover_mode failover_mode;
     /* For REGIONS_RESTORE: a precondition, or 0 for none. It is the timestamp (HLC) that an earlier
      * restore of a conflict returned. This restore is refused if the key has changed since that

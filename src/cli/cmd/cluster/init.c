@@ -299,12 +299,12 @@ static void relay_warnings(const struct init *x)
     }
 }
 
-/* Appends the settings of the seal to a command line that has `n` words. */
+/* Appends the settings that open a backup to a command line that has `n` words. */
 static void add_seal_settings(const struct init *x, char **argv, size_t n)
 {
     const struct setup *s = &x->setup;
     for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
-        if (strncmp(one->name, "seal-", 5) == 0)
+        if (strncmp(one->name, "seal-", 5) == 0 || strcmp(one->name, "backup-unencrypted") == 0)
             argv[n++] = arena_format(x->arena, "--%s=%s", one->name, one->value);
 }
 
@@ -351,8 +351,6 @@ static int restore_backup(const struct init *x, char *backup)
                         arena_format(x->arena, "--name=%s", s->name),
                         arena_format(x->arena, "--initial-cluster=%s=%s", s->name, s->peer),
                         arena_format(x->arena, "--initial-cluster-token=%s", x->cluster_token),
-                        "--bump-revision=1000000000",
-                        "--mark-compacted",
                         option_flag(s->o, "copy") ? "--copy" : NULL,
                         NULL };
     add_seal_settings(x, verify, 4);
@@ -543,7 +541,6 @@ static void print_json_result(const struct init *x, bool generated)
 static void print_result(const struct init *x, bool generated)
 {
     long long uses = jsonr_get_integer(x->token, "uses");
-    const char *url = option_text(x->setup.o, "backup-url");
     if (x->backup) {
         printf("Restored %s as the member %s in %s.\nThe CA and the users are those of the "
                "backup.\n\n",
@@ -567,11 +564,10 @@ static void print_result(const struct init *x, bool generated)
                setup_file_path(&x->setup, "seal.key"));
     setup_print_summary(&x->setup);
     printf("\nOnce it runs, add %lld more machine%s before %s with:\n"
-           "  confman join %s --advertise HOST%s\n"
+           "  confman join %s --advertise HOST\n"
            "For further machines, run confman join-token create.\n",
            uses, uses == 1 ? "" : "s", jsonr_get_string(x->token, "expires_at"),
-           jsonr_get_string(x->token, "token"),
-           url ? arena_format(x->arena, " --backup-url '%s'", url) : "");
+           jsonr_get_string(x->token, "token"));
 }
 
 static int report_result(const struct init *x, bool generated)

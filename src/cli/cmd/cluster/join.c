@@ -316,6 +316,9 @@ static int run_join(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = request_join(&j);
     if (status == EXIT_DONE)
+        status = setup_copy_settings(&j.setup, json_object_get(j.answer, "settings"),
+                                     jsonr_get_string(j.answer, "settings_dir"));
+    if (status == EXIT_DONE)
         status = check_own_seal(&j);
     if (status == EXIT_DONE)
         status = store_answer(&j);
@@ -358,8 +361,9 @@ const struct cli_command join_command = {
     .name = "join",
     .group = GROUP_OPERATIONS,
     .summary = "set up a further member or region with a join token",
-    .text = "get a certificate and the seal key from the cluster, and write a settings file and a "
-            "context. The machine becomes a member when its server starts. With a token for a new "
+    .text = "get a certificate, the seal key and the settings from the cluster, and write a "
+            "settings file and a context; --set overrides a setting. The machine becomes a member "
+            "when its server starts. With a token for a new "
             "region, the machine starts that region instead",
     .example = "confman join --token-file token --advertise host2",
     .verbs = join_verbs,

@@ -1,8 +1,13 @@
+#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
+#include "base/copy_mark.h"
+#include "base/format.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/cluster/health.h"
+#include "cli/cmd/cluster/setup.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -396,6 +401,31 @@ static int cancel(const struct options *o, struct arena *arena)
     return status;
 }
 
+static bool is_data_dir(const char *dir, struct arena *arena)
+{
+    return access(arena_format(arena, "%s/identity", dir), F_OK) == 0;
+}
+
+/* Needs no server and no login, so that a member can be confirmed before it starts. */
+static int confirm_move(const struct options *o, struct arena *arena)
+{
+    const char *given = o->n_args > 1 ? o->args[1] : SETUP_DEFAULT_DIR;
+    const char *dir = is_data_dir(given, arena) ? given : arena_format(arena, "%s/data", given);
+    if (!is_data_dir(dir, arena))
+        return cli_error(EXIT_REFUSED,
+                         "member confirm-move: %s is not a member's directory, or cannot be read; "
+                         "run the command on the member's machine, as root, and name its data-dir",
+                         given);
+    if (unlink(arena_format(arena, "%s/" LOCATION_FILE, dir)) != 0 && errno != ENOENT)
+        return cli_error(EXIT_REFUSED, "member confirm-move: %s: %s; run it as root", dir,
+                         strerror(errno));
+    if (o->json)
+        puts("{}");
+    else
+        printf("The member in %s now acts as the original. Keep the old one stopped.\n", dir);
+    return EXIT_DONE;
+}
+
 /* ---- confman member ---- */
 
 static const struct cli_option opt_peer = { "peer", OPTION_TEXT, "HOST:PORT",
@@ -421,6 +451,11 @@ static const struct cli_verb member_verbs[] = {
     { "cancel", VERB_WRITES, cancel, .method = "DELETE", .path = "/v1/cluster/change",
       .text = "cancel a membership change that cannot complete because too few members are up",
       .would = "cancel the pending membership change" },
+    { "confirm-move [DIR]", VERB_WRITES, confirm_move,
+      .text = "on a member's machine, confirm that its copied or moved directory "
+              "(default: " SETUP_DEFAULT_DIR
+              ") replaces the original. Until then, it runs no sinks, backups or "
+              "database jobs, and calls no other region" },
     { HISTORY_VERB("[NAME]") },
     { 0 },
 };

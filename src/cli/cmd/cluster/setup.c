@@ -57,6 +57,11 @@ const struct cli_option opt_backup_url = {
     "backup-url", OPTION_TEXT, "URL",
     .text = "also upload the scheduled backups, encrypted, to s3://BUCKET/PREFIX"
 };
+const struct cli_option opt_backup_unencrypted = {
+    "backup-unencrypted", OPTION_FLAG,
+    .text =
+        "the backups in the bucket are not encrypted, so anyone who can write there can forge one"
+};
 const struct cli_option opt_set = { "set", OPTION_LIST, "NAME=VALUE",
                                     .text =
                                         "a server parameter to write to the settings file. If "
@@ -159,7 +164,7 @@ static int read_addresses(struct setup *s, int64_t ports[3])
             s->o->of->name);
     if (bind && !enroll_is_valid_host(span_text(bind)))
         return cli_error(EXIT_USAGE, "--bind requires an IP address without a port");
-    ports[0] = option_number_or(s->o, "port", DEFAULT_PORT);
+    ports[0] = s->client_port = option_number_or(s->o, "port", DEFAULT_PORT);
     int64_t base = ports[0] > UINT16_MAX ? UINT16_MAX : ports[0];
     ports[1] = s->peer_port = option_number_or(s->o, "peer-port", base + 1);
     ports[2] = option_number_or(s->o, "metrics-port", base + 2);
@@ -184,6 +189,14 @@ void setup_set_setting(struct setup *s, const char *name, const char *value)
     CHECK(i < SETUP_SETTINGS_MAX);
     s->settings[i] = (struct setting){ name, value };
     s->n_settings += i == s->n_settings;
+}
+
+const char *setup_get_setting(const struct setup *s, const char *name)
+{
+    for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
+        if (strcmp(one->name, name) == 0)
+            return one->value;
+    return "";
 }
 
 static void set_defaults(struct setup *s, const int64_t ports[3])
@@ -212,6 +225,8 @@ static void set_defaults(struct setup *s, const int64_t ports[3])
     setup_set_setting(s, "backup-dir", setup_file_path(s, "backups"));
     if (option_given(s->o, "backup-url"))
         setup_set_setting(s, "backup-url", option_text(s->o, "backup-url"));
+    if (option_flag(s->o, "backup-unencrypted"))
+        setup_set_setting(s, "backup-unencrypted", "true");
     setup_set_setting(s, "audit-log", setup_file_path(s, "audit.log"));
 }
 
@@ -350,6 +365,19 @@ static int check_settable(const char *name)
     return EXIT_DONE;
 }
 
+/* `len` is the length of the name in item `at`. */
+static int check_set_once(const struct option_list *given, int at, size_t len)
+{
+    const char *item = given->items[at];
+    for (int i = 0; i < at; i++)
+        if (strncmp(given->items[i], item, len + 1) == 0 && strcmp(given->items[i], item) != 0)
+            return cli_error(EXIT_USAGE,
+                             "--set %.*s is given twice, with different values; give it once, and "
+                             "separate the items of a list with commas",
+                             (int)len, item);
+    return EXIT_DONE;
+}
+
 static void warn_of_unmanaged_tls(const struct setup *s, const char *name, const char *value)
 {
     if (space_separated_list_contains(
@@ -372,7 +400,7 @@ static int read_own_settings(struct setup *s)
             return cli_error(EXIT_USAGE,
                              "--set requires NAME=VALUE; see confman server --help-all");
         const char *name = arena_text(s->arena, span_of(item, len)), *value = item + len + 1;
-        if (check_settable(name) != EXIT_DONE)
+        if (check_settable(name) != EXIT_DONE || check_set_once(given, i, len) != EXIT_DONE)
             return EXIT_USAGE;
         if (strcmp(name, "log-outputs") == 0 && resolve_log_outputs(s, &value) != EXIT_DONE)
             return EXIT_USAGE;
@@ -440,18 +468,16 @@ static int check_advertised_port(const struct setup *s, const struct setting *on
 }
 
 /* Opens all listeners together, as the server will, to find addresses that collide. */
-static int check_listeners(const struct setup *s, int64_t client_port)
+static int check_listeners(const struct setup *s)
 {
-    static const char names[] =
-        "listen listen-metrics listen-peers listen-dns listen-consul vault-listen";
     struct listeners held = { .n = 0 };
     int status = EXIT_DONE;
     for (size_t i = 0; i < s->n_settings && status == EXIT_DONE; i++) {
         const struct setting *one = &s->settings[i];
-        if (space_separated_list_contains(names, one->name))
+        if (space_separated_list_contains(SETUP_LISTENERS, one->name))
             status = try_listeners(s, one, &held);
         if (status == EXIT_DONE && strcmp(one->name, "listen") == 0)
-            status = check_advertised_port(s, one, client_port);
+            status = check_advertised_port(s, one, s->client_port);
         if (status == EXIT_DONE && strcmp(one->name, "listen-peers") == 0)
             status = check_advertised_port(s, one, s->peer_port);
     }
@@ -517,14 +543,23 @@ int setup_validate_settings(const struct setup *s, struct span seal_config)
                        : cli_error(EXIT_USAGE, "--set: %s", problem ? problem + 1 : f.why);
 }
 
+int setup_check_all_settings(const struct setup *s)
+{
+    int status = check_listeners(s);
+    for (size_t i = 0; i < s->n_settings && status == EXIT_DONE; i++)
+        status = check_value(s, s->settings[i].name, s->settings[i].value);
+    if (status == EXIT_DONE)
+        status = write_settings(s);
+    return status == EXIT_DONE ? setup_validate_settings(s, SPAN_NONE) : status;
+}
+
 /* Returns the certificates in the file that a setting names, or nothing if it is not there yet. */
 static struct span read_certificates(const struct setup *s, const char *name)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
-    for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
-        if (strcmp(one->name, name) == 0 && access(one->value, R_OK) == 0)
-            (void)door_file(one->value, &b);
+    if (access(setup_get_setting(s, name), R_OK) == 0)
+        (void)door_file(setup_get_setting(s, name), &b);
     struct span found = b.len ? x509_extract_certs(buf_all(&b), s->arena) : SPAN_NONE;
     buf_close_wiped(&b);
     return found;
@@ -767,7 +802,7 @@ int setup_validate_options_and_lock_dir(struct setup *s, const struct options *o
     for (int i = 0; i < 3 && status == EXIT_DONE; i++)
         status = check_can_listen(s, option_text_or(o, "bind", s->host), ports[i]);
     if (status == EXIT_DONE && option_given(o, "set"))
-        status = check_listeners(s, ports[0]);
+        status = check_listeners(s);
     if (status == EXIT_DONE)
         status = claim_directory(s);
     if (status != EXIT_DONE)
@@ -874,6 +909,8 @@ void setup_store_cli_context(struct setup *s, const char *members, const char *c
 
 void setup_print_summary(const struct setup *s)
 {
+    if (s->copied)
+        printf("Settings copied from the cluster: %s.\n", s->copied);
     printf("Start the member with:\n  confman server --config %s\n",
            setup_file_path(s, SETTINGS_FILE));
     if (strcmp(s->dir, SETUP_DEFAULT_DIR) == 0)

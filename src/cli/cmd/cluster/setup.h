@@ -11,20 +11,23 @@
 #define SETUP_DEFAULT_DIR "/var/lib/confman"
 #define SETUP_FETCHED_FILE "fetched.snap" /* a backup that init has downloaded or decrypted */
 
-enum { SETUP_SETTINGS_MAX = 32 + OPTIONS_LIST_MAX };
+#define SETUP_LISTENERS "listen listen-metrics listen-peers listen-dns listen-consul vault-listen"
+
+enum { SETUP_COPIED_MAX = 256, SETUP_SETTINGS_MAX = 32 + OPTIONS_LIST_MAX + SETUP_COPIED_MAX };
 
 struct setup {
     const struct options *o;
     struct arena *arena;
     const char *dir, *name, *host;
-    int64_t peer_port;
+    int64_t client_port, peer_port;
     /* The member's peer address (HOST:PORT) and client URL (https://HOST:PORT). */
     const char *peer, *client;
-    bool own_seal; /* --set configures a seal, so no seal key file is written */
+    bool own_seal; /* the settings configure a seal, so no seal key file is written */
     struct setting {
         const char *name, *value;
     } settings[SETUP_SETTINGS_MAX];
     size_t n_settings;
+    const char *copied; /* the names of the settings that came from the cluster, or NULL */
 
     struct file *marker; /* the locked file "unfinished", which marks a setup in progress */
     bool made_dir;
@@ -34,16 +37,19 @@ struct setup {
 
 extern const struct cli_option opt_advertise, opt_member_dir, opt_member_name, opt_bind, opt_port,
     opt_peer_port, opt_metrics_port, opt_set, opt_setup_json, opt_ca_cert, opt_ca_key,
-    opt_token_uses, opt_token_ttl, opt_backup_url;
+    opt_token_uses, opt_token_ttl, opt_backup_url, opt_backup_unencrypted;
 #define SETUP_OPTIONS                                                                              \
     &opt_advertise, &opt_member_dir, &opt_member_name, &opt_bind, &opt_port, &opt_peer_port,       \
-        &opt_metrics_port, &opt_backup_url, &opt_set, &opt_setup_json
+        &opt_metrics_port, &opt_backup_url, &opt_backup_unencrypted, &opt_set, &opt_setup_json
 
 /* Validates the options, and claims the directory. After success, call
  * setup_unlock_dir_and_clean_up_on_error. */
 int setup_validate_options_and_lock_dir(struct setup *s, const struct options *o,
                                         struct arena *arena);
 void setup_set_setting(struct setup *s, const char *name, const char *value);
+const char *setup_get_setting(const struct setup *s, const char *name); /* "" if it is not set */
+/* Checks all settings as those of --set are checked. */
+int setup_check_all_settings(const struct setup *s);
 const char *setup_file_path(const struct setup *s, const char *file);
 /* Writes a file in the member's directory, with mode 0600. */
 int setup_write_file(const struct setup *s, const char *file, struct span text);
@@ -71,6 +77,12 @@ const char *setup_absolute_path(const char *path, struct arena *arena);
 int setup_read_or_generate_root_password(const struct options *o, struct arena *arena,
                                          struct span *out);
 extern const struct cli_option opt_root_password_file;
+
+/* ---- shared_settings.c ---- */
+
+/* Adds the cluster's settings that --set does not override. `dir` is the directory of the member
+ * that sent them. */
+int setup_copy_settings(struct setup *s, json_t *settings, const char *dir);
 
 /* ---- init.c ---- */
 

@@ -2,8 +2,9 @@
  * to know the store: main.c gives it to node; and so what an import makes of an etcd. */
 #include <stdlib.h>
 #include <string.h>
-#include "base/backup_format.h"
+#include <strings.h>
 #include "cli/client.h"
+#include "cli/cmd/cluster/setup.h"
 #include "cli/cmd/cmd.h"
 #include "cli/connection.h"
 #include "cli/dry_run.h"
@@ -78,10 +79,10 @@ static int take_etcd(struct client *c, struct saving *s)
 }
 
 /* Returns the endpoints from the first ready member on, or all if none is ready. */
-static const char *skip_unready_endpoints(const struct options *o)
+static const char *skip_unready_endpoints(const struct options *o, const char *all)
 {
     char one[TCP_ADDRESS_MAX], page[READINESS_BYTES_MAX];
-    const char *all = connection_endpoints(o), *rest = all;
+    const char *rest = all;
     if (!strchr(all, ',') || endpoints_have_url_credentials(all))
         return all;
     for (const char *from = all; endpoints_next(&rest, one); from = rest) {
@@ -111,17 +112,24 @@ static enum source_state read_source_state(struct client *c)
     return status == EXIT_DONE ? SOURCE_CURRENT : alarm ? SOURCE_CORRUPT_ALARM : SOURCE_UNCONFIRMED;
 }
 
-/* Connects to an up-to-date member if there is one. Any other will do, because a backup is most
- * needed when the quorum is lost. The options must outlive *c, which may be NULL after an error. */
-static int connect_to_source(struct options *o, struct client **c, enum source_state *state)
+static bool accepts_stale(const struct options *o)
+{
+    return o->consistency && strcasecmp(o->consistency, "serializable") == 0;
+}
+
+/* Connects to the first member of o->endpoint that answers, and finds out whether it is up to date.
+ * The options must outlive *c, which may be NULL after an error. */
+static int connect_to_member(struct options *o, struct client **c, enum source_state *state)
 {
     const char *consistency = o->consistency;
-    o->endpoint = skip_unready_endpoints(o);
-    o->basic_fallback = !option_flag(o, "etcd");
+    *state = SOURCE_UNCONFIRMED;
     *c = client_open(o);
-    int status = *c ? client_log_in(*c) : EXIT_UNREACHABLE;
-    if (status != EXIT_DONE || credentials_are_basic(client_token(*c)) ||
-        endpoint_reports_no_leader(o, client_endpoint(*c)))
+    if (!*c)
+        return EXIT_UNREACHABLE;
+    if (endpoint_reports_no_leader(o, client_endpoint(*c)))
+        return EXIT_DONE;
+    int status = client_log_in(*c);
+    if (status != EXIT_DONE || credentials_are_basic(client_token(*c)))
         return status;
     o->consistency = NULL; /* it must not weaken the read */
     *state = read_source_state(*c);
@@ -131,6 +139,32 @@ static int connect_to_source(struct options *o, struct client **c, enum source_s
     client_close(*c); /* the read is still pending on this connection */
     *c = client_open(o);
     return *c ? EXIT_DONE : EXIT_UNREACHABLE;
+}
+
+/* Tries the members in turn, until one has all acknowledged writes. */
+static int connect_to_source(struct options *o, struct client **c, enum source_state *state)
+{
+    char one[TCP_ADDRESS_MAX];
+    o->endpoint = skip_unready_endpoints(o, connection_endpoints(o));
+    o->basic_fallback = accepts_stale(o) && !option_flag(o, "etcd"); /* a login needs a quorum */
+    int status = connect_to_member(o, c, state);
+    if (!*c || (status != EXIT_DONE && status != EXIT_UNREACHABLE) || accepts_stale(o))
+        return status;
+    for (const char *rest = o->endpoint; *state == SOURCE_UNCONFIRMED;) {
+        if (!endpoints_next(&rest, one) || !*rest)
+            return cli_error(EXIT_REFUSED,
+                             "snapshot save: no member could confirm with a quorum that it has all "
+                             "acknowledged writes, so nothing was saved. Name the other members in "
+                             "--endpoint, or, if the quorum is lost, save one member's state with "
+                             "--consistency serializable");
+        if (*c)
+            client_close(*c);
+        o->endpoint = rest = skip_unready_endpoints(o, rest);
+        bool hushed = cli_mute_errors(true);
+        (void)connect_to_member(o, c, state); /* after a failure, the state is unconfirmed */
+        cli_mute_errors(hushed);
+    }
+    return EXIT_DONE;
 }
 
 static int save(struct options *o, const char *path, const char *part)
@@ -268,11 +302,7 @@ static int save_to_file(const struct options *o, struct arena *arena)
         return cli_error(EXIT_USAGE, "snapshot save writes a local file. To send a backup to the "
                                      "cluster's backup-url now, run: confman snapshot upload");
     int status = cli_confirm_file_overwrite(o, o->args[1], "a backup", is_backup);
-    if (status == EXIT_DONE)
-        status = save_as(o, o->args[1]);
-    if (status == EXIT_DONE && option_flag(o, "etcd"))
-        fprintf(stderr, "warning: etcd's format " DATABASE_LACKS "\n");
-    return status;
+    return status == EXIT_DONE ? save_as(o, o->args[1]) : status;
 }
 
 static void print_upload(const json_t *answer)
@@ -290,11 +320,12 @@ static const struct cli_option opt_etcd = { "etcd", OPTION_FLAG,
                                                     "can restore" };
 static const struct cli_option opt_bump_revision = {
     "bump-revision", OPTION_NUMBER, "N",
-    .text = "add N to the revision, so that it exceeds every revision that watchers have seen"
+    .text = "skip N revisions instead of a billion or more. With 0, the old revisions stay "
+            "readable, but watchers that resume can miss writes"
 };
 static const struct cli_option opt_mark_compacted = {
     "mark-compacted", OPTION_FLAG,
-    .text = "with --bump-revision: make watchers read everything again"
+    .text = "make watchers read everything again; this is the default"
 };
 static const struct cli_option opt_skip_hash_check = {
     "skip-hash-check", OPTION_FLAG, .text = "do not verify the checksum of an etcd snapshot"
@@ -317,28 +348,29 @@ static const struct cli_option opt_share_file = {
 
 static const struct cli_verb snapshot_verbs[] = {
     { "save FILE", VERB_READS, save_to_file,
-      .text = "save a backup of the whole store at one revision", .options = { &opt_etcd },
-      .confirms = true },
+      .text = "save a backup with all acknowledged writes; without a quorum, add --consistency "
+              "serializable",
+      .options = { &opt_etcd }, .confirms = true },
     { "upload", VERB_WRITES, .method = "POST", .path = "/v1/snapshot:upload", .print = print_upload,
       .text = "send a backup to the cluster's backup-url and backup-command now, like a scheduled "
               "one, and wait for the result",
       .would = "upload a backup", .patient = true },
     { "status FILE", VERB_READS, run_offline, .text = "describe a backup, and verify its checksums",
-      .options = { &opt_seal_key, &opt_share_file } },
+      .options = { &opt_seal_key, &opt_share_file, &opt_backup_unencrypted } },
     { "list URL", VERB_READS, run_offline,
       .text = "list the scheduled backups under s3://BUCKET/PREFIX, oldest first" },
     { "verify FILE", VERB_READS, run_offline,
       .text = "test-restore a backup and decrypt its secrets; accepts the server's "
               "--seal-key-file, its other seal options and --config-file. Exits with 1 if the "
               "backup is damaged, 4 if the seal key is missing, 5 if the key is wrong",
-      .options = { &opt_seal_key, &opt_share_file } },
+      .options = { &opt_seal_key, &opt_share_file, &opt_backup_unencrypted } },
     { "restore FILE", VERB_WRITES, run_offline,
       .text = "create a member's data directory for a new cluster. Run the command once for each "
               "member. Accepts the server's --data-dir, --name, --initial-cluster, "
               "--initial-cluster-token",
       .options = { &opt_bump_revision, &opt_mark_compacted, &opt_skip_hash_check,
                    &opt_initial_advertise_peer_urls, &opt_copy, &opt_seal_key, &opt_share_file,
-                   &opt_dry_run } },
+                   &opt_backup_unencrypted, &opt_dry_run } },
     { 0 },
 };
 

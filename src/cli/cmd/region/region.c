@@ -252,8 +252,13 @@ static int run_in_all_regions(const struct options *o, struct arena *arena)
     return status;
 }
 
+static bool names_all_regions(const struct options *o)
+{
+    return o->n_args == 4 && strcmp(o->args[3], "*") == 0;
+}
+
 /* Appends to `out` the regions that `region share --force` changes most: with a list of regions,
- * those that lose the shared prefix; without a list, those that gain it. */
+ * those that lose the shared prefix; with "*", those that gain it. */
 static void list_changed_regions(const struct options *o, const json_t *status, struct buf *out)
 {
     const json_t *rule, *region, *holder, *holders = NULL;
@@ -273,28 +278,29 @@ static void list_changed_regions(const struct options *o, const json_t *status, 
         }
         for (int arg = 3; arg < o->n_args; arg++)
             named = named || strcmp(name, o->args[arg]) == 0;
-        if (holders && (o->n_args > 3 ? has && !named : !has))
+        if (holders && (names_all_regions(o) ? !has : has && !named))
             buf_format(out, " %s", name);
     }
 }
 
-/* Neither change can be undone: a copy is deleted, or data leaves the regions that it was kept in.
- * `--force` allows both, and may have been given for the policy alone. */
+/* Neither change can be undone: a copy is deleted, or data leaves the regions that it was kept in. */
 static bool deletes_or_spreads_copies(const struct options *o)
 {
     struct buf path, names;
-    if (!option_flag(o, "force"))
+    if (!option_flag(o, "force") || o->n_args <= 3)
         return false;
     buf_open(&path, &cli_heap);
     buf_open(&names, &cli_heap);
     buf_text(&path, "/v1/regions");
     json_t *status = door_try(o, "GET", &path, SPAN_NONE);
     if (!status)
-        buf_text(&names, o->n_args > 3 ? " those that are not named" : " all that have none");
+        buf_text(&names,
+                 names_all_regions(o) ? " all that have none" : " those that are not named");
     list_changed_regions(o, status, &names);
     bool changes = names.len > 0;
     if (changes && dry_run_is_active())
-        dry_run_add_detail("regions that %s copy:%.*s", o->n_args > 3 ? "delete their" : "get a",
+        dry_run_add_detail("regions that %s copy:%.*s",
+                           names_all_regions(o) ? "get a" : "delete their",
                            SPAN_ARG(buf_all(&names)));
     json_decref(status);
     buf_close(&names);
@@ -422,8 +428,8 @@ static const struct cli_verb region_verbs[] = {
     { "share PREFIX POLICY [REGION...]", VERB_WRITES, run_share, .method = "POST",
       .path = "/v1/regions:share?force", .body = "{prefix=$1, policy=$2, regions=$3..., webhook}",
       .print = print_done, .patient = true,
-      .text = "share a prefix with all regions or the listed regions; repeat the command to change "
-              "the list",
+      .text = "share a prefix with all regions or the listed regions. Repeat the command to change "
+              "the list; without one it stays, and '*' with --force stands for all regions",
       .options = { &opt_webhook, &opt_share_force }, .would = "share prefix $1 with the policy $2",
       .destroys_if = deletes_or_spreads_copies },
     { "unshare PREFIX", VERB_WRITES, .method = "POST", .path = "/v1/regions:unshare",

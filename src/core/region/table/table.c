@@ -327,7 +327,7 @@ const char *region_merge_policy_name(enum region_merge_policy type)
 
 const char *region_failover_mode_name(enum region_failover_mode mode)
 {
-    static const char *const names[REGION_FAILOVER_MODES] = { "unset", "unfenced", "manual",
+    static const char *const names[REGION_FAILOVER_MODES] = { "", "unfenced", "manual",
                                                               "automatic" };
     return names[mode];
 }

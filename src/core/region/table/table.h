@@ -278,13 +278,13 @@ const char *region_explain_absent_key(const struct regions *r, struct span key,
 
 /* What the regions do about a home region that is cut off from the majority. */
 enum region_failover_mode {
-    REGION_FAILOVER_UNSET,     /* as UNFENCED; the regions were set up before release 0.4 */
-    REGION_FAILOVER_UNFENCED,  /* it keeps writing */
-    REGION_FAILOVER_MANUAL,    /* it stops writing, and an operator moves the home */
-    REGION_FAILOVER_AUTOMATIC, /* it stops writing, and another region takes over */
+    REGION_FAILOVER_UNSET,
+    REGION_FAILOVER_UNFENCED = 1, /* it keeps writing */
+    REGION_FAILOVER_MANUAL,       /* it stops writing, and an operator moves the home */
+    REGION_FAILOVER_AUTOMATIC,    /* it stops writing, and another region takes over */
     REGION_FAILOVER_MODES
 };
-/* The names are stored. An unknown name gives REGION_FAILOVER_UNSET. */
+/* The names are stored. An unknown name gives 0. */
 const char *region_failover_mode_name(enum region_failover_mode mode);
 enum region_failover_mode region_failover_mode_of(struct span name);
 

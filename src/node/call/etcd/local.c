@@ -148,14 +148,34 @@ static void members_of(const struct call *call, struct reply *reply)
     reply->members.migrated = machine_supports(&n->machine, FEATURE_MIGRATED);
 }
 
+static void send_snapshot(struct call_request *request)
+{
+    struct call *call = request->call;
+    call_detach_request_without_response(request);
+    if (!download_begin(call->node, call))
+        call_end(call, call->node->machine.applied_index ? ERR_OVERLOADED : ERR_UNHEALTHY);
+}
+
+/* A member catches up before it sends a backup. Without a quorum it sends what it has, because
+ * etcd's runbooks recover a cluster from such a file. */
+static void submit_snapshot(struct call *call)
+{
+    static const struct call_ops ops = { .run = send_snapshot };
+    static const struct call_resource root = { .verb = CALL_ADMIN };
+    struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
+    *request = call_describe_wait(&ops, CALL_AVAILABLE);
+    request->resources = &root;
+    request->n_resources = 1;
+    call_submit(call, request);
+}
+
 void call_answer_locally(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     struct reply reply = { .type = r->type, .revision = kv_revision(n->machine.kv) };
     const struct member *self = cluster_find_member(n, n->header.member_id);
     if (r->type == REQUEST_SNAPSHOT) {
-        if (!download_begin(n, call))
-            call_end(call, n->machine.applied_index ? ERR_OVERLOADED : ERR_UNHEALTHY);
+        submit_snapshot(call);
         return;
     }
     if (r->type == REQUEST_STATUS) {

@@ -1,6 +1,7 @@
 /* Routes HTTP calls other than gRPC: origin and host checks, the REST API and its streams, and the
  * status pages. */
 #include "api/http/dry_run.h"
+#include "base/copy_mark.h"
 #include "api/http/request_id.h"
 #include "api/rest/admin/region.h"
 #include "api/rest/change/transaction.h"
@@ -105,7 +106,7 @@ static const struct http_header file_headers[] = {
     { { (const uint8_t *)"cache-control", 13 }, { (const uint8_t *)"no-store", 8 } },
 };
 
-void snapshot_handle_rest(struct call *call)
+static void send_snapshot(struct call *call)
 {
     struct node *n = call->node;
     if (!call_authorize_rest(call))
@@ -123,6 +124,16 @@ void snapshot_handle_rest(struct call *call)
         return;
     }
     call_begin_text_stream(call, file_headers, 2);
+}
+
+/* Unlike other reads, a backup is linearizable by default. A call that names a level has already
+ * waited for what that needs. */
+void snapshot_handle_rest(struct call *call)
+{
+    if (call->rest->consistency != CONSISTENCY_DEFAULT)
+        send_snapshot(call);
+    else if (call_authorize_rest(call))
+        call_await_read_index(call, CALL_STRICT, send_snapshot);
 }
 
 static const struct http_api *find_api(const struct node *n, struct span path)
@@ -375,6 +386,12 @@ void call_answer_rest(struct call *call, const struct reply *reply)
                            : ERR_OK;
     if (no_copy != ERR_OK) {
         call_end(call, no_copy);
+        return;
+    }
+    /* A separate `confman sink run` would take a copy for the original, whose cluster ID it has. */
+    if (call->rest->route == ROUTE_SINK_FEED && reply->err == ERR_OK &&
+        n->params.data_dir_is_copied) {
+        call_refuse_http(call, ERR_UNHEALTHY, COPIED_DIR ". " COPIED_DIR_ADVICE);
         return;
     }
     if (reply->err == ERR_OK &&

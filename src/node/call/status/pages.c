@@ -103,6 +103,7 @@ static void metrics(struct node *n, struct arena *arena, struct http_answer *out
     buf_open(&b, &n->alloc);
     struct gauges g = { 0 };
     subsystems_collect_gauges(n, &g);
+    g.data_dir_copied = n->params.data_dir_is_copied;
     bool extensive = strcmp(n->params.metrics, "extensive") == 0;
     metric_write_prometheus_text(&n->metrics, &g, n->header.member_id, extensive, &b);
     subsystems_write_metric_series(n, &b);
@@ -115,10 +116,10 @@ static void live(struct node *n, struct arena *arena, struct http_answer *out)
     set_response(out, 200, "text/plain; charset=utf-8", SPAN("ok\n"));
 }
 
-static void ready(struct node *n, struct arena *arena, struct http_answer *out)
+static void report_readiness(struct node *n, const char *why, struct arena *arena,
+                             struct http_answer *out)
 {
-    const char *why;
-    bool ok = status_is_ready(n, &why);
+    bool ok = !why[0];
     struct buf b;
     buf_open(&b, &n->alloc);
     buf_format(&b, ok ? "ok\n" : "not ready: %s\n", why);
@@ -127,8 +128,28 @@ static void ready(struct node *n, struct arena *arena, struct http_answer *out)
                replica_members(n)->n, peers_connected_count(n),
                (unsigned long long)replica_count_unapplied_entries(n));
     buf_format(&b, "cluster: %016llx\n", (unsigned long long)n->header.cluster_id);
+    if (n->params.data_dir_is_copied)
+        buf_text(&b, "directory: copied or moved\n");
     subsystems_write_readiness(n, &b);
     set_response(out, ok ? 200 : 503, "text/plain; charset=utf-8", arena_take(arena, &b));
+}
+
+static void ready(struct node *n, struct arena *arena, struct http_answer *out)
+{
+    const char *why;
+    (void)status_is_ready(n, &why);
+    report_readiness(n, why, arena, out);
+}
+
+/* For an orchestrator, whose one probe both admits traffic and paces a rolling restart. That stops
+ * at a sealed member, so the others stay unsealed. If all are sealed, they pass, because somebody
+ * must serve the configs. */
+static void ready_if_unsealed(struct node *n, struct arena *arena, struct http_answer *out)
+{
+    const char *why;
+    if (status_is_ready(n, &why) && n->state.defers_to_unsealed)
+        why = "it is sealed, and another member is not";
+    report_readiness(n, why, arena, out);
 }
 
 /* Lets a load balancer send writes straight to the leader. */
@@ -192,10 +213,12 @@ bool status_page_respond(struct node *n, const struct http_request *r, struct ar
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
         if (!span_is(r->path, table[i].path))
             continue;
-        if (span_is(r->method, "GET") || span_is(r->method, "HEAD"))
-            table[i].answer(n, arena, out);
-        else
+        if (!span_is(r->method, "GET") && !span_is(r->method, "HEAD"))
             http_build_error(ERR_METHOD_NOT_ALLOWED, "GET, HEAD", arena, out);
+        else if (table[i].answer == ready && span_is(r->query, "prefer=unsealed"))
+            ready_if_unsealed(n, arena, out);
+        else
+            table[i].answer(n, arena, out);
         compress_if_accepted(r, arena, out);
         return true;
     }
