@@ -18,7 +18,7 @@ x-member: &member
       - -c
       - >-
         exec 3<>/dev/tcp/127.0.0.1/2381 &&
-        printf 'GET /health/ready HTTP/1.1\r\nHost: localhost\r\n\r\n' >&3 &&
+        printf 'GET /health/ready?prefer=unsealed HTTP/1.1\r\nHost: localhost\r\n\r\n' >&3 &&
         head -n 1 <&3 | grep -q ' 200'
     interval: 5s
     timeout: 3s
@@ -39,6 +39,8 @@ x-settings: &settings
   CONFMAN_SEAL_KEY_FILE: /run/secrets/seal.key
   CONFMAN_INITIAL_ROOT_PASSWORD_FILE: /run/secrets/root-password
   CONFMAN_AUTO_COMPACTION_RETENTION: 7d
+  CONFMAN_BACKUP_DIR: /var/lib/confman/backups
+  CONFMAN_AUDIT_LOG: /var/lib/confman/audit.log
 
 services:
   n1:

@@ -216,6 +216,7 @@ class Deployment(unittest.TestCase):
         self.assertEqual(sorted(after), names)
         self.assertEqual([n for n in names if before[n] != after[n]], names[:1])
         self.assertIn("kept", self.confman(first, "secret", "get", "db"))
+        first.wait(lambda: any(self.host.folder.glob("volumes/*/backups/*.snap")), "a backup")
         return first
 
 
@@ -314,7 +315,7 @@ class HelmTest(Deployment):
         old = ["settings.vault-listen=0.0.0.0:8201", "settings.listen-consul=0.0.0.0:8500"]
         installed = self.helm(*old, *(name + "=null" for name in later))
         self.assertEqual(installed.returncode, 0, installed.stderr)
-        self.assertIn("No backups", installed.stdout)
+        self.assertIn("Backups stay on", installed.stdout)
         self.assertEqual(self.service_ports(), {("TCP", 2379): "client"})
         self.plane.wait("the pod", lambda: self.plane.ask(PODS + "/confman-0"))
         pod = self.plane.ask(PODS + "/confman-0")["spec"]
@@ -428,11 +429,23 @@ class HelmTest(Deployment):
         values = yaml.safe_load(manual_block("backup-url").replace("example-backups", "backups"))
         installed = self.helm("settings.backup-interval-s=1", values=values)
         self.assertEqual(installed.returncode, 0, installed.stderr)
-        self.assertNotIn("No backups", installed.stdout)
+        self.assertNotIn("Backups stay on", installed.stdout)
         members = [self.start("confman-%d" % i) for i in range(3)]
         self.wait_ready(*members)
         members[0].wait(lambda: any(key.startswith("confman/") for key in list(s3.objects)),
                         "an upload")
+
+    def test_a_sealed_member_stops_a_rolling_update(self) -> None:
+        """The controller goes on only while the updated pods pass their readiness probe."""
+        installed = self.helm("settings.listen=0.0.0.0:2379\\,127.0.0.1:2390", values={"replicas": 3})
+        self.assertEqual(installed.returncode, 0, installed.stderr)
+        members = [self.start("confman-%d" % i) for i in range(3)]
+        self.wait_ready(*members)
+        last, path = members[-1], self.container["readinessProbe"]["httpGet"]["path"]
+        self.confman(last, "secret", "put", "db", "password=kept")
+        self.confman(last, "seal", "seal", "--yes")
+        last.wait(lambda: not last.probe(2381, path), "it fails the probe")
+        self.assertTrue(last.probe(2381, "/health/ready") and members[0].probe(2381, path))
 
     def test_chart(self):
         self.client_options = ("--cert", "/etc/confman/tls/tls.crt",
@@ -482,7 +495,8 @@ class ComposeTest(Deployment):
 
     def test_compose_file(self):
         self.client_options = ("--endpoint", "localhost:2379", "--cacert", "/run/secrets/ca.crt")
-        self.survive(["n1", "n2", "n3"], self.start, self.wait_ready)
+        first = self.survive(["n1", "n2", "n3"], self.start, self.wait_ready)
+        first.wait(lambda: '"db"' in self.confman(first, "audit", "--json"), "an audit record")
 
 
 def main():

@@ -121,6 +121,16 @@ class ScriptTest(unittest.TestCase):
                         seal("unseal", "--share-file", "-", share=share)
         self.assertEqual((script.returncode, member.metrics()["confman_sealed"]), (0, 0))
 
+    def test_a_member_that_is_already_sealed_stops_it(self) -> None:
+        cluster = self.enterContext(Cluster(1, "confman"))
+        member = cluster.members[1]
+        for words in ["init", "--shares", "2", "--threshold", "2"], ["seal", "--yes"]:
+            member.cli.must("seal", *words)
+        done = subprocess.run([SCRIPT, "--endpoints", member.endpoint, "--restart", "false"],
+                              capture_output=True, text=True, check=False)
+        self.assertEqual(done.returncode, 1)
+        self.assertRegex(done.stderr, "is sealed(.|\n)*Nothing was restarted")
+
     def test_with_authentication(self):
         cluster = self.enterContext(Cluster(3, "confman"))
         cluster.etcdctl("user", "add", "root:a $b\"c")

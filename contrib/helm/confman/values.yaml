@@ -21,6 +21,7 @@ credentials:
   # A Secret with seal.key and root-password. The default is NAME-credentials.
   secretName: ""
 
+# Holds the data and the scheduled backups, of which a member deletes the oldest if space is short.
 persistence:
   size: 10Gi
   storageClass: ""  # The default is the cluster's default class.
@@ -102,6 +103,6 @@ serviceAccountName: ""
 podSecurityContext: {}
 securityContext: {}
 priorityClassName: ""
-# For example, a volume for backups, which you then name as backup-dir in settings.
+# For example, another volume for backups, which you then name as backup-dir in settings.
 extraVolumes: []
 extraVolumeMounts: []

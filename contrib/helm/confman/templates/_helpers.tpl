@@ -32,9 +32,37 @@ After `helm upgrade --reuse-values`, the values that an earlier chart lacked are
 are read as (.Values.a).b, and their defaults are in the templates.
 */}}
 
-{{/* The server's parameters, as YAML. */}}
+{{/* The parameters that the pod's ports and volumes need, as YAML. */}}
+{{- define "confman.podSettings" -}}
+name: $(POD_NAME)
+data-dir: /var/lib/confman/data
+initial-cluster: {{ include "confman.members" . }}
+auto-join: true
+listen: 0.0.0.0:2379
+listen-peers: 0.0.0.0:2380
+listen-metrics: http://0.0.0.0:2381
+advertise-client: https://$(POD_NAME).{{ include "confman.domain" . }}:2379
+cert-file: /etc/confman/tls/tls.crt
+key-file: /etc/confman/tls/tls.key
+{{- if .Values.tls.clientCertificates }}
+trusted-ca-file: /etc/confman/tls/ca.crt
+{{- end }}
+peer-cert-file: /etc/confman/tls/tls.crt
+peer-key-file: /etc/confman/tls/tls.key
+peer-trusted-ca-file: /etc/confman/tls/ca.crt
+# Other certificates of the same CA, such as those of clients, must not pass as members.
+peer-cert-allowed-hostname: {{ include "confman.name" . }}-0.{{ include "confman.domain" . }}
+seal-key-file: /etc/confman/credentials/seal.key
+initial-root-password-file: /etc/confman/credentials/root-password
+{{- /* An option would override the variable. */}}
+{{- if not (toJson .Values.env | contains "CONFMAN_BACKUP_DIR") }}
+backup-dir: /var/lib/confman/backups
+{{- end }}
+{{- end }}
+
+{{/* All parameters of the server, as YAML. It refuses an option that is given twice. */}}
 {{- define "confman.settings" -}}
-{{- $all := dict }}
+{{- $all := include "confman.podSettings" . | fromYaml }}
 {{- if (.Values.vault).enabled }}{{ $_ := set $all "vault-listen" "0.0.0.0:8200" }}{{ end }}
 {{- if (.Values.consul).enabled }}{{ $_ := set $all "listen-consul" "0.0.0.0:8500" }}{{ end }}
 {{- if (.Values.dns).enabled }}

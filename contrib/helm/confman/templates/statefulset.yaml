@@ -47,26 +47,6 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
             - server
-            - --name=$(POD_NAME)
-            - --data-dir=/var/lib/confman/data
-            - --initial-cluster={{ include "confman.members" . }}
-            - --auto-join
-            - --listen=0.0.0.0:2379
-            - --listen-peers=0.0.0.0:2380
-            - --listen-metrics=http://0.0.0.0:2381
-            - --advertise-client=https://$(POD_NAME).{{ $domain }}:2379
-            - --cert-file=/etc/confman/tls/tls.crt
-            - --key-file=/etc/confman/tls/tls.key
-            {{- if .Values.tls.clientCertificates }}
-            - --trusted-ca-file=/etc/confman/tls/ca.crt
-            {{- end }}
-            - --peer-cert-file=/etc/confman/tls/tls.crt
-            - --peer-key-file=/etc/confman/tls/tls.key
-            - --peer-trusted-ca-file=/etc/confman/tls/ca.crt
-            # Other certificates of the same CA, such as those of clients, must not pass as members.
-            - --peer-cert-allowed-hostname={{ $name }}-0.{{ $domain }}
-            - --seal-key-file=/etc/confman/credentials/seal.key
-            - --initial-root-password-file=/etc/confman/credentials/root-password
             {{- range $key, $value := include "confman.settings" . | fromYaml }}
             {{- /* Helm reads numbers as floats, and would print large ones with an exponent. */}}
             - {{ printf "--%s=%v" $key (ternary (int64 $value) $value (kindIs "float64" $value)) | quote }}
@@ -101,8 +81,9 @@ spec:
             httpGet: {path: /health/live, port: metrics}
             timeoutSeconds: 5
             failureThreshold: 6
+          # A rolling update or a drain stops at a sealed member, so that the others stay unsealed.
           readinessProbe:
-            httpGet: {path: /health/ready, port: metrics}
+            httpGet: {path: "/health/ready?prefer=unsealed", port: metrics}
             periodSeconds: 2
             timeoutSeconds: 2
           securityContext: {{- include "confman.securityContext" . | nindent 12 }}
