@@ -80,6 +80,13 @@ groups:
         annotations:
           runbook: docs/runbooks/alerts.md#confmansealed
           summary: "{{ $labels.instance }} is sealed and cannot serve secrets"
+      - alert: ConfmanDataDirCopied
+        expr: confman_data_dir_copied{job="confman"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/runbooks/alerts.md#confmandatadircopied
+          summary: "{{ $labels.instance }} runs on a copied or moved data directory"
       # A certificate that ends with the peer CA is left to ConfmanPeerCaEnds.
       - alert: ConfmanCertificateEnds
         expr: >

@@ -216,6 +216,19 @@ tests:
             exp_annotations:
               runbook: docs/runbooks/alerts.md#confmansealed
               summary: "a is sealed and cannot serve secrets"
+  - name: a moved member has not been confirmed
+    interval: 1m
+    input_series:
+      - {series: 'confman_data_dir_copied{job="confman", instance="a"}', values: 1x5}
+      - {series: 'confman_data_dir_copied{job="confman", instance="b"}', values: 1 0x4}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: ConfmanDataDirCopied
+        exp_alerts:
+          - exp_labels: {severity: warning, job: confman, instance: a}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmandatadircopied
+              summary: "a runs on a copied or moved data directory"
   - name: certificates that end with their CA raise only the CA's alert
     interval: 1m
     input_series:
