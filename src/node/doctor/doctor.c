@@ -78,6 +78,9 @@ static void send_facts(struct node *n, uint64_t to, uint64_t id)
     if (peers_protocol_version(n, to) >= peer_since(PEER_BACKUPS_LEAVE) && backups_leave_member(n))
         peers_send(n, to,
                    &(struct peer_frame){ .type = PEER_BACKUPS_LEAVE, .backups_leave.id = id });
+    if (peers_protocol_version(n, to) >= peer_since(PEER_DIR_COPIED) &&
+        n->params.data_dir_is_copied)
+        peers_send(n, to, &(struct peer_frame){ .type = PEER_DIR_COPIED, .dir_copied.id = id });
     struct peer_frame backup = { .type = PEER_BACKUP_FAULT, .backup_fault.id = id };
     backup.backup_fault.why = backups_explain_overdue(n, &n->turn, &backup.backup_fault.newest_s);
     if (peers_protocol_version(n, to) >= peer_since(PEER_BACKUP_FAULT) &&
@@ -143,6 +146,8 @@ static void add_flags(struct survey *s, uint64_t from, const struct peer_frame *
             m->tls_fault = f->tls_fault;
         else if (f->type == PEER_SEAL_FAULT)
             m->bad_seal_file = true;
+        else if (f->type == PEER_DIR_COPIED)
+            m->dir_copied = true;
         else if (f->type == PEER_BACKUP_FAULT)
             m->backup_fault = (struct peer_backup_fault){ .why = arena_copy(&s->request.call->arena,
                                                                             f->backup_fault.why),
@@ -155,25 +160,33 @@ static void add_flags(struct survey *s, uint64_t from, const struct peer_frame *
 static bool is_doctor_frame(enum peer_type t)
 {
     return t == PEER_BACKUPS_LEAVE || t == PEER_BACKUP_FAULT || t == PEER_SEAL_FAULT ||
-           t == PEER_TLS_FAULT || t == PEER_FACTS_ASK || t == PEER_REGION_ALARM || t == PEER_FACTS;
+           t == PEER_TLS_FAULT || t == PEER_FACTS_ASK || t == PEER_REGION_ALARM ||
+           t == PEER_FACTS || t == PEER_DIR_COPIED;
+}
+
+/* Returns the ID of the request that a frame for add_flags answers, or 0 for any other frame. */
+static uint64_t id_of_flag(const struct peer_frame *f)
+{
+    return f->type == PEER_TLS_FAULT       ? f->tls_fault.id
+           : f->type == PEER_SEAL_FAULT    ? f->seal_fault.id
+           : f->type == PEER_BACKUPS_LEAVE ? f->backups_leave.id
+           : f->type == PEER_BACKUP_FAULT  ? f->backup_fault.id
+           : f->type == PEER_DIR_COPIED    ? f->dir_copied.id
+                                           : 0;
 }
 
 static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     struct survey *s;
+    if (f->type == PEER_FACTS)
+        doctor_note_seal(&n->state.doctor->history, from, f->facts.sealed);
     if (f->type == PEER_FACTS_ASK)
         send_facts(n, from, f->facts_ask.id);
     else if (f->type == PEER_REGION_ALARM && (s = find_survey(n, f->region_alarm.id)) != NULL)
         add_region_alarm(s, &f->region_alarm);
     else if (f->type == PEER_FACTS && (s = find_survey(n, f->facts.id)) != NULL)
         add_facts(s, from, &f->facts);
-    else if (f->type == PEER_TLS_FAULT && (s = find_survey(n, f->tls_fault.id)) != NULL)
-        add_flags(s, from, f);
-    else if (f->type == PEER_SEAL_FAULT && (s = find_survey(n, f->seal_fault.id)) != NULL)
-        add_flags(s, from, f);
-    else if (f->type == PEER_BACKUPS_LEAVE && (s = find_survey(n, f->backups_leave.id)) != NULL)
-        add_flags(s, from, f);
-    else if (f->type == PEER_BACKUP_FAULT && (s = find_survey(n, f->backup_fault.id)) != NULL)
+    else if (id_of_flag(f) && (s = find_survey(n, id_of_flag(f))) != NULL)
         add_flags(s, from, f);
     return is_doctor_frame(f->type);
 }
@@ -382,7 +395,7 @@ static void add_failover(struct doctor_cluster *c, struct node *n, const struct 
         return;
     bool can_choose = enough && n->machine.level >= MACHINE_LEVEL_0_4;
     c->stopped_home = s->stopped_home;
-    c->could_fence = can_choose && !s->fencing && s->failover.mode == REGION_FAILOVER_UNSET;
+    c->could_fence = can_choose && !s->fencing && !region_failover_was_chosen(n);
     c->bare_majority = s->fencing && s->spare_regions == 0;
     c->failover_by_option = can_choose && s->failover_by_option;
     c->failover_inactive = !enough && s->failover.seconds;
@@ -478,6 +491,7 @@ static void respond(struct survey *s)
         for (size_t i = 0; i < c->n_members; i++)
             c->members[i].backup_fault.why = SPAN("");
     self->bad_seal_file = seal_has_bad_key_file(n);
+    self->dir_copied = n->params.data_dir_is_copied;
     self->reported = true;
     self->state = DOCTOR_UP;
     self->version = self->facts.version;
@@ -561,6 +575,7 @@ void doctor_handle_rest(struct call *call)
 static void on_tick(struct node *n)
 {
     doctor_sample_metrics_and_check_certs(n, &n->state.doctor->history);
+    doctor_compare_seals(n, &n->state.doctor->history);
 }
 
 static bool open_subsystem(struct node *n)
@@ -569,6 +584,7 @@ static bool open_subsystem(struct node *n)
     /* Request IDs start at a random value, so that a late reply to a request from before this
      * member's restart matches no new request. */
     n->state.doctor->last_id = loop_random() >> 1;
+    n->state.defers_to_unsealed = true; /* until the first tick knows better */
     return true;
 }
 
