@@ -93,8 +93,8 @@ class ApprovalTest(unittest.TestCase):
         parent = {"kind": "environment", "key": self.base, "value": {"parent": self.prod + "-top"}}
         for change in *changes, parent, dict(parent, value={}):
             path = self.propose(change)
-            for user in "inner", "outer":
-                self.call("POST", path + ":approve", {}, user=user)
+            self.call("POST", path + ":approve", {}, user="inner")
+            self.call("POST", path + ":approve", {}, "permission_denied", user="outer")
             self.call("POST", path + ":publish", {})
             self.call("DELETE", path, code="draft_state", user="outer")
             self.call("DELETE", path)
@@ -198,18 +198,19 @@ class ApprovalTest(unittest.TestCase):
     def test_an_edit_keeps_earlier_authors(self):
         self.guard()
         change = {"key": "pay/limit", "value": 2, "environment": self.prod}
-        path = self.propose(change)
+        path = self.approved(change)
         for title in "one", "two":
             self.call("PUT", path, {"title": title, "changes": [change]}, user="rev")
-            self.assertEqual(self.call("POST", path + ":approve", {})["approvals"]["given"], [])
+            self.call("POST", path + ":approve", {}, "permission_denied")
         self.call("POST", path + ":publish", {}, "draft_state")
-        self.assertIn("root does not count: authors",
+        self.assertIn("rev does not count: the draft was edited",
                       self.node.cli.run("draft", "show", path[7:], user="root:pw").stdout)
 
     def test_an_author_is_told_that_the_approval_does_not_count(self):
-        self.guard()
         path = self.propose({"key": "pay/limit", "value": 2})
-        printed = self.node.cli.run("draft", "approve", path[7:], user="root:pw").stdout
+        self.call("POST", path + ":approve", {})
+        self.guard()
+        printed = self.node.cli.run("draft", "show", path[7:], user="root:pw").stdout
         self.assertIn("approvals: 0 of 1", printed)
         self.assertIn("root does not count: authors cannot approve their own draft", printed)
         self.call("POST", path + ":publish", {}, "draft_state")
@@ -394,10 +395,13 @@ class ApprovalTest(unittest.TestCase):
     def test_a_disabled_approver(self):
         self.guard()
         path = self.propose({"key": "pay/limit", "value": 1})
-        self.call("POST", path + ":approve", {}, **self.account("bot"))
+        bot = self.account("bot")
+        self.call("POST", path + ":approve", {}, **bot)
         self.disable("bot")
         self.call("POST", path + ":publish", {}, "draft_state")
         self.disable("bot", False)
+        self.call("POST", path + ":publish", {}, "draft_state")
+        self.call("POST", path + ":approve", {}, **bot)
         self.call("POST", path + ":publish", {})
 
     @pytest.mark.check

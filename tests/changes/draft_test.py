@@ -260,7 +260,7 @@ class ReviewTest(ServerTest):
         self.assertEqual(self.ask("ann", "POST", path + ":publish", {})[0], 409)
         path, key = propose("mine")
         replace(key, "mine", "mine")
-        self.assertEqual(self.ask("ann", "POST", path + ":approve", {})[0], 200)
+        self.assertEqual(self.ask("ann", "POST", path + ":approve", {})[0], 409)
         status, told = self.ask("ann", "POST", path + ":publish", {})
         self.assertEqual(status, 409)
         self.assertIn("may not propose", told["detail"])
@@ -305,7 +305,7 @@ class ReviewTest(ServerTest):
         path = "/v1/drafts/%d" % draft["id"]
         # A guarded config is not written past its draft, and not by its author's word alone.
         self.assertEqual(self.ask("ann", "PUT", "/v1/config/app/a", dict(value=1))[0], 409)
-        self.assertEqual(self.ask("ann", "POST", path + ":approve")[0], 200)
+        self.assertEqual(self.ask("ann", "POST", path + ":approve")[0], 403)
         self.assertEqual(self.ask("ann", "POST", path + ":publish")[0], 409)
         self.assertEqual(self.ask("eve", "POST", path + ":approve")[0], 403)
         self.assertNotIn("items", self.ask("eve", "GET", path)[1])

@@ -31,6 +31,16 @@ struct span account_user(struct span name, struct arena *arena)
 
 /* ---- the record ---- */
 
+static struct auth_names read_holders(const json_t *list, struct arena *arena)
+{
+    struct auth_names names = { NULL, json_array_size(list) };
+    if (json_is_array(list))
+        names.items = ARENA_ARRAY(arena, struct span, names.n + 1);
+    for (size_t i = 0; i < names.n; i++)
+        names.items[i] = arena_copy(arena, jsonr_string_to_span(json_array_get(list, i)));
+    return names;
+}
+
 static bool read_key(const json_t *v, struct arena *arena, struct account_key *out)
 {
     struct span id = jsonr_get_text(v, "id");
@@ -45,7 +55,7 @@ static bool read_key(const json_t *v, struct arena *arena, struct account_key *o
     buf_close(&hash);
     out->created_ms = jsonr_get_integer(v, "created_ms");
     out->expires_ms = jsonr_get_integer(v, "expires_ms");
-    out->inherits_ms = jsonr_get_integer(v, "inherits_ms");
+    out->holders = read_holders(json_object_get(v, "holders"), arena);
     return ok && out->created_ms >= 0 && out->expires_ms >= 0;
 }
 
@@ -59,6 +69,7 @@ enum err account_read(struct span value, struct arena *arena, struct account *ou
     const json_t *keys = json_object_get(json, "keys");
     bool ok = json_is_array(keys) && json_array_size(keys) <= ACCOUNT_KEYS_MAX;
     out->disabled = !json_is_false(json_object_get(json, "disabled"));
+    out->revoked_lifetime_ms = jsonr_get_integer(json, "revoked_lifetime_ms");
     for (size_t i = 0; ok && i < json_array_size(keys); i++)
         ok = read_key(json_array_get(keys, i), arena, &out->keys[out->n++]);
     json_decref(json);
@@ -93,20 +104,28 @@ void account_write(const struct account *a, struct buf *out)
         jsonw_put_text(&w, "sha256", buf_all(&hash));
         jsonw_put_number(&w, "created_ms", k->created_ms);
         jsonw_put_number(&w, "expires_ms", k->expires_ms);
-        jsonw_put_number_if_set(&w, "inherits_ms", k->inherits_ms);
+        if (k->holders.items)
+            jsonw_put_texts(&w, "holders", k->holders.items, k->holders.n);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
+    jsonw_put_number_if_set(&w, "revoked_lifetime_ms", a->revoked_lifetime_ms);
     jsonw_object_end(&w);
     buf_close(&hash);
 }
 
-/* ---- tokens ---- */
-
-int64_t account_key_since_ms(const struct account_key *k)
+int64_t account_key_lifetime_ms(const struct account *a)
 {
-    return k->inherits_ms ? k->inherits_ms : k->created_ms;
+    const struct account_key *last = a->n ? &a->keys[a->n - 1] : NULL;
+    if (a->revoked_lifetime_ms)
+        return a->revoked_lifetime_ms;
+    if (!last || !last->expires_ms)
+        return ACCOUNT_NEVER_EXPIRES;
+    /* An imported key may have expired before it was stored. */
+    return last->expires_ms > last->created_ms ? last->expires_ms - last->created_ms : 1;
 }
+
+/* ---- tokens ---- */
 
 bool account_token_split(struct span token, struct span *name, struct span *id, struct span *secret)
 {

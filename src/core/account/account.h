@@ -11,6 +11,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/span.h"
+#include "core/auth/auth.h"
 
 #define ACCOUNT_ROOT "confman/account/"
 #define ACCOUNT_USER_PREFIX "service:"
@@ -22,6 +23,7 @@ enum {
     ACCOUNT_ID = 8,        /* hexadecimal digits that tell an account's keys apart */
     ACCOUNT_SECRET = 43,   /* 32 bytes in base64url */
     ACCOUNT_HASH = 32,
+    ACCOUNT_NEVER_EXPIRES = -1,
     ACCOUNT_TOKEN_MAX = 4 + ACCOUNT_NAME_MAX + 1 + ACCOUNT_ID + 1 + ACCOUNT_SECRET,
 };
 
@@ -29,8 +31,9 @@ struct account_key {
     uint8_t id[ACCOUNT_ID];
     uint8_t hash[ACCOUNT_HASH];
     int64_t created_ms, expires_ms; /* since 1970; expires 0: never */
-    /* Vault tokens from release 0.1 or 0.2 record no key, and pass from key to key at a rotation.
-     * This key has taken over those that were created from this time on; 0: none. */
+    /* The users who can have seen it: the one who created it, and the holders of that user's own
+     * keys. `items` is NULL for a key of release 0.4 (account_recover_holders). */
+    struct auth_names holders;
     int64_t inherits_ms;
 };
 
@@ -38,6 +41,8 @@ struct account {
     bool disabled;                             /* no key of it counts */
     struct account_key keys[ACCOUNT_KEYS_MAX]; /* oldest first */
     size_t n;
+    /* The lifetime of the last key that was created, if that has been revoked. Otherwise 0. */
+    int64_t revoked_lifetime_ms;
 };
 
 bool account_name_good(struct span name);
@@ -49,8 +54,9 @@ bool account_is_disabled(struct span value, struct arena *arena);
 struct span account_place(struct span name, struct arena *arena); /* its key of the store */
 struct span account_user(struct span name, struct arena *arena);
 
-/* A Vault token that records no key depends on this one if it was created at or after this time. */
-int64_t account_key_since_ms(const struct account_key *k);
+/* Returns the lifetime that a rotation passes on: that of the last key that was created, or
+ * ACCOUNT_NEVER_EXPIRES. */
+int64_t account_key_lifetime_ms(const struct account *a);
 /* The parts of a token; false: it is none. */
 bool account_token_split(struct span token, struct span *name, struct span *id,
                          struct span *secret);
@@ -58,13 +64,29 @@ bool account_token_split(struct span token, struct span *name, struct span *id,
 const struct account_key *account_find(const struct account *a, struct span id,
                                        const uint8_t hash[ACCOUNT_HASH], int64_t now_ms);
 
-/* ---- other users (disabled.c) ---- */
-
+struct journal;
 struct kv;
 struct kv_version;
 
+/* ---- who has seen a key (holders.c) ---- */
+
+/* Fills in the holders of the keys that record none. `a` was read from `record`. */
+void account_recover_holders(const struct kv *kv, const struct journal *journal,
+                             const struct kv_version *record, struct arena *arena,
+                             struct account *a);
+/* Adds to `out` the holders of the keys with which `user` could authenticate at this revision and
+ * time, if it is a service account. For revision 0, or a compacted one, it takes today's keys. */
+void account_add_holders(const struct kv *kv, const struct journal *journal, struct span user,
+                         int64_t revision, int64_t at_ms, struct arena *arena,
+                         struct auth_names *out);
+/* Adds a copy of the name to the list, unless it is empty or listed already. */
+void account_add_holder(struct auth_names *list, struct span name, struct arena *arena);
+
+/* ---- other users (disabled.c) ---- */
+
 /* The record "confman/disabled/USER", which is "disabled MS" or "enabled MS". It outlives the user,
- * so that a token of single sign-on cannot create a disabled user again. */
+ * so that a token of single sign-on cannot create a disabled user again. Each write of it ends the
+ * user's earlier credentials and approvals, so a deletion can write it too. */
 struct disabled_user {
     const struct kv_version *record; /* NULL if the user was never disabled */
     bool disabled;

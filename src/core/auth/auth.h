@@ -115,6 +115,8 @@ void auth_source_changed(struct auth *a);
  * effect once auth_set_source has been called, which is at cluster version 32. */
 #define AUTH_GROUP_PREFIX "group:"
 bool auth_is_group(struct span name);
+/* True for "oidc:NAME" and "oidc-ISSUER:NAME", the users that single sign-on creates. */
+bool auth_is_sso_user(struct span name);
 /* Returns a number that rises when a group changes; 0 if there has been none. Valid only on this
  * member. */
 uint64_t auth_group_changes(const struct auth *a);

@@ -1,9 +1,16 @@
 /* Gives the members of a group the group's roles. */
+#include "base/text.h"
 #include "core/auth/auth_int.h"
 
 bool auth_is_group(struct span name)
 {
     return span_starts(name, SPAN(AUTH_GROUP_PREFIX "oidc"));
+}
+
+bool auth_is_sso_user(struct span name)
+{
+    struct span issuer = span_cut(&name, ':');
+    return name.len && (span_is(issuer, "oidc") || span_starts(issuer, SPAN("oidc-")));
 }
 
 uint64_t auth_group_changes(const struct auth *a)

@@ -5,6 +5,7 @@
 #include "core/machine/projects.h"
 #include "core/machine/shared.h"
 #include "core/machine/journaling.h"
+#include "core/machine/users.h"
 #include "core/project/project.h"
 #include "core/region/table/table.h"
 
@@ -153,6 +154,10 @@ static enum err apply_txn(struct apply *a)
     begin(a);
     err = kv_txn(a->machine->kv, &a->request->txn, known, a->machine->lease, a->arena,
                  &a->reply->txn);
+    const struct auth_goal *goal = a->request->goal;
+    if (err == ERR_OK && a->reply->txn.succeeded && goal && goal->deletes_user &&
+        a->machine->level >= MACHINE_LEVEL_0_5)
+        machine_end_user(a->machine, goal->user, a->command->now_ms, a->arena);
     end(a);
     return err;
 }
@@ -256,8 +261,15 @@ static enum err apply_user_add(struct apply *a)
 
 static enum err apply_user_delete(struct apply *a)
 {
-    a->reply->login.user = a->request->auth.user;
-    return auth_user_delete(a->machine->auth, a->request->auth.user);
+    struct span user = a->request->auth.user;
+    a->reply->login.user = user;
+    enum err err = auth_user_delete(a->machine->auth, user);
+    if (err != ERR_OK || a->machine->level < MACHINE_LEVEL_0_5)
+        return err;
+    begin(a);
+    machine_end_user(a->machine, user, a->command->now_ms, a->arena);
+    end(a);
+    return ERR_OK;
 }
 
 static enum err apply_user_password(struct apply *a)
@@ -322,7 +334,8 @@ static enum err apply_auth_update(struct apply *a)
 }
 #define apply_txn_auth apply_auth_update
 
-/* Applies a change of users or roles to a copy of them. */
+/* Applies a change of users or roles to a copy of them. The copy has no cluster version, so nothing
+ * touches the store. */
 static enum err check_auth_change(const struct machine *m, const struct request *r,
                                   struct arena *arena)
 {

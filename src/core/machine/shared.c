@@ -148,6 +148,8 @@ void machine_replicate_changes_to_regions(struct machine *m, const struct comman
         auth_users(m->auth, arena, &users);
     for (size_t i = 0; i < users.n; i++)
         region_replicate_auth_change(m->region, REGION_USER, users.items[i], &about);
+    if (r->type == REQUEST_USER_DELETE && n) /* see machine_end_user */
+        region_replicate_local_write(m->region, changes, n, &about, arena);
     if (changes_user(r))
         region_replicate_auth_change(m->region, REGION_USER, r->auth.user, &about);
     else if (changes_role(r))

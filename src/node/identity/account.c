@@ -1,9 +1,12 @@
 /* Authenticates callers by the API keys of service accounts (core/account). */
 #include "node/identity/account.h"
 #include <string.h>
+#include "base/check.h"
 #include "base/format.h"
 #include "core/account/consul_token.h"
+#include "core/keys/keys.h"
 #include "core/region/region.h"
+#include "core/txn/txn.h"
 #include "node/identity/login_int.h"
 
 enum err account_load(struct node *n, struct span name, struct account *out, int64_t *revision)
@@ -12,6 +15,26 @@ enum err account_load(struct node *n, struct span name, struct account *out, int
     *revision = v ? v->mod_revision : 0;
     *out = (struct account){ .n = 0 };
     return v ? account_read(kv_value(v), &n->turn, out) : ERR_NOT_FOUND;
+}
+
+/* Release 0.4 kept the keys of an account whose user was deleted. They would work again for a new
+ * user of that name. */
+bool accounts_migrate(struct node *n, struct txn *t)
+{
+    const struct kv *kv = n->machine.kv;
+    struct kv_range all = { .key = keys_prefix(KEYS_ACCOUNT),
+                            .range_end = keys_prefix_end(KEYS_ACCOUNT) };
+    struct kv_range_result found;
+    enum err e = kv_range(kv, &all, t->arena, &found);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < found.n && t->n_ops < TXN_MAX; i++) {
+        struct span key = kv_key(found.items[i]);
+        if (auth_who(n->machine.auth, account_user(span_from(key, all.key.len), t->arena)))
+            continue;
+        txn_require_unchanged(t, kv, key);
+        txn_delete(t, key, SPAN_NONE);
+    }
+    return t->n_ops > 0;
 }
 
 /* ---- authentication ---- */

@@ -6,6 +6,7 @@
 
 struct call;
 struct node;
+struct txn;
 
 bool account_token_has_key_prefix(
     struct span token); /* true if token has the prefix of an account key */
@@ -19,3 +20,5 @@ int64_t account_key_expiry_ms(struct call *call);
  * caller's user. Returns ERR_AUTH_TOKEN if the key is invalid. */
 enum err account_authenticate(struct call *call, struct span token) MUST_CHECK;
 bool account_user_is_disabled(struct node *n, struct span user);
+/* The `migrate` callback: deletes the accounts that have no user. */
+bool accounts_migrate(struct node *n, struct txn *t);

@@ -135,13 +135,13 @@ static bool account_of(struct node *n, const struct bearer_token *t, struct acco
 
 /* Returns the service account key that was used to obtain the Vault token `t`, or NULL. Some tokens
  * record no key ID. For such a token, this considers the keys that existed when the token was
- * created and their successors, and returns the one that expires last. */
+ * created, and returns the one that expires last. */
 static const struct account_key *key_of(const struct account *a, const struct bearer_token *t)
 {
     const struct account_key *best = NULL;
     for (const struct account_key *k = a->keys; k < a->keys + a->n; k++) {
         bool fits = t->origin.id.len ? span_equal(t->origin.id, span_of(k->id, ACCOUNT_ID))
-                                     : account_key_since_ms(k) <= t->created_ms;
+                                     : k->created_ms <= t->created_ms;
         if (fits && (!best || bearer_sooner(best->expires_ms, k->expires_ms) != k->expires_ms))
             best = k;
     }

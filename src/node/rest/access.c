@@ -344,8 +344,7 @@ void access_on_rest_reply(struct call *call, const struct reply *reply)
     bool of_accounts = a->verb >= ACCESS_ACCOUNTS && a->verb <= ACCESS_ACCOUNT_DELETE;
     if (of_accounts && reply->type == REQUEST_RANGE) {
         struct http_answer out;
-        rest_respond_accounts(call->rest, &reply->range, call->node->machine.auth, &call->arena,
-                              &out);
+        rest_respond_accounts(call->rest, &reply->range, &call->arena, &out);
         call_answer_http(call, &out);
         return;
     }

@@ -70,27 +70,38 @@ void account_commit(struct call_request *request, const struct access_request *w
     call_commit(request, &r);
 }
 
-/* Returns inherits_ms for the key that a rotation adds. An expired key passes nothing on, because
- * its tokens have ended. */
-static int64_t inherited_ms(struct node *n, struct span name, const struct account *a)
+enum err account_load_for_change(struct node *n, struct span name, struct account *out,
+                                 int64_t *revision)
 {
-    const struct kv_version *v = kv_get(n->machine.kv, account_place(name, &n->turn), 0);
-    int64_t since_ms = 0;
-    if (!v || !machine_is_legacy(&n->machine, kv_create_revision(v)))
-        return 0;
-    for (const struct account_key *k = a->keys; k < a->keys + a->n; k++)
-        if (!bearer_has_ended(k->expires_ms, loop_wall_ms(n->loop)))
-            since_ms = bearer_sooner(since_ms, account_key_since_ms(k));
-    return since_ms;
+    const struct machine *m = &n->machine;
+    enum err e = account_load(n, name, out, revision);
+    if (e == ERR_OK) /* The next write hides who made the last one. */
+        account_recover_holders(m->kv, m->journal, kv_get(m->kv, account_place(name, &n->turn), 0),
+                                &n->turn, out);
+    return e;
 }
 
-enum err account_add_key(struct node *n, struct access_request *request, struct account *a)
+/* Whoever holds the caller's own key could have made this request too. */
+static struct auth_names holders_of_new_key(struct node *n, struct span caller)
+{
+    struct auth_names holders = { ARENA_NEW(&n->turn, struct span), 0 };
+    account_add_holder(&holders, caller, &n->turn);
+    account_add_holders(n->machine.kv, n->machine.journal, caller, 0, loop_wall_ms(n->loop),
+                        &n->turn, &holders);
+    return holders;
+}
+
+enum err account_add_key(struct node *n, struct span caller, struct access_request *request,
+                         struct account *a)
 {
     uint8_t id[ACCOUNT_ID / 2], secret[32];
     int64_t now = loop_wall_ms(n->loop);
     struct buf b;
     size_t kept = 0;
-    int64_t inherits_ms = request->rotates ? inherited_ms(n, request->name, a) : 0;
+    int64_t lifetime_ms =
+        request->rotates && !request->has_ttl ? account_key_lifetime_ms(a) : request->ttl_s * 1000;
+    request->expires_ms = lifetime_ms > 0 ? now + lifetime_ms : 0;
+    a->revoked_lifetime_ms = 0;
     /* On a rotation without a grace period, delete the old keys. If they were only marked as
      * expired, setting the clock back would make them valid again. */
     if (request->rotates && !request->grace_s)
@@ -107,8 +118,8 @@ enum err account_add_key(struct node *n, struct access_request *request, struct 
         return ERR_ACCOUNT_KEYS;
     struct account_key *k = &a->keys[a->n++];
     *k = (struct account_key){ .created_ms = now,
-                               .inherits_ms = inherits_ms,
-                               .expires_ms = request->ttl_s ? now + request->ttl_s * 1000 : 0 };
+                               .expires_ms = request->expires_ms,
+                               .holders = holders_of_new_key(n, caller) };
     cipher_random(id, sizeof(id));
     cipher_random(secret, sizeof(secret));
     hex_encode(span_of(id, sizeof(id)), k->id);
@@ -130,10 +141,9 @@ static enum err drop_key(struct account *a, struct span id)
     for (size_t i = 0; i < a->n; i++) {
         if (!span_equal(span_of(a->keys[i].id, ACCOUNT_ID), id))
             continue;
+        if (i == a->n - 1)
+            a->revoked_lifetime_ms = account_key_lifetime_ms(a);
         memmove(&a->keys[i], &a->keys[i + 1], (--a->n - i) * sizeof(a->keys[0]));
-        /* The tokens of a revoked key end even if a later key has taken them over. */
-        for (size_t later = i; later < a->n; later++)
-            a->keys[later].inherits_ms = 0;
         return ERR_OK;
     }
     return ERR_NOT_FOUND;
@@ -145,28 +155,20 @@ static void change_account(struct call_request *request)
     struct access_request *write_request = call->rest->access;
     struct account a;
     int64_t revision;
-    enum err e = account_load(call->node, write_request->name, &a, &revision);
+    enum err e = account_load_for_change(call->node, write_request->name, &a, &revision);
     if (e == ERR_NOT_FOUND && write_request->verb == ACCESS_ACCOUNT_SET &&
         !write_request->must_exist)
         e = ERR_OK;
     if (e == ERR_OK && write_request->verb == ACCESS_ACCOUNT_SET)
         a.disabled = write_request->keeps_disabled ? a.disabled : write_request->disabled;
     else if (e == ERR_OK && write_request->verb == ACCESS_ACCOUNT_KEY)
-        e = account_add_key(call->node, write_request, &a);
+        e = account_add_key(call->node, request->user, write_request, &a);
     else if (e == ERR_OK && write_request->verb == ACCESS_ACCOUNT_DROP)
         e = drop_key(&a, write_request->key_id);
-    write_request->user_done = call->node->machine.level >= MACHINE_LEVEL_AUTH_UPDATE;
     if (e == ERR_OK)
-        account_commit(request, write_request, &a, revision,
-                       write_request->user_done ? user_goal(call) : NULL);
+        account_commit(request, write_request, &a, revision, user_goal(call));
     else
         call_refuse(request, e);
-}
-
-static void on_goal_reached(struct call *call, enum err e)
-{
-    struct reply done = { .type = REQUEST_NONE, .err = e };
-    call_answer(call, &done);
 }
 
 static void committed(struct call_request *request, const struct reply *reply)
@@ -224,25 +226,15 @@ static bool omits_a_key(struct call *call)
 
 bool service_accounts_handle_step_reply(struct call *call, const struct reply *reply)
 {
-    enum err e = ERR_OK;
     /* A service account request first reads the user list, which makes sure that this member is up
      * to date. Once that read is done, validate and submit the change. */
-    if (reply->type == REQUEST_USER_LIST) {
-        if (omits_a_key(call))
-            call_refuse_http(call, ERR_BAD_REQUEST,
-                             "keys omits a key of the account, but a PUT revokes none; leave the "
-                             "field out, and revoke a key with DELETE ?key=ID");
-        else
-            submit_change(call);
-        return false;
-    }
-    /* Below cluster version MACHINE_LEVEL_AUTH_UPDATE, a service account and its user are changed
-     * in separate writes. Once the account's record is written, update the user. */
-    bool user_is_due = reply->type == REQUEST_TXN && !call->rest->access->user_done;
-    const struct auth_goal *goal = user_is_due ? user_goal(call) : NULL;
-    if (goal && !auth_start_reconciling(call, goal, RECONCILE_LAST_WRITE, on_goal_reached, &e))
-        return false;
-    if (e != ERR_OK)
-        call_end(call, e);
-    return e == ERR_OK;
+    if (reply->type != REQUEST_USER_LIST)
+        return true;
+    if (omits_a_key(call))
+        call_refuse_http(call, ERR_BAD_REQUEST,
+                         "keys omits a key of the account, but a PUT revokes none; leave the "
+                         "field out, and revoke a key with DELETE ?key=ID");
+    else
+        submit_change(call);
+    return false;
 }

@@ -21,8 +21,13 @@ static struct project_view view_of(const struct project_call *c)
     struct project_role key;
     if (!call_application_key(c->request.call, &key))
         key = (struct project_role){ 0 };
-    return (struct project_view){ c->machine->kv, c->machine->auth, c->request.user,
-                                  call_may_access_list_item(&c->request, admin), key };
+    return (struct project_view){ .kv = c->machine->kv,
+                                  .auth = c->machine->auth,
+                                  .caller = c->request.user,
+                                  .sees_all = call_may_access_list_item(&c->request, admin),
+                                  .key = key,
+                                  .journal = c->machine->journal,
+                                  .now_ms = loop_wall_ms(c->request.call->node->loop) };
 }
 
 static enum err fail(struct project_call *c, enum err e, const char *detail)
@@ -328,7 +333,7 @@ static enum err change_key(struct project_call *c)
     struct auth_goal *goal = ARENA_NEW(c->arena, struct auth_goal);
     struct account a;
     int64_t revision;
-    enum err e = account_load(n, asked->account.name, &a, &revision);
+    enum err e = account_load_for_change(n, asked->account.name, &a, &revision);
     if (e != ERR_OK && e != ERR_NOT_FOUND)
         return e;
     goal->user = account_user(asked->account.name, c->arena);
@@ -336,7 +341,7 @@ static enum err change_key(struct project_call *c)
     e = asked->verb == PROJECT_KEY_ADD ? plan_new_key(c, goal, e == ERR_OK)
                                        : find_key(c, goal->user, e == ERR_OK);
     if (e == ERR_OK && !goal->deletes_user)
-        e = account_add_key(n, &asked->account, &a);
+        e = account_add_key(n, c->request.user, &asked->account, &a);
     if (e == ERR_OK)
         account_commit(&c->request, &asked->account, &a, revision, goal);
     return e;

@@ -17,8 +17,11 @@ bool service_accounts_handle_step_reply(struct call *call, const struct reply *r
 
 struct access_request;
 struct account;
+/* Like account_load, but with the holders of all keys. */
+enum err account_load_for_change(struct node *n, struct span name, struct account *out,
+                                 int64_t *revision) MUST_CHECK;
 /* Appends a new key to the account, stores it in request->key, and removes the expired ones. */
-enum err account_add_key(struct node *n, struct access_request *request,
+enum err account_add_key(struct node *n, struct span caller, struct access_request *request,
                          struct account *a) MUST_CHECK;
 /* Writes or deletes the account's record if it still has this revision, together with `goal`, which
  * may be NULL. */

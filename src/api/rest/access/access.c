@@ -431,8 +431,7 @@ static enum err read_body(struct reading *r)
         e = read_roles(r, body);
     else if (r->ask->verb != ACCESS_ACCOUNT_KEY)
         e = read_grants(r, body);
-    r->ask->keeps_disabled =
-        (r->ask->partial || r->route == ROUTE_USER) && !json_object_get(body, "disabled");
+    r->ask->keeps_disabled = !json_object_get(body, "disabled");
     if (e == ERR_OK)
         e = account_body(body, r->ask, r->detail);
     if (e == ERR_OK && r->ask->verb == ACCESS_ACCOUNT_SET)
@@ -912,6 +911,7 @@ void rest_respond_access(const struct rest_call *call, const struct access_facts
     case ACCESS_ACCOUNT_KEY:
         jsonw_object(&w);
         jsonw_put_string(&w, "key", a->key);
+        jsonw_put_number_if_set(&w, "expires_at_ms", a->expires_ms);
         jsonw_object_end(&w);
         break;
     case ACCESS_ACCOUNT_SET:

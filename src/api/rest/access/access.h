@@ -70,15 +70,13 @@ struct access_request {
     /* The following fields are for service accounts. */
     const struct span *listed_keys; /* the API key IDs in a PUT's "keys" field; NULL if absent */
     size_t n_listed_keys;
-    /* True if a partial update, or any change of a user, omits "disabled". */
-    bool keeps_disabled;
-    bool disabled; /* true to disable the service account or user */
-    bool rotates;  /* true if the account's other API keys expire after grace_s */
-    /* True if the Raft proposal that writes a service account's record also updates the account's
-     * user. Older cluster versions need a second proposal for the user. */
-    bool user_done;
-    int64_t ttl_s;   /* lifetime of the new API key; 0 if it never expires */
-    int64_t grace_s; /* how long the old API keys stay valid after a rotation */
+    bool keeps_disabled; /* the body omits "disabled" */
+    bool disabled;       /* true to disable the service account or user */
+    bool rotates;        /* true if the account's other API keys expire after grace_s */
+    bool has_ttl;        /* If false, a rotation passes the last key's lifetime on. */
+    int64_t expires_ms;  /* Set by the node: when the new API key expires, or 0. */
+    int64_t ttl_s;       /* lifetime of the new API key; 0 if it never expires */
+    int64_t grace_s;     /* how long the old API keys stay valid after a rotation */
     struct span key_id;
     /* the API key that the node generated; it is returned only once */
     char key[ACCOUNT_TOKEN_MAX + 1];
@@ -137,4 +135,4 @@ void rest_respond_access(const struct rest_call *call, const struct access_facts
                          struct arena *arena, struct http_answer *out);
 /* Builds the response to a GET of one service account or of the list of service accounts. */
 void rest_respond_accounts(const struct rest_call *call, const struct kv_range_result *found,
-                           const struct auth *auth, struct arena *arena, struct http_answer *out);
+                           struct arena *arena, struct http_answer *out);

@@ -45,6 +45,7 @@ enum err account_body(const json_t *body, struct access_request *a, const char *
 {
     const json_t *disabled = json_object_get(body, "disabled");
     a->disabled = json_is_true(disabled);
+    a->has_ttl = json_object_get(body, "ttl_s") != NULL;
     *detail = "ttl_s and grace_s are seconds, ten years at most; disabled is true or false";
     if (!seconds(body, "ttl_s", &a->ttl_s) || !seconds(body, "grace_s", &a->grace_s) ||
         (disabled && !json_is_boolean(disabled)))
@@ -73,7 +74,7 @@ static struct span name_of(const struct kv_version *v)
     return span_from(kv_key(v), sizeof(ACCOUNT_ROOT) - 1);
 }
 
-static void write_account(struct jsonw *w, const struct kv_version *v, const struct auth *auth,
+static void write_account(struct jsonw *w, const struct kv_version *v, const struct machine *m,
                           struct arena *arena)
 {
     struct account a;
@@ -81,7 +82,9 @@ static void write_account(struct jsonw *w, const struct kv_version *v, const str
     struct span name = name_of(v);
     struct span user = account_user(name, arena);
     bool good = account_read(kv_value(v), arena, &a) == ERR_OK;
-    bool known = auth_user_roles(auth, user, arena, &roles) == ERR_OK;
+    bool known = auth_user_roles(m->auth, user, arena, &roles) == ERR_OK;
+    if (good)
+        account_recover_holders(m->kv, m->journal, v, arena, &a);
     jsonw_object(w);
     jsonw_put_text(w, "name", name);
     jsonw_put_text(w, "user", user);
@@ -96,6 +99,7 @@ static void write_account(struct jsonw *w, const struct kv_version *v, const str
         jsonw_put_text(w, "id", span_of(a.keys[i].id, ACCOUNT_ID));
         jsonw_put_number(w, "created_at_ms", a.keys[i].created_ms);
         jsonw_put_number_if_set(w, "expires_at_ms", a.keys[i].expires_ms);
+        jsonw_put_texts(w, "holders", a.keys[i].holders.items, a.keys[i].holders.n);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -103,7 +107,7 @@ static void write_account(struct jsonw *w, const struct kv_version *v, const str
 }
 
 void rest_respond_accounts(const struct rest_call *call, const struct kv_range_result *found,
-                           const struct auth *auth, struct arena *arena, struct http_answer *out)
+                           struct arena *arena, struct http_answer *out)
 {
     bool one = call->access->verb == ACCESS_ACCOUNT;
     struct buf b;
@@ -115,7 +119,7 @@ void rest_respond_accounts(const struct rest_call *call, const struct kv_range_r
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     if (one) {
-        write_account(&w, found->items[0], auth, arena);
+        write_account(&w, found->items[0], call->world->machine, arena);
     } else {
         struct rest_page_window *window = rest_page_key_range_open(call, arena);
         for (size_t i = 0; window && i < found->n; i++)
@@ -124,7 +128,7 @@ void rest_respond_accounts(const struct rest_call *call, const struct kv_range_r
         jsonw_put_array(&w, "service_accounts");
         for (size_t i = 0; i < found->n; i++)
             if (rest_key_is_within_current_page(window, name_of(found->items[i])))
-                write_account(&w, found->items[i], auth, arena);
+                write_account(&w, found->items[i], call->world->machine, arena);
         jsonw_array_end(&w);
         jsonw_object_end(&w);
     }

@@ -121,6 +121,7 @@ static const char *parse_key(struct project_request *r, struct arena *arena)
         return why ? why : "name the key with ?key=";
     a->verb = r->verb == PROJECT_KEY_REMOVE ? ACCESS_ACCOUNT_DELETE : ACCESS_ACCOUNT_KEY;
     a->rotates = r->verb == PROJECT_KEY_ROTATE;
+    a->has_ttl = jdoc_get(r->fields, "ttl_s") != NULL;
     a->name = project_key_account(r->name, r->key, arena);
     if (r->key.len > PROJECT_KEY_NAME_MAX || !account_name_good(r->key))
         return "a key's name has 1 to 26 letters, digits and hyphens; it defaults to the "

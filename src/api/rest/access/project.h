@@ -34,6 +34,8 @@ struct project_view {
     bool sees_all; /* The caller is root, or authentication is off. */
     /* The role of the caller's application key, which is known without authentication too. */
     struct project_role key;
+    const struct journal *journal;
+    int64_t now_ms;
 };
 
 /* The result of a PUT. */

@@ -108,6 +108,9 @@ static void write_keys(struct jsonw *w, const struct project_view *view, struct 
             jsonw_put_number_if_set(w, "expires_at_ms", a.keys[a.n - 1].expires_ms);
             jsonw_put_bool_if_set(w, "disabled", a.disabled);
         }
+        struct auth_names holders = { NULL, 0 };
+        account_add_holders(view->kv, view->journal, k->user, 0, view->now_ms, arena, &holders);
+        jsonw_put_texts(w, "holders", holders.items, holders.n);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -182,6 +185,7 @@ void project_answer_done(const struct project_request *r, struct arena *arena,
         write_role(w, &r->role);
         jsonw_put_text(w, "user", account_user(r->account.name, arena));
         jsonw_put_string(w, "key", r->account.key);
+        jsonw_put_number_if_set(w, "expires_at_ms", r->account.expires_ms);
     } else {
         jsonw_put_bool(w, "deleted", true);
     }

@@ -2,6 +2,7 @@
 #include "api/rest/change/change.h"
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
+#include "core/config/change/draft_approvals.h"
 #include "core/config/change/draft_conflicts.h"
 #include "core/project/project.h"
 
@@ -24,6 +25,13 @@ static void head_write(struct jsonw *w, const struct rest_call *call, const stru
         jsonw_put_time(w, "state_at", kv_updated_ms(d->state_key));
     }
     jsonw_put_number_if_set(w, "batch", d->batch);
+    jsonw_put_number_if_set(w, "rollout", d->rollback.happened ? d->rollback.rollout : d->rollout);
+    if (d->rollback.happened) {
+        jsonw_put_object(w, "rolled_back");
+        jsonw_put_text_if_set(w, "by", d->rollback.by);
+        jsonw_put_text_if_set(w, "gate", d->rollback.gate);
+        jsonw_object_end(w);
+    }
     if (d->state == DRAFT_PUBLISHED)
         jsonw_put_number(w, "published_revision", d->state_key->mod_revision);
     if (d->state == DRAFT_SCHEDULED)
@@ -31,7 +39,7 @@ static void head_write(struct jsonw *w, const struct rest_call *call, const stru
     rollout_write_redacted_reason(w, call, "why", d->why, arena);
 }
 
-static void events_write(struct jsonw *w, const struct draft *d)
+static void events_write(struct jsonw *w, const struct draft *d, const char *const *not_counted)
 {
     jsonw_put_array(w, "reviews");
     for (size_t i = 0; i < d->n_events; i++) {
@@ -43,6 +51,8 @@ static void events_write(struct jsonw *w, const struct draft *d)
         jsonw_put_number(w, "edit", v->edit);
         jsonw_put_text(w, "text", v->text);
         jsonw_put_bool_if_set(w, "outdated", v->outdated);
+        if (d->state != DRAFT_PUBLISHED)
+            jsonw_put_string_if_set(w, "not_counted", not_counted[i]);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -52,12 +62,13 @@ static void approvals_write(struct jsonw *w, const struct change_set *c, const s
                             const struct draft *d, struct arena *arena)
 {
     const struct draft_event *given[DRAFT_EVENTS_MAX];
+    const char *not_counted[DRAFT_EVENTS_MAX];
     struct draft_required_approvals g = draft_required_approvals(c, kv, arena);
     bool author_too = g.author_too || !g.approvals;
     struct draft counted = *d;
     if (d->batch) /* Its own writes do not outdate its approvals. */
         counted.state = DRAFT_PUBLISHED;
-    size_t n = draft_collect_approvals(c, kv, &counted, author_too, given, arena);
+    size_t n = draft_judge_approvals(c, kv, &counted, author_too, given, not_counted, arena);
     jsonw_put_object(w, "approvals");
     jsonw_put_number(w, "needed", g.approvals);
     jsonw_put_bool(w, "author_may_approve", author_too);
@@ -69,6 +80,7 @@ static void approvals_write(struct jsonw *w, const struct change_set *c, const s
         !draft_author_may_propose(c, d, &g, kv, arena))
         jsonw_put_string(w, "blocked", DRAFT_AUTHOR_MESSAGE);
     jsonw_object_end(w);
+    events_write(w, d, not_counted);
 }
 
 static void conflicts_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
@@ -98,8 +110,10 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     draft_load_events(kv, d, arena);
     head_write(w, call, kv, d, arena);
     draft_write_earlier_authors_json(w, d, SPAN_NONE);
+    struct auth_names holders = draft_key_holders(c.world, kv, d, arena);
+    if (holders.n)
+        jsonw_put_texts(w, "key_holders", holders.items, holders.n);
     approvals_write(w, &c, kv, d, arena);
-    events_write(w, d);
     jsonw_name(w, "changes");
     config_write_jdoc_as_json(w, d->changes);
     conflicts_write(w, &c, kv, d, arena);

@@ -112,16 +112,11 @@ static int check_account(const struct options *o, const char *name, json_t **sto
                      name);
 }
 
-/* Sends only the fields that options name, so that a concurrent change of another one is kept. */
-static int update_account(const struct options *o, const char *name, bool *unsupported)
+/* Sends only the fields that options name, so that the others stay as they are. */
+static void write_update(const struct options *o, struct buf *body)
 {
-    struct buf path, body;
     struct jsonw w;
-    json_t *answer;
-    buf_open(&path, &cli_heap);
-    buf_format(&path, "/v1/service-accounts/%s?action=update", name);
-    buf_open(&body, &cli_heap);
-    jsonw_open(&w, &body);
+    jsonw_open(&w, body);
     jsonw_object(&w);
     jsonw_put_bool(&w, "create", option_text(o, "roles") || !option_given(o, "disabled"));
     if (option_given(o, "disabled"))
@@ -129,41 +124,6 @@ static int update_account(const struct options *o, const char *name, bool *unsup
     if (option_text(o, "roles")) {
         jsonw_name(&w, "roles");
         cli_words(&w, option_text(o, "roles"));
-    }
-    jsonw_object_end(&w);
-    int status =
-        door_post_expecting(o, &path, buf_all(&body), DOOR_UNKNOWN_ACTION, unsupported, &answer);
-    if (status == EXIT_DONE && o->json)
-        door_print(answer, false);
-    if (status == EXIT_DONE)
-        puts(o->json ? "" : "OK");
-    json_decref(answer);
-    buf_close(&path);
-    buf_close(&body);
-    return status;
-}
-
-/* An older server can only replace the account, so a field that no option names is sent as it is
- * stored. */
-static void write_account(const struct options *o, const json_t *stored, struct buf *out)
-{
-    bool sets_disabled = option_given(o, "disabled");
-    struct jsonw w;
-    const json_t *roles = json_object_get(stored, "roles");
-    jsonw_open(&w, out);
-    jsonw_object(&w);
-    jsonw_put_bool(&w, "disabled",
-                   sets_disabled ? option_flag(o, "disabled") : jsonr_get_bool(stored, "disabled"));
-    jsonw_name(&w, "roles");
-    if (option_text(o, "roles")) {
-        cli_words(&w, option_text(o, "roles"));
-    } else {
-        jsonw_array(&w);
-        for (size_t i = 0; i < json_array_size(roles); i++) {
-            const json_t *role = json_array_get(roles, i);
-            jsonw_text(&w, jsonr_string_to_span(role));
-        }
-        jsonw_array_end(&w);
     }
     jsonw_object_end(&w);
 }
@@ -188,7 +148,6 @@ static int run_set(const struct options *o, struct arena *arena)
 {
     struct cli_request put;
     json_t *stored = NULL;
-    bool replaces = option_text(o, "roles") && option_given(o, "disabled");
     int status = request_open(o, arena, &put);
     if (status == EXIT_DONE)
         status = check_account(o, o->args[1], &stored);
@@ -196,11 +155,8 @@ static int run_set(const struct options *o, struct arena *arena)
     bool checked = status == EXIT_DONE;
     if (checked && dry_run_is_active() && option_text(o, "roles"))
         warn_of_removed_roles(o, stored, arena);
-    if (checked && !replaces)
-        status = update_account(o, o->args[1], &replaces);
-    if (checked && replaces) {
-        write_account(o, stored, &put.body);
-        cli_clear_session_token_unless_user_set(o);
+    if (checked) {
+        write_update(o, &put.body);
         status = request_send(o, &put, NULL);
     }
     if (status == EXIT_DONE && option_text(o, "roles"))
@@ -237,9 +193,12 @@ static const struct cli_option opt_disabled = {
     "disabled", OPTION_FLAG,
     .text = "refuse all keys of the account; --disabled=false enables the account again"
 };
-static const struct cli_option opt_key_ttl = { "key-ttl", OPTION_SECONDS, "DURATION",
-                                               .text = "how long the key is valid (default: "
-                                                       "forever)" };
+static const struct cli_option opt_key_ttl = {
+    "key-ttl", OPTION_SECONDS, "DURATION",
+    .text = "how long the key is valid; 0 is forever (default: forever, and for rotate the "
+            "lifetime of the previous key)",
+    .sends_zero = true
+};
 static const struct cli_option opt_grace = { "grace", OPTION_SECONDS, "DURATION",
                                              .text = "how long the previous keys stay valid "
                                                      "(default: 0)" };
@@ -251,20 +210,20 @@ static const struct cli_verb service_account_verbs[] = {
       .prepare = check_names, .print = print_account,
       .text = "show an account's roles and the IDs of its "
               "keys" },
-    { "set NAME", VERB_WRITES, run_set, .method = "PUT", .path = "/v1/service-accounts/$1",
-      .prepare = check_names, .says = "OK",
+    { "set NAME", VERB_WRITES, run_set, .method = "POST",
+      .path = "/v1/service-accounts/$1?action=update", .prepare = check_names, .says = "OK",
       .text = "create the user service:NAME, or update it with --roles and --disabled",
       .options = { &opt_roles, &opt_disabled }, .would = "create or change service account $1" },
     { "delete NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/service-accounts/$1",
       .prepare = check_names, .says = "OK", .text = "delete an account",
       .would = "delete service account $1 with all its keys" },
     { "key add NAME", VERB_WRITES, .method = "POST", .path = "/v1/service-accounts/$2?action=key",
-      .body = "{ttl_s=--key-ttl|0, grace_s=0}", .prepare = check_names, .says = "{key}",
+      .body = "{ttl_s=--key-ttl}", .prepare = check_names, .says = "{key}",
       .text = "create a key, and print it once", .options = { &opt_key_ttl },
       .would = "add a key to service account $2" },
     { "key rotate NAME", VERB_DESTROYS, .method = "POST",
-      .path = "/v1/service-accounts/$2?action=rotate",
-      .body = "{ttl_s=--key-ttl|0, grace_s=--grace|0}", .prepare = check_names, .says = "{key}",
+      .path = "/v1/service-accounts/$2?action=rotate", .body = "{ttl_s=--key-ttl, grace_s=--grace}",
+      .prepare = check_names, .says = "{key}",
       .text = "create a key, and revoke the account's previous keys",
       .options = { &opt_key_ttl, &opt_grace },
       .would = "replace all keys of service account $2 with a new one" },
@@ -283,6 +242,6 @@ const struct cli_command service_account_command = {
             "once. The verb set creates an account, whose user is named service:NAME. For an "
             "existing account, set changes only the settings that you give",
     .example = "confman service-account set ci --roles dev && confman service-account key add ci "
-               "--key-ttl 7776000",
+               "--key-ttl 90d",
     .verbs = service_account_verbs,
 };

@@ -47,6 +47,11 @@ static void print_members(const json_t *project)
     table_print(columns, NULL, json_object_get(project, "members"), NULL);
 }
 
+static void key_cells(struct table *t, const json_t *key)
+{
+    table_add_list_cell(t, json_object_get(key, "holders"));
+}
+
 static void print_keys(const json_t *project)
 {
     static const struct column columns[] = {
@@ -55,10 +60,10 @@ static void print_keys(const json_t *project)
         { "ENVIRONMENT", "\t%s", .field = "environment", .otherwise = "-" },
         { "CREATED", "\t%s", .field = "created_at_ms", .kind = COLUMN_TIME },
         { "EXPIRES", "\t%s", .field = "expires_at_ms", .kind = COLUMN_TIME, .otherwise = "never" },
-        { "BY", "\t%s", .field = "updated_by", .otherwise = "-" },
+        { "SEEN BY", .pipe = "\t%s", .otherwise = "-" },
         { 0 },
     };
-    table_print(columns, NULL, json_object_get(project, "keys"), NULL);
+    table_print(columns, NULL, json_object_get(project, "keys"), key_cells);
 }
 
 static void print_project(const json_t *project)
@@ -304,8 +309,12 @@ static const struct cli_option opt_ci = {
 static const struct cli_option opt_name = {
     "name", OPTION_TEXT, "NAME", .text = "the key's name (default: its environment, or ci)"
 };
-static const struct cli_option opt_ttl = { "ttl", OPTION_SECONDS, "DURATION",
-                                           .text = "how long the key is valid (default: forever)" };
+static const struct cli_option opt_ttl = {
+    "ttl", OPTION_SECONDS, "DURATION",
+    .text = "how long the key is valid; 0 is forever (default: forever, and for rotate the "
+            "lifetime of the previous key)",
+    .sends_zero = true
+};
 static const struct cli_option opt_grace = { "grace", OPTION_SECONDS, "DURATION",
                                              .text =
                                                  "how long the old key stays valid (default: 0)" };

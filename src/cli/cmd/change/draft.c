@@ -33,7 +33,7 @@ static const char *why_not_counted(const json_t *d, const json_t *review)
     const json_t *approvals = json_object_get(d, "approvals"), *name;
     const json_t *given = json_object_get(approvals, "given"), *by = json_object_get(review, "by");
     size_t i;
-    if (strcmp(text_in(review, "type"), "approve") != 0 ||
+    if (!json_object_get(review, "not_counted") ||
         json_array_size(given) >= (size_t)jsonr_get_integer(approvals, "needed"))
         return NULL;
     json_array_foreach(given, i, name)
@@ -41,20 +41,21 @@ static const char *why_not_counted(const json_t *d, const json_t *review)
         if (json_equal(name, by))
             return NULL;
     }
-    if (jsonr_get_integer(review, "edit") != jsonr_get_integer(d, "edit"))
-        return "the draft was edited afterwards";
-    if (jsonr_get_bool(review, "outdated"))
-        return "the draft now reaches other guarded values, or a value that it refers to or "
-               "inherits has changed since";
-    bool is_author = json_equal(by, json_object_get(d, "author"));
-    json_array_foreach(json_object_get(d, "earlier_authors"), i, name)
-    {
-        is_author = is_author || json_equal(name, by);
-    }
-    if (is_author && !jsonr_get_bool(approvals, "author_may_approve"))
-        return "authors cannot approve their own draft";
-    return "an approval counts only from a user who may approve in every guarded environment that "
-           "the draft reaches";
+    return text_in(review, "not_counted");
+}
+
+static void print_rollback(const json_t *d)
+{
+    const json_t *rollback = json_object_get(d, "rolled_back");
+    if (!rollback)
+        return;
+    print_template(json_object_get(d, "rollout") ? "rollout {rollout} was rolled back"
+                                                 : "its rollout was rolled back",
+                   d);
+    print_template(json_object_get(rollback, "by")     ? " by {by}\n"
+                   : json_object_get(rollback, "gate") ? " by the gate {gate}\n"
+                                                       : "\n",
+                   rollback);
 }
 
 static void print_heading(const json_t *d)
@@ -95,8 +96,13 @@ static void print_draft(const json_t *d)
     }
     if (text_in(d, "publish_at")[0])
         printf("to be published at %s, by %s\n", text_in(d, "publish_at"), text_in(d, "state_by"));
+    print_rollback(d);
     if (text_in(d, "why")[0])
         printf("why: %s\n", text_in(d, "why"));
+    const json_t *holders = json_object_get(d, "key_holders");
+    for (i = 0; i < json_array_size(holders); i++)
+        printf("%s has seen the key that proposed it, and counts as an author\n",
+               terminal_escape_single_line(json_string_value(json_array_get(holders, i))));
     if (text_in(d, "change_log")[0])
         printf("change log: %s\n", text_in(d, "change_log"));
     long long needed = jsonr_get_integer(approvals, "needed");

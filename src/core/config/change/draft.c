@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/number.h"
+#include "core/config/change/draft_approvals.h"
 #include "core/config/change/draft_conflicts.h"
 #include "core/config/guard/impact.h"
 #include "core/config/guard/legacy.h"
@@ -174,6 +175,11 @@ static void put_state(struct change_set *c, const struct draft *d, enum draft_st
         jsonw_put_bool(&w, "force", true);
     if (state == DRAFT_SCHEDULED && c->consent->now)
         jsonw_put_bool(&w, "now", true);
+    if (state == DRAFT_REJECTED && d->rollback.happened) {
+        jsonw_put_number(&w, "rollout", d->rollback.rollout);
+        jsonw_put_text_if_set(&w, "by", d->rollback.by);
+        jsonw_put_text_if_set(&w, "gate", d->rollback.gate);
+    }
     jsonw_put_text_if_set(&w, "why", why);
     jsonw_object_end(&w);
     /* A transaction cannot both delete and put the entry of an unchanged schedule. */
@@ -203,6 +209,22 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     add_put(c, key, &b, arena);
 }
 
+static void write_authors(struct jsonw *w, const struct change_set *c, const struct draft *old,
+                          const struct kv *kv, struct arena *arena)
+{
+    struct auth_names holders = { NULL, 0 };
+    if (old) {
+        draft_write_earlier_authors_json(w, old, draft_author(kv, old->record));
+        holders = draft_key_holders(c->world, kv, old, arena);
+    } else {
+        draft_write_earlier_authors_json(w, &(struct draft){ 0 }, c->draft->written_by);
+        draft_add_key_holders(c, kv, c->draft->written_by, arena, &holders);
+    }
+    draft_add_key_holders(c, kv, draft_caller(c->world), arena, &holders);
+    if (holders.n)
+        jsonw_put_texts(w, "key_holders", holders.items, holders.n);
+}
+
 /* Writes the draft's record: its changes, and the revisions of the keys that they are based on. */
 static void put_record(struct change_set *c, int64_t id, const struct draft *old,
                        const struct kv *kv, struct arena *arena)
@@ -218,10 +240,7 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
     jsonw_put_text(&w, "title", c->draft->title);
     jsonw_put_text(&w, "change_log", c->log);
     jsonw_put_text(&w, "environment", c->environment);
-    if (old)
-        draft_write_earlier_authors_json(&w, old, draft_author(kv, old->record));
-    else
-        draft_write_earlier_authors_json(&w, &(struct draft){ 0 }, c->draft->written_by);
+    write_authors(&w, c, old, kv, arena);
     jsonw_name(&w, "changes");
     config_write_jdoc_as_json(&w, c->list);
     jsonw_put_array(&w, "marks");
@@ -572,7 +591,9 @@ static void check_publishable(struct change_set *c, struct draft *d, const struc
     if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)
         add_error(c, ERR_DRAFT_STATE,
                   d->state == DRAFT_PUBLISHED ? "it is already published"
-                                              : "it was rejected: propose it again");
+                  : d->rollback.happened
+                      ? "it was rejected when its rollout was rolled back: propose it again"
+                      : "it was rejected: propose it again");
     check_conflicts(c, d, kv, arena);
     check_approvals(c, d, kv, arena);
 }
@@ -605,15 +626,24 @@ void draft_mark_rolling(struct change_set *c, struct draft *d, const struct kv *
               arena);
 }
 
-void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, const struct rollout *r,
-                              bool done, struct span why, struct arena *arena)
+void draft_end_rollout(struct change_set *c, const struct kv *kv, const struct rollout *r,
+                       const struct rollout_state *end, struct arena *arena)
 {
+    bool done = end->phase == ROLLOUT_DONE;
     struct draft d;
     if (!r->plan.draft || !draft_find(kv, r->plan.draft, arena, &d) ||
         !draft_awaits_rollout_result(kv, &d, r, done, arena))
         return;
+    d.rollback = draft_describe_rollback(r->id, end);
     add_compare(c, draft_key(arena, d.id, "/state"), d.state_key);
-    put_state(c, &d, done ? DRAFT_PUBLISHED : DRAFT_FAILED, 0, why, arena);
+    put_state(c, &d, done ? DRAFT_PUBLISHED : DRAFT_REJECTED, 0, end->why, arena);
+}
+
+void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, const struct rollout *r,
+                              bool done, struct span why, struct arena *arena)
+{
+    struct rollout_state end = { .phase = done ? ROLLOUT_DONE : ROLLOUT_UNDONE, .why = why };
+    draft_end_rollout(c, kv, r, &end, arena);
 }
 
 /* A scheduled draft is published at once, without a rollout or a confirmation of its deletions.
@@ -667,6 +697,19 @@ static bool caller_is_ordinary_author(const struct change_set *c, const struct d
     return user.len && span_equal(user, kv_author(kv, d->record));
 }
 
+static void require_approval_to_count(struct change_set *c, const struct draft *d,
+                                      const struct kv *kv, struct arena *arena)
+{
+    struct draft_required_approvals needed = draft_required_approvals(c, kv, arena);
+    const char *why = draft_why_caller_cannot_approve(c, kv, d, arena);
+    if (needed.over)
+        add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
+    else if (why)
+        add_error(c, ERR_PERMISSION_DENIED, why);
+    else if (!draft_author_may_propose(c, d, &needed, kv, arena))
+        add_error(c, ERR_DRAFT_STATE, DRAFT_AUTHOR_MESSAGE);
+}
+
 static void review(struct change_set *c, struct draft *d, const struct kv *kv, bool good,
                    struct arena *arena)
 {
@@ -679,6 +722,8 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
         check_share_of_events(c, d, kv, arena);
     else
         require_reviewer(c, kv, arena);
+    if (good && !c->n_faults)
+        require_approval_to_count(c, d, kv, arena);
     bool with_scope = good && !c->n_faults && c->world->approval_digests;
     require_draft_unchanged(c, d, arena);
     put_event(c, d, kv, good ? "approve" : "reject", with_scope, arena);
@@ -905,6 +950,8 @@ const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *k
         (d.scheduled_edit && d.scheduled_edit != kv_version(d.record)))
         return "it was edited after it was scheduled";
     *author = kv_author(kv, d.state_key);
+    if (draft_user_has_ended_since(c->world, kv, *author, d.state_key))
+        return "the user who scheduled it has been deleted or disabled since";
     c->consent->forced = d.forced;
     c->consent->now = d.now;
     publish(c, &d, kv, arena);

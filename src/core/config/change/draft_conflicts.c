@@ -102,6 +102,12 @@ const char *batch_find_kill_switch(const struct change_set *step, const struct b
     return NULL;
 }
 
+struct draft_rollback draft_describe_rollback(int64_t rollout, const struct rollout_state *end)
+{
+    struct span by = end->n_log ? end->log[end->n_log - 1].by : SPAN_NONE;
+    return (struct draft_rollback){ true, rollout, by, by.len ? SPAN_NONE : end->gate };
+}
+
 void draft_refresh_state_from_its_rollout(const struct kv *kv, struct draft *d, struct arena *arena)
 {
     struct span prefix = SPAN("rollout "); /* as written by draft_mark_rolling */
@@ -110,8 +116,10 @@ void draft_refresh_state_from_its_rollout(const struct kv *kv, struct draft *d, 
         return;
     const struct rollout *r = rollout_load(kv, d->rollout, 0, arena);
     if (r && r->overtaken.len) {
-        d->state = DRAFT_FAILED;
-        d->why = rollout_get_with_effective_state(r, 0, arena)->state.why;
+        const struct rollout_state *end = &rollout_get_with_effective_state(r, 0, arena)->state;
+        d->state = DRAFT_REJECTED;
+        d->rollback = draft_describe_rollback(r->id, end);
+        d->why = end->why;
     }
 }
 
@@ -121,10 +129,10 @@ bool draft_awaits_rollout_result(const struct kv *kv, const struct draft *d,
     if (d->rollout == r->id)
         return true;
     /* The draft no longer refers to this rollout, but its state may still be wrong. When the home
-     * region moves, two regions can end the same rollout differently: one aborts it and marks the
-     * draft as failed, while the other completes it. The draft must then be marked as published,
+     * region moves, two regions can end the same rollout differently: one aborts it and rejects the
+     * draft, while the other completes it. The draft must then be marked as published,
      * unless it was edited after the rollout started. */
     const struct kv_version *plan =
         kv_get(kv, rollout_build_store_key(KEYS_ROLLOUT, r->id, "", arena), 0);
-    return done && d->state == DRAFT_FAILED && plan && !draft_key_is_newer(d->record, plan);
+    return done && d->rollback.happened && plan && !draft_key_is_newer(d->record, plan);
 }

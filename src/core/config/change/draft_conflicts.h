@@ -4,6 +4,7 @@
 
 struct batch;
 struct rollout;
+struct rollout_state;
 
 struct draft_conflicts {
     const char **why; /* for each change, the reason for its conflict, or NULL */
@@ -24,9 +25,13 @@ const char *draft_explain_changed_key(struct span key, struct arena *arena);
 /* Returns why a batch must stop if its next step would undo a later kill switch, or else NULL. */
 const char *batch_find_kill_switch(const struct change_set *step, const struct batch *b,
                                    const struct kv *kv, struct arena *arena);
+/* Adds the operation that marks the rollout's draft as published, or else as rejected. */
+void draft_end_rollout(struct change_set *c, const struct kv *kv, const struct rollout *r,
+                       const struct rollout_state *end, struct arena *arena);
+struct draft_rollback draft_describe_rollback(int64_t rollout, const struct rollout_state *end);
 /* If the draft's stored state is "rolling", sets d->rollout. A direct write may have ended that
- * rollout already. The leader will then soon store the draft as failed, so this function marks `d`
- * as failed right away. */
+ * rollout already. The leader will then soon store the draft as rejected, so this function marks
+ * `d` as rejected right away. */
 void draft_refresh_state_from_its_rollout(const struct kv *kv, struct draft *d,
                                           struct arena *arena);
 /* True if the result of the ended rollout `r` must still be recorded in the draft `d`.

@@ -5,12 +5,11 @@
  * - Proposing and commenting need propose, put, delete, approve, publish or write.
  * - Approving needs approve or write. So do rejecting, canceling, editing and deleting, but the
  *   author needs only propose for those.
- * - Publishing and scheduling need publish or write.
+ * - Publishing and scheduling need publish or write, or both put and delete.
  * - A draft that changes an environment's parent or shared rules needs admin there. Its reviewers
  *   do not, if they may approve a guarded value that it affects. */
 #include "base/check.h"
 #include "base/format.h"
-#include "core/account/account.h"
 #include "core/config/change/draft_conflicts.h"
 #include "core/config/guard/impact.h"
 #include "core/config/project.h"
@@ -61,24 +60,26 @@ bool draft_caller_may_approve_changes_to_key(const struct config_callbacks *call
            !config_user_is_ci_of(callbacks, SPAN_NONE, key);
 }
 
-static enum err authorize_all_keys(const struct change_set *c, struct span as,
-                                   enum keys_prefix_id right)
+/* True for the verb write itself. The verbs put and delete allow the same requests, so only the
+ * user's roles can tell. */
+static bool has_verb_write(const struct change_set *c, struct span as, struct span key)
 {
-    bool may = true;
-    for (size_t i = 0; i < c->n && may; i++) {
-        struct span key = c->items[i].key;
-        may = (may_put(c, as, key) && may_delete(c, as, key)) || has_permission(c, as, key, right);
-    }
-    return may ? ERR_OK : ERR_PERMISSION_DENIED;
+    struct request r = { .type = REQUEST_PUT, .put = { .key = key } };
+    const struct machine *m = c->world->machine;
+    if (permits(c->world, as, &r) != ERR_OK)
+        return false;
+    return !c->world->permits || !m || !auth_enabled(m->auth) ||
+           auth_may(m->auth, r.author, r.auth_revision, AUTH_WRITE, key, SPAN_NONE) == ERR_OK;
 }
 
 enum err draft_authorize_review_of_all_keys(const struct change_set *c, struct span as)
 {
     /* Write permission makes a reviewer, but a pipeline has it only to apply a directory. */
-    for (size_t i = 0; i < c->n; i++)
-        if (config_user_is_ci_of(c->world, as, c->items[i].key))
+    for (const struct change *x = c->items; x < c->items + c->n; x++)
+        if (config_user_is_ci_of(c->world, as, x->key) ||
+            !(has_verb_write(c, as, x->key) || has_permission(c, as, x->key, KEYS_APPROVE)))
             return ERR_PERMISSION_DENIED;
-    return authorize_all_keys(c, as, KEYS_APPROVE);
+    return ERR_OK;
 }
 
 enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *kv,
@@ -93,7 +94,11 @@ enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *k
 
 enum err draft_authorize_publish(const struct change_set *c)
 {
-    return authorize_all_keys(c, SPAN_NONE, KEYS_PUBLISH);
+    for (const struct change *x = c->items; x < c->items + c->n; x++)
+        if (!(may_put(c, SPAN_NONE, x->key) && may_delete(c, SPAN_NONE, x->key)) &&
+            !has_permission(c, SPAN_NONE, x->key, KEYS_PUBLISH))
+            return ERR_PERMISSION_DENIED;
+    return ERR_OK;
 }
 
 const char *draft_explain_missing_admin_permission(const struct change_set *c,
@@ -233,80 +238,4 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
      * changes to the guarded values that the draft affects. */
     struct guard_requirements demands = guard_find_demands(&items, kv, GUARD_APPROVALS, arena);
     return draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE);
-}
-
-/* True if the approval is for the draft's current edit, the only one for which it can count.
- * Comparing edit numbers is not enough, because they restart at 1 if the draft's key is deleted and
- * recreated through another API. So the approval must also be newer than the draft's record. */
-static bool is_for_current_edit(const struct draft_event *v, const struct draft *d)
-{
-    return v->edit == kv_version(d->record) && draft_key_is_newer(v->stands, d->record);
-}
-
-void draft_write_earlier_authors_json(struct jsonw *w, const struct draft *d,
-                                      struct span extra_author)
-{
-    const struct jdoc *list = d->earlier_authors;
-    uint32_t n = jdoc_is(list, JDOC_ARRAY) ? list->n : 0;
-    if (!n && !extra_author.len)
-        return;
-    jsonw_put_array(w, "earlier_authors");
-    for (uint32_t i = 0; i < n; i++)
-        if (list->items[i].type == JDOC_STRING)
-            jsonw_text(w, list->items[i].text);
-    if (extra_author.len && !draft_json_array_contains(list, extra_author))
-        jsonw_text(w, extra_author);
-    jsonw_array_end(w);
-}
-
-/* True if `user` wrote any edit of the draft. Earlier authors count, because a later edit can keep
- * any part of what they wrote. */
-static bool is_author(const struct kv *kv, const struct draft *d, struct span user)
-{
-    return span_equal(user, draft_author(kv, d->record)) ||
-           draft_json_array_contains(d->earlier_authors, user);
-}
-
-/* Disabling a user ends the user's approvals for good. */
-static bool was_disabled_since(const struct kv *kv, const struct draft_event *v)
-{
-    const struct kv_version *record = disabled_user_load(kv, v->by).record;
-    return record && draft_key_is_newer(record, v->stands);
-}
-
-size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
-                               const struct draft *d, bool include_author,
-                               const struct draft_event **out, struct arena *arena)
-{
-    if (!d->n_events)
-        return 0;
-    struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
-    size_t n = 0;
-    if (!demands.over)
-        (void)draft_mark_outdated_approvals(c, kv, d, arena);
-    for (size_t i = 0; i < d->n_events && !demands.over; i++) {
-        const struct draft_event *v = &d->events[i];
-        bool counts = span_is(v->type, "approve") && is_for_current_edit(v, d) && !v->outdated &&
-                      (include_author || !is_author(kv, d, v->by)) && !was_disabled_since(kv, v);
-        for (size_t k = 0; k < n && counts; k++)
-            counts = !span_equal(out[k]->by, v->by);
-        if (counts && draft_authorize_review_of_all_keys(&demands.keys, v->by) == ERR_OK)
-            out[n++] = v;
-    }
-    return n;
-}
-
-struct span *draft_list_approvers(const struct kv *kv, struct draft *d, int64_t published_ms,
-                                  struct arena *arena, size_t *n)
-{
-    draft_load_events(kv, d, arena);
-    struct span *names = ARENA_ARRAY(arena, struct span, d->n_events + 1);
-    *n = 0;
-    for (const struct draft_event *v = d->events; v < d->events + d->n_events; v++)
-        if (span_is(v->type, "approve") && is_for_current_edit(v, d) &&
-            (!was_disabled_since(kv, v) ||
-             disabled_user_load(kv, v->by).disabled_ms >= published_ms) &&
-            (v->author_too || !is_author(kv, d, v->by)) && !span_list_contains(names, *n, v->by))
-            names[(*n)++] = v->by;
-    return names;
 }

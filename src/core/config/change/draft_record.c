@@ -10,6 +10,21 @@ static struct jdoc *parse_object(const struct kv_version *v, struct arena *arena
     return good && out->type == JDOC_OBJECT ? out : NULL;
 }
 
+/* Release 0.4 stored a rolled back draft as failed. Only schedules and batches fail otherwise. */
+static void read_rollback(const struct kv *kv, const struct jdoc *state, struct draft *d)
+{
+    struct draft_rollback r = { .rollout = jdoc_get_uint(state, "rollout", 0),
+                                .by = jdoc_get_text(state, "by"),
+                                .gate = jdoc_get_text(state, "gate") };
+    r.happened = d->state == DRAFT_FAILED
+                     ? !d->batch && !span_is(kv_author(kv, d->state_key), "schedule")
+                     : d->state == DRAFT_REJECTED && r.rollout;
+    if (!r.happened)
+        return;
+    d->state = DRAFT_REJECTED;
+    d->rollback = r;
+}
+
 /* Clients can write these keys through other APIs, so a malformed record is treated as missing. */
 bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct draft *out)
 {
@@ -25,6 +40,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
     out->base = jdoc_member(record, SPAN("base"));
     out->marks = jdoc_member(record, SPAN("marks"));
     out->earlier_authors = jdoc_member(record, SPAN("earlier_authors"));
+    out->key_holders = jdoc_member(record, SPAN("key_holders"));
     out->state_key = kv_get(kv, draft_key(arena, id, "/state"), 0);
     state = parse_object(out->state_key, arena);
     for (enum draft_state s = DRAFT_OPEN; state && s <= DRAFT_FAILED; s++)
@@ -37,6 +53,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
         out->now = jdoc_get_bool(state, "now");
         out->why = jdoc_get_text(state, "why");
         out->batch = jdoc_get_uint(state, "batch", 0);
+        read_rollback(kv, state, out);
         draft_refresh_state_from_its_rollout(kv, out, arena);
         draft_refresh_state_from_its_batch(kv, out, arena);
     }

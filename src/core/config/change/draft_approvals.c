@@ -1,0 +1,250 @@
+/* Counts the approvals of drafts; see draft_approvals.h. */
+#include "core/config/change/draft_approvals.h"
+#include "base/format.h"
+#include "base/text.h"
+#include "core/account/account.h"
+#include "core/bearer/bearer.h"
+#include "core/config/change/draft_conflicts.h"
+#include "core/config/guard/impact.h"
+#include "core/rollout/rollout.h"
+
+/* ---- users ---- */
+
+struct span draft_caller(const struct config_callbacks *callbacks)
+{
+    struct request who = { .type = REQUEST_TXN };
+    (void)!config_authorize(callbacks, &who); /* It names the author, whatever the result is. */
+    return who.author;
+}
+
+static bool was_disabled_since(const struct kv *kv, struct span user, const struct kv_version *act)
+{
+    const struct kv_version *record = disabled_user_load(kv, user).record;
+    return record && draft_key_is_newer(record, act);
+}
+
+/* This marker is written when a disabled service account is enabled again. */
+static bool account_was_disabled_since(const struct kv *kv, struct span user,
+                                       const struct kv_version *act)
+{
+    struct span markers = SPAN(BEARER_ACCOUNT_MARKERS);
+    uint8_t key[sizeof(BEARER_ACCOUNT_MARKERS) + sizeof(ACCOUNT_USER_PREFIX) + ACCOUNT_NAME_MAX];
+    if (!span_starts(user, SPAN(ACCOUNT_USER_PREFIX)) || markers.len + user.len > sizeof(key))
+        return false;
+    memcpy(key, markers.data, markers.len);
+    memcpy(key + markers.len, user.data, user.len);
+    const struct kv_version *marker = kv_get(kv, span_of(key, markers.len + user.len), 0);
+    return marker && draft_key_is_newer(marker, act);
+}
+
+/* A deletion writes the record of a disabled user, but did not in release 0.4. The journal has
+ * those deletions too, as far back as it reaches. */
+static bool journal_has_deletion(const struct journal *journal, struct span user, int64_t revision)
+{
+    for (size_t i = journal_count(journal); i-- > 0;) {
+        struct journal_entry line = journal_get_entry(journal, i);
+        if (line.revision < revision)
+            break;
+        if (line.what == JOURNAL_USER_DELETE && span_equal(line.name, user))
+            return true;
+    }
+    return false;
+}
+
+bool draft_user_has_ended_since(const struct config_callbacks *callbacks, const struct kv *kv,
+                                struct span user, const struct kv_version *act)
+{
+    const struct machine *m = callbacks->machine;
+    return was_disabled_since(kv, user, act) || account_was_disabled_since(kv, user, act) ||
+           (m && journal_has_deletion(m->journal, user, act->mod_revision));
+}
+
+/* ---- authors ---- */
+
+void draft_write_earlier_authors_json(struct jsonw *w, const struct draft *d,
+                                      struct span extra_author)
+{
+    const struct jdoc *list = d->earlier_authors;
+    uint32_t n = jdoc_is(list, JDOC_ARRAY) ? list->n : 0;
+    if (!n && !extra_author.len)
+        return;
+    jsonw_put_array(w, "earlier_authors");
+    for (uint32_t i = 0; i < n; i++)
+        if (list->items[i].type == JDOC_STRING)
+            jsonw_text(w, list->items[i].text);
+    if (extra_author.len && !draft_json_array_contains(list, extra_author))
+        jsonw_text(w, extra_author);
+    jsonw_array_end(w);
+}
+
+/* True if `user` wrote any edit of the draft. Earlier authors count, because a later edit can keep
+ * any part of what they wrote. */
+static bool is_author(const struct kv *kv, const struct draft *d, struct span user)
+{
+    return span_equal(user, draft_author(kv, d->record)) ||
+           draft_json_array_contains(d->earlier_authors, user);
+}
+
+void draft_add_key_holders(const struct change_set *c, const struct kv *kv, struct span user,
+                           struct arena *arena, struct auth_names *out)
+{
+    const struct machine *m = c->world->machine;
+    if (m)
+        account_add_holders(kv, m->journal, user, 0, c->now_ms, arena, out);
+}
+
+/* A draft records the holders, because keys are rotated. One from release 0.4 does not. */
+struct auth_names draft_key_holders(const struct config_callbacks *callbacks, const struct kv *kv,
+                                    const struct draft *d, struct arena *arena)
+{
+    const struct jdoc *earlier = d->earlier_authors;
+    struct auth_names out = { NULL, 0 };
+    bool recorded = jdoc_is(d->key_holders, JDOC_ARRAY);
+    for (uint32_t i = 0; recorded && i < d->key_holders->n; i++)
+        account_add_holder(&out, d->key_holders->items[i].text, arena);
+    if (recorded || !callbacks->machine)
+        return out;
+    const struct journal *journal = callbacks->machine->journal;
+    int64_t revision = d->record->mod_revision, at_ms = kv_updated_ms(d->record);
+    account_add_holders(kv, journal, kv_author(kv, d->record), revision, at_ms, arena, &out);
+    for (uint32_t i = 0; jdoc_is(earlier, JDOC_ARRAY) && i < earlier->n; i++)
+        account_add_holders(kv, journal, earlier->items[i].text, revision, 0, arena, &out);
+    return out;
+}
+
+/* ---- drafts ---- */
+
+struct judge {
+    const struct kv *kv;
+    const struct draft *draft;
+    struct guard_requirements demands;
+    bool include_author;
+    struct auth_names key_holders;
+};
+
+static struct judge open_judge(const struct change_set *c, const struct kv *kv,
+                               const struct draft *d, struct arena *arena)
+{
+    return (struct judge){ .kv = kv,
+                           .draft = d,
+                           .demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena),
+                           .key_holders = draft_key_holders(c->world, kv, d, arena) };
+}
+
+/* Returns why no approval of this user counts, or NULL. `as` is the user's name, or empty for the
+ * caller. */
+static const char *judge_user(const struct judge *j, struct span user, struct span as)
+{
+    if (j->demands.over)
+        return IMPACT_OVER_MESSAGE;
+    if (!j->include_author && is_author(j->kv, j->draft, user))
+        return "authors cannot approve their own draft";
+    if (!j->include_author && span_list_contains(j->key_holders.items, j->key_holders.n, user))
+        return "whoever created or rotated the key that proposed a draft is one of its authors, "
+               "and cannot approve it";
+    if (draft_authorize_review_of_all_keys(&j->demands.keys, as) != ERR_OK)
+        return "an approval counts only from a user who may approve in every guarded environment "
+               "that the draft reaches";
+    return NULL;
+}
+
+/* True if the approval is for the draft's current edit, the only one for which it can count.
+ * Comparing edit numbers is not enough, because they restart at 1 if the draft's key is deleted and
+ * recreated through another API. So the approval must also be newer than the draft's record. */
+static bool is_for_current_edit(const struct draft_event *v, const struct draft *d)
+{
+    return v->edit == kv_version(d->record) && draft_key_is_newer(v->stands, d->record);
+}
+
+static const char *judge_approval(const struct judge *j, const struct config_callbacks *callbacks,
+                                  const struct draft_event *v)
+{
+    if (!is_for_current_edit(v, j->draft))
+        return "the draft was edited afterwards";
+    if (v->outdated)
+        return "the draft now reaches other guarded values, or a value that it refers to or "
+               "inherits has changed since";
+    if (draft_user_has_ended_since(callbacks, j->kv, v->by, v->stands))
+        return "the user has been deleted or disabled since";
+    return judge_user(j, v->by, v->by);
+}
+
+size_t draft_judge_approvals(const struct change_set *c, const struct kv *kv, const struct draft *d,
+                             bool include_author, const struct draft_event **out, const char **why,
+                             struct arena *arena)
+{
+    if (!d->n_events)
+        return 0;
+    struct judge j = open_judge(c, kv, d, arena);
+    size_t n = 0;
+    j.include_author = include_author;
+    if (!j.demands.over)
+        (void)draft_mark_outdated_approvals(c, kv, d, arena);
+    for (size_t i = 0; i < d->n_events; i++) {
+        const struct draft_event *v = &d->events[i];
+        bool counts = span_is(v->type, "approve");
+        why[i] = counts ? judge_approval(&j, c->world, v) : NULL;
+        for (size_t k = 0; k < n && counts; k++)
+            counts = !span_equal(out[k]->by, v->by);
+        if (counts && !why[i])
+            out[n++] = v;
+    }
+    return n;
+}
+
+size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
+                               const struct draft *d, bool include_author,
+                               const struct draft_event **out, struct arena *arena)
+{
+    const char *unused[DRAFT_EVENTS_MAX];
+    return draft_judge_approvals(c, kv, d, include_author, out, unused, arena);
+}
+
+const char *draft_why_caller_cannot_approve(const struct change_set *c, const struct kv *kv,
+                                            const struct draft *d, struct arena *arena)
+{
+    struct judge j = open_judge(c, kv, d, arena);
+    struct span caller = draft_caller(c->world);
+    j.include_author = j.demands.author_too || !j.demands.approvals;
+    const char *why = judge_user(&j, caller.len ? caller : SPAN("anonymous"), SPAN_NONE);
+    if (!why)
+        return NULL;
+    return caller.len ? arena_format(arena, "permission denied: %s; ask another reviewer", why)
+                      : "without authentication everybody is the author, so no approval counts; "
+                        "enable it with confman auth enable";
+}
+
+struct span *draft_list_approvers(const struct kv *kv, struct draft *d, int64_t published_ms,
+                                  struct arena *arena, size_t *n)
+{
+    draft_load_events(kv, d, arena);
+    struct span *names = ARENA_ARRAY(arena, struct span, d->n_events + 1);
+    *n = 0;
+    for (const struct draft_event *v = d->events; v < d->events + d->n_events; v++)
+        if (span_is(v->type, "approve") && is_for_current_edit(v, d) &&
+            (!was_disabled_since(kv, v->by, v->stands) ||
+             disabled_user_load(kv, v->by).disabled_ms >= published_ms) &&
+            (v->author_too || !is_author(kv, d, v->by)) && !span_list_contains(names, *n, v->by))
+            names[(*n)++] = v->by;
+    return names;
+}
+
+/* ---- waves ---- */
+
+bool draft_user_holds_key_of_rollout(const struct config_callbacks *callbacks, const struct kv *kv,
+                                     const struct rollout *r, struct auth_names recorded,
+                                     struct span user, struct arena *arena)
+{
+    if (!recorded.n && callbacks->machine) /* A plan from release 0.4 records none. */
+        account_add_holders(kv, callbacks->machine->journal, r->author, r->plan_revision,
+                            r->started_ms, arena, &recorded);
+    return span_list_contains(recorded.items, recorded.n, user);
+}
+
+bool draft_wave_approval_has_ended(const struct config_callbacks *callbacks, const struct kv *kv,
+                                   const struct rollout *r, struct span user, struct arena *arena)
+{
+    const struct kv_version *state =
+        kv_get(kv, rollout_build_store_key(KEYS_ROLLOUT_STATE, r->id, "", arena), 0);
+    return state && draft_user_has_ended_since(callbacks, kv, user, state);
+}

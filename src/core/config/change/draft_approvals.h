@@ -1,0 +1,42 @@
+/* draft_approvals: decides whose approval counts, for a draft and for a rollout's wave.
+ *
+ * An approval needs a second person. So it must not come from an author, and whoever has seen the
+ * key of a service account is an author of what that account proposes. It also belongs to the user
+ * who gave it, and not to the name: it ends for good when that user is deleted or disabled. */
+#pragma once
+#include "core/config/config.h"
+
+struct rollout;
+
+/* Returns the caller's name, which is empty without authentication. */
+struct span draft_caller(const struct config_callbacks *callbacks);
+/* True if the user has been deleted or disabled since `act` was written. */
+bool draft_user_has_ended_since(const struct config_callbacks *callbacks, const struct kv *kv,
+                                struct span user, const struct kv_version *act);
+
+/* Returns the users who had seen a key of one of the draft's authors. */
+struct auth_names draft_key_holders(const struct config_callbacks *callbacks, const struct kv *kv,
+                                    const struct draft *d, struct arena *arena);
+/* Adds the users who have seen one of the present keys of `user`. */
+void draft_add_key_holders(const struct change_set *c, const struct kv *kv, struct span user,
+                           struct arena *arena, struct auth_names *out);
+
+/* Returns why an approval by the caller would not count, or NULL. The caller must be a reviewer,
+ * and `c` must hold the draft's changes. */
+const char *draft_why_caller_cannot_approve(const struct change_set *c, const struct kv *kv,
+                                            const struct draft *d, struct arena *arena);
+/* Like draft_collect_approvals, but sets why[i] to the reason for which event i does not count if
+ * it is an approval, and otherwise to NULL. */
+size_t draft_judge_approvals(const struct change_set *c, const struct kv *kv, const struct draft *d,
+                             bool include_author, const struct draft_event **out, const char **why,
+                             struct arena *arena);
+
+/* True if the user had seen a key of the service account that started the rollout. `recorded` are
+ * the holders in its plan. */
+bool draft_user_holds_key_of_rollout(const struct config_callbacks *callbacks, const struct kv *kv,
+                                     const struct rollout *r, struct auth_names recorded,
+                                     struct span user, struct arena *arena);
+/* True if the user's approval in the rollout's stored state has ended. Each step of a rollout drops
+ * such approvals, so only what happened after the last one matters. */
+bool draft_wave_approval_has_ended(const struct config_callbacks *callbacks, const struct kv *kv,
+                                   const struct rollout *r, struct span user, struct arena *arena);
