@@ -260,10 +260,10 @@ class ReviewTest(ServerTest):
         self.assertEqual(self.ask("ann", "POST", path + ":publish", {})[0], 409)
         path, key = propose("mine")
         replace(key, "mine", "mine")
-        self.assertEqual(self.ask("ann", "POST", path + ":approve", {})[0], 409)
-        status, told = self.ask("ann", "POST", path + ":publish", {})
+        status, told = self.ask("ann", "POST", path + ":approve", {})
         self.assertEqual(status, 409)
         self.assertIn("may not propose", told["detail"])
+        self.assertEqual(self.ask("ann", "POST", path + ":publish", {})[0], 409)
         self.assertEqual(self.ask("ann", "GET", "/v1/config/app/r")[0], 404)
 
     def edited_in_its_environment(self):

@@ -34,7 +34,6 @@ struct account_key {
     /* The users who can have seen it: the one who created it, and the holders of that user's own
      * keys. `items` is NULL for a key of release 0.4 (account_recover_holders). */
     struct auth_names holders;
-    int64_t inherits_ms;
 };
 
 struct account {
