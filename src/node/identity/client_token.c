@@ -40,10 +40,13 @@ static struct span built_in_store(const struct bearer_token *t)
                                                                            : SPAN_NONE;
 }
 
+/* True if the auth method that issued the token has been disabled or moved since then. */
 static bool mount_was_disabled(struct node *n, const struct bearer_token *t, int64_t created)
 {
-    struct span store = built_in_store(t);
-    return (t->mount.len && !stored(n, SPAN(BEARER_MOUNTS), t->mount)) ||
+    const struct kv_version *accessor =
+        t->mount.len ? stored(n, SPAN(BEARER_MOUNTS), t->mount) : NULL;
+    struct span store = accessor ? kv_value(accessor) : built_in_store(t);
+    return (t->mount.len && !accessor) ||
            (store.len && is_marked_since(n, SPAN(BEARER_MOUNT_MARKERS), store, created));
 }
 
@@ -161,8 +164,8 @@ int client_token_count_ancestors(struct node *n, const struct bearer_token *t)
 bool client_token_works_outside_vault(struct node *n, struct span key, struct bearer_token *out)
 {
     /* Reject a token that is restricted by policies, source networks or a use count, because only
-     * the Vault API enforces these restrictions. Also reject a token whose user has a policy with a
-     * "deny" rule. */
+     * the Vault API enforces these restrictions. Also reject a token that is still bound by the
+     * "deny" of a role that its user has lost. */
     return key.len && client_token_load_if_valid(n, key, out) == ERR_OK && !out->chosen &&
            !out->networks.len && !out->uses && !n->subsystems.hooks->vault_token_has_deny(n, out);
 }
