@@ -147,7 +147,8 @@ const reviewRecord = ({ name, parent }, record, words) =>
     async write(query) {
       if (!query.dry_run && ((await find(pathOf(name)))?.parent || "") !== (parent || ""))
         throw new Error(`Somebody changed the parent of ${name} meanwhile. Cancel and try again.`);
-      return call(record ? "PUT" : "DELETE", `${pathOf(name)}?${queryOf(query)}`, record);
+      const body = record && { parent: null, ...record };
+      return call(record ? "PUT" : "DELETE", `${pathOf(name)}?${queryOf(query)}`, body);
     },
   });
 

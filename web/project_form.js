@@ -40,7 +40,6 @@ function consequences(plan) {
         : "No change needs approval.",
     ),
     verdict("idle", `Its services: ${plan.services.join(", ") || "none"}.`),
-    !plan.strict && verdict("idle", "It is not strict: mistakes get a warning, not a refusal."),
   );
 }
 
@@ -60,7 +59,6 @@ export async function editProject(project) {
   const review = new Set(project?.review),
     reviewBoxes = h("div", { class: "checks" }),
     home = select("", [], "");
-  let strict = project?.strict;
   function arrange() {
     const names = [...new Set(namesIn(environments))],
       chosen = home.value || project?.service_environment;
@@ -89,7 +87,7 @@ export async function editProject(project) {
         approvals: Number(approvals.value),
         services: project || services.value.trim() ? namesIn(services) : undefined,
         ...(project
-          ? { service_environment: home.value, strict }
+          ? { service_environment: home.value }
           : { owner: owner.value || undefined }),
       },
       condition,
@@ -107,10 +105,7 @@ export async function editProject(project) {
       h("fieldset", {}, h("legend", {}, "Changes need approval in"), reviewBoxes),
       field("Approvals needed", approvals),
       field("Services", services, project ? "" : "Empty: one service with the project's name"),
-      project && [
-        field("Environment whose services use the namespace default", home),
-        checkbox("Strict: refuse mistakes instead of warning", project.strict, (x) => (strict = x)),
-      ],
+      project && field("Environment whose services use the namespace default", home),
     ],
     async submit() {
       if (!name.value) nameField.refuse("A project needs a name.");

@@ -53,7 +53,7 @@ async function ask(q) {
     spellcheck: "false",
     class: "mono",
     value: q ? nameOf(q) : "",
-    placeholder: "confman/config/prod/",
+    placeholder: "team-a/",
     autofocus: !q,
   });
   const keys = number(q && q.max_keys),
@@ -69,7 +69,7 @@ async function ask(q) {
   const nameField = field("Name", name);
   const turn = () => {
     store.hidden = kind.value === "user";
-    name.placeholder = kind.value === "user" ? "service:ci" : "confman/config/prod/";
+    name.placeholder = kind.value === "user" ? "service:ci" : "team-a/";
   };
   kind.addEventListener("change", turn);
   turn();

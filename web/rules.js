@@ -70,8 +70,8 @@ const summary = (g) =>
         g.project && `set by the project ${g.project}`,
         g.approvals && plural(g.approvals, "approval"),
         g.rollout && "only in waves",
-        g.flags && "also flags",
-        g.refuse_raw && "no raw writes",
+        g.flags === false && "not flags",
+        g.refuse_raw !== undefined && (g.refuse_raw ? "no raw writes" : "not raw writes"),
         g.max_value_bytes !== undefined && `up to ${count(g.max_value_bytes)} bytes`,
         g.max_deleted_percent !== undefined && `up to ${g.max_deleted_percent}% deleted at once`,
         `in ${g.environments?.join(", ") || "all environments"}`,
@@ -187,25 +187,16 @@ function guardForm(text, stored, names, edited) {
         set("rollout", on ? plan : undefined),
       ),
       fields.slice(1),
-      checkbox("Also guard flags whose names start with this name", guard.flags, (on) =>
-        set("flags", on || undefined),
+      checkbox("Also guard flags whose names start with this name", guard.flags !== false, (on) =>
+        set("flags", on ? undefined : false),
       ),
-      h(
-        "div",
-        { class: "group" },
-        checkbox("Refuse raw writes", guard.refuse_raw, (on) => set("refuse_raw", on || undefined)),
-        h(
-          "p",
-          { class: "hint" },
-          "Without this, raw writes through etcd's API bypass the guard. " +
-            "With it, they need the role root or the override permission.",
-        ),
+      checkbox("Let writes through etcd's API skip the review", guard.refuse_raw === false, (on) =>
+        set("refuse_raw", on ? false : undefined),
       ),
       h(
         "fieldset",
         {},
         h("legend", {}, "Environments; none means all"),
-        h("p", { class: "hint" }, "Spring Cloud Config clients also read the environment default."),
         h(
           "div",
           { class: "checks" },
@@ -217,6 +208,10 @@ function guardForm(text, stored, names, edited) {
     ),
   };
 }
+
+// The server keeps a guard's omitted fields, so the ones that the form has cleared are named.
+const withNulls = (text, stored) =>
+  pretty({ ...Object.fromEntries(Object.keys(stored ?? {}).map((x) => [x, null])), ...parse(text) });
 
 // rule is null for a new one.
 function drawRule(view, kind, rule, names, changed) {
@@ -243,8 +238,9 @@ function drawRule(view, kind, rule, names, changed) {
   }
   async function save() {
     const path = pathOf(kind, key()),
-      text = form.text();
-    const plan = await call("PUT", `${path}?dry_run=true`, text).catch((e) =>
+      text = form.text(),
+      body = kind === "guard" ? withNulls(text, rule?.guard) : text;
+    const plan = await call("PUT", `${path}?dry_run=true`, body).catch((e) =>
       placedFaults(e).some((x) => x.pointer) ? form.faults(placedFaults(e)) : complain(e),
     );
     const done =
@@ -260,7 +256,7 @@ function drawRule(view, kind, rule, names, changed) {
           plan.values && existing(plan.values),
         ],
         submit: () =>
-          call("PUT", path, text, conditions).catch((e) => {
+          call("PUT", path, body, conditions).catch((e) => {
             if (e.status !== 412) return withFaults(e);
             changed();
             throw new Error(

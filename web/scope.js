@@ -5,7 +5,7 @@ import { mayAll, mayBelow, secretKey } from "./rights.js";
 /**
  * The response of /v1/projects/NAME. The list of projects has no members and keys.
  * @typedef {{name: string, environments: string[], review: string[], reviewed: string[],
- *   approvals: number, services: string[], service_environment: string, strict: boolean,
+ *   approvals: number, services: string[], service_environment: string,
  *   service_namespaces: Record<string, string>, version: number, role?: string,
  *   members?: Member[], keys?: Key[]}} Project
  * @typedef {{user: string, role: string, environment?: string, disabled?: boolean}} Member

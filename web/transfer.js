@@ -132,11 +132,11 @@ export function importFile(kind, names, environment, below = "") {
   const send = (query, change_log) =>
     call(
       "POST",
-      "/v1/import?" +
+      // The review lists what would be deleted, so even an empty prefix is a deliberate one.
+      `/v1/import?${flags ? "" : `prefix=${encodeURIComponent(prefix.value)}&`}` +
         queryOf({
           format: flags ? "flags" : format.value,
           environment: where.value,
-          prefix: prefix.value,
           select: documents.value.trim(),
           change_log,
           ...options,
@@ -172,7 +172,7 @@ export function importFile(kind, names, environment, below = "") {
           ),
         !flags && [
           checkbox(
-            "Keep numbers such as 01234 as text (YAML, TOML)",
+            "Keep numbers such as 1.10 as text (YAML, TOML)",
             false,
             (on) => (options.numbers_as_text = on),
           ),

@@ -123,12 +123,13 @@ struct rest_call {
     bool bounded;           /* a read takes a state that is so old at most: */
     bool has_max_staleness; /* the parameter was given, even if the read is linearizable */
     int64_t staleness_ms;
-    int64_t revision;    /* to read at; 0: newest */
-    struct span after;   /* of a list: the page before ended so */
-    struct span why;     /* a config is changed: see change_log_get_message_for_key_version */
-    struct span parent;  /* PUT of an environment */
+    int64_t revision;  /* to read at; 0: newest */
+    struct span after; /* of a list: the page before ended so */
+    struct span why;   /* a config is changed: see change_log_get_message_for_key_version */
+    /* The body of a PUT of an environment, a guard or a quota. Omitted fields keep their values. */
+    const struct jdoc *fields;
     bool untyped;        /* A PUT of a config names no type. */
-    const char *warning; /* NULL unless that PUT changes the config's type */
+    const char *warning; /* for the response; may be NULL */
     int64_t limit;
     bool head;                                 /* HEAD: no body */
     bool writes;                               /* PUT */

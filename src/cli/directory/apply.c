@@ -87,7 +87,8 @@ static enum outcome_of_write write_object(struct directory_command *r, struct pl
         c->written = deleted != EXIT_DONE;
         return outcome_of(r, deleted);
     }
-    struct write_request w = directory_write_request(c->kind, c->name, to, &r->scratch);
+    struct write_request w = directory_write_request(
+        c->kind, c->name, directory_clear_fields(c->kind, from, to, &r->scratch), &r->scratch);
     if (c->kind->versioned)
         w.path = arena_format(&r->scratch, "%s?version=%lld", w.path, (long long)version);
     if (c->kind == KIND(PROJECT) && to.len) /* The plan has shown what the project loses. */

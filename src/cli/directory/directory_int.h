@@ -34,7 +34,8 @@ struct managed_object {
     const struct source_file *file; /* NULL if the object was read from the cluster */
     const struct jdoc *node;        /* the object's parsed value in its source file */
     struct planned_change *change;  /* NULL if the directory and the cluster agree */
-    struct schema *compiled;        /* for a schema: its compiled form, built on first use */
+    bool kept; /* a stored object that no file defines, and that the apply must not delete */
+    struct schema *compiled; /* for a schema: its compiled form, built on first use */
 };
 
 /* A list of objects. Before any lookup it must be sorted with directory_objects_sort, by kind and
@@ -83,6 +84,7 @@ struct object_kind {
     const char *permanent; /* the name of an object that cannot be deleted */
     bool versioned;        /* a write can be made conditional on the object's version */
     bool rolls_out;
+    bool has_settings; /* the value's fields are protections, which an omission must not end */
     /* Appends all selected objects from the cluster. Fails instead of returning a partial list. */
     int (*read)(struct directory_command *r, struct object_selector s,
                 struct directory_objects *out);
@@ -183,7 +185,7 @@ struct directory_command {
     struct span name, first_owned; /* of the manifest; the latter is never "*" */
     int64_t checked_ms;            /* the server's time at the check for conflicts */
     bool is_old_cluster;           /* It records no directories, and has only small drafts. */
-    bool needs_force;              /* The plan overrides someone's change inside a project. */
+    bool needs_force;              /* The plan overrides someone's change. */
     bool has_way;                  /* The server's refusal has named the option that works. */
     bool is_joined;                /* The only step is a draft that has schemas. */
 
@@ -270,7 +272,14 @@ void directory_warn_of_idle_owns(struct directory_command *r, bool fetched);
 
 /* ---- record.c ---- */
 
+#define DIRECTORY_EXPORTED ".confman-exported"
+
 struct span directory_name(struct directory_command *r);
+/* Adds to r->desired the stored objects that no file defines, unless this directory has exported
+ * or applied them, or --prune is given. */
+int directory_keep_foreign_objects(struct directory_command *r);
+/* Returns the text of DIRECTORY_EXPORTED for the objects in r->current. */
+struct span directory_list_exported(struct directory_command *r);
 /* Warns of changes that touch another directory's object, or undo a kill switch or a rollback. */
 int directory_check_conflicts(struct directory_command *r);
 /* Sets *draft to the caller's open draft of this directory, or to NULL. */
@@ -295,6 +304,9 @@ void directory_write_txn_item_json(struct jsonw *w, const struct object_kind *ki
                                    bool names_type);
 const char *directory_object_url_path(const struct object_kind *kind, struct span name,
                                       struct arena *arena);
+/* Returns `to` with null for each field that only `from` has, if this kind keeps omitted fields. */
+struct span directory_clear_fields(const struct object_kind *kind, struct span from, struct span to,
+                                   struct arena *arena);
 struct write_request {
     const char *method, *path;
     struct span body;
@@ -340,9 +352,6 @@ const struct jdoc *directory_without_pinned_hash(struct directory_command *r, st
                                                  const struct jdoc *stored);
 /* Refuses files that define derived objects, or members without a project. */
 int directory_check_projects(struct directory_command *r);
-/* `adopted` is the field of that name in the response to the project's dry run. */
-void directory_warn_of_adoption(struct directory_command *r, const struct managed_object *project,
-                                const struct jdoc *adopted);
 /* Adds to r->desired the environments that projects need and that no file declares. */
 void directory_imply_environments(struct directory_command *r);
 /* True if the object is an environment of a project in the files. */

@@ -238,8 +238,9 @@ static struct span build_manifest(struct directory_command *r)
         yaml_text_write_string(r->project, &b);
         buf_u8(&b, '\n');
     }
-    buf_text(&b, "# confman apply deletes the objects that match these names and are in no file.\n"
-                 "owns:\n");
+    buf_text(
+        &b, "# confman apply deletes the objects with these names that you remove from the files.\n"
+            "owns:\n");
     for (size_t k = 0; k < 2; k++)
         for (size_t i = 0; i < lists[k]->n; i++) {
             const struct managed_object *x = &lists[k]->items[i];
@@ -306,6 +307,9 @@ int directory_run_export_command(const struct options *o, struct arena *arena)
         status = make_folder(folder);
     if (status == EXIT_DONE)
         status = write_objects(&r, folder);
+    if (status == EXIT_DONE)
+        status = create_file(arena_format(arena, "%s/" DIRECTORY_EXPORTED, folder),
+                             directory_list_exported(&r));
     if (status == EXIT_DONE)
         status =
             create_file(arena_format(arena, "%s/" DIRECTORY_MANIFEST ".yaml", folder), manifest);

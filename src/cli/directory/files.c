@@ -221,14 +221,14 @@ static bool refuse_respelled(void *context, const struct yaml_number *n)
     struct loader *l = context;
     if (!span_equal(n->written, n->json) && count_error(l->run))
         cli_error(EXIT_USAGE,
-                  "%s: line %zu, column %zu: %.*s would be stored as %.*s; write that, or "
+                  "%s: line %zu, column %zu: %.*s could be text or a number; write %.*s, or "
                   "quote the value",
                   l->file->path, n->line, n->column, SPAN_ARG(n->written), SPAN_ARG(n->json));
     return false;
 }
 
 /* Rejects numbers whose spelling would change when the YAML is parsed, such as 0755. `confman
- * import` only warns about them, but in a plan or apply a warning would go unnoticed. */
+ * import` warns about them, but in a plan or apply a warning would go unnoticed. */
 static void check_numbers(struct loader *l)
 {
     const struct yaml_number_filter filter = { refuse_respelled, l };

@@ -71,6 +71,27 @@ static struct span build_put_body(const struct object_kind *kind, struct span va
     return arena_take(arena, &b);
 }
 
+struct span directory_clear_fields(const struct object_kind *kind, struct span from, struct span to,
+                                   struct arena *arena)
+{
+    const struct jdoc *old = kind->has_settings ? directory_parse_json(from, arena) : NULL;
+    const struct jdoc *now = old ? directory_parse_json(to, arena) : NULL;
+    struct buf b;
+    if (!jdoc_is(old, JDOC_OBJECT) || !jdoc_is(now, JDOC_OBJECT))
+        return to;
+    buf_open(&b, &cli_heap);
+    buf_span(&b, span_of(to.data, to.len - 1));
+    for (const struct jdoc *field = old->items; field < old->items + old->n; field++) {
+        if (jdoc_member(now, field->name))
+            continue;
+        buf_text(&b, b.len > 1 ? "," : "");
+        jdoc_write_text(field->name, &b);
+        buf_text(&b, ":null");
+    }
+    buf_u8(&b, '}');
+    return arena_take(arena, &b);
+}
+
 struct write_request directory_write_request(const struct object_kind *kind, struct span name,
                                              struct span value, struct arena *arena)
 {
@@ -152,12 +173,26 @@ static struct span normalize_config(const struct jdoc *value, struct arena *aren
 static struct span normalize_environment(const struct jdoc *value, struct arena *arena,
                                          struct directory_error *defect)
 {
-    for (uint32_t i = 0; value->type == JDOC_OBJECT && i < value->n; i++)
-        if (!span_is(value->items[i].name, "parent"))
-            defect->message = arena_format(arena, "/%.*s: unknown field; the only one is parent",
-                                           SPAN_ARG(value->items[i].name));
-    bool empty = value->type == JDOC_NULL || jdoc_get_typed(value, "parent", JDOC_NULL);
-    return empty ? SPAN("{}") : jdoc_serialize(value, arena);
+    struct environment_record record = { 0 };
+    if (value->type != JDOC_NULL)
+        defect->message = environment_update_record(value, &record);
+    return environment_encode_record(record, arena);
+}
+
+/* A field that is null is not stored. */
+static struct span normalize_guard(const struct jdoc *value, struct arena *arena,
+                                   struct directory_error *defect)
+{
+    struct jdoc rest = *value;
+    (void)defect;
+    if (value->type == JDOC_OBJECT) {
+        rest = (struct jdoc){ .type = JDOC_OBJECT,
+                              .items = ARENA_ARRAY(arena, struct jdoc, value->n + 1) };
+        for (uint32_t i = 0; i < value->n; i++)
+            if (value->items[i].type != JDOC_NULL)
+                rest.items[rest.n++] = value->items[i];
+    }
+    return jdoc_serialize(&rest, arena);
 }
 
 struct span directory_encode_quota_limits(const struct jdoc *quota, struct arena *arena)
@@ -266,7 +301,7 @@ static void check_policy(const struct managed_object *x, struct arena *arena,
 /* Each kind of object has a phase, which orders the writes of `confman apply`. Schemas come first,
  * because the new values must satisfy the new schemas. Guards and quotas come after the values, so
  * that the writes are checked against the guards and quotas that were in force at the start. So do
- * projects, because they bring a guard and strict rules. The kinds that /v1/txn supports have
+ * projects, because they bring a guard and rules of their own. The kinds that /v1/txn supports have
  * adjacent phases, so that they can share a transaction. Among those kinds, order.c may depart from
  * the order of the phases. */
 
@@ -274,6 +309,7 @@ static void check_policy(const struct managed_object *x, struct arena *arena,
 const struct object_kind directory_kinds[KIND_COUNT] = {
     [KIND_ENVIRONMENT] = { "environments", "environment", SCOPE_CLUSTER, 1, 8,
         .txn_kind = "environment", .stored = "confman/env/", .versioned = true,
+        .has_settings = true,
         .read = directory_fetch_objects_from_raw_keys, .normalize = normalize_environment,
         .check = check_txn_item },
     [KIND_CONFIG] = { "configs", "config", SCOPE_IN_ENVIRONMENT, 6, 7,
@@ -290,7 +326,8 @@ const struct object_kind directory_kinds[KIND_COUNT] = {
         .versioned = true, .read = directory_fetch_objects_from_raw_keys, .check = check_schema },
     [KIND_GUARD] = { "guards", "guard", SCOPE_CLUSTER, 9, 10,
         .path = "/v1/guards/", .dry_run_prefix = "", .stored = "confman/guard/",
-        .versioned = true, .read = directory_fetch_objects_from_raw_keys, .check = check_guard },
+        .versioned = true, .has_settings = true, .read = directory_fetch_objects_from_raw_keys,
+        .normalize = normalize_guard, .check = check_guard },
     [KIND_ROLE] = { "roles", "role", SCOPE_CLUSTER, 11, 12,
         .path = "/v1/roles/", .dry_run_prefix = DRY_RUN_PATH_PREFIX,
         .read = directory_fetch_roles, .normalize = directory_parse_role_to_canonical_json,
@@ -300,13 +337,13 @@ const struct object_kind directory_kinds[KIND_COUNT] = {
         .stored = "confman/policy/", .permanent = "default",
         .read = directory_fetch_objects_from_raw_keys, .check = check_policy },
     [KIND_PREFIX_QUOTA] = { "prefix_quotas", "prefix quota", SCOPE_CLUSTER, 14, 13,
-        .path = "/v1/quotas/prefix/", .dry_run_prefix = DRY_RUN_PATH_PREFIX,
+        .path = "/v1/quotas/prefix/", .dry_run_prefix = DRY_RUN_PATH_PREFIX, .has_settings = true,
         .read = directory_fetch_quotas, .normalize = normalize_quota, .check = check_put },
     [KIND_USER_QUOTA] = { "user_quotas", "user quota", SCOPE_CLUSTER, 14, 13,
-        .path = "/v1/quotas/user/", .dry_run_prefix = DRY_RUN_PATH_PREFIX,
+        .path = "/v1/quotas/user/", .dry_run_prefix = DRY_RUN_PATH_PREFIX, .has_settings = true,
         .read = directory_fetch_quotas, .normalize = normalize_quota, .check = check_put },
     [KIND_PROJECT] = { "projects", "project", SCOPE_CLUSTER, 15, 19,
-        .path = "/v1/projects/", .dry_run_prefix = DRY_RUN_PATH_PREFIX,
+        .path = "/v1/projects/", .dry_run_prefix = DRY_RUN_PATH_PREFIX, .has_settings = true,
         .read = directory_fetch_projects, .normalize = directory_normalize_project,
         .check = check_put },
     /* directory_member_rank spreads the members over three phases. */

@@ -80,6 +80,30 @@ static int check_empty_path(struct directory_command *r)
     return EXIT_DONE;
 }
 
+/* Refuses a change in which a setting would end only because the file does not name it. */
+static void check_omissions(struct directory_command *r, const struct planned_change *c)
+{
+    if (!c->kind->has_settings || !c->before || !c->after || !c->after->file)
+        return;
+    const struct jdoc *was = directory_parse_json(c->before->value, &r->scratch);
+    const struct jdoc *now = directory_parse_json(c->after->value, &r->scratch);
+    for (uint32_t i = 0; jdoc_is(was, JDOC_OBJECT) && i < was->n; i++) {
+        const struct jdoc *field = &was->items[i], *next = jdoc_member(now, field->name);
+        struct span text = jdoc_serialize(field, &r->scratch);
+        bool named =
+            c->after->node->type == JDOC_OBJECT && jdoc_member(c->after->node, field->name);
+        if (named || span_is(field->name, "spring_reads_default") ||
+            (next && span_equal(text, jdoc_serialize(next, &r->scratch))))
+            continue;
+        const char *message = arena_format(
+            &r->scratch,
+            "the file omits %.*s, which is %.*s; write that to keep it, or %.*s to change it",
+            SPAN_ARG(field->name), SPAN_ARG(text),
+            SPAN_ARG(next ? jdoc_serialize(next, &r->scratch) : SPAN("null")));
+        directory_report_error(r, c->after, (struct directory_error){ .message = message });
+    }
+}
+
 /* Returns the value of a command line option. If the option was not given, returns the value that
  * the saved plan was made with, or NULL. */
 static const char *given_or_saved(struct directory_command *r, const char *option,
@@ -145,6 +169,8 @@ int directory_build_plan(struct directory_command *r)
         status = directory_fetch_current_state(r);
     if (status == EXIT_DONE)
         status = directory_fetch_cluster_id(r);
+    if (status == EXIT_DONE)
+        status = directory_keep_foreign_objects(r);
     if (status != EXIT_DONE)
         return status;
     directory_imply_environments(r);
@@ -158,6 +184,8 @@ int directory_build_plan(struct directory_command *r)
         directory_fetch_environments(r);
     directory_warn_of_idle_owns(r, r->changes.n > 0);
     directory_validate_changes(r);
+    for (size_t i = 0; i < r->changes.n; i++)
+        check_omissions(r, r->changes.items[i]);
     if (r->errors)
         return directory_exit_status_for_errors(r);
     directory_split_plan_into_steps(r);
@@ -181,7 +209,7 @@ const char *directory_add_cli_options_to_url_query(struct directory_command *r, 
     return arena_take_text(&r->scratch, &b);
 }
 
-/* A strict project refuses a value of another type unless the write names that type, so a typo such
+/* The server refuses a value of another type unless the write names that type, so a typo such
  * as 3O is sent without one. It is named where the server would convert the value instead, because
  * the cluster would then never agree with the file. */
 static bool needs_type(struct directory_command *r, const struct planned_change *c)
@@ -203,8 +231,7 @@ void directory_write_changes(struct directory_command *r, struct plan_step step,
         const struct planned_change *c = step.changes[i];
         const struct managed_object *to = undo ? c->before : c->after;
         int64_t version = undo ? c->written_version : c->before ? c->before->version : 0;
-        bool names_type =
-            directory_is_project_data(r, c->kind, c->name) && (undo || needs_type(r, c));
+        bool names_type = undo || needs_type(r, c);
         if (!undo || c->written)
             directory_write_txn_item_json(w, c->kind, c->name, to ? to->value : SPAN_NONE, version,
                                           names_type);
@@ -476,14 +503,16 @@ static int check_and_split(struct checker *k, size_t i)
 static int check_write(struct directory_command *r, const struct planned_change *c)
 {
     const struct jdoc *answer;
-    /* Only the route's own dry run reports what a project adopts. */
+    /* The route's own dry run also previews a project's change that needs force=true. */
     const char *prefix = c->kind == KIND(PROJECT) && c->after ? "" : c->kind->dry_run_prefix;
     if (!prefix) {
         r->unchecked++;
         return EXIT_DONE;
     }
-    struct write_request w = directory_write_request(
-        c->kind, c->name, c->after ? c->after->value : SPAN_NONE, &r->scratch);
+    struct span value = c->after ? c->after->value : SPAN_NONE;
+    if (c->before)
+        value = directory_clear_fields(c->kind, c->before->value, value, &r->scratch);
+    struct write_request w = directory_write_request(c->kind, c->name, value, &r->scratch);
     const char *path =
         arena_format(&r->scratch, "%s%s%s", prefix, w.path, prefix[0] ? "" : "?dry_run=true");
     int status = directory_send_request(r, w.method, path, w.body, &answer);
@@ -500,8 +529,6 @@ static int check_write(struct directory_command *r, const struct planned_change 
                       : "");
     if (status == EXIT_DONE && c->kind == KIND(SCHEMA) && c->after)
         directory_warn_of_schemas(r, c->after, jdoc_get(answer, "values"));
-    if (status == EXIT_DONE && c->kind == KIND(PROJECT) && c->after)
-        directory_warn_of_adoption(r, c->after, jdoc_get(answer, "adopted"));
     return status;
 }
 

@@ -170,7 +170,7 @@ static void write_summary(struct directory_command *r, bool valid, const char *s
         buf_format(out, "%sDeletions come after additions, so quotas need room for both.\n", start);
     write_warnings(r, start, out);
     if (r->needs_force)
-        buf_format(out, "%sInside a project, apply overrides that only with --force.\n", start);
+        buf_format(out, "%sapply overrides that only with --force.\n", start);
     if (r->forbidden)
         buf_format(out,
                    "%sThe server has not checked the changes: you lack a permission to "
@@ -331,6 +331,7 @@ void directory_write_plan_json(struct directory_command *r, bool valid, struct j
     jsonw_put_number(w, "removed", (int64_t)t.deleted);
     jsonw_put_number(w, "steps", (int64_t)r->steps.n);
     jsonw_put_bool_if_set(w, "needs_force", r->needs_force);
+    jsonw_put_bool_if_set(w, "prune", option_flag(&r->options, "prune"));
     jsonw_put_bool(w, "atomic", r->steps.n <= 1);
     jsonw_put_number(w, "unchecked", (int64_t)(r->forbidden ? r->changes.n : r->unchecked));
     jsonw_put_text(w, "directory_digest", directory_hash_objects(&r->desired, r->arena));

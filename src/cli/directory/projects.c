@@ -252,20 +252,6 @@ int directory_check_projects(struct directory_command *r)
     return directory_exit_status_for_errors(r);
 }
 
-void directory_warn_of_adoption(struct directory_command *r, const struct managed_object *project,
-                                const struct jdoc *adopted)
-{
-    if (jdoc_get(project->node, "strict") ||
-        !(jdoc_get_uint(adopted, "configs", 0) + jdoc_get_uint(adopted, "flags", 0) +
-          jdoc_get_uint(adopted, "secrets", 0)))
-        return;
-    directory_warn(r,
-                   arena_format(&r->scratch,
-                                "%s adopts existing data, and its strict rules may refuse that "
-                                "data's clients; write strict: false to start without them",
-                                directory_object_label(project->kind, project->name, &r->scratch)));
-}
-
 /* ---- the environments of projects ---- */
 
 static void imply(struct directory_objects *implied, struct span name, struct span record)

@@ -1,19 +1,19 @@
-/* Asks the server whose work a plan would override, and has it record what the directory manages.
- * A cluster of release 0.3 does neither. */
+/* Asks the server whose work a plan would override, and has it record what the directory manages. */
 #include <limits.h>
 #include <stdlib.h>
+#include <unistd.h>
+#include "base/crc.h"
 #include "base/text.h"
 #include "cli/directory/directory_int.h"
+#include "cli/door.h"
 
-static bool is_recorded(const struct object_kind *kind)
-{
-    return kind == KIND(SCHEMA) || (kind->txn_kind && kind != KIND(ENVIRONMENT));
-}
-
+/* Returns the store key without "confman/", or a name like it for a kind that has no keys. */
 static struct span object_name(const struct object_kind *kind, struct span name,
                                struct arena *arena)
 {
-    return ARENA_JOIN(arena, span_text(kind->txn_kind ? kind->txn_kind : kind->noun), SPAN("/"),
+    if (kind->stored)
+        return ARENA_JOIN(arena, span_text(kind->stored + strlen("confman/")), name);
+    return ARENA_JOIN(arena, span_text(kind->txn_kind ? kind->txn_kind : kind->section), SPAN("/"),
                       name);
 }
 
@@ -30,17 +30,130 @@ struct span directory_name(struct directory_command *r)
     return arena_format_span(r->arena, "%s/", folder);
 }
 
+static const char *path_of(struct directory_command *r, const char *query)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/directories/");
+    percent_encode(directory_name(r), "", &path);
+    buf_text(&path, query);
+    return arena_take_text(&r->scratch, &path);
+}
+
+/* ---- objects that no file defines ---- */
+
+/* A line has the object's name and the checksum of its value, so that it no longer applies once
+ * somebody has changed the object. */
+static struct span exported_line(const struct managed_object *x, struct arena *arena)
+{
+    return arena_format_span(arena, "%08x %s", crc32c(0, x->value.data, x->value.len),
+                             directory_object_label(x->kind, x->name, arena));
+}
+
+struct span directory_list_exported(struct directory_command *r)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, "# What confman export has written here, which confman apply may delete.\n");
+    for (size_t i = 0; i < r->current.n; i++, arena_reset(&r->scratch))
+        buf_format(&b, "%.*s\n", SPAN_ARG(exported_line(&r->current.items[i], &r->scratch)));
+    return arena_take(r->arena, &b);
+}
+
+/* `out` is used as a sorted set of lines. */
+static int read_exported(struct directory_command *r, struct directory_objects *out)
+{
+    const char *path = arena_format(r->arena, "%s/" DIRECTORY_EXPORTED, r->options.args[0]);
+    struct buf file;
+    buf_open(&file, &cli_heap);
+    int status = access(path, F_OK) == 0 ? door_file(path, &file) : EXIT_DONE;
+    for (struct span rest = arena_take(r->arena, &file); rest.len;) {
+        struct span line = span_cut(&rest, '\n');
+        line.len -= line.len && line.data[line.len - 1] == '\r';
+        directory_objects_add(out, (struct managed_object){ .kind = KIND(CONFIG), .name = line });
+    }
+    directory_objects_sort(out);
+    return status;
+}
+
+static void keep(struct directory_command *r, const struct directory_objects *absent,
+                 const struct jdoc *applied)
+{
+    struct directory_objects kept = { 0 };
+    for (uint32_t i = 0; i < absent->n; i++) {
+        struct managed_object x = absent->items[i];
+        /* A deleted project takes its members along. */
+        const struct managed_object *project = NULL;
+        if (x.kind == KIND(MEMBER))
+            project =
+                directory_objects_find(&r->current, KIND(PROJECT),
+                                       span_cut(&(struct span){ x.name.data, x.name.len }, '/'));
+        if (applied->items[i].truth ||
+            (project && !directory_objects_find(&r->desired, project->kind, project->name) &&
+             !directory_objects_find(&kept, project->kind, project->name)))
+            continue;
+        x.kept = true;
+        directory_objects_add(&kept, x);
+    }
+    for (size_t i = 0; i < kept.n; i++) {
+        const struct managed_object *x = &kept.items[i];
+        directory_objects_add(&r->desired, *x);
+        directory_warn(r, arena_format(&r->scratch,
+                                       "%s stays: it is in no file, but does not come from this "
+                                       "directory; add it to a file, or delete it with --prune",
+                                       directory_object_label(x->kind, x->name, &r->scratch)));
+    }
+    directory_objects_sort(&r->desired);
+    VEC_CLOSE(&kept, &cli_heap);
+}
+
+int directory_keep_foreign_objects(struct directory_command *r)
+{
+    struct directory_objects exported = { 0 }, absent = { 0 };
+    const struct jdoc *answer = NULL;
+    struct buf body;
+    struct jsonw w = { .out = &body };
+    if (option_flag(&r->options, "prune") || jdoc_get_bool(r->saved_plan, "prune"))
+        return EXIT_DONE;
+    int status = read_exported(r, &exported);
+    buf_open(&body, &cli_heap);
+    jsonw_object(&w);
+    jsonw_put_array(&w, "absent");
+    for (size_t i = 0; i < r->current.n; i++, arena_reset(&r->scratch)) {
+        const struct managed_object *x = &r->current.items[i];
+        if (directory_objects_find(&r->desired, x->kind, x->name) ||
+            !directory_object_needs_write_or_delete(r, x, NULL) ||
+            directory_objects_find(&exported, KIND(CONFIG), exported_line(x, &r->scratch)))
+            continue;
+        directory_objects_add(&absent, *x);
+        jsonw_text(&w, object_name(x->kind, x->name, &r->scratch));
+    }
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    struct span request = arena_take(r->arena, &body);
+    if (status == EXIT_DONE && absent.n)
+        status = directory_print_server_error(
+            r, directory_send_request(r, "POST", path_of(r, ""), request, &answer));
+    const struct jdoc *applied = jdoc_get_typed(answer, "applied", JDOC_ARRAY);
+    if (status == EXIT_DONE && absent.n && (!applied || applied->n != absent.n))
+        status = cli_error(EXIT_REFUSED, "the server does not say what this directory has applied");
+    if (status == EXIT_DONE)
+        keep(r, &absent, applied);
+    VEC_CLOSE(&exported, &cli_heap);
+    VEC_CLOSE(&absent, &cli_heap);
+    return status;
+}
+
+/* ---- conflicts and the record ---- */
+
 static int send(struct directory_command *r, const char *method, struct plan_step changes,
                 bool with_objects, const struct jdoc **answer)
 {
     bool records = strcmp(method, "PUT") == 0;
-    struct buf path, body;
+    struct buf body;
     struct jsonw w = { .out = &body };
-    buf_open(&path, &cli_heap);
+    const char *query = records && option_flag(&r->options, "force") ? "?force=true" : "";
     buf_open(&body, &cli_heap);
-    buf_text(&path, "/v1/directories/");
-    percent_encode(directory_name(r), "", &path);
-    buf_text(&path, records && option_flag(&r->options, "force") ? "?force=true" : "");
     jsonw_object(&w);
     directory_write_changes(r, changes, false, &w);
     if (records)
@@ -49,12 +162,12 @@ static int send(struct directory_command *r, const char *method, struct plan_ste
         jsonw_put_array(&w, "objects");
         for (const struct managed_object *x = r->desired.items;
              x && x < r->desired.items + r->desired.n; x++)
-            if (is_recorded(x->kind))
+            if (x->file)
                 jsonw_text(&w, object_name(x->kind, x->name, &r->scratch));
         jsonw_array_end(&w);
     }
     jsonw_object_end(&w);
-    int status = directory_send_request(r, method, arena_take_text(&r->scratch, &path),
+    int status = directory_send_request(r, method, path_of(r, query),
                                         arena_take(&r->scratch, &body), answer);
     r->is_old_cluster = r->http_status == 404 || span_is(r->error_code, err_code(ERR_LEVEL));
     return r->is_old_cluster ? EXIT_DONE : status;
@@ -72,8 +185,7 @@ static void warn_of_conflict(struct directory_command *r, struct plan_step step,
         directory_warn(r, arena_format(&r->scratch, "%s: %s",
                                        directory_object_label(c->kind, c->name, &r->scratch),
                                        terminal_escape_single_line(detail)));
-        r->needs_force |=
-            jdoc_get_bool(conflict, "needs_force") && !option_flag(&r->options, "force");
+        r->needs_force |= !option_flag(&r->options, "force");
     }
 }
 

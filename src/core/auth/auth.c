@@ -202,6 +202,7 @@ enum err auth_user_add(struct auth *a, struct span user, struct span hash, bool 
     if (user.len > AUTH_NAME_MAX || hash.len > AUTH_HASH_MAX || !room(a, size))
         return ERR_AUTH_LIMIT;
     struct user *u = mem_zero(a->alloc, sizeof(*u));
+    arena_open_small(&u->schemas, a->alloc);
     u->name = keep(a, user);
     u->hash = keep(a, hash);
     u->no_password = no_password;

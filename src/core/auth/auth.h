@@ -105,6 +105,8 @@ typedef struct auth_permissions auth_derive_fn(const void *source, struct span r
 /* Sets where derived permissions come from. They are asked for when needed,
  * and are neither saved, exported nor counted. */
 void auth_set_source(struct auth *a, auth_derive_fn *derive, const void *source);
+/* From now on, a grant on configs reads only the schemas that concern those configs. */
+void auth_narrow_schemas(struct auth *a);
 /* Must be called when derived permissions may have changed. It raises the revision. */
 void auth_source_changed(struct auth *a);
 

@@ -26,6 +26,7 @@ struct user {
     uint64_t joined_at;       /* the auth's group_changes when they were joined; 0: never */
     uint64_t ranges_revision; /* that what follows was made at; 0: never */
     struct ranges may[AUTH_READ_WRITE]; /* READ, WRITE */
+    struct arena schemas;               /* keys that may[AUTH_READ] has, and no role stores */
 };
 
 struct role {
@@ -41,7 +42,7 @@ struct role {
 
 struct auth {
     struct alloc *alloc;
-    bool enabled;
+    bool enabled, narrows_schemas;
     uint64_t revision;
     struct tree users, roles; /* by name */
     size_t n_users, n_roles, size_bytes;

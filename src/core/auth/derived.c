@@ -15,6 +15,12 @@ void auth_set_source(struct auth *a, auth_derive_fn *derive, const void *source)
     tree_walk(&a->users, forget_ranges, NULL);
 }
 
+void auth_narrow_schemas(struct auth *a)
+{
+    a->narrows_schemas = true;
+    tree_walk(&a->users, forget_ranges, NULL);
+}
+
 void auth_source_changed(struct auth *a)
 {
     a->source_changes++;

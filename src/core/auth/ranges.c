@@ -1,7 +1,9 @@
 /* What a user may do: the permissions of all its roles as disjoint ranges. */
 #include "base/check.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "core/auth/auth_int.h"
+#include "core/keys/keys.h"
 
 static struct range range_of(struct span key, struct span range_end)
 {
@@ -98,16 +100,58 @@ static size_t join(struct range *list, size_t n)
     return kept;
 }
 
+/* A grant on configs is stored with the permission to read all schemas, which stands for those that
+ * concern the role's configs. */
+static bool is_schemas_of_grant(const struct auth *a, const struct auth_permission *p,
+                                struct auth_permissions held)
+{
+    if (!a->narrows_schemas || p->right != AUTH_READ ||
+        !span_equal(p->key, keys_prefix(KEYS_SCHEMA)) ||
+        !span_equal(p->range_end, keys_prefix_end(KEYS_SCHEMA)))
+        return false;
+    for (size_t i = 0; i < held.n; i++)
+        if (span_starts(held.items[i].key, keys_prefix(KEYS_CONFIG)))
+            return true;
+    return false;
+}
+
+/* Adds the schemas below each prefix of configs, and those of the folders above it. */
+static void add_own_schemas(const struct auth *a, struct user *u, struct auth_permissions held)
+{
+    struct span configs = keys_prefix(KEYS_CONFIG), root = keys_prefix(KEYS_SCHEMA);
+    struct ranges *r = &u->may[AUTH_READ];
+    for (const struct auth_permission *p = held.items; p < held.items + held.n; p++) {
+        if (p->right == AUTH_WRITE || !span_starts(p->key, configs))
+            continue;
+        struct span name = span_from(p->key, configs.len);
+        (void)span_cut(&name, '/');
+        struct span key = ARENA_JOIN(&u->schemas, root, name);
+        uint8_t *end = (uint8_t *)arena_text(&u->schemas, key);
+        size_t len = key.len;
+        while (end[len - 1] == 0xff)
+            len--;
+        end[len - 1]++;
+        VEC_PUSH(&r->list, a->alloc, range_of(key, span_of(end, p->range_end.len ? len : 0)));
+        for (size_t i = root.len; i < key.len; i++)
+            if (key.data[i - 1] == '/')
+                VEC_PUSH(&r->list, a->alloc, range_of(span_of(key.data, i), SPAN_NONE));
+    }
+}
+
 static void make(const struct auth *a, struct user *u, enum auth_right right)
 {
     struct ranges *r = &u->may[right];
     struct auth_names roles = auth_all_roles(a, u);
     r->list.n = 0;
+    if (right == AUTH_READ)
+        arena_reset(&u->schemas);
     for (size_t i = 0; i < roles.n; i++) {
         struct auth_permissions held = auth_effective(auth_current_role(a, roles.items[i]));
         for (size_t k = 0; k < held.n; k++) {
             const struct auth_permission *p = &held.items[k];
-            if (p->right == (int32_t)right || p->right == AUTH_READ_WRITE)
+            if (right == AUTH_READ && is_schemas_of_grant(a, p, held))
+                add_own_schemas(a, u, held);
+            else if (p->right == (int32_t)right || p->right == AUTH_READ_WRITE)
                 VEC_PUSH(&r->list, a->alloc, range_of(p->key, p->range_end));
         }
     }
@@ -134,6 +178,7 @@ void auth_ranges_close(const struct auth *a, struct user *u)
 {
     for (enum auth_right right = AUTH_READ; right <= AUTH_WRITE; right++)
         VEC_CLOSE(&u->may[right].list, a->alloc);
+    arena_close(&u->schemas);
 }
 
 /* ---- asking ---- */

@@ -106,7 +106,7 @@ static bool check_references(struct validator *c, struct config *config)
     if (!resolve_has_references(config->value))
         return true;
     struct change written = { .key = config->full, .value = config->value, .type = config->type };
-    const char *unreadable = strict_reference_error(c->callbacks, c->kv, &written, c->scratch);
+    const char *unreadable = project_reference_error(c->callbacks, c->kv, &written, c->scratch);
     enum err e =
         resolve(r, config->full, config->environment, config->value, config->type, &config->value);
     if (e == ERR_OK) {
@@ -291,18 +291,18 @@ static void enforce_guard(struct validator *c, const struct guard_iterator *w)
     const struct guard *g = &w->guard;
     struct span stored = v->stored[IMPACT_AFTER].value;
     bool is_new = (v->direct && span_equal(v->source[IMPACT_AFTER], v->cause)) ||
-                  (!g->legacy && !span_equal(stored, v->stored[IMPACT_BEFORE].value));
+                  !span_equal(stored, v->stored[IMPACT_BEFORE].value);
     if (w->invalid)
         add_guard_error(c, w, ERR_GUARD_INVALID, "the value stored under this name is not a guard");
     if (is_new && g->value_bytes_max >= 0 && (int64_t)stored.len > g->value_bytes_max)
         add_guard_error(c, w, ERR_GUARD_SIZE, err_native_text(ERR_GUARD_SIZE));
-    if (g->approvals > c->consent->approvals && !c->consent->as_draft)
+    if (g->approvals > c->consent->approvals && !c->consent->as_draft && !c->consent->raw)
         add_guard_error(c, w, ERR_GUARD_APPROVALS,
                         span_starts(v->cause, keys_prefix(KEYS_ENV))
                             ? "a guard requires approvals: propose it as a draft, with a change of "
                               "the kind \"environment\""
                             : err_native_text(ERR_GUARD_APPROVALS));
-    if (g->rollout)
+    if (g->rollout && !c->consent->raw)
         require_rollout(c, w);
     if (v->lost && g->deleted_percent_max >= 0 && !c->consent->confirmed)
         guard_count_deletion(&c->deleted, w, !guard_is_visible_to_caller(&c->impact, w), c->arena);
@@ -439,9 +439,10 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
         while (!refuses && guard_walk_next(&w))
             refuses = w.guard.refuse_raw;
         if (refuses && impact_adds_leased_dependency(&all, v, c->scratch))
-            add_guard_error(c, &w, ERR_GUARD_RAW,
-                            "its guard has refuse_raw, and the value would depend on a key that "
-                            "has a lease: write that key without a lease first");
+            add_guard_error(
+                c, &w, ERR_GUARD_RAW,
+                "the guarded value would depend on a key that has a lease: write that key "
+                "without a lease first");
         arena_reset(c->scratch);
     }
     c->impact.over = all.over;
@@ -698,8 +699,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     return ERR_OK;
 }
 
-/* Checks the put or deletion of one config. Range deletions need no handling, because no route
- * deletes configs by range. Returns false to stop checking. */
+/* Checks the put or deletion of one config. Returns false to stop checking. */
 static bool check_change(struct validator *c, struct span key, struct span value, uint8_t type,
                          bool deletes)
 {
@@ -799,10 +799,10 @@ static void check_variants(struct validator *c, const struct kv_put *put)
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 
-/* A draft may propose a guarded schema, because its publisher is checked instead. */
+/* A draft may propose any schema, because its publisher is checked instead. */
 static bool restricts_schemas(const struct validator *c)
 {
-    return c->guards && !c->consent->as_draft;
+    return !c->consent->as_draft;
 }
 
 /* Validates one operation of the transaction. Sets *configs to true if the key is of a kind that
@@ -860,7 +860,8 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     c->written = c->writes_schemas ? ARENA_ARRAY(&c->kept, struct schema *, KV_OPS_MAX) : NULL;
     c->schemas = c->writes_schemas ||
                  kv_has_keys(kv, keys_prefix(KEYS_SCHEMA), keys_prefix_end(KEYS_SCHEMA));
-    c->guards = kv_has_keys(kv, keys_prefix(KEYS_GUARD), keys_prefix_end(KEYS_GUARD));
+    c->guards = !c->consent->overrides &&
+                kv_has_keys(kv, keys_prefix(KEYS_GUARD), keys_prefix_end(KEYS_GUARD));
 }
 
 static void validator_close(struct validator *c)

@@ -4,8 +4,12 @@
 #include "core/config/check_int.h"
 #include "core/config/project.h"
 
-static void check_count(struct validator *c, enum keys_prefix_id rules, struct span key)
+static void check_name_and_count(struct validator *c, enum keys_prefix_id rules, struct span key)
 {
+    const char *why = rule_name_error(span_from(key, keys_prefix(rules).len));
+    if (why)
+        add_error(c, rules == KEYS_GUARD ? ERR_GUARD_INVALID : ERR_SCHEMA_INVALID,
+                  &(struct config_error){ .message = span_text(why) });
     struct config_error f = { .message = span_text(err_native_text(ERR_RULES_TOO_MANY)) };
     if (!kv_get(c->kv, key, 0) &&
         config_count_schemas_or_guards(c->kv, rules, c->scratch) >= RULES_MAX)
@@ -16,8 +20,8 @@ void config_validate_schema_definition(struct validator *c, const struct kv_put 
 {
     struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
     report->arena = c->arena;
-    check_count(c, KEYS_SCHEMA, put->key);
-    if (strict_schemas_are_used_up(c->kv, put->key, c->scratch))
+    check_name_and_count(c, KEYS_SCHEMA, put->key);
+    if (project_schemas_are_used_up(c->kv, put->key, c->scratch))
         add_error(c, ERR_RULES_TOO_MANY,
                   &(struct config_error){
                       .message = SPAN(
@@ -79,8 +83,7 @@ static void check_leases(struct validator *c, const struct guard *g, struct span
         return;
     if (!config_caller_may_read(c->callbacks, key))
         key = SPAN("a key");
-    struct config_error f = { .pointer = SPAN("/refuse_raw"),
-                              .message = arena_format_span(
+    struct config_error f = { .message = arena_format_span(
                                   c->arena,
                                   "%.*s has a lease, whose end would change a guarded value: "
                                   "write it without a lease first",
@@ -104,17 +107,12 @@ static void check_guard_definition(struct validator *c, const struct kv_put *put
 {
     struct guard any;
     struct span name = span_from(put->key, keys_prefix(KEYS_GUARD).len);
-    check_count(c, KEYS_GUARD, put->key);
+    check_name_and_count(c, KEYS_GUARD, put->key);
     if (!guard_read(put->value, c->arena, &any, on_guard_error, c))
         CHECK(c->err != ERR_OK);
-    else if ((!c->callbacks->rollouts && any.names_rollout) ||
-             (!c->callbacks->reporters && any.names_reporters) ||
-             (!c->callbacks->guards_11 && any.needs_version_11))
-        add_error(c, ERR_LEVEL,
-                  &(struct config_error){ .message = span_text(err_native_text(ERR_LEVEL)) });
     else if (any.project.len && !writes_project(c, name))
         on_guard_error(c, SPAN("/project"), "is set only by the server, in the guard of a project");
-    else if (any.flags && name.len && memchr(name.data, '/', name.len))
+    else if (any.names_flags && name.len && memchr(name.data, '/', name.len))
         on_guard_error(c, SPAN("/flags"),
                        "flag names have no slash, so this guard would cover no flag: give the "
                        "flags a guard of their own, such as \"pay\" beside \"pay/\"");

@@ -83,11 +83,18 @@ struct kv_range environment_key_range(struct arena *arena);
 /* Iterates over the environments that have configs. *from is the cursor and starts empty. */
 bool environment_next_name(const struct kv *kv, struct span *from, struct arena *arena,
                            struct span *name);
-/* Builds the transaction that sets an environment's parent (empty for none). Errors:
+/* Lists "default", the environments that have a record, and those that have configs or flags. */
+struct environment_names {
+    struct span *items;
+    size_t n;
+};
+struct environment_names environment_list(const struct kv *kv, struct arena *arena);
+/* Builds the transaction that writes an environment's record. Errors:
  * ERR_ENVIRONMENTS, ERR_CYCLE. */
 enum err environment_build_put_txn(const struct links *references, const struct kv *kv,
-                                   struct span name, struct span parent, struct arena *arena,
-                                   struct kv_txn *out, const char **detail) MUST_CHECK;
+                                   struct span name, struct environment_record record,
+                                   struct arena *arena, struct kv_txn *out,
+                                   const char **detail) MUST_CHECK;
 struct config_callbacks;
 /* Builds the transaction that deletes an environment's record. Returns ERR_REFERRED if other
  * environments inherit from it and forced is false. */
@@ -182,7 +189,8 @@ struct config_write_options {
      * then not checked, because values may be invalid until later steps are written. */
     bool batch_step;
     bool confirmed; /* the caller confirmed a mass deletion */
-    bool forced;    /* the caller allows deleting keys that are still referenced */
+    /* The caller allows deleting keys that are still referenced, and changing a config's type. */
+    bool forced;
     /* True to validate the write as a proposed draft. It then needs no approvals, and the caller
      * needs only the permission to propose. */
     bool as_draft;
@@ -193,7 +201,10 @@ struct config_write_options {
     bool accepted;
     bool restores_all; /* the write is a full rollback, which also restores environments' parents */
     bool keeps_unchanged; /* a value is written even if the key already has it */
-    int64_t approvals;    /* approvals of the draft being published */
+    /* True for a raw write, whose approvals and rollouts guard_check_raw_write has judged. */
+    bool raw;
+    bool overrides;    /* that write passes the guards with the permission "override" */
+    int64_t approvals; /* approvals of the draft being published */
 };
 
 /* ---- validation errors ---- */
@@ -510,12 +521,13 @@ void change_set_parse_new_items(struct change_set *c, const struct kv *kv, struc
 void change_set_warn(struct change_set *c, const char *text);
 /* Returns the warnings as one text, or NULL. */
 const char *change_set_warning(const struct change_set *c, struct arena *arena);
-/* Applies the rule for a write of a config that names no type. Over a boolean, own or inherited,
- * the strings true and false in any letter case become booleans. With `from_text`, the value comes
- * from a file that has only strings, and keeps any type that it fits. Returns a warning if the type
- * changes, or NULL. */
+/* Gives a write that names no type the type that the config has or inherits. Returns why the value
+ * does not fit that type, or NULL. */
 const char *config_keep_type(const struct config_callbacks *world, const struct kv *kv,
-                             struct change *x, bool from_text, struct arena *arena);
+                             struct change *x, struct arena *arena);
+/* The same for a raw put, whose bytes must stay as they are. */
+const char *config_keep_type_of_raw_put(const struct config_callbacks *world, const struct kv *kv,
+                                        struct kv_put *put, struct arena *arena);
 /* The values of "kind" that change the service registry; change_item_is_service_registry_write
  * tests for them. */
 #define CHANGE_REGISTER "register"
@@ -584,7 +596,7 @@ struct import {
     struct span keep; /* If not empty, the mode "replace" does not delete names with this prefix. */
     bool flags;
     bool nested, replace;
-    bool texts;                               /* the file format has only string values */
+    bool retypes;                             /* a value that does not fit may change the type */
     bool no_bytes;                            /* the file format has no binary values */
     bool numbers_as_text, references_as_text; /* see struct docfile_options */
     const struct jdoc *document;              /* NULL until the file is parsed */
@@ -638,9 +650,9 @@ void config_validate_request(const struct config_callbacks *cb,
                              struct request *r, struct arena *arena, struct kv_txn *compares,
                              struct change_outcome *out);
 
-/* True if `key` is a schema that a guard forbids the caller to change. A guard may require
- * approvals or a rollout for the configs that the schema validates. Changing the schema then needs
- * the permission "admin" in the environment of those configs. */
+/* True if `key` is a schema that the caller may not change despite the permission on it. An
+ * administrator needs the verb admin in all environments. Anyone else needs it where a guard
+ * requires approvals or a rollout for the configs that the schema validates. */
 bool guard_forbids_schema_change(const struct config_callbacks *world, const struct kv *kv,
                                  struct span key, struct arena *arena, struct config_error *out);
 /* Checks one put or delete against guards only, skipping the other checks of config_validate_txn.
@@ -672,9 +684,8 @@ bool raw_write_touches_configs(const struct kv *kv, const struct request *r);
  */
 bool guards_must_check_raw_kv_write(const struct links *references, const struct kv *kv,
                                     const struct request *r);
-/* Returns the names of the guards that do not set "refuse_raw", and so allow writes through the
- * key-value API. The names point into the store. */
-const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n);
+/* Describes a stored guard or schema whose name covers nothing, or returns NULL. */
+const char *config_find_idle_rule(const struct kv *kv, struct arena *arena);
 enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };
 /* Checks a raw (key-value API) write against the guards that have "refuse_raw" set. If the
  * `permits` callback is NULL, no caller may override a guard. If `fence` is not NULL, it receives
@@ -683,6 +694,14 @@ enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFU
 enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *callbacks,
                                              const struct kv *kv, const struct request *r,
                                              struct request_fence *fence, struct arena *arena);
+
+/* Validates a raw write of configs, flags or environments as config_validate_txn validates any
+ * other. *r is replaced if a put must keep its config's type. The compares that the result depends
+ * on are added to `fence`. Everything is allocated in the arena. */
+enum err config_validate_raw_write(const struct config_callbacks *callbacks, const struct kv *kv,
+                                   bool overrides, const struct request **r,
+                                   struct request_fence *fence, struct arena *arena,
+                                   const char **detail) MUST_CHECK;
 
 /*
  * Returns ERR_PERMISSION_DENIED if a raw (key-value API) write adds a prerequisite or shared rule

@@ -77,20 +77,14 @@ struct guard {
     int64_t approvals;                            /* approvals that a change requires; 0 for none */
     bool author_may_approve;                      /* true if the author's own approval counts */
     const struct jdoc *rollout; /* JSON true or a rollout plan; NULL if no rollout is required */
-    /* True if the guard's JSON contains "rollout" or "reporters", which older releases do not
-     * know. */
-    bool names_rollout, names_reporters;
-    bool flags; /* the guard also covers flags */
+    bool flags;                 /* the guard also covers flags */
+    bool names_flags; /* its JSON says so, which marks it as a guard that is meant for flags */
     /* True if changing a guarded value through the plain key-value API (etcd's) needs the
      * permission "override". */
     bool refuse_raw;
-    bool needs_version_11;           /* the guard's JSON contains "flags" or "refuse_raw" */
     const struct jdoc *environments; /* array of environment names; NULL for all */
     /* If set, the guard covers what this project owns, instead of what its name says. */
     struct span project;
-    /* True if it was created under release 0.1 or 0.2, and has neither of those two fields. It then
-     * covers only the configs that it names, and its limits apply only to direct writes. */
-    bool legacy;
 };
 extern const struct guard guard_none;
 
@@ -98,6 +92,8 @@ extern const struct guard guard_none;
  * returns false. */
 bool guard_read(struct span text, struct arena *arena, struct guard *out,
                 void (*tell)(void *context, struct span pointer, const char *why), void *context);
+/* Returns why a schema or guard of this name would protect nothing, or NULL. */
+const char *rule_name_error(struct span name);
 bool guard_applies_to(const struct guard *g, struct span environment);
 
 /* Counts the configs that a transaction deletes, per guard and environment. */

@@ -9,7 +9,7 @@
 #include "core/config/guard/links.h"
 #include "core/project/plan.h"
 
-enum { CHILDREN_LISTED_MAX = 20 };
+enum { CHILDREN_LISTED_MAX = 20, LISTED_MAX = 5 * ENVIRONMENTS_MAX };
 
 /* ---- keys ---- */
 
@@ -122,20 +122,46 @@ bool environment_inherits_key(const struct kv *kv, struct span name, struct span
     return false;
 }
 
-bool environment_next_name(const struct kv *kv, struct span *from, struct arena *arena,
-                           struct span *name)
+/* Iterates over the environments that have keys of this kind. *from is the cursor, and starts
+ * empty. */
+static bool next_name(const struct kv *kv, enum keys_prefix_id kind, struct span *from,
+                      struct arena *arena, struct span *name)
 {
-    struct span root = keys_prefix(KEYS_CONFIG), key;
-    struct kv_range r = { .key = from->len ? *from : root, .limit = 1, .keys_only = true };
+    struct span root = keys_prefix(kind);
+    struct kv_range r = { .key = from->len ? *from : root,
+                          .range_end = keys_prefix_end(kind),
+                          .limit = 1,
+                          .page = true };
     struct kv_range_result found;
-    r.range_end = kv_prefix_end(root, arena);
     enum err e = kv_range(kv, &r, arena, &found);
     CHECK(e == ERR_OK);
     if (!found.n)
         return false;
-    config_split_key(kv_key(found.items[0]), name, &key);
-    *from = kv_prefix_end(config_build_store_key(arena, *name, SPAN_NONE), arena);
+    struct span key = kv_key(found.items[0]), rest = span_from(key, root.len);
+    *name = span_cut(&rest, '/');
+    *from = root.len + name->len == key.len
+                ? ARENA_JOIN(arena, key, SPAN("\0"))
+                : kv_prefix_end(join(arena, root, *name, "/", SPAN_NONE), arena);
     return true;
+}
+
+bool environment_next_name(const struct kv *kv, struct span *from, struct arena *arena,
+                           struct span *name)
+{
+    return next_name(kv, KEYS_CONFIG, from, arena, name);
+}
+
+struct environment_names environment_list(const struct kv *kv, struct arena *arena)
+{
+    static const enum keys_prefix_id kinds[] = { KEYS_ENV, KEYS_CONFIG, KEYS_FLAG, KEYS_FLAGSET };
+    struct environment_names all = { ARENA_ARRAY(arena, struct span, LISTED_MAX), 1 };
+    all.items[0] = SPAN("default");
+    for (size_t i = 0; i < sizeof(kinds) / sizeof(*kinds); i++)
+        for (struct span from = SPAN_NONE, name;
+             all.n < LISTED_MAX && next_name(kv, kinds[i], &from, arena, &name);)
+            if (environment_name_is_valid(name) && !span_list_contains(all.items, all.n, name))
+                all.items[all.n++] = name;
+    return all;
 }
 
 /* ---- records ---- */
@@ -262,20 +288,13 @@ static struct kv_txn record_txn(const struct kv *kv, struct kv_op *ops, size_t n
 }
 
 enum err environment_build_put_txn(const struct links *references, const struct kv *kv,
-                                   struct span name, struct span parent, struct arena *arena,
-                                   struct kv_txn *out, const char **detail)
+                                   struct span name, struct environment_record record,
+                                   struct arena *arena, struct kv_txn *out, const char **detail)
 {
     struct span key = environment_record_key(arena, name);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2);
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_text_if_set(&w, "parent", parent);
-    jsonw_object_end(&w);
     ops[0] = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .type = KV_JSON } };
-    ops[0].put.value = arena_take(arena, &b);
+    ops[0].put.value = environment_encode_record(record, arena);
     ops[1] = (struct kv_op){ .type = KV_OP_RANGE, .range = { .key = key } };
     *out = record_txn(kv, ops, 2, arena);
     return environment_check_count_and_inheritance(references, kv, out, key, arena, detail);

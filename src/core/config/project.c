@@ -1,4 +1,4 @@
-/* The rules for a project's configs and flags. The one about types is in value.c. */
+/* The rules for a project's configs and flags. */
 #include "core/config/project.h"
 #include "base/format.h"
 #include "base/text.h"
@@ -73,12 +73,6 @@ bool schema_is_foreign_to(const struct kv *kv, struct span schema, struct span c
     return !span_equal(project_name_of(name), project) && project_exists(kv, project);
 }
 
-bool strict_project_of(const struct kv *kv, struct span name, struct arena *arena,
-                       struct project *out)
-{
-    return project_of(kv, name, arena, out) && out->strict;
-}
-
 void project_warn_of_nested_name(const struct config_callbacks *world, const struct kv *kv,
                                  struct span key, struct arena *arena)
 {
@@ -115,15 +109,15 @@ static bool concerns_caller(const struct config_callbacks *world, const struct c
            config_caller_may_read(world, x->key) || config_authorize(world, &put) == ERR_OK;
 }
 
-const char *strict_environment_error(const struct config_callbacks *world, const struct kv *kv,
-                                     const struct change *x, bool named, struct arena *arena)
+const char *project_environment_error(const struct config_callbacks *world, const struct kv *kv,
+                                      const struct change *x, bool named, struct arena *arena)
 {
     enum reference_kind kind;
     struct span environment, name;
     struct project p;
     struct buf b;
     if (!link_parse_store_key(x->key, &kind, &environment, &name) || kind == LINK_RULE ||
-        !strict_project_of(kv, name, arena, &p))
+        !project_of(kv, name, arena, &p))
         return NULL;
     /* What is left in an environment that the project no longer lists can still be deleted. */
     bool cleans_up = x->deletes && kv_get(kv, x->key, 0);
@@ -233,13 +227,13 @@ static void check_reference(void *context, const struct reference *r)
     if (c->error || (inside && !names_other) ||
         (names_other && c->world->provides &&
          c->world->provides(c->world->context, r->environment)) ||
-        !strict_project_of(c->kv, c->name, c->arena, &p))
+        !project_of(c->kv, c->name, c->arena, &p))
         return;
     (inside ? check_environment : check_keys)(c, &p, r);
 }
 
-const char *strict_reference_error(const struct config_callbacks *world, const struct kv *kv,
-                                   const struct change *x, struct arena *arena)
+const char *project_reference_error(const struct config_callbacks *world, const struct kv *kv,
+                                    const struct change *x, struct arena *arena)
 {
     struct reference_check c = { .world = world, .kv = kv, .arena = arena };
     config_split_key(x->key, &c.environment, &c.name);
@@ -254,11 +248,11 @@ static size_t count_below(const struct kv *kv, struct span prefix, struct arena 
     return (size_t)kv_count(kv, prefix, kv_prefix_end(prefix, arena));
 }
 
-bool strict_schemas_are_used_up(const struct kv *kv, struct span key, struct arena *arena)
+bool project_schemas_are_used_up(const struct kv *kv, struct span key, struct arena *arena)
 {
     struct span root = keys_prefix(KEYS_SCHEMA);
     struct project p;
-    if (kv_get(kv, key, 0) || !strict_project_of(kv, span_from(key, root.len), arena, &p))
+    if (kv_get(kv, key, 0) || !project_of(kv, span_from(key, root.len), arena, &p))
         return false;
     size_t own = count_below(kv, ARENA_JOIN(arena, root, p.name, SPAN("/")), arena) +
                  count_below(kv, ARENA_JOIN(arena, root, p.name, SPAN(".")), arena);

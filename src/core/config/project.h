@@ -27,32 +27,24 @@ bool project_guard_covers_schema(const struct config_callbacks *world, struct sp
  * shared config by referring to it. */
 bool schema_is_foreign_to(const struct kv *kv, struct span schema, struct span cause);
 
-/* ---- mistakes that only a strict project refuses ----
+/* ---- mistakes that a project refuses ----
  *
- * Elsewhere they get at most a warning, because existing clients may rely on that. A caller who has
- * no access to the key learns nothing about the project from these checks. */
+ * A caller who has no access to the key learns nothing about the project from these checks. */
 
-/* Loads the project that owns this config or flag. Returns false unless it is strict. */
-bool strict_project_of(const struct kv *kv, struct span name, struct arena *arena,
-                       struct project *out);
+#define strict_project_of project_of
 
 /* Returns why the config or flag with this store key cannot be changed in its environment, or NULL.
  * `named` is false if the request has left the environment to the server. */
-const char *strict_environment_error(const struct config_callbacks *world, const struct kv *kv,
-                                     const struct change *x, bool named, struct arena *arena);
-
-/* Gives a write that names no type the type that the config has or inherits. Returns why the value
- * does not fit that type, or NULL. Call it before config_keep_type. */
-const char *strict_keep_type(const struct config_callbacks *world, const struct kv *kv,
-                             struct change *x, struct arena *arena);
+const char *project_environment_error(const struct config_callbacks *world, const struct kv *kv,
+                                      const struct change *x, bool named, struct arena *arena);
 
 /* Returns why the application of one of the project's environments could not resolve the references
  * in this value of a config, or NULL. */
-const char *strict_reference_error(const struct config_callbacks *world, const struct kv *kv,
-                                   const struct change *x, struct arena *arena);
+const char *project_reference_error(const struct config_callbacks *world, const struct kv *kv,
+                                    const struct change *x, struct arena *arena);
 
 /* True if `key` is a new schema, and its project has reached its fair share of RULES_MAX. */
-bool strict_schemas_are_used_up(const struct kv *kv, struct span key, struct arena *arena);
+bool project_schemas_are_used_up(const struct kv *kv, struct span key, struct arena *arena);
 
 /* Warns if a write creates a name such as "shop/pay/workers", where "pay" is a project too. That is
  * what another team's name becomes when the command line takes it for a short name. */

@@ -2,7 +2,6 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
-#include "core/config/project.h"
 #include "wire/protobuf/protobuf.h"
 
 static const char *const type_names[KV_TYPE_COUNT] = { [KV_BYTES] = "bytes",
@@ -87,8 +86,6 @@ enum err config_value_parse(struct span value, uint8_t type, struct arena *arena
 
 /* ---- writes that name no type ---- */
 
-#define GO_BACK "to go back, use confman config set with --type %s"
-
 /* The API shows bytes that are text as a string. */
 static uint8_t shown_type(struct span value, uint8_t type)
 {
@@ -125,17 +122,6 @@ static bool text_fits(struct span text, uint8_t type, struct arena *arena)
            (type == KV_JSON || type == default_types[v->type]);
 }
 
-/* Returns what readers got before the version `now`: its predecessor, or else the inherited
- * config. Returns NULL if there is none. */
-static const struct kv_version *previous_config(const struct kv *kv, const struct kv_version *now,
-                                                struct arena *arena)
-{
-    const struct kv_version *versions[2];
-    if (kv_is_creation(now))
-        return inherited_config(kv, kv_key(now), arena);
-    return kv_distinct_versions(kv, kv_key(now), 0, versions, 2) == 2 ? versions[1] : NULL;
-}
-
 static const char *config_label(struct span key, struct arena *arena)
 {
     enum { SHOWN_MAX = 120 };
@@ -145,22 +131,12 @@ static const char *config_label(struct span key, struct arena *arena)
     return arena_format(arena, "config %.*s in %.*s", SPAN_ARG(name), SPAN_ARG(environment));
 }
 
-/* After a typo has made a boolean or a number a string, its correction is a string too. */
-static const char *warn_of_lost_type(const struct config_callbacks *world, const struct kv *kv,
-                                     const struct change *x, const struct kv_version *now,
-                                     struct arena *arena)
+static const char *type_error(struct span key, uint8_t before, uint8_t after, struct arena *arena)
 {
-    const struct kv_version *was = previous_config(kv, now, arena);
-    if (!was || span_equal(x->value, kv_value(now)))
-        return NULL;
-    bool fits = was->type == KV_BOOLEAN
-                    ? is_word(x->value, "true") || is_word(x->value, "false")
-                    : was->type == KV_NUMBER && text_fits(x->value, KV_NUMBER, arena);
-    if (!fits || !config_caller_may_read(world, kv_key(now)) ||
-        !config_caller_may_read(world, kv_key(was)))
-        return NULL;
-    return arena_format(arena, "%s stays a string, but was a %s before; " GO_BACK,
-                        config_label(x->key, arena), type_names[was->type], type_names[was->type]);
+    return arena_format(arena,
+                        "%s has the type %s, which the new value does not fit; correct the value, "
+                        "or change the type with confman config set --type %s, or with --force",
+                        config_label(key, arena), type_names[before], type_names[after]);
 }
 
 static const struct kv_version *effective_config(const struct kv *kv, struct span key,
@@ -170,58 +146,45 @@ static const struct kv_version *effective_config(const struct kv *kv, struct spa
     return own ? own : inherited_config(kv, key, arena);
 }
 
-/* Gives a string the type if it fits. Without `any_type`, only booleans are converted. */
-static bool convert_text(struct change *x, uint8_t type, bool any_type, struct arena *arena)
+/* Gives a string the type if it fits. */
+static bool convert_text(struct change *x, uint8_t type, struct arena *arena)
 {
     bool yes = is_word(x->value, "true"), no = is_word(x->value, "false");
     if (type == KV_BOOLEAN && (yes || no))
         x->value = yes ? SPAN("true") : SPAN("false");
-    else if (!any_type || !text_fits(x->value, type, arena))
+    else if (!text_fits(x->value, type, arena))
         return false;
     x->type = type;
     return true;
 }
 
-const char *strict_keep_type(const struct config_callbacks *world, const struct kv *kv,
+const char *config_keep_type(const struct config_callbacks *world, const struct kv *kv,
                              struct change *x, struct arena *arena)
 {
-    struct span environment, name;
-    struct project p;
-    config_split_key(x->key, &environment, &name);
-    if (!strict_project_of(kv, name, arena, &p))
-        return NULL;
     const struct kv_version *now = effective_config(kv, x->key, arena);
     uint8_t type = shown_type(x->value, x->type);
     uint8_t before = now ? shown_type(kv_value(now), now->type) : type;
     if (type == before || !config_caller_may_read(world, kv_key(now)) ||
-        (type == KV_STRING && convert_text(x, before, true, arena)))
+        (type == KV_STRING && convert_text(x, before, arena)))
         return NULL;
     if (before == KV_JSON && type != KV_STRING) { /* Numbers and booleans are JSON too. */
         x->type = KV_JSON;
         return NULL;
     }
-    return arena_format(arena,
-                        "%s has the type %s, which the new value does not fit; correct the value, "
-                        "or change the type with confman config set --type %s (\"type\" over REST)",
-                        config_label(x->key, arena), type_names[before], type_names[type]);
+    return type_error(x->key, before, type, arena);
 }
 
-const char *config_keep_type(const struct config_callbacks *world, const struct kv *kv,
-                             struct change *x, bool from_text, struct arena *arena)
+const char *config_keep_type_of_raw_put(const struct config_callbacks *world, const struct kv *kv,
+                                        struct kv_put *put, struct arena *arena)
 {
-    const struct kv_version *now = effective_config(kv, x->key, arena);
-    if (!now)
+    const struct kv_version *now = effective_config(kv, put->key, arena);
+    if (!now || now->type == KV_BYTES || put->type != KV_BYTES || put->ignore_value ||
+        !config_caller_may_read(world, kv_key(now)))
         return NULL;
-    uint8_t type = shown_type(x->value, x->type), before = shown_type(kv_value(now), now->type);
-    if (type == before)
-        return type == KV_STRING ? warn_of_lost_type(world, kv, x, now, arena) : NULL;
-    if (!config_caller_may_read(world, kv_key(now)))
-        return NULL;
-    if (type == KV_STRING && convert_text(x, before, from_text, arena))
-        return NULL;
-    return arena_format(arena, "the type of %s changes from %s to %s; " GO_BACK,
-                        config_label(x->key, arena), type_names[before], type_names[type],
-                        type_names[before]);
+    if (now->type == KV_STRING ? !utf8_valid(put->value) : !text_fits(put->value, now->type, arena))
+        return type_error(put->key, now->type, shown_type(put->value, KV_BYTES), arena);
+    put->type = now->type;
+    return NULL;
 }
 
 /* ---- writing ---- */

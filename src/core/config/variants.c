@@ -1,4 +1,5 @@
-/* Finds targeting rules that name a variant which their flag lacks. Only literal names are checked.
+/* Finds targeting rules that name a variant which their flag lacks, or a shared rule that their
+ * environment lacks. Only literal names are checked.
  * A wrong computed name is reported when the flag is evaluated. */
 #include "core/config/variants.h"
 #include "base/format.h"
@@ -227,6 +228,53 @@ static bool becomes_broken(struct variant_checker *c, struct span environment, s
            !fval_same(old.targeting, now.targeting) || !span_equal(old.missing, now.missing);
 }
 
+/* Returns the name of a shared rule that `rule` needs and the environment lacks after the write, or
+ * NULL. */
+static const struct fval *find_missing_rule(struct variant_checker *c, struct span environment,
+                                            const struct fval *rule, int depth)
+{
+    const struct fval *missing = NULL;
+    bool is_list = rule->type == FVAL_LIST, is_op = rule->type == FVAL_OBJECT && rule->n == 1;
+    if (depth > FLAG_DEPTH_MAX || (is_op && span_is(rule->members[0].name, "preserve")))
+        return NULL;
+    for (uint32_t i = 0; is_list && i < rule->n && !missing; i++)
+        missing = find_missing_rule(c, environment, &rule->items[i], depth + 1);
+    if (!is_op || !span_is(rule->members[0].name, "$ref"))
+        return is_op ? find_missing_rule(c, environment, &rule->members[0].value, depth + 1)
+                     : missing;
+    scope_load(c, &c->after, environment);
+    for (size_t i = 0; i < c->after.n_levels; i++) {
+        long at = shared_rules_find(c->after.levels[i].index, fval_span(&rule->members[0].value));
+        if (at < 0)
+            continue;
+        if (c->after.levels[i].seen_in[at] == c->searches)
+            return NULL;
+        c->after.levels[i].seen_in[at] = c->searches;
+        return find_missing_rule(c, environment, &c->after.levels[i].rules.members[at].value,
+                                 depth + 1);
+    }
+    return &rule->members[0].value;
+}
+
+/* As in becomes_broken, a flag may keep the rule that it has. */
+static bool needs_missing_rule(struct variant_checker *c, struct span environment, struct span name,
+                               struct span definition, struct arena *arena, struct span *missing)
+{
+    struct span stored;
+    if (!flag_might_have_dependencies(definition))
+        return false;
+    struct fval targeting = field_of(definition, "targeting", arena);
+    c->searches++;
+    const struct fval *found = find_missing_rule(c, environment, &targeting, 0);
+    if (!found)
+        return false;
+    *missing = utf8_truncate(fval_span(found), FLAG_WHY_MAX);
+    if (!find_definition(c, NULL, environment, name, arena, &stored))
+        return true;
+    struct fval old = field_of(stored, "targeting", arena);
+    return !fval_same(&old, &targeting);
+}
+
 /* ---- checking the variants of flags when their shared rules change ---- */
 
 /* True if one of the environment's shared targeting rules ("$evaluators") can return a literal
@@ -343,11 +391,20 @@ bool flag_put_has_unknown_variant(struct variant_checker *c, const struct kv_put
     if (kind == LINK_RULE)
         return may_name_variants(c, put->value, scratch) &&
                breaks_any_flag(c, environment, scratch, arena, out);
-    if (kind != LINK_FLAG || !becomes_broken(c, environment, name, put->value, scratch, &missing))
+    if (kind != LINK_FLAG)
         return false;
     *out = (struct config_error){ .environment = environment,
                                   .key = name,
                                   .pointer = SPAN("/targeting") };
+    if (needs_missing_rule(c, environment, name, put->value, scratch, &missing)) {
+        out->message = arena_format_span(arena,
+                                         "the rule needs the shared rule \"%.*s\", which "
+                                         "environment %.*s lacks; write that first",
+                                         SPAN_ARG(missing), SPAN_ARG(environment));
+        return true;
+    }
+    if (!becomes_broken(c, environment, name, put->value, scratch, &missing))
+        return false;
     out->message = arena_format_span(arena,
                                      "the rule gives the variant \"%.*s\", which the flag lacks; "
                                      "add it to /variants or correct the rule",

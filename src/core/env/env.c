@@ -2,7 +2,7 @@
 #include "core/env/env.h"
 #include "base/format.h"
 #include "core/keys/keys.h"
-#include "wire/json/json.h"
+#include "wire/jdoc/jdoc.h"
 
 /* The size limit of a record is small, because the record is parsed for each config read and each
  * reference. */
@@ -26,7 +26,7 @@ struct span environment_record_key(struct arena *arena, struct span name)
 }
 
 /* Fast path for reading an environment's parent: matches the record against the two exact forms
- * that environment_build_put_txn writes. Validating a write reads every environment's record, which
+ * that environment_encode_record mostly writes. Validating a write reads every environment's record, which
  * would be slow with the JSON parser. */
 static bool parse_canonical_record(struct span record, struct span *parent)
 {
@@ -45,21 +45,53 @@ bool environment_record_is_noncanonical_json(struct span record)
     return record.len <= RECORD_BYTES_MAX && !parse_canonical_record(record, &parent);
 }
 
-/* Returns the parent that an environment's record names. A record can be malformed, because clients
- * can write its key through other APIs. Such a record counts as having no parent. */
+struct environment_record environment_parse_record(struct span text, struct arena *arena)
+{
+    struct span parent;
+    struct jdoc *fields = NULL;
+    struct jdoc_fault fault;
+    if (!parse_canonical_record(text, &parent)) {
+        if (text.len > RECORD_BYTES_MAX || jdoc_read(text, arena, &fields, &fault) != ERR_OK)
+            fields = NULL;
+        parent = jdoc_get_text(fields, "parent");
+    }
+    return (struct environment_record){
+        .parent = environment_name_is_valid(parent) ? arena_copy(arena, parent) : SPAN_NONE,
+        .spring_reads_default = jdoc_get_bool(fields, "spring_reads_default")
+    };
+}
+
 struct span environment_parse_parent(struct span record, struct arena *arena)
 {
-    char why[JSONR_WHY_MAX];
-    struct span out = SPAN_NONE, canonical;
-    json_t *json;
-    if (parse_canonical_record(record, &canonical))
-        return canonical.len ? arena_copy(arena, canonical) : out;
-    if (record.len > RECORD_BYTES_MAX || jsonr_read(record, &json, why) != ERR_OK)
-        return out;
-    const json_t *parent = json_object_get(json, "parent");
-    struct span name = jsonr_string_to_span(parent);
-    if (parent && json_is_string(parent) && environment_name_is_valid(name))
-        out = arena_copy(arena, name);
-    json_decref(json);
-    return out;
+    return environment_parse_record(record, arena).parent;
+}
+
+struct span environment_encode_record(struct environment_record r, struct arena *arena)
+{
+    struct span parent =
+        r.parent.len ? ARENA_JOIN(arena, SPAN("\"parent\":\""), r.parent, SPAN("\"")) : SPAN_NONE;
+    struct span spring = r.spring_reads_default ? SPAN("\"spring_reads_default\":true") : SPAN_NONE;
+    return ARENA_JOIN(arena, SPAN("{"), parent, span_text(parent.len && spring.len ? "," : ""),
+                      spring, SPAN("}"));
+}
+
+const char *environment_update_record(const struct jdoc *fields, struct environment_record *record)
+{
+    if (!jdoc_is(fields, JDOC_OBJECT))
+        return "must be an object, such as {\"parent\": \"default\"} or {}";
+    for (const struct jdoc *v = fields->items; v < fields->items + fields->n; v++) {
+        bool clears = v->type == JDOC_NULL || (v->type == JDOC_STRING && !v->text.len);
+        if (span_is(v->name, "parent")) {
+            if (!clears && (v->type != JDOC_STRING || !environment_name_is_valid(v->text)))
+                return "/parent: " ENVIRONMENT_RULE;
+            record->parent = clears ? SPAN_NONE : v->text;
+        } else if (span_is(v->name, "spring_reads_default")) {
+            if (v->type != JDOC_NULL && v->type != JDOC_BOOL)
+                return "/spring_reads_default: must be true or false";
+            record->spring_reads_default = v->type == JDOC_BOOL && v->truth;
+        } else {
+            return "has an unknown field; known are parent and spring_reads_default";
+        }
+    }
+    return NULL;
 }

@@ -19,6 +19,18 @@ enum {
 bool environment_name_is_valid(struct span s);
 /* Returns the key of the environment's record. */
 struct span environment_record_key(struct arena *arena, struct span name);
+struct environment_record {
+    struct span parent; /* empty for none */
+    /* Spring's clients also get the configs of "default", as they do for a profile that is no
+     * environment. An upgrade sets it where it creates the record. */
+    bool spring_reads_default;
+};
+/* A malformed record counts as an empty one. */
+struct environment_record environment_parse_record(struct span text, struct arena *arena);
+struct span environment_encode_record(struct environment_record record, struct arena *arena);
+struct jdoc;
+/* Sets the fields that a user's JSON object names; null clears one. Returns an error, or NULL. */
+const char *environment_update_record(const struct jdoc *fields, struct environment_record *record);
 /* Returns SPAN_NONE if the record names no parent. */
 struct span environment_parse_parent(struct span record, struct arena *arena);
 /* True if environment_parse_parent needs the JSON parser to read this record. That can be the case

@@ -4,7 +4,9 @@
  * prefix and a key that begins with it there is nothing that does not begin with it. */
 #include "core/limit/limit.h"
 #include "base/check.h"
+#include "base/text.h"
 #include "base/vec.h"
+#include "core/keys/keys.h"
 
 struct entry {
     struct limit public;
@@ -38,6 +40,7 @@ struct limit_table {
     VEC(struct entry *) looked; /* by the request at hand */
     size_t rates;
     uint64_t stamp;
+    bool covers_names;
 };
 
 /* ---- life ---- */
@@ -98,6 +101,38 @@ static struct entry *longest(const struct limit_table *t, struct span key)
     while (e && !span_starts(key, e->public.rule.name))
         e = e->parent;
     return e;
+}
+
+/* Finds the name in a config's or flag's key, which follows its environment. */
+static bool find_name(const struct limit_table *t, struct span key, struct span *name)
+{
+    struct span configs = keys_prefix(KEYS_CONFIG), flags = keys_prefix(KEYS_FLAG);
+    if (!t->covers_names || !(span_starts(key, configs) || span_starts(key, flags)))
+        return false;
+    struct span rest = *name = span_from(key, span_starts(key, flags) ? flags.len : configs.len);
+    return span_cut(name, '/').len < rest.len;
+}
+
+/* Iterates over the limits that cover a key: those of its prefixes, and then those that are
+ * prefixes of its name alone. `e` is the previous one, or NULL. */
+static struct entry *next_cover(const struct limit_table *t, struct span key, struct entry *e)
+{
+    struct span name;
+    if (!e || span_starts(key, e->public.rule.name)) {
+        e = e ? e->parent : longest(t, key);
+        if (e || !find_name(t, key, &name))
+            return e;
+        e = longest(t, name);
+    } else {
+        e = e->parent;
+    }
+    return e && !span_starts(key, e->public.rule.name) ? e : NULL;
+}
+
+const struct limit *limit_find(const struct limit_table *t, uint8_t kind, struct span name)
+{
+    const struct entry *e = find(&t->of[kind], name);
+    return e ? &e->public : NULL;
 }
 
 /* ---- changing ---- */
@@ -212,6 +247,25 @@ void limit_counted(struct limit_table *t, struct span prefix, int64_t keys, int6
     e->public.bytes += bytes;
 }
 
+bool limit_cover_names(struct limit_table *t)
+{
+    bool is_new = !t->covers_names;
+    t->covers_names = true;
+    return is_new;
+}
+
+void limit_count_name(struct limit_table *t, const struct span *only, struct span key,
+                      int64_t bytes)
+{
+    for (struct entry *e = NULL; (e = next_cover(t, key, e)) != NULL;) {
+        struct span prefix = e->public.rule.name;
+        if (!span_starts(key, prefix) && (!only || span_equal(*only, prefix))) {
+            e->public.keys++;
+            e->public.bytes += bytes;
+        }
+    }
+}
+
 size_t limit_count(const struct limit_table *t)
 {
     return t->of[LIMIT_PREFIX].n + t->of[LIMIT_USER].n;
@@ -239,7 +293,7 @@ const struct limit *limit_at(const struct limit_table *t, size_t i)
 
 void limit_change(struct limit_table *t, struct span key, int64_t keys, int64_t bytes)
 {
-    for (struct entry *e = longest(t, key); e; e = e->parent) {
+    for (struct entry *e = NULL; (e = next_cover(t, key, e)) != NULL;) {
         e->public.keys += keys;
         e->public.bytes += bytes;
         CHECK(e->public.keys >= 0 && e->public.bytes >= 0);
@@ -248,7 +302,7 @@ void limit_change(struct limit_table *t, struct span key, int64_t keys, int64_t 
 
 void limit_plan(struct limit_table *t, struct span key, int64_t keys, int64_t bytes)
 {
-    for (struct entry *e = longest(t, key); e; e = e->parent) {
+    for (struct entry *e = NULL; (e = next_cover(t, key, e)) != NULL;) {
         e->plan_keys += keys;
         e->plan_bytes += bytes;
         if (!e->planned)
@@ -307,6 +361,7 @@ enum err limit_admit_and_count(struct limit_table *t)
 struct limit_table *limit_copy_prefixes(const struct limit_table *t, struct alloc *alloc)
 {
     struct limit_table *copy = limit_open(alloc);
+    copy->covers_names = t->covers_names;
     for (size_t i = 0; i < limit_prefixes(t); i++) {
         const struct limit *l = limit_at(t, i);
         enum err e = add(copy, &l->rule);
@@ -318,7 +373,7 @@ struct limit_table *limit_copy_prefixes(const struct limit_table *t, struct allo
 
 void limit_hold(struct limit_table *t, struct span key, int64_t keys, int64_t bytes)
 {
-    for (struct entry *e = longest(t, key); e; e = e->parent) {
+    for (struct entry *e = NULL; (e = next_cover(t, key, e)) != NULL;) {
         e->held_keys += keys;
         e->held_bytes += bytes;
     }
@@ -441,7 +496,7 @@ static int64_t take(struct limit_table *t, const struct span *users, size_t n_us
     for (size_t i = 0; i < n_users; i++)
         look(t, find(&t->of[LIMIT_USER], users[i]), mode != TAKE_LOGIN);
     for (size_t i = 0; i < n; i++)
-        for (struct entry *e = longest(t, keys[i]); e; e = e->parent)
+        for (struct entry *e = NULL; (e = next_cover(t, keys[i], e)) != NULL;)
             look(t, e, mode != TAKE_LOGIN);
     for (size_t i = 0; mode == TAKE_TREES && i < n; i++)
         look_below(t, keys[i]);

@@ -5,6 +5,8 @@
  * the requests a second that touch it; a limit of a user bounds that user's requests. Requests are
  * counted by each node for itself, of what comes in there: the buckets reach no replicated state.
  *
+ * From limit_cover_names on, a config or flag also counts for the prefixes of its name.
+ *
  * Limits of prefixes may stand inside one another: a key counts for each of them. All that hold a
  * key are found in O(log n) and one step for each. What shrinks a count is never refused, also
  * where a limit was set below what is there.
@@ -65,6 +67,15 @@ enum err limit_delete(struct limit_table *t, uint8_t kind, struct span name) MUS
 /* Marks every limit as set under release 0.1 or 0.2, until it is set again. Such a limit keeps its
  * scope: it counts neither logins nor reads of a shorter prefix. */
 void limit_mark_legacy(struct limit_table *t);
+/* Returns NULL if there is none. */
+const struct limit *limit_find(const struct limit_table *t, uint8_t kind, struct span name);
+/* Returns false if it was called before. Otherwise the caller must count the stored configs and
+ * flags with limit_count_name. */
+bool limit_cover_names(struct limit_table *t);
+/* Counts a stored key for the prefixes that cover it only by its name: for all of them if `only` is
+ * NULL, and otherwise for that one. */
+void limit_count_name(struct limit_table *t, const struct span *only, struct span key,
+                      int64_t bytes);
 /* To the counts of this prefix alone. */
 void limit_counted(struct limit_table *t, struct span prefix, int64_t keys, int64_t bytes);
 

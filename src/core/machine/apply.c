@@ -364,12 +364,7 @@ static enum err check_auth_change(const struct machine *m, const struct request 
 
 static enum err check_limit_exists(const struct limit_table *limits, const struct limit_rule *r)
 {
-    for (size_t i = 0; i < limit_count(limits); i++) {
-        const struct limit_rule *rule = &limit_at(limits, i)->rule;
-        if (rule->kind == r->kind && span_equal(rule->name, r->name))
-            return ERR_OK;
-    }
-    return ERR_LIMIT_NOT_FOUND;
+    return limit_find(limits, r->kind, r->name) ? ERR_OK : ERR_LIMIT_NOT_FOUND;
 }
 
 enum err machine_check(const struct machine *m, const struct request *r, struct arena *arena)
@@ -450,13 +445,39 @@ static void count_prefix(struct apply *a, struct span prefix)
     }
 }
 
+struct name_counter {
+    struct limit_table *limits;
+    const struct span *only;
+    struct span root;
+};
+
+static bool count_name(void *context, struct span key, const struct kv_version *v)
+{
+    const struct name_counter *c = context;
+    if (!span_starts(key, c->root))
+        return false;
+    limit_count_name(c->limits, c->only, key, version_size_bytes(v));
+    return true;
+}
+
+/* Counts the configs and flags for the limits of their names, or for one of those limits. */
+static void count_names(struct machine *m, const struct span *only)
+{
+    struct name_counter c = { m->limit, only, keys_prefix(KEYS_CONFIG) };
+    kv_scan(m->kv, c.root, 0, count_name, &c);
+    c.root = keys_prefix(KEYS_FLAG);
+    kv_scan(m->kv, c.root, 0, count_name, &c);
+}
+
 static enum err apply_limit_set(struct apply *a)
 {
     const struct limit_rule *r = &a->request->limit;
     bool fresh;
     enum err err = limit_set(a->machine->limit, r, &fresh);
-    if (err == ERR_OK && fresh && r->kind == LIMIT_PREFIX)
+    if (err == ERR_OK && fresh && r->kind == LIMIT_PREFIX) {
         count_prefix(a, r->name);
+        count_names(a->machine, &r->name);
+    }
     return err;
 }
 
@@ -475,6 +496,8 @@ void machine_level_begins(struct machine *m)
     /* A region can receive projects while it still has members that do not know them. */
     if (m->level >= MACHINE_LEVEL_0_4)
         auth_set_source(m->auth, project_derive, m->kv);
+    if (m->level >= MACHINE_LEVEL_0_5)
+        auth_narrow_schemas(m->auth);
 }
 
 /* A new cluster starts at MACHINE_LEVEL_FIRST, which no release has stayed at. */
@@ -510,6 +533,8 @@ static enum err apply_level(struct apply *a)
         m->level = a->request->level;
     if (m->level >= MACHINE_LEVEL_0_4 && !m->usage_since_ms)
         m->usage_since_ms = a->command->now_ms;
+    if (m->level >= MACHINE_LEVEL_0_5 && limit_cover_names(m->limit) && limit_prefixes(m->limit))
+        count_names(m, NULL);
     machine_level_begins(m);
     return ERR_OK;
 }

@@ -420,6 +420,8 @@ enum err machine_load_end(struct machine *m)
             (m->loading.format > FORMAT_WITHOUT_BIRTHS))
         return ERR_CORRUPT;
     machine_level_begins(m);
+    if (m->level >= MACHINE_LEVEL_0_5)
+        (void)limit_cover_names(m->limit); /* attach counts every key */
     if (m->region)
         machine_enable_region_features(m);
     return kv_loaded_leases(m->kv) || limit_prefixes(m->limit) ? attach(m, NULL) : ERR_OK;

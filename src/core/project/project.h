@@ -53,10 +53,10 @@ struct project {
     struct project_names environments, review, services;
     /* The environment whose instances register in the service namespace "default". */
     struct span service_environment;
+    bool strict;       /* always true */
     int64_t approvals; /* that a change in a reviewed environment needs */
     /* If false, the mistakes that a project refuses only get a warning, as outside projects. A
      * project that adopts existing data starts so, because its clients may rely on that. */
-    bool strict;
 };
 
 /* Returns why no project can have this name, or NULL. */
@@ -67,7 +67,7 @@ struct span project_record_key(struct span name, struct arena *arena);
 struct span project_guard_key(struct span name, struct arena *arena);
 /* Sets the fields of *p that the JSON object has. Returns why it cannot, or NULL. */
 const char *project_parse_fields(const struct jdoc *object, struct arena *arena, struct project *p);
-/* The same for a new, strict project, in which the other fields get their defaults. */
+/* The same for a new project, in which the other fields get their defaults. */
 const char *project_parse_new(struct span name, const struct jdoc *object, struct arena *arena,
                               struct project *out);
 void project_write_fields(struct jsonw *w, const struct project *p);

@@ -130,10 +130,10 @@ static bool parse_names(const struct jdoc *v, struct arena *arena, struct projec
     return true;
 }
 
-const char *project_parse_fields(const struct jdoc *object, struct arena *arena, struct project *p)
+static const char *parse_stored_fields(const struct jdoc *object, struct arena *arena,
+                                       struct project *p)
 {
     const struct jdoc *approvals = jdoc_get(object, "approvals");
-    const struct jdoc *strict = jdoc_get(object, "strict");
     const struct jdoc *home = jdoc_get(object, "service_environment");
     if (!parse_names(jdoc_get(object, "environments"), arena, &p->environments) ||
         !parse_names(jdoc_get(object, "review"), arena, &p->review) ||
@@ -141,13 +141,18 @@ const char *project_parse_fields(const struct jdoc *object, struct arena *arena,
         return "environments, review and services must be lists of names";
     if (approvals && !jdoc_to_uint(approvals, &p->approvals))
         return "approvals must be a number from 1 to 10";
-    if (strict && strict->type != JDOC_BOOL)
-        return "strict must be true or false";
     if (home && home->type != JDOC_STRING)
         return "service_environment must be the name of an environment";
-    p->strict = strict ? strict->truth : p->strict;
+    p->strict = true;
     p->service_environment = home ? home->text : p->service_environment;
     return NULL;
+}
+
+const char *project_parse_fields(const struct jdoc *object, struct arena *arena, struct project *p)
+{
+    if (jdoc_get(object, "strict") && !jdoc_get_bool(object, "strict"))
+        return "strict can only be true, because all projects have the same rules; leave it out";
+    return parse_stored_fields(object, arena, p);
 }
 
 const char *project_parse_new(struct span name, const struct jdoc *object, struct arena *arena,
@@ -156,11 +161,9 @@ const char *project_parse_new(struct span name, const struct jdoc *object, struc
     const struct span defaults[] = { SPAN("dev"), SPAN("staging"), SPAN("prod"), name };
     struct span *names = ARENA_ARRAY(arena, struct span, 4);
     memcpy(names, defaults, sizeof(defaults));
-    *out = (struct project){ .name = name,
-                             .environments = { names, 3 },
-                             .services = { names + 3, 1 },
-                             .approvals = 1,
-                             .strict = true };
+    *out = (struct project){
+        .name = name, .environments = { names, 3 }, .services = { names + 3, 1 }, .approvals = 1
+    };
     const char *why = project_parse_fields(object, arena, out);
     if (!jdoc_get(object, "service_environment") && out->environments.n)
         out->service_environment =
@@ -175,7 +178,7 @@ void project_write_fields(struct jsonw *w, const struct project *p)
     jsonw_put_number(w, "approvals", p->approvals);
     jsonw_put_texts(w, "services", p->services.items, p->services.n);
     jsonw_put_text(w, "service_environment", p->service_environment);
-    jsonw_put_bool(w, "strict", p->strict);
+    jsonw_put_bool(w, "strict", true);
 }
 
 bool project_parse(struct span name, struct span record, struct arena *arena, struct project *out)
@@ -185,7 +188,7 @@ bool project_parse(struct span name, struct span record, struct arena *arena, st
     struct jdoc_fault fault;
     *out = (struct project){ .name = name, .review.items = none, .services.items = none };
     return jdoc_read(record, arena, &doc, &fault) == ERR_OK &&
-           !project_parse_fields(doc, arena, out) && !project_error(out, arena);
+           !parse_stored_fields(doc, arena, out) && !project_error(out, arena);
 }
 
 /* ---- lookups ---- */

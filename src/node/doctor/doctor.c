@@ -312,8 +312,6 @@ static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena 
     c->guards_hidden = !may_read(s, KEYS_GUARD);
     if (!c->sinks_hidden)
         c->sinks = doctor_list_sinks(n, arena, &c->n_sinks);
-    if (!c->guards_hidden)
-        c->open_guards = guard_list_allowing_raw(n->machine.kv, arena, &c->n_open_guards);
 }
 
 /* The rotation of a secret is shown to its readers, and any other to root. */

@@ -153,8 +153,6 @@ static enum err merge_fields(struct project_call *c)
     struct project_adoption *a = &c->change.adopted;
     *a = project_find_adopted(c->machine->kv, c->machine->auth, p, c->arena);
     find_rules(c);
-    if (!jdoc_get(fields, "strict"))
-        p->strict = !a->configs && !a->flags && !a->secrets;
     return ERR_OK;
 }
 

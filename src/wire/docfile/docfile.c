@@ -76,15 +76,19 @@ static bool filter_number(void *context, const struct yaml_number *n)
     if (r->options.numbers_as_text)
         return true;
     out->n_respelled++;
-    if (out->n_warnings == DOCFILE_WARNINGS_MAX)
-        return false;
+    /* In YAML, 01234, +4930123 and 0x1F are as likely to be codes as amounts. */
     bool same = span_equal(n->written, n->json);
-    out->warnings[out->n_warnings++] =
-        arena_format(r->arena, "line %zu, column %zu: %.*s is read as %s%.*s", n->line, n->column,
-                     SPAN_ARG(utf8_truncate(n->written, DOCFILE_QUOTED_BYTES_MAX)),
-                     same ? "a number, so programs may see other digits" : "the number ",
-                     SPAN_ARG(utf8_truncate(n->json, same ? 0 : DOCFILE_QUOTED_BYTES_MAX)));
-    return false;
+    bool keeps =
+        !same && r->options.format != DOCFILE_TOML && !memchr(n->written.data, '.', n->written.len);
+    if (out->n_warnings < DOCFILE_WARNINGS_MAX)
+        out->warnings[out->n_warnings++] =
+            arena_format(r->arena, "line %zu, column %zu: %.*s is %s%.*s", n->line, n->column,
+                         SPAN_ARG(utf8_truncate(n->written, DOCFILE_QUOTED_BYTES_MAX)),
+                         keeps  ? "kept as text; for a number, write "
+                         : same ? "read as a number, so programs may see other digits"
+                                : "read as the number ",
+                         SPAN_ARG(utf8_truncate(n->json, same ? 0 : DOCFILE_QUOTED_BYTES_MAX)));
+    return keeps;
 }
 
 bool docfile_should_stringify_number(struct docfile_reader *r, const uint8_t *position,
@@ -557,7 +561,7 @@ static void count_omitted_warnings(struct docfile_reader *r)
     if (numbers || r->n_omitted)
         out->warnings[out->n_warnings++] =
             arena_format(r->arena, "%zu more %s", numbers + r->n_omitted,
-                         numbers ? "numbers lose their spelling" : "warnings are not shown");
+                         numbers ? "numbers have an unusual spelling" : "warnings are not shown");
 }
 
 enum err docfile_read(struct span file, struct docfile_options options, struct arena *arena,

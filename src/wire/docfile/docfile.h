@@ -38,7 +38,8 @@ enum {
 
 struct docfile_options {
     enum docfile_format format;
-    /* Read a number as a string if converting it would change how it is written, as with 1.10. */
+    /* Read a number as a string if a program could print it differently, as with 1.10. An integer
+     * of YAML that JSON would spell differently, such as 01234, is always read as a string. */
     bool numbers_as_text;
     bool references_as_text; /* "${" in strings becomes "$${", which is not a reference */
     bool combines;           /* a YAML file may have several documents, which become one */
@@ -75,7 +76,6 @@ bool docfile_format_of_path(const char *path, enum docfile_format *out);
 /* Chooses between JSON and YAML by the first character of the text. */
 enum docfile_format docfile_detect_json_or_yaml_format(struct span file, struct alloc *alloc);
 
-bool docfile_format_has_only_strings(enum docfile_format format);
 /* True if {"$bytes": "base64"} in the tree stands for a binary value. */
 bool docfile_format_supports_binary(enum docfile_format format);
 bool docfile_is_configmap(const struct jdoc *root);

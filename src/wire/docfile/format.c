@@ -26,11 +26,6 @@ const char *docfile_format_name(enum docfile_format format)
     return formats[format].name;
 }
 
-bool docfile_format_has_only_strings(enum docfile_format format)
-{
-    return formats[format].only_strings;
-}
-
 bool docfile_format_supports_binary(enum docfile_format format)
 {
     return format == DOCFILE_JSON || format == DOCFILE_YAML || format == DOCFILE_CONFIGMAP;

@@ -1,5 +1,5 @@
-/* Quotas: what prefixes of keys and users may use (core/limit), as JSON. The prefixes are those of
- * the one key space: a config's key stands there behind REST_ROOT. */
+/* Quotas: what prefixes of keys and users may use (core/limit), as JSON. */
+#include "api/rest/change/change.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 
@@ -12,41 +12,39 @@ static const struct {
                 { "burst", offsetof(struct limit_rule, burst) } };
 enum { MEMBERS = sizeof(members) / sizeof(members[0]) };
 
-/* NULL: it is good. */
-static const char *read_member(const char *name, const json_t *value, struct limit_rule *out)
+/* Sets the limit that the field names; null means none. Returns an error, or NULL. */
+static const char *read_member(const struct jdoc *field, struct limit_rule *out)
 {
     for (size_t i = 0; i < MEMBERS; i++) {
-        if (strcmp(name, members[i].name) != 0)
+        int64_t *limit = (int64_t *)(void *)((uint8_t *)out + members[i].offset);
+        if (!span_is(field->name, members[i].name))
             continue;
-        if (!json_is_integer(value) || json_integer_value(value) < 0)
-            return "must be a whole number, 0 or more";
-        uint8_t *at = (uint8_t *)out + members[i].offset;
-        *(int64_t *)(void *)at = json_integer_value(value);
-        return NULL;
+        *limit = 0;
+        return field->type == JDOC_NULL || jdoc_to_uint(field, limit)
+                   ? NULL
+                   : "must be a whole number, 0 or more";
     }
     return "unknown member; known are max_keys, max_bytes, rate and burst";
 }
 
-static enum err read_body(struct span body, struct arena *arena, struct limit_rule *out,
-                          struct config_errors *faults, const char **detail)
+static enum err read_body(struct span body, struct arena *arena, struct rest_call *c,
+                          const char **detail)
 {
-    char *why = arena_alloc(arena, JSONR_WHY_MAX);
-    const char *name;
-    json_t *json, *value;
-    enum err e = jsonr_read(body, &json, why);
-    if (e != ERR_OK) {
-        *detail = e == ERR_BODY_NOT_JSON ? why : NULL;
+    struct jdoc *fields;
+    enum err e = change_body(arena_copy(arena, body), arena, &fields, detail);
+    if (e != ERR_OK)
         return e;
-    }
-    *detail = "the body must be an object of whole numbers: max_keys, max_bytes, rate, burst";
-    e = json_is_object(json) ? ERR_OK : ERR_BAD_REQUEST;
-    json_object_foreach(json, name, value)
-    {
-        const char *wrong = read_member(name, value, out);
+    if (fields->type != JDOC_OBJECT)
+        return http_refuse(
+            detail, ERR_BAD_REQUEST,
+            "the body must be an object of whole numbers: max_keys, max_bytes, rate, "
+            "burst");
+    c->fields = fields;
+    for (const struct jdoc *v = fields->items; v < fields->items + fields->n; v++) {
+        const char *wrong = read_member(v, &c->request.limit);
         if (wrong)
-            e = member_fault(faults, name, wrong, arena, detail);
+            e = member_fault(&c->faults, arena_text(arena, v->name), wrong, arena, detail);
     }
-    json_decref(json);
     return e;
 }
 
@@ -77,9 +75,26 @@ static enum err read_quota(const struct http_request *http, struct arena *arena,
     c->request.type = c->writes ? REQUEST_LIMIT_SET : REQUEST_LIMIT_DELETE;
     if (c->deletes)
         return ERR_OK;
-    e = read_body(http->body, arena, r, &c->faults, detail);
-    if (e != ERR_OK)
-        return e;
+    if (kind == LIMIT_PREFIX && r->name.len && r->name.data[r->name.len - 1] == '*')
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "* is not a wildcard; write the prefix without it, as in app/");
+    return read_body(http->body, arena, c, detail);
+}
+
+enum err rest_plan_quota(struct rest_call *c, const struct kv *kv, struct arena *arena,
+                         const char **detail)
+{
+    (void)kv, (void)arena;
+    struct limit_rule *r = &c->request.limit;
+    if (!c->writes)
+        return ERR_OK;
+    const struct limit *stored = limit_find(c->world->machine->limit, r->kind, r->name);
+    struct span name = r->name;
+    if (stored)
+        *r = stored->rule;
+    r->name = name;
+    for (uint32_t i = 0; i < c->fields->n; i++)
+        (void)read_member(&c->fields->items[i], r);
     *detail = "a quota needs a limit: rate, or for a prefix also max_keys or max_bytes; burst "
               "requires rate";
     return limit_check(r);

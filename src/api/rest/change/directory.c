@@ -14,10 +14,21 @@ static bool is_name(struct span s)
 
 static bool is_object(struct span s)
 {
+    const struct span kinds[] = { SPAN("config"),  SPAN("flag"),          SPAN("flagset"),
+                                  SPAN("schema"),  SPAN("env"),           SPAN("guard"),
+                                  SPAN("policy"),  SPAN("roles"),         SPAN("projects"),
+                                  SPAN("members"), SPAN("prefix_quotas"), SPAN("user_quotas") };
     struct span rest = s, kind = span_cut(&rest, '/');
-    return is_name(s) && kind.len < s.len &&
-           (span_is(kind, "config") || span_is(kind, "flag") || span_is(kind, "flagset") ||
-            span_is(kind, "schema"));
+    return s.len <= KEYS_BUFFER_BYTES - KEYS_RESERVED.len && kind.len < s.len &&
+           span_list_contains(kinds, sizeof(kinds) / sizeof(*kinds), kind);
+}
+
+static bool is_object_list(const struct jdoc *list)
+{
+    bool good = jdoc_is(list, JDOC_ARRAY);
+    for (uint32_t i = 0; good && i < list->n; i++)
+        good = list->items[i].type == JDOC_STRING && is_object(list->items[i].text);
+    return good;
 }
 
 static enum err take_parameter(void *context, struct span name, struct span value)
@@ -31,6 +42,7 @@ enum err rest_parse_directory_request(const struct http_request *http, struct ar
                                       struct rest_call *c, const char **detail)
 {
     static const char *const fields[] = { "checked_ms", "objects", "changes", NULL };
+    static const char *const of_check[] = { "absent", "objects", "changes", NULL };
     static const struct jdoc none = { .type = JDOC_ARRAY };
     struct jdoc *body;
     struct directory_request *q = c->directory = ARENA_NEW(arena, struct directory_request);
@@ -43,17 +55,17 @@ enum err rest_parse_directory_request(const struct http_request *http, struct ar
                            "a directory's name has 1 to 400 bytes of text");
     q->changes = (struct change_set){ .list_at = "/changes", .environment = SPAN("default") };
     if ((e = change_body(arena_copy(arena, http->body), arena, &body, detail)) ||
-        (e = change_members(body, c->writes ? fields : fields + 1, arena, detail)) ||
+        (e = change_members(body, c->writes ? fields : of_check, arena, detail)) ||
         (e = change_count(body, "checked_ms", arena, &q->checked_ms, detail)))
         return e;
-    q->objects = jdoc_get_typed(body, "objects", JDOC_ARRAY);
+    q->objects = jdoc_get(body, "objects");
+    q->absent = jdoc_get(body, "absent");
     q->changes.list = jdoc_get(body, "changes") ? jdoc_get(body, "changes") : &none;
     bool good = jdoc_is(q->changes.list, JDOC_ARRAY) &&
-                (q->objects || !(c->writes || jdoc_get(body, "objects")));
-    for (uint32_t i = 0; good && q->objects && i < q->objects->n; i++)
-        good = q->objects->items[i].type == JDOC_STRING && is_object(q->objects->items[i].text);
-    *detail = "changes must be an array as in /v1/txn, and objects an array of "
-              "config/ENVIRONMENT/KEY, flag/ENVIRONMENT/NAME, flagset/ENVIRONMENT or schema/NAME";
+                (q->objects ? is_object_list(q->objects) : !c->writes) &&
+                (!q->absent || is_object_list(q->absent));
+    *detail = "changes must be an array as in /v1/txn; objects and absent must be arrays of names "
+              "such as config/ENVIRONMENT/KEY, flag/ENVIRONMENT/NAME or schema/NAME";
     return good ? ERR_OK : ERR_BAD_REQUEST;
 }
 

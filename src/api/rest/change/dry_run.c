@@ -117,8 +117,6 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
         write_config(&w, call, kv, key, arena);
     if (call->route == ROUTE_CONFIG || call->route == ROUTE_ENVIRONMENT)
         config_write_txn_impact_json(&w, call->world, kv, &call->request.txn, arena);
-    if ((call->route == ROUTE_GUARD || call->route == ROUTE_ENVIRONMENT) && puts)
-        rest_write_dropped_fields(&w, now, op->put.value, arena);
     if (call->route == ROUTE_SCHEMA && puts)
         schema_report_write(call, kv, op->put.value, arena, &w);
     jsonw_object_end(&w);

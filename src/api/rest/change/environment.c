@@ -1,4 +1,4 @@
-/* Finds the configs and flags that a write names, and checks their environments against the strict
+/* Finds the configs and flags that a write names, and checks their environments against the
  * projects that own them. */
 #include "api/rest/change/change.h"
 #include "api/rest/change/rollout.h"
@@ -31,7 +31,7 @@ const char *rest_check_planned_environments(const struct rest_call *call, const 
             continue;
         last = x;
         arena_reset(&scratch);
-        error = strict_environment_error(call->world, kv, x, call->names_environment, &scratch);
+        error = project_environment_error(call->world, kv, x, call->names_environment, &scratch);
     }
     error = error ? arena_text(arena, span_text(error)) : NULL;
     arena_close(&scratch);
@@ -64,7 +64,7 @@ static const char *check_list(const struct rest_call *call, const struct change_
                                        ? flagset_key(arena, environment, name)
                                        : config_build_store_key(arena, environment, name),
                             .deletes = span_is(jdoc_get_text(item, "op"), "delete") };
-        error = strict_environment_error(call->world, kv, &x, named || own.len, arena);
+        error = project_environment_error(call->world, kv, &x, named || own.len, arena);
     }
     return error;
 }
@@ -78,11 +78,11 @@ static const char *check_scope(const struct rest_call *call, const struct kv *kv
     const char *error = NULL;
     for (size_t i = 0; i < c->n_keys && !error; i++) {
         x.key = c->keys[i];
-        error = strict_environment_error(call->world, kv, &x, call->names_environment, arena);
+        error = project_environment_error(call->world, kv, &x, call->names_environment, arena);
     }
     x.key = c->import ? import_get_target_key_prefix(c, arena) : c->scopes[0];
     return error ? error
-                 : strict_environment_error(call->world, kv, &x, call->names_environment, arena);
+                 : project_environment_error(call->world, kv, &x, call->names_environment, arena);
 }
 
 const char *rest_check_named_environments(const struct rest_call *call, const struct kv *kv,
@@ -100,5 +100,5 @@ const char *rest_check_named_environments(const struct rest_call *call, const st
     const struct kv_op *op = call->request.txn.success;
     struct change x = { .key = call->deletes ? op->del.key : op->put.key,
                         .deletes = call->deletes };
-    return strict_environment_error(call->world, kv, &x, call->names_environment, arena);
+    return project_environment_error(call->world, kv, &x, call->names_environment, arena);
 }

@@ -22,7 +22,7 @@ struct asking {
     struct import *import;
     enum docfile_format format;
     const char **detail;
-    bool has_format;
+    bool has_format, has_prefix;
 };
 
 bool format_read(struct span name, enum rest_format *out)
@@ -49,6 +49,7 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
                 { "numbers_as_text", &a->import->numbers_as_text },
                 { "references_as_text", &a->import->references_as_text },
                 { "replace", &a->import->replace },
+                { "retype", &a->import->retypes },
                 { "confirm", &a->call->consent.confirmed },
                 { "force", &a->call->consent.forced } };
     if (span_is(name, "dry_run"))
@@ -58,14 +59,15 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
     for (size_t i = 0; i < sizeof(all) / sizeof(all[0]); i++) {
         if (!span_is(name, all[i].name))
             continue;
-        *a->detail = "partial, nested, numbers_as_text, references_as_text, replace, confirm and "
-                     "force must be true or false";
+        *a->detail =
+            "partial, nested, numbers_as_text, references_as_text, replace, retype, confirm "
+            "and force must be true or false";
         return query_parse_bool(value, all[i].out);
     }
     *a->detail =
         "unknown query parameter; known are: format environment prefix change_log dry_run as title "
-        "if_plan partial nested numbers_as_text references_as_text select replace keep confirm "
-        "force wait";
+        "if_plan partial nested numbers_as_text references_as_text select replace retype keep "
+        "confirm force wait";
     return ERR_BAD_REQUEST;
 }
 
@@ -89,6 +91,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return environment_name_is_valid(value) ? ERR_OK : ERR_BAD_REQUEST;
     }
     if (span_is(name, "prefix") || span_is(name, "keep")) {
+        a->has_prefix |= span_is(name, "prefix");
         *(span_is(name, "keep") ? &a->import->keep : &a->import->prefix) = value;
         *a->detail = "the prefix is longer than 256 bytes";
         return value.len <= CONFIG_KEY_MAX ? ERR_OK : ERR_BAD_REQUEST;
@@ -150,12 +153,11 @@ static enum err read_document(const struct rest_call *call, struct span body, st
     *detail = "the file must be names with values: an object, a mapping";
     if (file.root->type != JDOC_OBJECT)
         return ERR_BAD_REQUEST;
-    /* Only JSON and YAML have an explicit empty document, {}. An empty file may be truncated.
-     * A .env file without names is accepted for compatibility with the first release. */
+    /* Only JSON and YAML have an explicit empty document, {}. Any other may be truncated. */
     *detail = "the file defines nothing, so replace would delete every config below the prefix; "
               "if that is intended, import {} as JSON";
     if (m->replace && !file.root->n && options.format != DOCFILE_JSON &&
-        options.format != DOCFILE_YAML && options.format != DOCFILE_ENV)
+        options.format != DOCFILE_YAML)
         return ERR_BAD_REQUEST;
     *detail = docfile_check_for_kubernetes_secret(&file);
     if (*detail)
@@ -215,8 +217,12 @@ enum err rest_parse_import_request(const struct http_request *http, struct arena
     *detail = find_unfit_option(m, a.format);
     if (*detail)
         return ERR_BAD_REQUEST;
+    if (m->replace && !m->flags && !a.has_prefix)
+        return http_refuse(
+            detail, ERR_BAD_REQUEST,
+            "replace deletes every config that the file lacks, so it needs a prefix: "
+            "give --below PREFIX (prefix= over REST), or an empty one for all configs");
     c->format = (int)a.format;
-    m->texts = docfile_format_has_only_strings(a.format);
     m->no_bytes = !docfile_format_supports_binary(a.format);
     x->gathers = true;
     x->verb = "Import";

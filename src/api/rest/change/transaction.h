@@ -27,7 +27,7 @@ void rest_respond_unwritten_change(const struct rest_call *call, const struct ch
                                    const struct kv *kv, struct arena *arena,
                                    struct http_answer *out);
 
-/* These return why a strict project refuses a write with ERR_ENVIRONMENT_MISSING, or NULL. The
+/* These return why a project refuses a write with ERR_ENVIRONMENT_MISSING, or NULL. The
  * first takes any request, and checks the names that it gives. The second checks the changes of an
  * import or rollback once they are planned. */
 const char *rest_check_named_environments(const struct rest_call *call, const struct kv *kv,

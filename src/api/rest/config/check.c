@@ -131,8 +131,10 @@ bool rest_again(struct rest_call *call, const struct kv *kv, const struct reply 
 {
     if (reply->err != ERR_OK || reply->type != REQUEST_TXN || reply->txn.succeeded)
         return false;
-    /* A write of an environment has no precondition of the client: its plan made the compares. */
-    bool stale_plan = call->route == ROUTE_ENVIRONMENT && !kv_compares_hold(kv, &call->asked.txn);
+    /* The plan of an environment's or a guard's write has made its first compare. */
+    struct kv_txn first = { .compares = call->asked.txn.compares, .n_compares = 1 };
+    bool stale_plan =
+        (call->route == ROUTE_ENVIRONMENT || call->fields) && !kv_compares_hold(kv, &first);
     if (!stale_plan && kv_compares_hold(kv, &call->guards))
         return false;
     call->request = call->asked;

@@ -4,7 +4,6 @@
 #include "api/rest/change/change.h"
 #include "base/check.h"
 #include "base/hash.h"
-#include "core/config/project.h"
 
 /* ---- requests ---- */
 
@@ -81,10 +80,9 @@ static const char *keep_type(struct rest_call *c, const struct kv *kv, struct ar
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, t->n_success);
     memcpy(ops, t->success, t->n_success * sizeof(*ops));
     struct change x = { .key = ops->put.key, .value = ops->put.value, .type = ops->put.type };
-    const char *refusal = strict_keep_type(c->world, kv, &x, arena);
-    if (refusal)
+    const char *refusal = config_keep_type(c->world, kv, &x, arena);
+    if (refusal && !c->consent.forced)
         return refusal;
-    c->warning = config_keep_type(c->world, kv, &x, false, arena);
     ops->put.value = x.value;
     ops->put.type = x.type;
     t->success = ops;

@@ -1,36 +1,21 @@
 /* Environments: what is asked of them, and the answers. */
 #include "api/rest/rest_int.h"
+#include "api/rest/change/change.h"
 #include "api/rest/config/item.h"
 #include "core/keys/keys.h"
 
 /* ---- requests ---- */
 
-/* Every member that is wrong is told. */
 static enum err read_body(struct span body, struct arena *arena, struct rest_call *call,
                           const char **detail)
 {
-    char *why = arena_alloc(arena, JSONR_WHY_MAX);
-    const char *member;
-    json_t *json, *value;
-    enum err e = jsonr_read(body, &json, why);
-    if (e != ERR_OK) {
-        *detail = e == ERR_BODY_NOT_JSON ? why : NULL;
+    struct jdoc *fields;
+    enum err e = change_body(arena_copy(arena, body), arena, &fields, detail);
+    if (e != ERR_OK)
         return e;
-    }
-    *detail = "the body must be an object: {\"parent\": \"name of an environment\"}, or {}";
-    e = json_is_object(json) ? ERR_OK : ERR_BAD_REQUEST;
-    json_object_foreach(json, member, value)
-    {
-        struct span name = jsonr_string_to_span(value);
-        if (strcmp(member, "parent") != 0)
-            e = member_fault(&call->faults, member, "is not known; known is parent", arena, detail);
-        else if (json_is_string(value) && environment_name_is_valid(name))
-            call->parent = arena_copy(arena, name);
-        else if (!json_is_null(value))
-            e = member_fault(&call->faults, member, ENVIRONMENT_RULE, arena, detail);
-    }
-    json_decref(json);
-    return e;
+    call->fields = fields;
+    *detail = environment_update_record(fields, &(struct environment_record){ 0 });
+    return *detail ? ERR_BAD_REQUEST : ERR_OK;
 }
 
 enum err rest_parse_environments_request(const struct http_request *http, struct arena *arena,
@@ -74,9 +59,14 @@ enum err rest_plan_environment(struct rest_call *c, const struct kv *kv, struct 
         r->range = (struct kv_range){ .key = environment_record_key(arena, c->key) };
         return ERR_OK;
     }
+    const struct kv_version *stored = kv_get(kv, environment_record_key(arena, c->key), 0);
+    struct environment_record record =
+        environment_parse_record(stored ? kv_value(stored) : SPAN("{}"), arena);
+    if (c->writes)
+        (void)environment_update_record(c->fields, &record);
     r->type = REQUEST_TXN;
-    enum err e = c->writes ? environment_build_put_txn(c->world->links, kv, c->key, c->parent,
-                                                       arena, &r->txn, detail)
+    enum err e = c->writes ? environment_build_put_txn(c->world->links, kv, c->key, record, arena,
+                                                       &r->txn, detail)
                            : environment_build_delete_txn(c->world, kv, c->key, c->consent.forced,
                                                           arena, &r->txn, detail);
     /* These errors describe other environments, so only an authorized caller gets them. */
@@ -86,10 +76,10 @@ enum err rest_plan_environment(struct rest_call *c, const struct kv *kv, struct 
 
 /* ---- answers ---- */
 
-static void record_write(struct jsonw *w, const struct kv_version *v,
-                         const struct kv_version *replaced, struct arena *arena)
+static void record_write(struct jsonw *w, const struct kv_version *v, struct arena *arena)
 {
-    struct span parent = environment_parse_parent(kv_value(v), arena);
+    struct environment_record record = environment_parse_record(kv_value(v), arena);
+    struct span parent = record.parent;
     jsonw_object(w);
     jsonw_put_text(w, "name", span_from(kv_key(v), keys_prefix(KEYS_ENV).len));
     jsonw_name(w, "parent");
@@ -99,7 +89,7 @@ static void record_write(struct jsonw *w, const struct kv_version *v,
         jsonw_raw(w, SPAN("null"));
     jsonw_put_number(w, "version", kv_get_cumulative_version_number(v));
     jsonw_put_number(w, "revision", v->mod_revision);
-    rest_write_dropped_fields(w, replaced, kv_value(v), arena);
+    jsonw_put_bool_if_set(w, "spring_reads_default", record.spring_reads_default);
     jsonw_object_end(w);
 }
 
@@ -166,7 +156,7 @@ void rest_build_environments_response(const struct rest_call *call, const struct
     jsonw_object(&w);
     jsonw_put_array(&w, "items");
     for (size_t i = 0; i < reply->range.n; i++)
-        record_write(&w, reply->range.items[i], NULL, arena);
+        record_write(&w, reply->range.items[i], arena);
     bool all = others_write(&w, call, kv, KEYS_CONFIG, arena) &&
                others_write(&w, call, kv, KEYS_FLAG, arena);
     jsonw_array_end(&w);
@@ -212,10 +202,9 @@ void rest_build_environment_response(const struct rest_call *call, const struct 
     } else if (implicit) {
         write_without_record(&w, call->key);
     } else if (call->writes) {
-        const struct kv_version *v = reply->txn.ops[1].range.items[0];
-        record_write(&w, v, kv_get(kv, kv_key(v), v->mod_revision - 1), arena);
+        record_write(&w, reply->txn.ops[1].range.items[0], arena);
     } else {
-        record_write(&w, reply->range.items[0], NULL, arena);
+        record_write(&w, reply->range.items[0], arena);
     }
     http_answer_set_body(out, 200, "application/json", &b, arena);
 }

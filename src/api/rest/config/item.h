@@ -89,8 +89,3 @@ enum { PAGE_VALUES_BYTES = 16 << 20 };
 /* Reads the field change_log of a write's body into *why. ERR_BAD_REQUEST. */
 enum err value_read_reason(const struct jdoc *body, struct span *why, struct config_errors *faults,
                            struct arena *arena, const char **detail) MUST_CHECK;
-
-/* Writes the field "warning" if the JSON object `after` lacks fields that `before` had. A PUT
- * replaces the whole object, which is easy to overlook. `before` may be NULL. */
-void rest_write_dropped_fields(struct jsonw *w, const struct kv_version *before, struct span after,
-                               struct arena *arena);

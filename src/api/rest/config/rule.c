@@ -43,6 +43,12 @@ static enum err read_write(const struct http_request *http, struct rest_call *c,
         op = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .type = KV_JSON } };
         op.put.value = arena_copy(arena, http->body);
     }
+    struct jdoc *fields;
+    struct jdoc_fault fault;
+    /* Validation explains what is wrong with any other body. */
+    if (c->writes && c->route == ROUTE_GUARD &&
+        jdoc_read(op.put.value, arena, &fields, &fault) == ERR_OK && fields->type == JDOC_OBJECT)
+        c->fields = fields;
     if (e == ERR_OK)
         rest_build_conditional_txn(c, key, op, arena);
     return e;
@@ -85,29 +91,55 @@ enum err rest_parse_rule_request(const struct http_request *http, struct arena *
     return ERR_OK;
 }
 
-/* ---- answers ---- */
-
-void rest_write_dropped_fields(struct jsonw *w, const struct kv_version *before, struct span after,
-                               struct arena *arena)
+/* Returns `fields` without those that are null, followed by the stored fields that it omits. */
+static struct span merge(const struct jdoc *fields, const struct kv_version *stored,
+                         struct arena *arena)
 {
-    struct jdoc *was, *now;
+    struct jdoc *old;
     struct jdoc_fault fault;
     struct buf b;
-    if (!before || jdoc_read(kv_value(before), arena, &was, &fault) != ERR_OK ||
-        was->type != JDOC_OBJECT || jdoc_read(after, arena, &now, &fault) != ERR_OK)
-        return;
+    struct jsonw w = { .out = &b };
+    bool keeps = stored && jdoc_read(kv_value(stored), arena, &old, &fault) == ERR_OK &&
+                 old->type == JDOC_OBJECT;
     buf_open(&b, arena->alloc);
-    for (const struct jdoc *field = was->items; field < was->items + was->n; field++) {
-        const struct jdoc *kept = jdoc_member(now, field->name);
-        if (field->type == JDOC_NULL || (kept && kept->type != JDOC_NULL))
+    jsonw_object(&w);
+    for (uint32_t i = 0; i < fields->n + (keeps ? old->n : 0); i++) {
+        const struct jdoc *v = i < fields->n ? &fields->items[i] : &old->items[i - fields->n];
+        if (v->type == JDOC_NULL || (i >= fields->n && jdoc_member(fields, v->name)))
             continue;
-        buf_format(&b, "%s%.*s ", b.len ? ", " : "this write removes ", SPAN_ARG(field->name));
-        jdoc_write(field, &b);
+        jsonw_key(&w, v->name);
+        config_write_jdoc_as_json(&w, v);
     }
-    if (b.len)
-        buf_text(&b, "; to keep a setting, repeat the write with it");
-    jsonw_put_text_if_set(w, "warning", arena_take(arena, &b));
+    jsonw_object_end(&w);
+    return arena_take(arena, &b);
 }
+
+/* The first compare makes the write start again if another has changed the guard meanwhile. */
+enum err rest_plan_guard(struct rest_call *c, const struct kv *kv, struct arena *arena,
+                         const char **detail)
+{
+    (void)detail;
+    if (!c->fields)
+        return ERR_OK;
+    struct kv_txn *t = &c->request.txn;
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, t->n_success);
+    struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, t->n_compares + 1);
+    const struct kv_version *stored = kv_get(kv, t->success->put.key, 0);
+    size_t planned = t->n_compares && t->compares->target == KV_IF_MOD;
+    memcpy(ops, t->success, t->n_success * sizeof(*ops));
+    ops->put.value = merge(c->fields, stored, arena);
+    compares[0] = (struct kv_compare){ .key = ops->put.key,
+                                       .target = KV_IF_MOD,
+                                       .result = KV_IF_EQUAL,
+                                       .number = stored ? stored->mod_revision : 0 };
+    memcpy(compares + 1, t->compares + planned, (t->n_compares - planned) * sizeof(*compares));
+    t->success = ops;
+    t->compares = compares;
+    t->n_compares += !planned;
+    return ERR_OK;
+}
+
+/* ---- answers ---- */
 
 static struct span key_of(const struct rule_kind *kind, const struct kv_version *v)
 {
@@ -174,9 +206,6 @@ static void one_answer(const struct rest_call *call, const struct kv *kv,
     item(&w, kind_of(call), kv, v, true);
     if (call->route == ROUTE_SCHEMA && call->writes)
         schema_report_write(call, kv, kv_value(v), arena, &w);
-    else if (call->writes)
-        rest_write_dropped_fields(&w, kv_get(kv, kv_key(v), v->mod_revision - 1), kv_value(v),
-                                  arena);
     jsonw_object_end(&w);
     http_answer_set_body(out, status, "application/json", &b, arena);
     http_answer_add_header(out, "etag", tag);

@@ -33,7 +33,6 @@ static void print_settings(const json_t *project)
     print_words("review        ", reviewed, "none");
     if (json_array_size(reviewed))
         print_template("approvals     {approvals}\n", project);
-    printf("strict        %s\n", jsonr_get_bool(project, "strict") ? "yes" : "no");
 }
 
 static void print_members(const json_t *project)
@@ -135,10 +134,6 @@ static void print_effects(const json_t *project)
     }
     if (json_array_size(roles))
         print_words("existing roles that keep their access: ", roles, "");
-    if (has_adopted(project) && !jsonr_get_bool(project, "strict"))
-        print_template("So that existing clients keep working, the stricter rules only warn until "
-                       "you run: confman project set {name} --strict\n",
-                       project);
 }
 
 static void print_next_steps(const json_t *project)
@@ -185,8 +180,6 @@ static int run_put(const struct options *o, struct arena *arena)
     if (!creates && !names_a_setting(o))
         return cli_error(EXIT_USAGE, "project set: give a setting to change, such as --review; see "
                                      "confman help project set");
-    if (option_flag(o, "no-strict"))
-        option_set(&put, "strict", "false");
     put.precondition = creates ? "if-none-match" : "if-match";
     int status = request_ask(&put, arena, &project);
     cli_print_warning(project);
@@ -276,15 +269,9 @@ static const struct cli_option opt_service_environment = {
     .text = "the environment whose instances use the namespace default; the others use their own "
             "name (default: the first with review, or else the last)"
 };
-static const struct cli_option opt_strict = {
-    "strict", OPTION_FLAG,
-    .text = "refuse mistakes such as a changed type or a reference to a missing secret (default, "
-            "unless the project adopts existing data)",
-    .sends_zero = true
-};
-static const struct cli_option opt_no_strict = { "no-strict", OPTION_FLAG,
-                                                 .text = "only warn of such mistakes",
-                                                 .excludes = "strict" };
+static const struct cli_option opt_strict = { "strict", OPTION_FLAG,
+                                              .text = "the default: all projects are strict",
+                                              .sends_zero = true };
 static const struct cli_option opt_narrow = {
     "force", OPTION_FLAG, .text = "allow ending the review of an environment, or removing one"
 };
@@ -322,7 +309,7 @@ static const struct cli_option opt_grace = { "grace", OPTION_SECONDS, "DURATION"
 #define SETTINGS "environments, review, approvals, services, service_environment, strict"
 #define SETTING_OPTIONS                                                                            \
     &opt_environments, &opt_review, &opt_approvals, &opt_services, &opt_service_environment,       \
-        &opt_strict, &opt_no_strict, &opt_dry_run
+        &opt_strict, &opt_dry_run
 
 static const struct cli_verb project_verbs[] = {
     { "create NAME", VERB_WRITES, run_put, .method = "PUT", .path = "/v1/projects/$1?dry_run",

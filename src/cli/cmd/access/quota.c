@@ -1,9 +1,6 @@
 /* `confman quota`: over the REST door, for etcd's API has no such thing. */
-#include <string.h>
 #include "cli/cmd/cmd.h"
-#include "cli/dry_run.h"
 #include "cli/message.h"
-#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/request.h"
@@ -61,55 +58,11 @@ static void print_list(const json_t *answer)
     table_print(columns, TABLE_HEADINGS, json_object_get(answer, "quotas"), quota_cells);
 }
 
-/* `set` replaces the whole quota. Names the limits that it removes because no option repeats them;
- * stored: the list of quotas from before. */
-static void warn_of_removed(const struct options *o, const json_t *stored)
+static int run_set_user(const struct options *o, struct arena *arena)
 {
-    static const struct {
-        const char *field, *option;
-    } limits[] = { { "max_keys", "max-keys" },
-                   { "max_bytes", "max-bytes" },
-                   { "rate", "rate" },
-                   { "burst", "burst" } };
-    const json_t *quota;
-    size_t i;
-    json_array_foreach(json_object_get(stored, "quotas"), i, quota)
-    {
-        const char *name = json_string_value(json_object_get(quota, o->args[1]));
-        if (!name || strcmp(name, o->args[2]) != 0)
-            continue;
-        for (size_t k = 0; k < sizeof(limits) / sizeof(limits[0]); k++) {
-            long long was = jsonr_get_integer(quota, limits[k].field);
-            if (was && !option_given(o, limits[k].option))
-                cli_error(EXIT_DONE, "quota set replaces all limits: --%s %lld is removed",
-                          limits[k].option, was);
-        }
-    }
-}
-
-static int run_set(const struct options *o, struct arena *arena)
-{
-    struct cli_request r;
-    struct buf list;
-    json_t *stored = NULL;
-    buf_open(&list, &cli_heap);
-    buf_text(&list, "/v1/quotas");
-    int status = request_open(o, arena, &r);
+    int status = request_run(o, arena);
     if (status == EXIT_DONE)
-        status = door_read(o, "GET", &list, SPAN_NONE, &stored);
-    if (status == EXIT_DONE && dry_run_is_active())
-        warn_of_removed(o, stored);
-    if (status == EXIT_DONE)
-        status = request_send(o, &r, NULL);
-    if (status == EXIT_DONE)
-        warn_of_removed(o, stored);
-    if (status == EXIT_DONE && strcmp(o->args[1], "user") == 0)
         door_warn_if_missing(o, "/v1/users/", "user", o->args[2]);
-    if (status == EXIT_DONE || status == EXIT_DRY_RUN)
-        cli_warn_if_name_contains_asterisk(o->args[2]);
-    json_decref(stored);
-    buf_close(&list);
-    request_close(&r);
     return status;
 }
 
@@ -117,25 +70,29 @@ static int run_set(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_max_keys = { "max-keys", OPTION_NUMBER, "N",
                                                 .text =
-                                                    "the maximum number of keys below the prefix" };
+                                                    "the maximum number of keys below the prefix",
+                                                .sends_zero = true };
 static const struct cli_option opt_max_bytes = { "max-bytes", OPTION_SIZE, "SIZE",
                                                  .text = "the maximum total size of the keys and "
-                                                         "values below the prefix" };
+                                                         "values below the prefix",
+                                                 .sends_zero = true };
 static const struct cli_option opt_rate = { "rate", OPTION_NUMBER, "N",
                                             .text = "the maximum number of requests per second, "
-                                                    "on each node" };
+                                                    "on each node",
+                                            .sends_zero = true };
 static const struct cli_option opt_burst = {
-    "burst", OPTION_NUMBER, "N", .text = "requests allowed in a burst (default: the same as --rate)"
+    "burst", OPTION_NUMBER, "N",
+    .text = "requests allowed in a burst (default: the same as --rate)", .sends_zero = true
 };
 
 static const struct cli_verb quota_verbs[] = {
-    { "set prefix PREFIX", VERB_WRITES, run_set, .method = "PUT", .path = "/v1/quotas/prefix/$2",
-      .body = "{max_keys|0, max_bytes|0, rate|0, burst|0}", .prepare = check_length, .says = "OK",
+    { "set prefix PREFIX", VERB_WRITES, .method = "PUT", .path = "/v1/quotas/prefix/$2",
+      .body = "{max_keys, max_bytes, rate, burst}", .prepare = check_length, .says = "OK",
       .text = "limit keys, bytes or requests below a prefix",
       .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst },
       .would = "set the quota of prefix $2" },
-    { "set user NAME", VERB_WRITES, run_set, .method = "PUT", .path = "/v1/quotas/user/$2",
-      .body = "{max_keys|0, max_bytes|0, rate|0, burst|0}", .prepare = check_length, .says = "OK",
+    { "set user NAME", VERB_WRITES, run_set_user, .method = "PUT", .path = "/v1/quotas/user/$2",
+      .body = "{max_keys, max_bytes, rate, burst}", .prepare = check_length, .says = "OK",
       .text = "limit a user's request rate",
       .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst },
       .would = "set the quota of user $2" },
@@ -155,8 +112,9 @@ const struct cli_command quota_command = {
     .name = "quota",
     .group = GROUP_ACCESS,
     .summary = "limit what a prefix or a user may use",
-    .text = "limit what a key prefix or a user may use. A quota applies on all members "
-            "immediately. Setting a quota replaces all previous limits of that quota",
+    .text = "limit what a prefix or a user may use. A prefix covers plain keys, and the configs "
+            "and flags of all environments. The verb set keeps the limits that it does not name; 0 "
+            "removes one",
     .example = "confman quota set prefix team-a/ --max-keys 10000 --max-bytes 100000000 --rate 500",
     .verbs = quota_verbs,
 };

@@ -135,6 +135,10 @@ static const struct cli_option opt_commit = {
 static const struct cli_option opt_plan = {
     "plan", OPTION_TEXT, "FILE", .text = "apply DIR only if this saved plan is still current"
 };
+static const struct cli_option opt_prune = {
+    "prune", OPTION_FLAG,
+    .text = "delete everything that DIR owns and no file defines, even what others have added"
+};
 static const struct cli_option opt_out = { "out", OPTION_TEXT, "FILE",
                                            .text = "save the plan, for confman apply --plan" };
 static const struct cli_option opt_markdown = { "markdown", OPTION_FLAG,
@@ -143,7 +147,8 @@ static const struct cli_option opt_markdown = { "markdown", OPTION_FLAG,
 static const struct cli_verb apply_verbs[] = {
     { "FILE|DIR|-", VERB_WRITES, run_apply,
       .options = { &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
-                   &opt_now, &opt_commit, &opt_plan, &opt_draft, &opt_rollout, &opt_wait },
+                   &opt_now, &opt_commit, &opt_plan, &opt_prune, &opt_draft, &opt_rollout,
+                   &opt_wait },
       .names = { .kind = NAMES_FULL } },
     { 0 },
 };
@@ -164,8 +169,8 @@ const struct cli_command apply_command = {
 
 static const struct cli_verb plan_verbs[] = {
     { "DIR", VERB_READS, directory_run_plan_command,
-      .options = { &opt_out, &opt_markdown, &opt_commit, &opt_change_log, &opt_confirm,
-                   &opt_force },
+      .options = { &opt_out, &opt_markdown, &opt_commit, &opt_change_log, &opt_confirm, &opt_force,
+                   &opt_prune },
       .names = { .kind = NAMES_FULL } },
     { 0 },
 };

@@ -407,10 +407,8 @@ static int document(const struct options *o, struct arena *arena)
 static const struct cli_option opt_type = {
     "type", OPTION_TEXT, "string|number|boolean|json|bytes",
     .text =
-        "the type of the value. By default, the config keeps its type if the value is valid for "
-        "that type, and otherwise becomes a string, which a strict project refuses. Write number, "
-        "boolean and json values as JSON. "
-        "The type bytes is never kept by default"
+        "the type of the value. By default, a new config is a string, and an existing one keeps "
+        "its type. Write number, boolean and json values as JSON"
 };
 static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",
                                                         .text = "list the versions at or before "

@@ -51,8 +51,9 @@ static int run_change(const struct options *o, struct arena *arena)
 
 /* ---- confman environment ---- */
 
-static const struct cli_option opt_parent = { "parent", OPTION_TEXT, "NAME",
-                                              .text = "the environment to inherit from" };
+static const struct cli_option opt_parent = {
+    "parent", OPTION_TEXT, "NAME", .text = "the environment to inherit from, or '' for none"
+};
 
 static const struct cli_option opt_force_delete = {
     "force", OPTION_FLAG,
@@ -67,7 +68,7 @@ static const struct cli_verb environment_verbs[] = {
       .text = "show an environment" },
     { "set NAME", VERB_WRITES, run_change, .method = "PUT",
       .path = "/v1/environments/$1?dry_run&confirm", .body = "{parent}",
-      .text = "set the parent of an environment; without --parent, remove the parent",
+      .text = "create an environment, or change its parent",
       .options = { &opt_parent, &opt_dry_run, &opt_confirm, &opt_now } },
     { "delete NAME", VERB_WRITES, run_change, .method = "DELETE",
       .path = "/v1/environments/$1?dry_run&confirm&force",

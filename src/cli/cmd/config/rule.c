@@ -5,24 +5,13 @@
 #include "cli/cmd/short_names.h"
 #include "cli/document.h"
 #include "cli/message.h"
-#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/request.h"
 #include "cli/table.h"
 
-/* Points out what a guard leaves open, on standard error so that the output stays JSON. */
-static void note_gaps(const json_t *answer)
+static void note_hooks(const json_t *guard)
 {
-    const json_t *guard = json_object_get(answer, "guard");
-    if (guard && !jsonr_get_bool(guard, "refuse_raw"))
-        fputs("note: raw writes through etcd's API pass this guard; \"refuse_raw\": true refuses "
-              "them\n",
-              stderr);
-    if (guard && !jsonr_get_bool(guard, "flags"))
-        fputs("note: this guard does not cover flags; they need a guard with \"flags\": true "
-              "and no slash in its name\n",
-              stderr);
     const json_t *gates = json_object_get(json_object_get(guard, "rollout"), "gates");
     bool hooks = false;
     for (size_t i = 0; i < json_array_size(gates); i++)
@@ -30,12 +19,6 @@ static void note_gaps(const json_t *answer)
     if (hooks)
         fputs("note: rollouts need this guard's hooks in --rollout-hooks on every member\n",
               stderr);
-}
-
-static bool requires_review(const json_t *guard)
-{
-    const json_t *rollout = json_object_get(guard, "rollout");
-    return jsonr_get_integer(guard, "approvals") || (rollout && !json_is_false(rollout));
 }
 
 static void note_flag_waves(const json_t *guard)
@@ -54,42 +37,17 @@ static void note_flag_waves(const json_t *guard)
             stderr);
 }
 
-/* Spring's clients also read the profile "default", whatever their environment inherits from. */
-static void note_spring(const char *name, const json_t *guard)
+/* A name without a slash is easily taken for a prefix of configs. */
+static void note_name(const char *name, const json_t *guard)
 {
-    const json_t *environments = json_object_get(guard, "environments"), *one;
-    bool covers_default = !environments;
-    size_t i;
-    json_array_foreach(environments, i, one)
-    {
-        covers_default = covers_default || span_is(jsonr_string_to_span(one), "default");
-    }
-    if (requires_review(guard) && !covers_default && (!*name || strchr(name, '/')))
-        fputs("note: Spring Cloud Config clients request environment default separately; if you "
-              "have any, a declared environment must inherit from default for this guard to cover "
-              "that\n",
-              stderr);
-}
-
-/* Points out names that may not be what was meant, since the guard would then protect nothing. */
-static void note_names(const struct options *o, const json_t *guard)
-{
-    const char *name = o->args[1];
-    const json_t *environment;
-    size_t i;
-    if (!cli_warn_if_name_contains_asterisk(name) && guard && *name && !strchr(name, '/') &&
-        !jsonr_get_bool(guard, "flags") && !requires_review(guard) &&
-        !jsonr_get_bool(guard, "refuse_raw"))
-        fprintf(stderr, "note: this guard covers only the key %s; a prefix ends with a slash\n",
-                name);
     if (*name && jsonr_get_bool(guard, "flags"))
         fprintf(stderr, "note: this guard is for flags; the configs under %s/ need their own\n",
                 name);
-    json_array_foreach(json_object_get(guard, "environments"), i, environment)
-    {
-        if (json_is_string(environment))
-            cli_warn_if_unknown_environment(o, json_string_value(environment));
-    }
+    else if (guard && *name && !strchr(name, '/') && !jsonr_get_integer(guard, "approvals") &&
+             !json_object_get(guard, "rollout"))
+        fprintf(stderr,
+                "note: of the configs, this guard covers only %s; a prefix ends with a slash\n",
+                name);
 }
 
 static void print_schema(const json_t *answer)
@@ -100,7 +58,6 @@ static void print_schema(const json_t *answer)
 static void print_guard(const json_t *answer)
 {
     door_print(json_object_get(answer, "guard"), true);
-    note_gaps(answer);
 }
 
 static void print_list(const json_t *answer, const char *field)
@@ -133,18 +90,14 @@ static void print_values(const json_t *values)
     json_t *one;
     long long broken = jsonr_get_integer(values, "broken"),
               all = jsonr_get_integer(values, "checked");
-    bool terminal = terminal_stdout_is_tty(); /* Scripts match the released wording. */
-    if (!terminal)
-        printf("%lld of %lld values are not so", broken, all);
-    else if (broken)
+    if (broken)
         printf("The schema refuses %lld of the %lld existing value%s", broken, all,
                all == 1 ? "" : "s");
     else
         printf("The schema accepts the %lld existing value%s", all, all == 1 ? "" : "s");
     if (json_is_false(json_object_get(values, "complete")))
-        fputs(terminal ? "; further values were not checked" : "; there are more, not looked at",
-              stdout);
-    puts(terminal ? "." : "");
+        fputs("; further values were not checked", stdout);
+    puts(".");
     json_array_foreach(json_object_get(values, "errors"), i, one)
     {
         printf("  %s:%s %s: %s\n", json_string_value(json_object_get(one, "environment")),
@@ -166,10 +119,9 @@ static int set(const struct options *o, struct arena *arena)
     if (answer) {
         const json_t *values = json_object_get(answer, "values");
         cli_print_warning(answer);
-        note_gaps(answer);
-        note_spring(o->args[1], json_object_get(answer, "guard"));
+        note_hooks(json_object_get(answer, "guard"));
         note_flag_waves(json_object_get(answer, "guard"));
-        note_names(o, json_object_get(answer, "guard"));
+        note_name(o->args[1], json_object_get(answer, "guard"));
         if (values)
             print_values(values);
     }
@@ -216,8 +168,7 @@ static const struct cli_verb guard_verbs[] = {
       .path = "/v1/guards/$1*", .print = print_guard, .text = "print a guard" },
     { "set NAME [JSON|FILE|-]", VERB_WRITES, set, .names = { NAMES_ANY, .arg = 1 }, .method = "PUT",
       .path = "/v1/guards/$1*", .prepare = read_rule, .says = "OK", .options = { &opt_file },
-      .text = "write a guard; its fields are max_value_bytes, max_deleted_percent, approvals, "
-              "author_may_approve, rollout, environments, flags, refuse_raw",
+      .text = "write a guard. Omitted fields keep their values, and null removes one",
       .would = "set the guard of $1" },
     { "list", VERB_READS, .names = { NAMES_FULL, .keeps = project_has_rule }, .method = "GET",
       .path = "/v1/guards", .print = print_guards, .text = "list guards" },

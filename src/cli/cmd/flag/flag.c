@@ -370,40 +370,6 @@ static bool switches_off(struct span text)
     return off;
 }
 
-/* A flag that is switched off ignores its rule, so that rule is tried in an unsaved flag. */
-static void write_rule_check(struct span text, struct buf *body)
-{
-    json_t *flag =
-        switches_off(text) ? json_loadb((const char *)text.data, text.len, 0, NULL) : NULL;
-    const json_t *rule = json_object_get(flag, "targeting");
-    if (rule) {
-        buf_text(body, "{\"definition\":{\"variants\":{\"on\":true},\"targeting\":");
-        jsonr_write(rule, body);
-    }
-    buf_text(body, rule ? "}}" : "{}");
-    json_decref(flag);
-}
-
-/* The server accepts a flag before its shared rules. An explanation does not count as a use. */
-static void warn_of_missing_rule(const struct options *o, struct span definition)
-{
-    struct buf path, body;
-    if (dry_run_is_active() || !definition.len ||
-        !memmem(definition.data, definition.len, "$ref", strlen("$ref")))
-        return;
-    buf_open(&path, &cli_heap);
-    path_of(&path, o, o->args[1], ":explain");
-    buf_open(&body, &cli_heap);
-    write_rule_check(definition, &body);
-    json_t *result = door_try(o, "POST", &path, buf_all(&body));
-    buf_close(&body);
-    if (strcmp(jsonr_get_string(result, "errorCode"), "PARSE_ERROR") == 0)
-        cli_error(EXIT_DONE, "warning: flag %s was written, but cannot be evaluated: %s",
-                  o->args[1], jsonr_get_string(result, "errorDetails"));
-    json_decref(result);
-    buf_close(&path);
-}
-
 static int read_definition(const struct options *o, struct cli_request *r)
 {
     const char *given = o->n_args > 2 ? o->args[2] : "-";
@@ -470,11 +436,9 @@ static int run_set(const struct options *o, struct arena *arena)
     int status = request_open(o, arena, &r);
     if (status == EXIT_DONE)
         status = put_definition(o, &r.path, buf_all(&r.body), &f);
-    if (status == EXIT_DONE && !cli_change_way(o)) {
-        warn_of_missing_rule(o, buf_all(&r.body));
-        if (!dry_run_is_active() && !switches_off(buf_all(&r.body)))
-            cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
-    }
+    if (status == EXIT_DONE && !cli_change_way(o) && !dry_run_is_active() &&
+        !switches_off(buf_all(&r.body)))
+        cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
     if (status == EXIT_DONE && f) {
         if (!report_local_override(f)) {
             cli_print_warning(f);
@@ -613,11 +577,11 @@ static int disable_on_older_server(const struct options *o, json_t **flag, struc
     return status;
 }
 
-/* A strict project refuses such a change and lists its environments. To read the flag first would
+/* A project refuses such a change and lists its environments. To read the flag first would
  * only find that "default" lacks it. */
 static bool lacks_environment(const struct options *o)
 {
-    return jsonr_get_bool(o->project_record, "strict") && !option_given(o, "environment");
+    return o->project_record && !option_given(o, "environment");
 }
 
 /* The flag is read first for --own, and for the message that explains a missing flag. */

@@ -73,6 +73,19 @@ static bool is_value(const struct kv_version *v, struct change x)
     return x.deletes == y.deletes && (x.deletes || span_equal(x.value, y.value));
 }
 
+/* Returns the caller's role in the project, if the object is one of a project's members. */
+static enum project_role_kind role_for(const struct config_callbacks *world, struct span key)
+{
+    struct span name = span_from(key, KEYS_RESERVED.len), kind = span_cut(&name, '/');
+    return span_is(kind, "members") ? config_project_role(world, SPAN_NONE, span_cut(&name, '/'))
+                                    : PROJECT_ROLE_KINDS;
+}
+
+static bool may_see(const struct config_callbacks *world, struct span key)
+{
+    return config_caller_may_read(world, key) || role_for(world, key) != PROJECT_ROLE_KINDS;
+}
+
 /* ---- conflicts ---- */
 
 struct finding {
@@ -140,7 +153,6 @@ static void write_conflicts(struct jsonw *w, const struct change *x, const struc
     struct change now = as_change(n ? history[0] : NULL);
     struct span environment, name = span_from(x->key, keys_prefix(KEYS_SCHEMA).len);
     enum reference_kind kind = LINK_CONFIG;
-    struct project project;
     if (!span_starts(x->key, keys_prefix(KEYS_SCHEMA)))
         (void)link_parse_store_key(x->key, &kind, &environment, &name);
     bool repeats = checksum_of(x) == f->own.checksum;
@@ -168,7 +180,6 @@ static void write_conflicts(struct jsonw *w, const struct change *x, const struc
     jsonw_put_text(w, "object", span_from(x->key, KEYS_RESERVED.len));
     jsonw_put_string(w, "reason", reason);
     jsonw_put_string(w, "detail", detail);
-    jsonw_put_bool(w, "needs_force", strict_project_of(kv, name, arena, &project));
     jsonw_object_end(w);
 }
 
@@ -219,6 +230,25 @@ static void write_open_draft(struct jsonw *w, const struct directory_request *q,
     }
 }
 
+/* Says for each absent object whether the directory has applied it. */
+static void write_applied(struct jsonw *w, const struct directory_request *q, const struct kv *kv,
+                          struct arena *arena)
+{
+    const struct kv_version *record =
+        kv_get(kv, ARENA_JOIN(arena, keys_prefix(KEYS_DIRECTORY), q->name), 0);
+    struct change_set own = { .n = 0 };
+    struct entry e;
+    for (struct span rest = as_change(record).value; next_entry(&rest, &e);)
+        change_set_add_item(&own, arena)->key = e.key;
+    change_set_sort_by_key(&own, arena);
+    jsonw_put_array(w, "applied");
+    for (uint32_t i = 0; i < q->absent->n; i++) {
+        struct span key = ARENA_JOIN(arena, KEYS_RESERVED, q->absent->items[i].text);
+        jsonw_bool(w, change_set_find(&own, key) && may_see(q->changes.world, key));
+    }
+    jsonw_array_end(w);
+}
+
 void directory_write_check(struct jsonw *w, struct directory_request *q, const struct kv *kv,
                            struct span user, struct arena *arena)
 {
@@ -242,6 +272,8 @@ void directory_write_check(struct jsonw *w, struct directory_request *q, const s
             write_conflicts(w, &c->items[i], &all[i], kv, arena);
     jsonw_array_end(w);
     jsonw_put_number(w, "checked_ms", c->now_ms);
+    if (q->absent)
+        write_applied(w, q, kv, arena);
     if (q->objects)
         write_open_draft(w, q, kv, user, arena);
 }
@@ -262,6 +294,7 @@ static bool may_change(const struct recorder *r, struct span key, bool proposing
     struct request put = { .type = REQUEST_PUT, .put = { .key = key } };
     one.items = &(struct change){ .key = key };
     return config_authorize(one.world, &put) == ERR_OK || draft_authorize_publish(&one) == ERR_OK ||
+           role_for(one.world, key) == PROJECT_OWNER ||
            (proposing && draft_check_permission_to_propose(&one, SPAN_NONE) == ERR_OK);
 }
 

@@ -1,6 +1,6 @@
 /* directory: which directory (`confman apply DIR`) manages an object, and what it last applied.
  *
- * "confman/directory/NAME" has an entry for each config, flag, set of shared rules and schema that
+ * "confman/directory/NAME" has an entry for each object that
  * the directory defines. The server writes it for a caller, and touches only the entries of objects
  * that the caller could change. A name therefore has no owner, and a record grants nothing. */
 #pragma once
@@ -11,12 +11,14 @@ enum { DIRECTORIES_MAX = 1000, DIRECTORIES_BYTES_MAX = 16 << 20, DIRECTORY_NAME_
 struct directory_request {
     struct span name;
     const struct jdoc *objects; /* what the files define: store keys without "confman/" */
+    const struct jdoc *absent;  /* stored objects that no file defines, or NULL */
     struct change_set changes;  /* what the directory is about to write or propose */
     int64_t checked_ms; /* when the changes were checked, or 0; anything later was not seen */
     bool forced;
 };
 
-/* Writes the field "conflicts", and with q->objects also "draft". The caller must be allowed to
+/* Writes the field "conflicts", with q->objects also "draft", and with q->absent also
+ * "applied". The caller must be allowed to
  * read all changes. */
 void directory_write_check(struct jsonw *w, struct directory_request *q, const struct kv *kv,
                            struct span user, struct arena *arena);

@@ -5,7 +5,6 @@
 #include "core/config/change/draft_approvals.h"
 #include "core/config/change/draft_conflicts.h"
 #include "core/config/guard/impact.h"
-#include "core/config/guard/legacy.h"
 #include "core/config/change/share.h"
 #include "core/config/project.h"
 #include "core/rollout/rollout.h"
@@ -807,8 +806,7 @@ static void check_may_delete(struct change_set *c, struct draft *d, const struct
                              struct arena *arena)
 {
     require_editor(c, kv, d, arena);
-    if (c->n_faults || !user_name_for_fair_share_limit(c->world).len ||
-        legacy_allows_deleting_reviews(c->world->machine, kv, arena))
+    if (c->n_faults || !user_name_for_fair_share_limit(c->world).len)
         return;
     draft_load_events(kv, d, arena);
     if (caller_is_ordinary_author(c, d, kv))

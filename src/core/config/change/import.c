@@ -6,7 +6,6 @@
 #include "core/config/config_int.h"
 #include "core/config/file_value.h"
 #include "core/config/guard/impact.h"
-#include "core/config/project.h"
 
 struct importer {
     struct change_set *c;
@@ -86,11 +85,9 @@ void import_keep_type(struct change_set *c, const struct kv *kv, struct change *
     keep_format(c->import, kv, change, arena);
     if (c->import->flags || change->type == KV_BYTES)
         return;
-    const char *refusal = strict_keep_type(c->world, kv, change, arena);
-    if (refusal)
+    const char *refusal = config_keep_type(c->world, kv, change, arena);
+    if (refusal && !c->import->retypes && !c->consent->forced)
         change_set_add_error(c, ERR_TYPE_CHANGE, change->pointer, refusal);
-    else
-        change_set_warn(c, config_keep_type(c->world, kv, change, c->import->texts, arena));
 }
 
 static struct span pointer_of(const struct importer *i, const struct jdoc *v)
@@ -142,6 +139,15 @@ static void import_value(struct importer *i, const struct jdoc *v)
     x->key = config_build_store_key(i->arena, c->environment, name);
 }
 
+/* True if readers would get the object back from configs that are named after its fields. */
+static bool can_be_folder(const struct import *m, const struct jdoc *v)
+{
+    for (uint32_t k = 0; v->type == JDOC_OBJECT && k < v->n; k++)
+        if (!v->items[k].name.len || memchr(v->items[k].name.data, '/', v->items[k].name.len))
+            return false;
+    return v->type == JDOC_OBJECT && v->n && !is_wrapped(m, v);
+}
+
 /* Imports each field of an object. In a nested import, a config's key is the names of the enclosing
  * objects joined by slashes. */
 static void import_object(struct importer *i, const struct jdoc *object)
@@ -150,7 +156,7 @@ static void import_object(struct importer *i, const struct jdoc *object)
     for (uint32_t k = 0; k < object->n && i->c->n_faults < CHANGE_ERRORS_MAX; k++) {
         const struct jdoc *v = jdoc_sorted_member(object, k);
         buf_span(&i->name, v->name);
-        if (i->m->nested && v->type == JDOC_OBJECT && v->n && !is_wrapped(i->m, v)) {
+        if (i->m->nested && can_be_folder(i->m, v)) {
             buf_u8(&i->name, '/');
             import_object(i, v);
         } else {

@@ -59,23 +59,14 @@ static void name_type_in_item(struct change_parser *r)
     *item = *typed;
 }
 
-static void keep_type(struct change_parser *r, const struct jdoc *value)
+static void keep_type(struct change_parser *r)
 {
     uint8_t given_type = r->x->type;
-    const char *refusal = strict_keep_type(r->c->world, r->kv, r->x, r->arena);
-    if (refusal)
+    const char *refusal = config_keep_type(r->c->world, r->kv, r->x, r->arena);
+    if (refusal && !(r->c->consent && r->c->consent->forced))
         change_set_add_error(r->c, ERR_TYPE_CHANGE, SPAN_NONE, refusal);
-    else if (r->x->type != given_type)
+    else if (refusal || r->x->type != given_type)
         name_type_in_item(r);
-    if (refusal || r->x->type != given_type)
-        return;
-    change_set_warn(r->c, config_keep_type(r->c->world, r->kv, r->x, false, r->arena));
-    if (r->x->type != KV_BOOLEAN)
-        return;
-    struct jdoc *given = &value->parent->items[value->place];
-    given->type = JDOC_BOOL;
-    given->truth = span_is(r->x->value, "true");
-    given->text = SPAN_NONE;
 }
 
 static void read_config(struct change_parser *r)
@@ -88,7 +79,7 @@ static void read_config(struct change_parser *r)
                                      &r->x->type, &at, &detail))
         add_field_error(r, at, detail);
     else if (r->kv && !r->c->n_faults && !jdoc_get(r->item, "type"))
-        keep_type(r, value);
+        keep_type(r);
 }
 
 const char *change_parse_feature_flag_definition(struct span name, const struct jdoc *value,
@@ -174,15 +165,11 @@ static void read_flagset(struct change_parser *r)
  * parent. */
 static void read_environment(struct change_parser *r)
 {
-    const struct jdoc *value = jdoc_get(r->item, "value");
-    const struct jdoc *parent =
-        jdoc_is(value, JDOC_OBJECT) ? jdoc_member(value, SPAN("parent")) : NULL;
-    bool named = jdoc_is(parent, JDOC_STRING) && environment_name_is_valid(parent->text);
-    if (!jdoc_is(value, JDOC_OBJECT) || value->n != (parent != NULL) ||
-        (parent && !named && parent->type != JDOC_NULL))
-        add_field_error(r, "value", "must be {\"parent\": \"name of an environment\"}, or {}");
-    r->x->value = named ? ARENA_JOIN(r->arena, SPAN("{\"parent\":\""), parent->text, SPAN("\"}"))
-                        : SPAN("{}");
+    struct environment_record record = { 0 };
+    const char *why = environment_update_record(jdoc_get(r->item, "value"), &record);
+    if (why)
+        add_field_error(r, "value", why);
+    r->x->value = environment_encode_record(record, r->arena);
     r->x->type = KV_JSON;
 }
 

@@ -7,7 +7,7 @@
 
 /* ---- merged scan of two states ---- */
 
-enum { PAGE_KEYS = 1000, PAGES_MAX = 32 };
+enum { PAGE_KEYS = 1000, PAGES_MAX = 32, VERSIONS_SEARCHED = 100 };
 
 struct scan_cursor {
     const struct kv *kv;
@@ -201,6 +201,37 @@ static void report_missing_version(struct change_set *c, const struct kv *kv, st
     change_set_add_error(c, ERR_COMPACTED, SPAN_NONE, detail);
 }
 
+/* A rollback is stored as an ordinary write. So if the key has returned to an earlier value, the
+ * previous one may be the mistake that was rolled back, and the caller must name a version. */
+static void find_previous_version(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    const struct kv_version *last[VERSIONS_SEARCHED];
+    size_t n = kv_distinct_versions(kv, c->keys[0], 0, last, VERSIONS_SEARCHED), same = 2;
+    while (same < n && (last[0]->tombstone || last[same]->tombstone ||
+                        !config_versions_have_same_value(last[0], last[same])))
+        same++;
+    if (!n)
+        report_missing_version(c, kv, arena);
+    else if (n == 1)
+        change_set_add_error(c, ERR_COMPACTED, SPAN_NONE,
+                             "it has no previous version in this environment; check the name "
+                             "and the environment, or delete it to undo its creation");
+    else if (same < n)
+        change_set_add_error(
+            c, ERR_ROLLED_BACK, SPAN_NONE,
+            arena_format(arena,
+                         "it has already gone back to the value of version %lld, so the previous "
+                         "value may be a bad one; choose a version from its history, and name it, "
+                         "as in rollback v%lld NAME",
+                         (long long)kv_get_cumulative_version_number(last[same]),
+                         (long long)kv_get_cumulative_version_number(
+                             same + 1 < n && !last[same + 1]->tombstone ? last[same + 1]
+                             : last[1]->tombstone                       ? last[same]
+                                                                        : last[1])));
+    else
+        c->revision = last[1]->mod_revision;
+}
+
 void change_set_resolve_rollback_time(struct change_set *c, const struct kv *kv,
                                       struct arena *arena)
 {
@@ -224,15 +255,7 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, str
     if (c->has_time) {
         change_set_resolve_rollback_time(c, kv, arena);
     } else if (c->has_version && c->version < 0) {
-        const struct kv_version *last[2];
-        if (kv_distinct_versions(kv, c->keys[0], 0, last, 2) == 2)
-            c->revision = last[1]->mod_revision;
-        else if (!kv_versions(kv, c->keys[0], 0, last, 1))
-            report_missing_version(c, kv, arena);
-        else
-            change_set_add_error(c, ERR_COMPACTED, SPAN_NONE,
-                                 "it has no previous version in this environment; check the name "
-                                 "and the environment, or delete it to undo its creation");
+        find_previous_version(c, kv, arena);
     } else if (c->has_version) {
         c->revision = kv_revision_of(kv, c->keys[0], c->version);
         if (!c->revision)

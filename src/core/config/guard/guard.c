@@ -4,7 +4,6 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/config/guard/impact.h"
-#include "core/config/guard/legacy.h"
 #include "core/config/guard/links.h"
 #include "core/config/project.h"
 #include "core/flagset/flagset.h"
@@ -65,14 +64,12 @@ static void parse_author_may_approve(struct guard_parser *r, const struct jdoc *
 
 static void parse_flags(struct guard_parser *r, const struct jdoc *v, struct guard *out)
 {
-    out->flags = parse_bool(r, v);
-    out->needs_version_11 = true;
+    out->flags = out->names_flags = parse_bool(r, v);
 }
 
 static void parse_refuse_raw(struct guard_parser *r, const struct jdoc *v, struct guard *out)
 {
     out->refuse_raw = parse_bool(r, v);
-    out->needs_version_11 = true;
 }
 
 static void parse_project(struct guard_parser *r, const struct jdoc *v, struct guard *out)
@@ -110,7 +107,6 @@ static void parse_rollout(struct guard_parser *r, const struct jdoc *v, struct g
 {
     struct rollout_plan plan;
     rollout_plan_set_defaults(&plan);
-    out->names_rollout = true;
     out->rollout = v->type == JDOC_OBJECT || v->truth ? v : NULL;
     if (v->type != JDOC_OBJECT && v->type != JDOC_BOOL)
         report_error(r, v, "must be true, false or the plan of a rollout");
@@ -119,7 +115,6 @@ static void parse_rollout(struct guard_parser *r, const struct jdoc *v, struct g
         if (why)
             report_plan_error(r, &v->items[i], why);
     }
-    out->names_reporters = plan.reporters != NULL;
 }
 
 static const struct {
@@ -168,12 +163,15 @@ bool guard_read(struct span text, struct arena *arena, struct guard *out,
         report_error(&r, doc, "must be an object");
     for (uint32_t i = 0; doc->type == JDOC_OBJECT && i < doc->n; i++)
         parse_field(&r, &doc->items[i], out);
+    /* A raw write can satisfy a limit, but has no way to a draft or a rollout. */
+    if (!jdoc_get(doc, "refuse_raw"))
+        out->refuse_raw = out->approvals || out->rollout;
     return r.good;
 }
 
 /* ---- the guards of a config ---- */
 
-const struct guard guard_none = { .value_bytes_max = -1, .deleted_percent_max = -1 };
+const struct guard guard_none = { .value_bytes_max = -1, .deleted_percent_max = -1, .flags = true };
 
 bool guard_applies_to(const struct guard *g, struct span environment)
 {
@@ -246,7 +244,6 @@ static struct parsed_guard *find_parsed(struct impact *m, struct span name, stru
     if (p->invalid)
         p->guard = guard_none;
     widen_to_reviewed(m, &p->guard, scratch);
-    p->guard.legacy = legacy_is_guard(m->world->machine, stored, &p->guard);
     impact_analysis_consume_cpu_budget(
         m, PARSE_COST * (text.len < GUARD_BYTES_MAX ? text.len : GUARD_BYTES_MAX));
     return *bucket = p;
@@ -418,19 +415,13 @@ bool guard_covers(struct impact *m, const struct guard *g, struct span name,
 {
     if (!guard_applies_to(g, v->environment->name) || (v->spring && !guard_restricts_changes(g)))
         return false;
-    /* The Spring clients of a newer environment get values from "default", whatever the guard's
-     * age. A write there must not get around the guard. */
-    if (g->legacy)
-        return v->kind == LINK_CONFIG && names_value(g, name, v) &&
-               !(v->spring &&
-                 legacy_has_environment(m->world->machine, v->environment->name, scratch));
     if (names_value(g, name, v))
         return v->kind == LINK_CONFIG || (v->kind == LINK_FLAG && g->flags);
     if (v->kind != LINK_CONFIG || !guard_restricts_changes(g))
         return false;
     enum overlap overlap = find_overlap(name, v->name);
     /* The guard "pay" of flags usually stands beside a different guard of the configs "pay/". */
-    if (overlap == OVERLAP_FIELD && g->flags)
+    if (overlap == OVERLAP_FIELD && g->names_flags)
         return reads_config(m, v->environment, name, scratch);
     return overlap != OVERLAP_NONE;
 }
@@ -464,7 +455,7 @@ bool guard_walk_next(struct guard_iterator *w)
         w->guard = p->guard;
         w->merged = !names_value(&p->guard, p->name, v);
         /* The limits apply only to the keys that it names. */
-        if (w->merged || v->spring || (p->guard.legacy && !v->direct))
+        if (w->merged || v->spring)
             w->guard.value_bytes_max = w->guard.deleted_percent_max = -1;
         w->invalid = p->invalid;
         w->repeated = p->yielded;
@@ -484,23 +475,29 @@ static struct kv_range_result read_all_guards(const struct kv *kv, struct arena 
     return found;
 }
 
-static bool refuses_raw(struct span text, struct arena *arena)
+const char *rule_name_error(struct span name)
 {
-    struct guard g;
-    return text.len &&
-           (memmem(text.data, text.len, "refuse_raw", 10) || memchr(text.data, '\\', text.len)) &&
-           guard_read(text, arena, &g, ignore_error, NULL) && g.refuse_raw;
+    return name.len && memchr(name.data, '*', name.len)
+               ? "* is not a wildcard; a name that ends with a slash, such as app/, covers all "
+                 "configs below it"
+               : NULL;
 }
 
-const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n)
+const char *config_find_idle_rule(const struct kv *kv, struct arena *arena)
 {
-    struct kv_range_result found = read_all_guards(kv, arena);
-    struct span *names = ARENA_ARRAY(arena, struct span, found.n + 1);
-    *n = 0;
-    for (size_t i = 0; i < found.n; i++)
-        if (!refuses_raw(kv_value(found.items[i]), arena))
-            names[(*n)++] = span_from(kv_key(found.items[i]), keys_prefix(KEYS_GUARD).len);
-    return names;
+    static const enum keys_prefix_id kinds[] = { KEYS_GUARD, KEYS_SCHEMA };
+    for (size_t k = 0; k < 2; k++) {
+        struct kv_range all = { .key = keys_prefix(kinds[k]),
+                                .range_end = keys_prefix_end(kinds[k]) };
+        struct kv_range_result found;
+        CHECK(kv_range(kv, &all, arena, &found) == ERR_OK);
+        for (size_t i = 0; i < found.n; i++) {
+            struct span name = span_from(kv_key(found.items[i]), all.key.len);
+            if (rule_name_error(name))
+                return arena_format(arena, "%s \"%.*s\"", k ? "schema" : "guard", SPAN_ARG(name));
+        }
+    }
+    return NULL;
 }
 
 /* ---- approvals ---- */
@@ -632,29 +629,42 @@ bool guard_forbids_new_ancestors(struct impact *m, struct arena *scratch, struct
 /* ---- schemas ---- */
 
 /* Returns an environment of the guard in which the caller lacks the verb admin, or an empty span.
- * A guard without a list applies to every environment that is declared or has configs. */
+ * A guard without a list applies to every environment. */
 static struct span find_foreign_environment(const struct config_callbacks *world,
                                             const struct kv *kv, const struct guard *g,
                                             struct arena *arena)
 {
-    struct span name, from = SPAN_NONE;
     for (uint32_t i = 0; g->environments && i < g->environments->n; i++)
         if (!is_administrator(world, g->environments->items[i].text, arena))
             return g->environments->items[i].text;
     if (g->environments)
         return SPAN_NONE;
-    struct kv_range range = environment_key_range(arena);
-    struct kv_range_result declared;
-    CHECK(kv_range(kv, &range, arena, &declared) == ERR_OK);
-    for (size_t i = 0; i < declared.n; i++) {
-        name = span_from(kv_key(declared.items[i]), range.key.len);
-        if (!is_administrator(world, name, arena))
-            return name;
-    }
-    while (environment_next_name(kv, &from, arena, &name))
-        if (name.len && !is_administrator(world, name, arena))
-            return name;
+    struct environment_names all = environment_list(kv, arena);
+    for (size_t i = 0; i < all.n; i++)
+        if (!is_administrator(world, all.items[i], arena))
+            return all.items[i];
     return SPAN_NONE;
+}
+
+/* The verb admin includes the permission on the schemas of its prefix, although they apply in all
+ * environments. Returns one that such an administrator lacks. A permission that was given by
+ * itself, as to a project's owner, is not tied to environments. */
+static struct span find_environment_beyond_admin(const struct config_callbacks *world,
+                                                 const struct kv *kv, struct span schema,
+                                                 struct arena *arena)
+{
+    struct span foreign = SPAN_NONE;
+    bool administers = false;
+    enum project_role_kind role = config_project_role(world, SPAN_NONE, project_name_of(schema));
+    if (role == PROJECT_OWNER || role == PROJECT_CI)
+        return SPAN_NONE;
+    struct environment_names all = environment_list(kv, arena);
+    for (size_t i = 0; i < all.n; i++)
+        if (is_administrator(world, all.items[i], arena))
+            administers = true;
+        else
+            foreign = all.items[i];
+    return administers ? foreign : SPAN_NONE;
 }
 
 bool guard_forbids_schema_change(const struct config_callbacks *world, const struct kv *kv,
@@ -662,7 +672,8 @@ bool guard_forbids_schema_change(const struct config_callbacks *world, const str
 {
     if (!world->permits || !span_starts(key, keys_prefix(KEYS_SCHEMA)))
         return false;
-    struct span schema = span_from(key, keys_prefix(KEYS_SCHEMA).len), environment = SPAN_NONE;
+    struct span schema = span_from(key, keys_prefix(KEYS_SCHEMA).len);
+    struct span environment = find_environment_beyond_admin(world, kv, schema, arena);
     struct kv_range_result all = read_all_guards(kv, arena);
     bool everywhere = false; /* the caller is known to have admin in every environment */
     for (size_t i = 0; i < all.n && !environment.len; i++) {
@@ -678,11 +689,13 @@ bool guard_forbids_schema_change(const struct config_callbacks *world, const str
     }
     if (!environment.len)
         return false;
-    *out = (struct config_error){ .message = arena_format_span(
-                                      arena,
-                                      "the schema applies to guarded configs of the environment "
-                                      "%.*s, so changing it needs the verb admin there",
-                                      SPAN_ARG(environment)) };
+    *out = (struct config_error){
+        .message = arena_format_span(
+            arena,
+            "the schema also applies in the environment %.*s, so changing it needs the "
+            "verb admin there",
+            SPAN_ARG(environment))
+    };
     return true;
 }
 

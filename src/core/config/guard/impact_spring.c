@@ -2,9 +2,9 @@
  * other clients, and adds them to the impact.
  *
  * Spring clients see values that normal inheritance would not give them:
- * - An environment that has no stored record gets the configs of "default". To model this, the
- *   analysis gives such an environment a second impact_environment, called its Spring view, whose
- *   parent is "default".
+ * - A client also asks for the profile "default". To model this, the analysis gives an environment
+ *   that does not inherit from "default" a second impact_environment, called its Spring view, which
+ *   has "default" as its last ancestor.
  * - If a config overrides a JSON object, the client still gets the object's fields that the
  *   override lacks.
  * - If an object or list overrides a value of another shape, the client gets both, because they
@@ -14,7 +14,7 @@
 
 #define BASE SPAN("default")
 
-/* ---- environments that have no environment record in the store ---- */
+/* ---- environments that do not inherit from "default" ---- */
 
 /* An environment of release 0.1 or 0.2 needs no record to count as declared. */
 static bool is_declared(struct impact *m, enum impact_side side, struct span name,
@@ -22,9 +22,18 @@ static bool is_declared(struct impact *m, enum impact_side side, struct span nam
 {
     struct typed_value record;
     bool written;
-    return config_lookup_after_txn(m->kv, side == IMPACT_AFTER ? m->txn : NULL, NULL,
-                                   environment_record_key(arena, name), 0, &written, &record) ||
+    bool found = config_lookup_after_txn(m->kv, side == IMPACT_AFTER ? m->txn : NULL, NULL,
+                                         environment_record_key(arena, name), 0, &written, &record);
+    return (found && !environment_parse_record(record.value, arena).spring_reads_default) ||
            legacy_has_environment(m->world->machine, name, arena);
+}
+
+static bool inherits_base(const struct impact_environment *e, enum impact_side side)
+{
+    for (size_t i = 0; i < e->levels[side]; i++)
+        if (span_equal(e->chain[side][i]->name, BASE))
+            return true;
+    return false;
 }
 
 static void add_view(struct impact *m, struct span name)
@@ -34,16 +43,18 @@ static void add_view(struct impact *m, struct span name)
     if (real->spring_checked || span_equal(name, BASE))
         return;
     real->spring_checked = true;
-    bool declared[] = { is_declared(m, IMPACT_BEFORE, name, &m->scratch),
-                        is_declared(m, IMPACT_AFTER, name, &m->scratch) };
-    if (declared[IMPACT_BEFORE] && declared[IMPACT_AFTER])
+    bool inherits[] = { inherits_base(real, IMPACT_BEFORE), inherits_base(real, IMPACT_AFTER) };
+    if (inherits[IMPACT_BEFORE] && inherits[IMPACT_AFTER])
         return;
     struct impact_environment *view = ARENA_NEW(m->arena, struct impact_environment);
     *view = *real;
     view->spring_view_of = real;
-    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
-        if (!declared[side])
-            view->chain[side][view->levels[side]++] = impact_find_environment(m, BASE);
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
+        if (inherits[side])
+            continue;
+        view->levels[side] += view->levels[side] < ENVIRONMENT_LEVELS_MAX;
+        view->chain[side][view->levels[side] - 1] = impact_find_environment(m, BASE);
+    }
     view->next = m->environments;
     m->environments = view;
 }

@@ -1,4 +1,4 @@
-/* Lists and recognizes the environments and guards of releases 0.1 and 0.2. */
+/* Lists and recognizes the environments of releases 0.1 and 0.2. */
 #include "core/config/guard/legacy.h"
 #include "base/check.h"
 #include "core/config/config_int.h"
@@ -100,25 +100,4 @@ bool legacy_has_environment(const struct machine *m, struct span name, struct ar
     bool found = is_listed(buf_all(&guarded), name) || has_legacy_keys(m, name, arena);
     buf_close(&guarded);
     return found;
-}
-
-bool legacy_is_guard(const struct machine *m, const struct kv_version *stored,
-                     const struct guard *guard)
-{
-    return m && !guard->needs_version_11 && machine_is_legacy(m, kv_create_revision(stored));
-}
-
-bool legacy_allows_deleting_reviews(const struct machine *m, const struct kv *kv,
-                                    struct arena *arena)
-{
-    if (!m || !machine_is_legacy(m, 1)) /* the cluster's first revision */
-        return false;
-    struct kv_range_result found = read_prefix(kv, keys_prefix(KEYS_GUARD), RULES_MAX, arena);
-    for (size_t i = 0; i < found.n; i++) {
-        struct guard g;
-        if (!guard_read(kv_value(found.items[i]), arena, &g, ignore_error, NULL) ||
-            !legacy_is_guard(m, found.items[i], &g))
-            return false;
-    }
-    return true;
 }

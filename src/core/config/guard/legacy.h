@@ -17,9 +17,3 @@ bool legacy_has_environment(const struct machine *machine, struct span name, str
 
 /* Returns true if the guard, parsed from `stored`, keeps the rules of those releases. */
 struct guard;
-bool legacy_is_guard(const struct machine *machine, const struct kv_version *stored,
-                     const struct guard *guard);
-/* Those releases did not protect a draft's reviews from deletion. Returns true if the cluster comes
- * from one of them, and all its guards are legacy ones. */
-bool legacy_allows_deleting_reviews(const struct machine *machine, const struct kv *kv,
-                                    struct arena *arena);

@@ -129,8 +129,9 @@ TEST(links_let_a_new_parent_skip_permissions_of_unrelated_environments)
         struct config_errors faults = { 0 };
         struct kv_txn txn;
         const char *why;
-        EXPECT(environment_build_put_txn(f.links, f.kv, SPAN("a"), SPAN("base"), &f.arena, &txn,
-                                         &why) == ERR_OK);
+        EXPECT(environment_build_put_txn(f.links, f.kv, SPAN("a"),
+                                         (struct environment_record){ .parent = SPAN("base") },
+                                         &f.arena, &txn, &why) == ERR_OK);
         EXPECT(config_validate_txn(&world, &(struct config_write_options){ 0 }, f.kv, &txn,
                                    &f.arena, NULL, &faults) == ERR_OK);
         store(&f, KEYS_ENV, "sibling", "{\"parent\":\"base\"}");
@@ -154,8 +155,12 @@ TEST(links_give_environment_checks_the_result_of_a_full_scan)
     for (int i = 0; i < 100; i++) {
         struct span name = arena_format_span(&f.arena, "e%d", i / 10);
         struct span parent = arena_format_span(&f.arena, "e%d", i % 10);
-        enum err e = environment_build_put_txn(NULL, f.kv, name, parent, &f.arena, &txn, &why);
-        EXPECT(e == environment_build_put_txn(f.links, f.kv, name, parent, &f.arena, &txn, &why));
+        enum err e = environment_build_put_txn(NULL, f.kv, name,
+                                               (struct environment_record){ .parent = parent },
+                                               &f.arena, &txn, &why);
+        EXPECT(e == environment_build_put_txn(f.links, f.kv, name,
+                                              (struct environment_record){ .parent = parent },
+                                              &f.arena, &txn, &why));
         refused += e == ERR_CYCLE;
         struct config_callbacks scanning = { .links = NULL }, indexed = { .links = f.links };
         e = environment_build_delete_txn(&scanning, f.kv, name, false, &f.arena, &txn, &why);

@@ -1,12 +1,17 @@
-/* Checks raw writes (etcd's API) against the guards that have "refuse_raw". Which branch of a
- * transaction runs is known only when it is applied, so every put and delete in any branch counts
- * as a change, whatever its value. */
+/* Checks raw writes (etcd's API) of configs, flags and environments. Which branch of a transaction
+ * runs is known only when it is applied. So for the guards that refuse raw writes, every put and
+ * delete in any branch counts as a change, whatever its value. The other rules are checked once for
+ * each way through the branches. */
+#include <stdio.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/guard/impact.h"
+#include "core/config/project.h"
 #include "core/flagset/flagset.h"
 
 /* The most keys of configs, flags and environments that are analyzed for one raw write. */
 enum { RAW_KEYS_MAX = 10000 };
+enum { RAW_CHOICES_MAX = 4 }; /* conditions on one way through a transaction that writes them */
 
 static const enum keys_prefix_id guarded_prefixes[] = { KEYS_CONFIG, KEYS_ENV, KEYS_FLAG,
                                                         KEYS_FLAGSET };
@@ -25,6 +30,10 @@ struct raw_write {
     bool touches, over;
     bool deletes;  /* the write deletes a key, or attaches a lease that will delete it later */
     bool branches; /* the transaction has a nested transaction, or writes in its failure branch */
+    /* If set, only one way through the transaction is collected. Bit i of `choices` says that its
+     * i-th condition fails. */
+    bool one_way;
+    unsigned choices, n_choices;
 };
 
 static void add_change(struct raw_write *w, struct change x)
@@ -47,7 +56,9 @@ static void add_put(struct raw_write *w, const struct kv_put *p)
     if (p->lease)
         add_change(w, (struct change){ .key = p->key, .deletes = true });
     const struct kv_version *now = p->ignore_value ? kv_get(w->kv, p->key, 0) : NULL;
-    add_change(w, (struct change){ .key = p->key, .value = now ? kv_value(now) : p->value });
+    add_change(w, (struct change){ .key = p->key,
+                                   .value = now ? kv_value(now) : p->value,
+                                   .type = now ? now->type : p->type });
 }
 
 static void add_range(struct raw_write *w, const struct kv_delete *d, enum keys_prefix_id prefix)
@@ -87,9 +98,20 @@ static void add_delete(struct raw_write *w, const struct kv_delete *d)
 
 static void add_txn(struct raw_write *w, const struct kv_txn *t)
 {
-    for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
+    size_t from = 0, to = t->n_success + t->n_failure;
+    if (w->one_way) {
+        struct raw_write any = { .kv = w->kv };
+        add_txn(&any, t);
+        w->over |= any.touches && t->n_compares && w->n_choices == RAW_CHOICES_MAX;
+        if (!any.touches || w->over)
+            return;
+        bool fails = t->n_compares && w->choices >> w->n_choices++ & 1;
+        *(fails ? &from : &to) = t->n_success;
+    }
+    for (size_t i = from; i < to; i++) {
         const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
-        w->branches |= op->type == KV_OP_TXN || (op->type != KV_OP_RANGE && i >= t->n_success);
+        w->branches |= !w->one_way &&
+                       (op->type == KV_OP_TXN || (op->type != KV_OP_RANGE && i >= t->n_success));
         if (op->type == KV_OP_PUT)
             add_put(w, &op->put);
         else if (op->type == KV_OP_DELETE)
@@ -225,6 +247,149 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
     if (fence)
         impact_build_raw_compares(&m, w.deleted, w.deleted_end, fence, arena);
     return verdict;
+}
+
+/* ---- schemas, references, types and limits ---- */
+
+struct raw_check {
+    const struct config_callbacks *world;
+    const struct kv *kv;
+    struct config_write_options options;
+    struct request_fence *fence;
+    struct arena *arena;
+    const char *detail;
+};
+
+/* Checks what other APIs check when they parse a request, and gives a config its type. */
+static enum err check_put(struct raw_check *c, struct kv_put *p)
+{
+    enum reference_kind kind;
+    struct span environment, name;
+    if (p->ignore_value || !link_parse_store_key(p->key, &kind, &environment, &name))
+        return ERR_OK;
+    c->detail = !environment_name_is_valid(environment) ? ENVIRONMENT_RULE
+                : kind == LINK_CONFIG                   ? config_key_validation_error(name)
+                : kind == LINK_FLAG                     ? flag_name_validation_error(name)
+                                                        : NULL;
+    if (c->detail)
+        return ERR_BAD_REQUEST;
+    struct change x = { .key = p->key };
+    if ((c->detail = project_environment_error(c->world, c->kv, &x, true, c->arena)) != NULL)
+        return ERR_ENVIRONMENT_MISSING;
+    if (kind == LINK_CONFIG) {
+        c->detail = config_keep_type_of_raw_put(c->world, c->kv, p, c->arena);
+        return c->detail ? ERR_TYPE_CHANGE : ERR_OK;
+    }
+    char *why = arena_alloc(c->arena, FLAG_WHY_MAX);
+    snprintf(why, FLAG_WHY_MAX, "%s", err_native_text(ERR_BODY_TOO_LARGE));
+    c->detail = kind == LINK_RULE ? flagset_validate_shared_rules(p->value, c->arena)
+                : flag_validate(name, p->value, c->arena, why) != ERR_OK ? why
+                                                                         : NULL;
+    return c->detail ? ERR_FLAG_INVALID : ERR_OK;
+}
+
+/* Replaces the operations by copies that check_put has seen. */
+static enum err check_puts(struct raw_check *c, const struct kv_op **ops, size_t n)
+{
+    struct kv_op *copy = ARENA_ARRAY(c->arena, struct kv_op, n + 1);
+    enum err e = ERR_OK;
+    for (size_t i = 0; i < n && e == ERR_OK; i++) {
+        copy[i] = (*ops)[i];
+        if (copy[i].type == KV_OP_PUT)
+            e = check_put(c, &copy[i].put);
+        if (copy[i].type != KV_OP_TXN)
+            continue;
+        struct kv_txn *t = ARENA_NEW(c->arena, struct kv_txn);
+        *t = *copy[i].txn;
+        copy[i].txn = t;
+        if ((e = check_puts(c, &t->success, t->n_success)) == ERR_OK)
+            e = check_puts(c, &t->failure, t->n_failure);
+    }
+    *ops = copy;
+    return e;
+}
+
+static enum err check_all_puts(struct raw_check *c, struct request *r)
+{
+    if (r->type != REQUEST_TXN)
+        return r->type == REQUEST_PUT ? check_put(c, &r->put) : ERR_OK;
+    enum err e = check_puts(c, &r->txn.success, r->txn.n_success);
+    return e == ERR_OK ? check_puts(c, &r->txn.failure, r->txn.n_failure) : e;
+}
+
+/* Adds compares to the fence. If they are NULL or too many, the write conflicts with every
+ * concurrent change of configs, flags and rules. */
+static void widen_fence(struct raw_check *c, const struct kv_txn *more)
+{
+    struct kv_txn *all = &c->fence->condition;
+    struct kv_compare coarse[] = {
+        config_prefix_unchanged(c->kv, KEYS_SCHEMA), config_prefix_unchanged(c->kv, KEYS_GUARD),
+        config_compare_no_puts(c->kv, keys_prefix(KEYS_CONFIG), keys_prefix_end(KEYS_FLAGSET)),
+        config_build_fence_precondition(c->kv)
+    };
+    struct kv_txn whole = { .compares = coarse, .n_compares = sizeof(coarse) / sizeof(*coarse) };
+    if (!more || all->n_compares + more->n_compares > KV_OPS_MAX) {
+        more = &whole;
+        all->n_compares = 0;
+        c->fence->puts = true;
+    }
+    struct kv_compare *joined =
+        ARENA_ARRAY(c->arena, struct kv_compare, all->n_compares + more->n_compares + 1);
+    for (size_t i = 0; i < all->n_compares + more->n_compares; i++)
+        joined[i] = i < all->n_compares ? all->compares[i] : more->compares[i - all->n_compares];
+    all->compares = joined;
+    all->n_compares += more->n_compares;
+}
+
+static enum err check_way(struct raw_check *c, struct raw_write *w)
+{
+    struct config_errors errors = { 0 };
+    struct kv_txn txn = flatten(w), compares = { 0 };
+    size_t n = txn.n_success;
+    bool small = n <= CHANGES_MAX, puts = false;
+    for (size_t i = 0; i < n; i++)
+        puts |= txn.success[i].type == KV_OP_PUT;
+    enum err e = w->over ? ERR_REFERENCE_LIMIT
+                         : config_validate_txn(c->world, &c->options, c->kv, &txn, c->arena,
+                                               small ? &compares : NULL, &errors);
+    /* An administrator can still empty a large store. */
+    if (e == ERR_REFERENCE_LIMIT && !puts && w->n_choices < RAW_CHOICES_MAX &&
+        (!c->world->permits ||
+         may_override(c->world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))))
+        return ERR_OK;
+    const struct config_error *f = errors.items;
+    c->detail = !errors.n
+                    ? "the write is too large, or has too many branches, to be checked; split it"
+                : f->key.len ? arena_format(c->arena, "%.*s in %.*s%s%.*s: %.*s", SPAN_ARG(f->key),
+                                            SPAN_ARG(f->environment), f->pointer.len ? ", at " : "",
+                                            SPAN_ARG(f->pointer), SPAN_ARG(f->message))
+                             : arena_text(c->arena, f->message);
+    c->fence->puts |= txn.n_success > n;
+    if (e == ERR_OK && n)
+        widen_fence(c, small ? &compares : NULL);
+    return e;
+}
+
+enum err config_validate_raw_write(const struct config_callbacks *callbacks, const struct kv *kv,
+                                   bool overrides, const struct request **r,
+                                   struct request_fence *fence, struct arena *arena,
+                                   const char **detail)
+{
+    struct raw_check c = { callbacks, kv,    { .raw = true, .overrides = overrides },
+                           fence,     arena, NULL };
+    struct request *typed = ARENA_NEW(arena, struct request);
+    *typed = **r;
+    enum err e = check_all_puts(&c, typed);
+    for (unsigned choices = 0, most = 0; e == ERR_OK && choices < 1U << most; choices++) {
+        struct raw_write w = { .kv = kv, .arena = arena, .one_way = true, .choices = choices };
+        w.changes = ARENA_NEW(arena, struct change_set);
+        add_request(&w, typed);
+        most = w.n_choices > most ? w.n_choices : most;
+        e = check_way(&c, &w);
+    }
+    *r = typed;
+    *detail = c.detail;
+    return e;
 }
 
 /* ---- leases ---- */
