@@ -209,28 +209,25 @@ static int by_application(const void *a, const void *b)
 
 /* Sends the notifications, each with a stagger value that keeps clients from reacting all at once.
  * An application's instances are spread evenly over PUSH_STAGGER_RANGE. The starting offset varies
- * by application and member, so that single-instance applications are spread out too. */
+ * by member, because each member knows only its own subscribers. */
 static void send_staggered(struct secret_rotation *r)
 {
     struct node *n = r->node;
     struct notification *all = r->notifications.items;
-    size_t count = r->notifications.n, applications = 0, member = 0;
+    size_t count = r->notifications.n, member = 0;
     size_t members = replica_members(n)->n ? replica_members(n)->n : 1;
     if (!count)
         return;
     qsort(all, count, sizeof(*all), by_application);
-    for (size_t i = 0; i < count; i++)
-        applications += !i || all[i].application != all[i - 1].application;
     for (size_t i = 0; i < replica_members(n)->n; i++)
         member += replica_members(n)->members[i].id < n->header.member_id;
-    uint64_t offsets = applications * members, offset = member % members;
-    for (size_t first = 0, end = 0; first < count; first = end, offset += members) {
+    for (size_t first = 0, end = 0; first < count; first = end) {
         while (end < count && all[end].application == all[first].application)
             end++;
         for (size_t i = first; i < end; i++)
             send_notification(n, &all[i],
-                              (int)(((i - first) * offsets + offset) * PUSH_STAGGER_RANGE /
-                                    ((end - first) * offsets)));
+                              (int)(((i - first) * members + member % members) *
+                                    PUSH_STAGGER_RANGE / ((end - first) * members)));
     }
 }
 
