@@ -110,8 +110,7 @@ class SubscriberTest(Streams):
             "X-Confman-Client": "%s; instance=%d" % (name, i)}) for i, name in enumerate("abab")]
         self.rotate("hunter2")
         staggers = [self.next(x, "secrets")["stagger"] for x in streams]
-        self.assertEqual(sorted([sorted(staggers[::2]), sorted(staggers[1::2])]),
-                         [[0, 500], [250, 750]])
+        self.assertEqual([sorted(staggers[::2]), sorted(staggers[1::2])], [[0, 500], [0, 500]])
 
     def test_watch(self):
         path = "/v1/watch?secrets=true&prefix=%s/" % self.id_
@@ -217,27 +216,20 @@ class RunTest(SecretsCase):
         self.call("POST", "/v1/rollouts/%d:abort" % rollout, {})
         self.call("DELETE", path)
 
-    def test_default_is_behind(self):
+    def test_a_program_that_ignores_changes_is_behind(self):
         self.rotate("first")
         self.rotate("first", "named")
         self.config("password", self.reference())
-        self.start("--client", "a", name="a")
-        self.start("--client", "b", "--map", self.id_ + "/password=", "--secret",
-                   "named#password=PASSWORD", name="b")
+        self.start("--client", "a", "--on-change", "none", name="a")
+        self.start("--client", "b", "--on-change", "none", "--map", self.id_ + "/password=",
+                   "--secret", "named#password=PASSWORD", name="b")
         self.await_states(("running", False), ("running", False))
-        self.await_line("start a - first")
-        self.await_line("start b - first")
         self.rotate("second", "named")
         self.await_states(("running", False), ("behind", True))
         self.rotate("second")
         self.await_states(("behind", True), ("behind", True))
-        self.config("host", "db")
-        self.await_line("start a db second")
-        self.await_line("start b db second")
-        self.await_states(("running", False), ("running", False))
-        self.assertEqual(len(read_lines(self.log)), 6)
 
-    def test_a_secret_that_is_deleted_and_written_again_restarts_nothing(self):
+    def test_a_secret_that_is_deleted_and_written_again_is_followed(self):
         self.rotate("first")
         shared = "/v1/config/shared-" + self.id_
         self.call("PUT", shared, {"value": "@one"})
@@ -248,9 +240,7 @@ class RunTest(SecretsCase):
         self.call("DELETE", "/v1/secrets/%s?force=true" % self.id_)
         self.assertIn("cannot be resolved", process.stderr.readline())
         self.rotate("second")
-        self.assertEqual(self.states(), [("behind", True)])
-        self.call("PUT", shared, {"value": "@two"})
-        self.await_line("start app - second@two")
+        self.await_line("start app - second@one")
         self.assertEqual(len(read_lines(self.log)), 3)
 
     def test_a_config_change_does_not_wait(self):
@@ -280,7 +270,7 @@ class RunTest(SecretsCase):
         self.config("host", "db")
         wait_until(lambda: read_lines(self.log).count("hup") == 2, 60, "the second signal")
         self.await_states(("needs_restart", True))
-        self.assertIn("a signal cannot deliver it", process.stderr.readline())
+        self.assertIn("a reload cannot deliver it", process.stderr.readline())
 
     def test_a_version_with_the_same_value_restarts_nothing(self):
         self.rotate("first")

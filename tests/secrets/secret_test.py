@@ -38,7 +38,7 @@ class SecretTest(unittest.TestCase):
         lines[0] = "rate=2.50"
         self.assertEqual(self.cli.expect(0, "secret", "get", "digits").output.splitlines(), lines)
         told = self.cli.expect(0, "run", "--secret", "digits#rate=RATE", "--secret",
-                               "digits#long=LONG", "--endpoint", self.node.endpoint, "--", "sh",
+                               "digits#long=LONG", "--prefix", "digits/", "--", "sh",
                                "-c", 'echo "$RATE $LONG"').output
         self.assertIn("2.50 123456789012345678901234567890", told)
         self.rest.expect(201, "PUT", "config/digits", {"value": "${secret:secret/digits#rate}"})
