@@ -141,7 +141,12 @@ const char *vault_kv_parse_request(enum vault_op op, enum vault_method method, j
     if (op != VAULT_DATA)
         return parse_versions(json_object_get(in, "versions"), a);
     const char *why = parse_data(json_object_get(in, "data"), arena, a);
-    return why ? why : parse_options(json_object_get(in, "options"), arena, a);
+    why = why ? why : parse_options(json_object_get(in, "options"), arena, a);
+    /* Vault ignores a write's version. Whoever sends one means it as a condition. */
+    if (!a->has_check)
+        a->check = a->version;
+    a->has_check |= a->version != 0;
+    return why;
 }
 
 /* ---- responses ---- */

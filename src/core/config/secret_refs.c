@@ -182,7 +182,6 @@ struct written_config {
     struct span environment, name;
     bool deletes;
     struct project project; /* has no name for a config outside projects */
-    bool confined;          /* A reference that reaches too far is refused. */
     struct span reader;     /* the environment that is being checked */
 };
 
@@ -241,7 +240,7 @@ static bool check_reach(const struct written_config *k, const struct secret_use 
     if (span_equal(folder, k->reader))
         return false;
     if (project_has(k->project.environments, folder))
-        return report(k, u, k->confined, ERR_REFERENCE_INVALID,
+        return report(k, u, true, ERR_REFERENCE_INVALID,
                       arena_format(k->c->scratch,
                                    "would give environment %.*s a secret of %.*s; write "
                                    "${secret:%.*s/@env/PATH#FIELD}, which follows the environment",
@@ -249,7 +248,7 @@ static bool check_reach(const struct written_config *k, const struct secret_use 
     /* The author of an approved draft has passed this check, and its publisher need not. */
     if (k->deletes || k->c->consent->approvals || may_reveal(k, u))
         return false;
-    return report(k, u, k->confined, ERR_PERMISSION_DENIED,
+    return report(k, u, true, ERR_PERMISSION_DENIED,
                   arena_format(k->c->scratch,
                                "leads outside the folders of project %.*s, so it needs the verb "
                                "reveal on that secret; the project's own secrets are "
@@ -343,12 +342,13 @@ static bool check_reader(struct written_config *k, struct span reader)
     c->secret_bytes = w.bytes;
     k->reader = reader;
     if (is_exhausted(&w))
-        return k->confined && report(k, &(struct secret_use){ .text = w.text }, true,
-                                     ERR_REFERENCE_LIMIT, "leads to too many values to check");
+        return k->project.name.len &&
+               report(k, &(struct secret_use){ .text = w.text }, true, ERR_REFERENCE_LIMIT,
+                      "leads to too many values to check");
     for (const struct secret_use *u = w.uses; u; u = u->next) {
         bool is_new = !has_use(before, u);
         if ((is_new && k->project.name.len && check_reach(k, u)) ||
-            check_exists(k, u, is_new && k->project.strict))
+            check_exists(k, u, is_new && k->project.name.len))
             return true;
     }
     return false;
@@ -362,12 +362,11 @@ void config_check_secret_refs(struct validator *c, struct span key, bool deletes
         (c->consent->rollout && c->consent->accepted))
         return;
     config_split_key(key, &k.environment, &k.name);
-    if (project_of(c->kv, k.name, c->scratch, &k.project))
-        k.confined = k.project.strict || caller_is_member(c->callbacks, k.project.name);
-    else if (deletes)
-        return;
-    else
-        k.project = (struct project){ .strict = false };
+    if (!project_of(c->kv, k.name, c->scratch, &k.project)) {
+        if (deletes)
+            return;
+        k.project = (struct project){ .name = SPAN_NONE };
+    }
     bool refused = check_reader(&k, k.environment);
     for (size_t i = 0; i < k.project.environments.n && !refused; i++)
         if (!span_equal(k.project.environments.items[i], k.environment))
@@ -386,7 +385,7 @@ void secret_refs_find_missing(const struct config_callbacks *world, const struct
     struct walk w = { .world = world, .kv = kv, .arena = arena };
     config_split_key(x->key, &w.environment, &k.name);
     config_for_each_reference(x->value, x->type, arena, visit_reference, &w);
-    bool writer = strict_project_of(kv, k.name, arena, &k.project) &&
+    bool writer = project_of(kv, k.name, arena, &k.project) &&
                   caller_is_member(world, k.project.name) &&
                   config_project_role(world, SPAN_NONE, k.project.name) != PROJECT_VIEWER;
     for (const struct secret_use *u = w.uses; u; u = u->next) {
@@ -396,6 +395,48 @@ void secret_refs_find_missing(const struct config_callbacks *world, const struct
         if (e == ERR_SECRET_NOT_FOUND || e == ERR_REFERENCE_UNKNOWN)
             each(context, u->text);
     }
+}
+
+/* ---- ranges of secrets ---- */
+
+struct range_search {
+    const struct config_callbacks *world;
+    const struct kv *kv;
+    struct span end, found;
+    struct arena *arena;
+};
+
+static bool visit_secret(void *context, struct span key, const struct kv_version *v)
+{
+    struct range_search *s = context;
+    struct arena scratch;
+    if (!span_starts(key, SPAN(SECRET_ROOT)) || (s->end.len && span_compare(key, s->end) >= 0))
+        return false;
+    struct secret_loss loss = { .path = span_from(key, strlen(SECRET_ROOT)) };
+    loss.name_space = span_cut(&loss.path, '/');
+    arena_open_small(&scratch, s->arena->alloc);
+    if (v && secret_find_referrers(s->world, s->kv, &loss, &scratch).n)
+        s->found = arena_copy(s->arena, key);
+    arena_close(&scratch);
+    return !s->found.len;
+}
+
+struct span secret_find_referenced(const struct config_callbacks *world, const struct kv *kv,
+                                   struct span key, struct span range_end, struct arena *arena)
+{
+    struct range_search s = { world, kv, range_end, SPAN_NONE, arena };
+    if (!range_end.len && !span_starts(key, SPAN(SECRET_ROOT)))
+        return SPAN_NONE;
+    if (!range_end.len)
+        s.end = ARENA_JOIN(arena, key, SPAN("\0"));
+    else if (span_equal(range_end, SPAN("\0")))
+        s.end = SPAN_NONE;
+    else if (span_compare(range_end, SPAN(SECRET_ROOT)) <= 0)
+        return SPAN_NONE;
+    if (span_compare(key, keys_prefix_end(KEYS_SECRET)) < 0)
+        kv_scan(kv, span_compare(key, SPAN(SECRET_ROOT)) < 0 ? SPAN(SECRET_ROOT) : key, 0,
+                visit_secret, &s);
+    return s.found;
 }
 
 /* ---- raw writes ---- */
@@ -448,4 +489,35 @@ enum err secret_refs_authorize_raw(const struct config_callbacks *world, const s
     bool leaves = (r->type == REQUEST_PUT && raw_put_leaves(world, &r->put, alloc)) ||
                   (r->type == REQUEST_TXN && raw_txn_leaves(world, &r->txn, alloc));
     return leaves ? ERR_PERMISSION_DENIED : ERR_OK;
+}
+
+static bool raw_op_breaks(const struct config_callbacks *world, const struct kv *kv,
+                          const struct kv_op *op, struct arena *arena)
+{
+    if (op->type == KV_OP_PUT)
+        return secret_find_referenced(world, kv, op->put.key, SPAN_NONE, arena).len &&
+               !span_equal(op->put.value, kv_value(kv_get(kv, op->put.key, 0)));
+    /* A range that reaches from the configs to the secrets deletes the references too. */
+    if (op->type == KV_OP_DELETE)
+        return span_compare(op->del.key, keys_prefix(KEYS_CONFIG)) > 0 &&
+               secret_find_referenced(world, kv, op->del.key, op->del.range_end, arena).len;
+    const struct kv_txn *t = op->type == KV_OP_TXN ? op->txn : NULL;
+    for (size_t i = 0; t && i < t->n_success + t->n_failure; i++)
+        if (raw_op_breaks(world, kv,
+                          i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success], arena))
+            return true;
+    return false;
+}
+
+enum err secret_refs_check_raw(const struct config_callbacks *world, const struct kv *kv,
+                               const struct request *r, struct arena *arena)
+{
+    struct kv_op op = { .type = KV_OP_NONE };
+    if (r->type == REQUEST_PUT)
+        op = (struct kv_op){ .type = KV_OP_PUT, .put = r->put };
+    else if (r->type == REQUEST_DELETE)
+        op = (struct kv_op){ .type = KV_OP_DELETE, .del = r->del };
+    else if (r->type == REQUEST_TXN)
+        op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
+    return raw_op_breaks(world, kv, &op, arena) ? ERR_REFERRED : ERR_OK;
 }

@@ -25,6 +25,10 @@ struct secret_loss {
 struct config_errors secret_find_referrers(const struct config_callbacks *world,
                                            const struct kv *kv, const struct secret_loss *loss,
                                            struct arena *arena);
+/* Returns the store key of the first secret in the range that a config or a running rollout refers
+ * to, or an empty span. */
+struct span secret_find_referenced(const struct config_callbacks *world, const struct kv *kv,
+                                   struct span key, struct span range_end, struct arena *arena);
 /* False if no stored config refers to the secret, in any environment. */
 bool secret_may_have_referrers(const struct links *links, struct span name_space, struct span path,
                                struct arena *arena);
@@ -43,3 +47,6 @@ void secret_refs_find_missing(const struct config_callbacks *world, const struct
  * cannot leave the project and the environment. Returns ERR_PERMISSION_DENIED for any other. */
 enum err secret_refs_authorize_raw(const struct config_callbacks *world, const struct request *r,
                                    struct alloc *alloc) MUST_CHECK;
+/* Returns ERR_REFERRED if a raw write would replace or delete a secret that a config refers to. */
+enum err secret_refs_check_raw(const struct config_callbacks *world, const struct kv *kv,
+                               const struct request *r, struct arena *arena) MUST_CHECK;

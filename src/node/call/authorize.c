@@ -1,5 +1,7 @@
-/* Translates resources into the permission checks of the state machine (core/machine/permit.c). */
+/* Translates resources into the permission checks of the state machine (core/machine/permit.c), and
+ * adds the "deny" rules of Vault's policies, which the state machine does not know. */
 #include "base/check.h"
+#include "core/secret/secret.h"
 #include "node/call/call_int.h"
 
 struct call_resource call_acl_resource_for_key(enum call_verb verb, struct span key)
@@ -43,6 +45,73 @@ static bool includes_reserved_key(struct call_resource item)
             (unbounded || span_compare(item.range_end, KEYS_RESERVED) > 0));
 }
 
+/* ---- the "deny" rules of Vault's policies ---- */
+
+bool call_policy_denies(const struct node *n, struct span user, const struct secret_access *access)
+{
+    /* The hook changes only its own cache. */
+    return auth_enabled(n->machine.auth) &&
+           n->subsystems.hooks->vault_denies((struct node *)(uintptr_t)n, user, access);
+}
+
+bool call_policy_hides(const struct node *n, struct span user, struct span key)
+{
+    if (!span_starts(key, SPAN(SECRET_ROOT)))
+        return false;
+    const uint8_t *slash = memrchr(key.data, '/', key.len);
+    struct span folder = span_of(key.data, (size_t)(slash - key.data) + 1);
+    return call_policy_denies(n, user, &(struct secret_access){ SECRET_VERSIONS, .key = key }) ||
+           call_policy_denies(n, user, &(struct secret_access){ SECRET_LIST, .key = folder });
+}
+
+static bool denies_keys(const struct node *n, const struct request *r, struct span key,
+                        struct span range_end)
+{
+    bool may_be_secret =
+        range_end.len
+            ? includes_reserved_key((struct call_resource){ 0, key, range_end })
+            : span_starts(key, SPAN(SECRET_ROOT)) || span_starts(key, SPAN(SECRET_SETTINGS));
+    return may_be_secret &&
+           call_policy_denies(
+               n, r->author,
+               &(struct secret_access){ SECRET_GET, key, r->plain || range_end.len, range_end });
+}
+
+/* The recursion is safe because the decoder limits the nesting depth. */
+static bool denies_txn(const struct node *n, const struct request *r, const struct kv_txn *t)
+{
+    bool denied = false;
+    for (size_t i = 0; i < t->n_compares && !denied; i++)
+        denied = denies_keys(n, r, t->compares[i].key, t->compares[i].range_end);
+    for (size_t i = 0; i < t->n_success + t->n_failure && !denied; i++) {
+        const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
+        denied = op->type == KV_OP_RANGE    ? denies_keys(n, r, op->range.key, op->range.range_end)
+                 : op->type == KV_OP_PUT    ? denies_keys(n, r, op->put.key, SPAN_NONE)
+                 : op->type == KV_OP_DELETE ? denies_keys(n, r, op->del.key, op->del.range_end)
+                                            : op->type == KV_OP_TXN && denies_txn(n, r, op->txn);
+    }
+    return denied;
+}
+
+bool call_policy_denies_request(const struct node *n, const struct request *r)
+{
+    if (!auth_enabled(n->machine.auth) || r->auth_revision == REQUEST_BY_NODE)
+        return false;
+    return r->type == REQUEST_RANGE       ? denies_keys(n, r, r->range.key, r->range.range_end)
+           : r->type == REQUEST_PUT       ? denies_keys(n, r, r->put.key, SPAN_NONE)
+           : r->type == REQUEST_DELETE    ? denies_keys(n, r, r->del.key, r->del.range_end)
+           : r->type == REQUEST_WATCH_ADD ? denies_keys(n, r, r->watch.key, r->watch.range_end)
+                                          : r->type == REQUEST_TXN && denies_txn(n, r, &r->txn);
+}
+
+/* ---- decisions ---- */
+
+static enum err permits(const struct node *n, const struct request *r)
+{
+    enum err e = machine_permits(&n->machine, r);
+    return e == ERR_OK && call_policy_denies_request(n, r) ? ERR_PERMISSION_DENIED : e;
+}
+
 enum err call_authorize_list_item(const struct call_request *request, struct call_resource item)
 {
     const struct machine *m = &request->call->node->machine;
@@ -55,24 +124,26 @@ enum err call_authorize_list_item(const struct call_request *request, struct cal
     struct request r = call_resource_to_request(item);
     r.author = request->user;
     r.auth_revision = request->auth_revision;
-    enum err e = machine_permits(m, &r);
+    enum err e = permits(request->call->node, &r);
     return e == ERR_USER_NOT_FOUND ? ERR_PERMISSION_DENIED : e;
 }
 
 bool call_may_access_list_item(const struct call_request *request, struct call_resource item)
 {
-    return call_authorize_list_item(request, item) == ERR_OK;
+    return call_authorize_list_item(request, item) == ERR_OK &&
+           !(item.verb == CALL_READ && !item.range_end.len &&
+             call_policy_hides(request->call->node, request->user, item.key));
 }
 
 enum err call_authorize_kv_request(struct call *call, struct request *r)
 {
     enum err e = login_set_request_author(call, r);
-    return e == ERR_OK ? machine_permits(&call->node->machine, r) : e;
+    return e == ERR_OK ? permits(call->node, r) : e;
 }
 
 enum err call_reauthorize_kv_request(const struct call *call, const struct request *r)
 {
-    return machine_permits(&call->node->machine, r);
+    return permits(call->node, r);
 }
 
 enum err call_authorize(struct call *call, struct call_resource resource)
@@ -92,7 +163,9 @@ enum err authorize_user_against_state_machine(const struct machine *m, struct sp
 
 enum err authorize_user_for_kv_request(const struct node *n, struct span user, struct request *r)
 {
-    return authorize_user_against_state_machine(&n->machine, user, r);
+    r->author = user;
+    r->auth_revision = auth_revision(n->machine.auth);
+    return permits(n, r);
 }
 
 enum err authorize_user_for_resource(const struct node *n, struct span user,

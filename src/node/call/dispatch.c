@@ -243,7 +243,7 @@ enum err call_authorize_op(struct call *call, const struct request *r)
     if (e == ERR_OK && call->rest)
         e = rest_validate_author(call->rest, r->author);
     if (e == ERR_OK && !(later && r->auth_revision))
-        e = machine_permits(&n->machine, r);
+        e = call_reauthorize_kv_request(call, r);
     if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE)
         e = check_auth_is_optional(n);
     return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;

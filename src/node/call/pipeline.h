@@ -8,8 +8,9 @@
  *   route         A request whose maximum staleness is exceeded becomes strict. REST and gRPC
  *                 requests for another region were forwarded before (regional.h).
  *   read barrier  The request waits for a read index, as its consistency demands.
- *   authorize     Every resource is checked against the permissions of this moment. A CALL_LOCAL
- *                 write that is denied waits for a read index, and is then checked again.
+ *   authorize     Every resource is checked against the permissions and Vault policies of this
+ *                 moment. A CALL_LOCAL write that is denied waits for a read index, and is then
+ *                 checked again.
  *   admit         The CORRUPT alarm, rate limits and overload. A call is counted once, however
  *                 often it runs.
  *   validate      ops->run reads the state, and answers or plans a write.
@@ -349,9 +350,17 @@ enum err authorize_user_for_resource(const struct node *n, struct span user,
                                      struct call_resource resource) MUST_CHECK;
 enum err authorize_user_for_kv_request(const struct node *n, struct span user,
                                        struct request *r) MUST_CHECK;
-/* Like authorize_user_for_kv_request, but against the users and roles of any state machine. */
+/* Like authorize_user_for_kv_request, but against the users and roles of any state machine, and
+ * without Vault's policies. */
 enum err authorize_user_against_state_machine(const struct machine *m, struct span user,
                                               struct request *r) MUST_CHECK;
+/* The functions above include the "deny" rules of the user's Vault policies, as they apply to a
+ * secret's data. The first of these three is for another use of a secret, the second for its name
+ * in a list, and the third for a request whose other permissions the state machine checks. */
+struct secret_access;
+bool call_policy_denies(const struct node *n, struct span user, const struct secret_access *access);
+bool call_policy_hides(const struct node *n, struct span user, struct span key);
+bool call_policy_denies_request(const struct node *n, const struct request *r);
 /* Converts `resource` to a store request that needs the same permission, so that the state
  * machine's permission check can be applied to it. */
 struct request call_resource_to_request(struct call_resource resource);

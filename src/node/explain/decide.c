@@ -1,8 +1,20 @@
 /* Decides a question about access for can-i and who-can. The native API is asked first. If it
  * refuses, the other APIs that reach the same data are asked. */
+#include "core/secret/secret.h"
 #include "node/consul/consul.h"
 #include "node/explain/explain_int.h"
 #include "node/vault/explain.h"
+
+/* Turns a "yes" into a "no" if a Vault policy denies what the roles allow. */
+static void apply_deny_rules(struct can_i_evaluation *x)
+{
+    const struct can_i_query *q = x->query;
+    struct secret_access access = { SECRET_GET, q->resource, .raw = q->kind == CAN_I_KEY };
+    if (q->kind == CAN_I_SECRET)
+        access.key = x->action.requests[0].range.key;
+    if (q->kind == CAN_I_SECRET || q->kind == CAN_I_KEY)
+        vault_explain_deny(x->node, x->machine->auth, q->user, &access, x->arena, &x->result);
+}
 
 static enum err explain_native(struct can_i_evaluation *x, const char **detail)
 {
@@ -16,6 +28,8 @@ static enum err explain_native(struct can_i_evaluation *x, const char **detail)
         x->result = (struct can_i_result){ .allowed = true,
                                            .decided_by = "authentication",
                                            .reason = "authentication is disabled" };
+    if (x->result.allowed && auth_enabled(x->node->machine.auth))
+        apply_deny_rules(x);
     if (x->result.allowed)
         can_i_evaluate_guards_for_action(x);
     if (x->result.allowed && q->kind == CAN_I_CONFIG && span_is(q->verb, "admin"))

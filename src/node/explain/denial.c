@@ -6,6 +6,7 @@
 #include "node/explain/explain.h"
 #include "node/explain/explain_int.h"
 #include "node/registry/registry.h"
+#include "node/vault/explain.h"
 
 struct denial {
     struct node *node;
@@ -210,10 +211,19 @@ static bool is_inherited(const struct denial *d, const struct target *t)
     return false;
 }
 
+static const char *explain_policy(const struct denial *d, struct secret_access access)
+{
+    struct can_i_result r;
+    return vault_explain_deny(d->node, d->machine->auth, d->user, &access, d->arena, &r)
+               ? arena_format(d->arena, "%s: %s", err_native_text(ERR_PERMISSION_DENIED), r.reason)
+               : NULL;
+}
+
 static const char *explain_need(const struct denial *d, struct call_resource need)
 {
     if (allows(d->machine, d->user, need))
-        return NULL;
+        return explain_policy(d, (struct secret_access){ SECRET_GET, need.key,
+                                                         need.range_end.len > 0, need.range_end });
     struct target t = target_of(need, d->arena);
     bool inherited = need.verb == CALL_READ && is_inherited(d, &t);
     /* Naming the ancestor would tell a user without any access that the key exists there. */
@@ -328,6 +338,14 @@ static bool writes_secret(const struct secret_ask *a)
     return (a->verb >= SECRET_PUT && a->verb <= SECRET_PATCH) || a->verb == SECRET_SETTINGS_PUT;
 }
 
+static const char *explain_secret(const struct denial *d, const struct rest_call *rest)
+{
+    const char *text = writes_secret(rest->secret)
+                           ? explain_write(d, CALL_PUT, rest->request.range.key)
+                           : explain_request(d, &rest->request);
+    return text ? text : explain_policy(d, rest_secret_access(rest, d->arena));
+}
+
 /* True if the keys of the store request can come from a stored object, such as a draft, that the
  * caller is not allowed to see. */
 static bool has_stored_keys(const struct rest_call *rest)
@@ -351,8 +369,8 @@ const char *explain_rest_denial(struct call *call)
                         rest->levels ? rest->chain[0] : rest->environment };
     if (rest->service)
         return explain_service(&d, rest->service);
-    if (rest->secret && writes_secret(rest->secret) && rest->request.type == REQUEST_RANGE)
-        return explain_write(&d, CALL_PUT, rest->request.range.key);
+    if (rest->secret && rest->request.type == REQUEST_RANGE)
+        return explain_secret(&d, rest);
     const char *text = rest->route == ROUTE_TXN ? explain_changes(&d, rest->change) : NULL;
     text = text ? text : explain_request(&d, &rest->request);
     for (size_t i = 0; i < rest->n_also && !text; i++)

@@ -63,16 +63,25 @@ static void respond_rest(struct call *call, struct secret_answer *a)
 
 static void respond(const struct secret_work *w, struct secret_answer *a)
 {
+    a->settings = &w->settings;
     a->ask = w->call->rest->secret;
     a->now_ms = loop_wall_ms(w->call->node->loop);
     (w->responder ? w->responder->result : respond_rest)(w->call, a);
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
 }
 
+static bool may_seal(struct call *call)
+{
+    return call_authorize(call, call_acl_resource_for_key(CALL_PUT, SPAN(SECRET_SEAL))) == ERR_OK;
+}
+
 static void respond_status(const struct secret_work *w)
 {
     struct secret_answer a;
     seal_get_status(w->call->node, &a);
+    /* A key service's error can quote the output of a program. */
+    if (a.sealed && !w->responder && !may_seal(w->call))
+        a.waits_for = seal_describe_wait(w->call->node, false);
     respond(w, &a);
 }
 
@@ -415,13 +424,14 @@ static bool removes_newest(const struct secret *s, const struct secret_ask *a)
     return newest;
 }
 
-/* In Vault's API, delete_version_after starts again for the versions that a request undeletes. */
+/* As in Vault, the lifetime starts again for the versions that a request undeletes. */
 static void restart_deletion_timers(struct secret_work *w, const struct secret_ask *a)
 {
     struct secret *s = &w->secret;
     for (size_t i = 0; i < a->n_numbers; i++) {
         struct secret_version *v = secret_find(s, a->numbers[i]);
-        if (v && !v->destroyed)
+        if (v && !v->destroyed &&
+            !(v->number == s->current && secrets_is_rotated(w->call->node, a)))
             v->deleted_ms = secret_deleted_then(s, &w->settings, s->updated_ms);
     }
 }
@@ -437,7 +447,8 @@ static void change_secret(struct call *call, struct secret_work *w)
     }
     if (!w->mod_revision && (a->verb != SECRET_CONFIGURE || a->must_exist)) {
         fail_request(w, ERR_SECRET_NOT_FOUND);
-    } else if (removes_newest(&w->secret, a) && !secrets_check_deletion(call)) {
+    } else if ((!w->responder && !secrets_check_effect(call, &w->secret, &w->settings, a)) ||
+               (removes_newest(&w->secret, a) && !secrets_check_deletion(call))) {
         return;
     } else if (a->verb == SECRET_REMOVE) {
         w->step = STEP_WRITE;
@@ -446,7 +457,7 @@ static void change_secret(struct call *call, struct secret_work *w)
         seal_commit_txn(call, &t, false);
     } else {
         secret_change(&w->secret, a, loop_wall_ms(call->node->loop));
-        if (a->verb == SECRET_UNDELETE && w->responder)
+        if (a->verb == SECRET_UNDELETE)
             restart_deletion_timers(w, a);
         write_record(call, w);
     }
@@ -454,9 +465,16 @@ static void change_secret(struct call *call, struct secret_work *w)
 
 /* ---- namespaces ---- */
 
+static int64_t settings_version(struct call *call)
+{
+    const struct kv_version *v = secrets_store_get(
+        call->node, secret_settings_key(call->rest->secret->name_space, &call->node->turn));
+    return v ? kv_version(v) : 0;
+}
+
 static void respond_settings(const struct secret_work *w)
 {
-    struct secret_answer a = { .settings = &w->settings };
+    struct secret_answer a = { .settings_version = settings_version(w->call) };
     respond(w, &a);
 }
 
@@ -468,7 +486,15 @@ static void put_settings(struct call *call, struct secret_work *w)
     struct secret_settings *s = &w->settings;
     struct txn t = { .arena = &n->turn };
     struct buf b;
-    if (a->versions_max >= 0)
+    if (a->has_check && a->check != settings_version(call)) {
+        secrets_refuse(call, ERR_PRECONDITION,
+                       "the namespace's settings have changed since you read them; read them "
+                       "again, then repeat the write");
+        return;
+    }
+    /* A client that sends back the default that it has read does not mean to set it. */
+    if (a->versions_max >= 0 &&
+        !(a->has_check && !s->versions_max && a->versions_max == SECRET_VERSIONS_DEFAULT))
         s->versions_max = a->versions_max;
     if (a->delete_after_ms >= 0)
         s->delete_after_ms = a->delete_after_ms;
@@ -489,14 +515,23 @@ static void put_settings(struct call *call, struct secret_work *w)
 static void unseal(struct call *call, const struct secret_work *w)
 {
     struct secret_ask *a = call->rest->secret;
-    enum err e = seal_unseal(call->node, a);
+    bool by_root = w->responder ? a->by_root : may_seal(call);
+    enum err e = seal_unseal(call->node, a, by_root);
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
+    cipher_wipe((void *)(uintptr_t)a->proof.data, a->proof.len);
     /* A client without a login sends no share at first, to learn whether one is needed. */
     if (e != ERR_SHARE || a->data.len) {
-        call->node->metrics.unseal_refused += e == ERR_SHARE;
+        call->node->metrics.unseal_refused += e == ERR_SHARE || e == ERR_PERMISSION_DENIED;
         audit_log_seal_action(call, true, e);
     }
-    if (e == ERR_OK)
+    if (e == ERR_PERMISSION_DENIED)
+        secrets_refuse(
+            call, e,
+            a->data.len || a->proof.len
+                ? "this is not the key of the seal; give the current key, or log in as root"
+                : "an operator has sealed this member; log in as root, or prove that you "
+                  "have the key with confman seal unseal --seal-key FILE");
+    else if (e == ERR_OK)
         respond_status(w);
     else
         fail_request(w, e);
@@ -512,8 +547,7 @@ static void seal_node(struct call *call, const struct secret_work *w)
         fail_request(w, e);
         return;
     }
-    seal_wipe_keys(n);
-    seal_of(n)->by_hand = true;
+    seal_by_hand(n);
     struct span id = call_request_id(call);
     slog(SLOG_WARN, "this node was told to seal its secrets", "user=%s request_id=\"%.*s\"",
          slog_quote(arena_text(&n->turn, r.author)), SPAN_ARG(id));
@@ -561,6 +595,8 @@ static void rotate(struct call *call, struct secret_work *w)
 {
     struct key_ring ring = ring_of_namespace(call->node, call->rest->secret->name_space);
     enum err e;
+    if (!secrets_check_namespace(call))
+        return;
     /* With regions, this request is also what switches the seal to a new key file. */
     if (key_archive_is_enabled(call->node) && seal_has_new_key_file(call->node) &&
         !seal_check_regions(call, &w->polls))
@@ -641,14 +677,14 @@ static void on_written(struct call *call, struct secret_work *w)
     struct node *n = call->node;
     struct secret_ask *ask = call->rest->secret;
     struct secret_keys keys;
-    struct secret_answer a = { .secret = &w->secret,
-                               .version = &w->added,
-                               .settings = &w->settings };
+    struct secret_answer a = { .secret = &w->secret, .version = &w->added, .written = true };
     n->metrics.secrets_written++;
     cipher_wipe((void *)(uintptr_t)ask->data.data, ask->data.len);
     if (ask->verb == SECRET_ROTATE &&
         seal_read_ring(n, call->rest->request.range.key, &keys) == ERR_OK && keys.n)
         a.key = keys.items[keys.n - 1].number;
+    if (ask->verb == SECRET_SETTINGS_PUT)
+        a.settings_version = settings_version(call);
     if (ask->verb == SECRET_INIT)
         seal_on_initialized(n, ask, w->made, &a);
     if (ask->verb == SECRET_IMPORT)
@@ -733,18 +769,22 @@ struct rest_secret {
     struct secret_work *work;
 };
 
+static bool is_denied(struct call *call, struct span user)
+{
+    struct secret_access access = rest_secret_access(call->rest, &call->node->turn);
+    return call_policy_denies(call->node, user, &access);
+}
+
 /* What keeps the key from being read is reported before a missing permission to write. */
 static enum err describe(struct call_request *request)
 {
     struct rest_secret *s = (struct rest_secret *)request;
     struct call *call = request->call;
-    if (s->readable)
-        return ERR_OK;
-    enum err e = call_authorize_kv_request(call, &call->rest->request);
-    if (e == ERR_OK)
+    enum err e = s->readable ? ERR_OK : call_authorize_kv_request(call, &call->rest->request);
+    if (e == ERR_OK && !s->readable)
         e = machine_check_read_is_available(&call->node->machine, &call->rest->request);
     s->readable = e == ERR_OK;
-    return e;
+    return e == ERR_OK && is_denied(call, request->user) ? ERR_PERMISSION_DENIED : e;
 }
 
 static void run(struct call_request *request)
@@ -821,6 +861,8 @@ void secrets_on_rest_reply(struct call *call, const struct reply *reply)
         call_answer_rest(call, reply);
     else if (cluster_is_catching_up_after_join(call->node)) /* A status is read without a state. */
         call_end(call, ERR_UNHEALTHY);
+    else if (call->rest->filter && is_denied(call, call->rest->filter->user))
+        call_end(call, ERR_PERMISSION_DENIED);        /* A policy denies listing this folder. */
     else if (call->rest->secret->verb == SECRET_LIST) /* Names are not sealed. */
         respond_list(call, &reply->range);
     else

@@ -29,7 +29,10 @@ struct seal {
     uint8_t shares_seal_id[CIPHER_ID]; /* the seal for which those shares were entered */
     uint8_t lost_shares[SECRET_SHARES_MAX][SECRET_SHARE_BYTES]; /* of a seal that lost a conflict */
     size_t n_lost_shares;
-    bool by_hand;            /* sealed by an operator; stays sealed until an explicit unseal */
+    /* An operator has sealed this member. It stays so until root or a holder of the key unseals it.
+     * `verifier` is the hash of the proof for the key that it had, and `sealed_id` that key's ID. */
+    bool by_hand;
+    uint8_t verifier[CIPHER_HASH], sealed_id[CIPHER_ID];
     bool look;               /* the seal must be rechecked even though no write was applied */
     bool sealed;             /* secrets exist that this node cannot decrypt */
     int64_t looked, seen;    /* revisions of the store and of the seal at the last check */
@@ -98,6 +101,11 @@ enum err ring_rewrap(struct node *n, const struct key_ring *r, const struct secr
 /* Returns why the call cannot create a secret at its path, or NULL. */
 const char *secrets_folder_error(struct call *call);
 /* These return false if they have refused the call's write. */
+bool secrets_check_namespace(struct call *call); /* for a rotation of the namespace's key */
+/* Refuses a change of versions or settings that would not do what it says, or whose condition
+ * fails. Takes from `a` the settings that only repeat what the client has read. */
+bool secrets_check_effect(struct call *call, struct secret *s, const struct secret_settings *all,
+                          struct secret_ask *a);
 bool secrets_check_deletion(struct call *call);
 bool secrets_check_fields(struct call *call, struct span data); /* for a new version */
 
@@ -159,20 +167,22 @@ enum err seal_import_settings(struct call *call, struct span text, const char **
 /* ---- unseal.c: how this node obtains the seal key ---- */
 
 void seal_wipe_keys(struct node *n);
+void seal_by_hand(struct node *n);
 /* Seals this node if a seal was imported whose key it does not have. */
 void seal_forget_replaced_keys(struct node *n);
 /* Reads the seal configuration from the store. Returns ERR_NOT_FOUND for a file seal or no seal. */
 enum err seal_read_config(struct node *n, struct secret_seal *out) MUST_CHECK;
-/* Appends a human-readable line on what a sealed node is waiting for. Appends nothing if the node
- * is unsealed. */
-void seal_describe_why_sealed(struct node *n, struct buf *out);
+/* Returns what this node needs to open all secrets, or an empty span. Only with `errors` does the
+ * text quote the errors of a key service. */
+struct span seal_describe_wait(struct node *n, bool errors);
 #define SEAL_KEY_ADVICE                                                                            \
     "create a key with (set -C; umask 077; head -c 32 /dev/urandom > seal.key), keep a copy of "   \
     "it, "                                                                                         \
     "and restart the server with --seal-key-file seal.key"
 /* Processes an unseal request. Returns ERR_SHARE if the share is malformed or the shares combine to
- * a wrong key, and ERR_SEAL_NONE if there is no seal yet. */
-enum err seal_unseal(struct node *n, const struct secret_ask *a) MUST_CHECK;
+ * a wrong key, ERR_SEAL_NONE if there is no seal yet, and ERR_PERMISSION_DENIED if an operator has
+ * sealed the node, and the caller is neither root nor has the key. */
+enum err seal_unseal(struct node *n, const struct secret_ask *a, bool by_root) MUST_CHECK;
 /* Takes one share of a Shamir seal, and unseals the node at the threshold. Fails with ERR_SHARE. */
 enum err seal_add_share(struct node *n, const struct secret_seal *config,
                         struct span text) MUST_CHECK;

@@ -51,6 +51,15 @@ void secrets_on_rest_reply(struct call *call, const struct reply *reply);
 const char *secrets_path_error(struct node *n, struct span name_space, struct span path,
                                struct arena *arena);
 
+/* True if a config would lose its secret or field if `data` became the secret's newest version.
+ * Empty data stands for a deletion. */
+bool secrets_data_breaks_reference(struct node *n, struct span name_space, struct span path,
+                                   struct span data);
+/* The same for a whole record under the store key of a secret. False if it cannot be decrypted. */
+bool secrets_record_breaks_reference(struct node *n, struct span key, struct span record);
+/* Returns the store key of a secret below the prefix that a config refers to, or an empty span. */
+struct span secrets_find_referenced(struct node *n, struct span prefix);
+
 /* ---- rotated.c: secrets that hold the login of a database ---- */
 
 /* True if the rotation's password comes from a backup and has not been set again. Clients may have
@@ -223,10 +232,6 @@ void secrets_verify_secret_versions(struct node *n, struct secrets_verify_counts
 void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *counts);
 
 /* ---- secret requests from APIs other than REST ---- */
-
-/* Format of the store key that marks a secret as imported from a Vault server. The arguments are
- * the namespace and the path. Such a secret keeps Vault's retention rules. */
-#define SECRETS_IMPORT_MARK "confman/vault/data/%s/imported/%s"
 
 /* Callbacks for the API-specific parts of a secrets request. */
 struct secrets_responder {

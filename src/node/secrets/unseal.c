@@ -31,6 +31,7 @@ static void add_key(struct node *n, const uint8_t key[CIPHER_KEY])
     memcpy(s->keys[s->n_keys], key, CIPHER_KEY);
     cipher_id(key, s->ids[s->n_keys]);
     s->n_keys++;
+    s->by_hand = false;
     s->look = true;
 }
 
@@ -94,8 +95,22 @@ void seal_wipe_keys(struct node *n)
     cipher_wipe(s->ids, sizeof(s->ids));
     s->n_keys = 0;
     forget_shares(s);
-    s->by_hand = false;
     s->look = true;
+}
+
+void seal_by_hand(struct node *n)
+{
+    struct seal *s = seal_of(n);
+    uint8_t id[CIPHER_ID], proof[CIPHER_HASH];
+    const uint8_t *key = seal_get_key_id(n, id) ? seal_find_key(n, id) : NULL;
+    if (key) {
+        cipher_prove(key, proof);
+        cipher_hash(span_of(proof, sizeof(proof)), s->verifier);
+        memcpy(s->sealed_id, id, CIPHER_ID);
+        cipher_wipe(proof, sizeof(proof));
+    }
+    seal_wipe_keys(n);
+    s->by_hand = true;
 }
 
 void seal_forget_replaced_keys(struct node *n)
@@ -108,6 +123,8 @@ void seal_forget_replaced_keys(struct node *n)
 }
 
 /* ---- automatic unsealing ---- */
+
+static void describe_why_sealed(struct node *n, bool errors, struct buf *out);
 
 static int64_t seal_revision(struct node *n)
 {
@@ -158,7 +175,7 @@ static void on_seal_changed(struct node *n)
         return;
     }
     buf_open(&why, &n->alloc);
-    seal_describe_why_sealed(n, &why);
+    describe_why_sealed(n, true, &why);
     if (why.len)
         slog(SLOG_WARN, "secrets are sealed on this node", "waits_for=%s",
              slog_quote(arena_text(&n->turn, buf_all(&why))));
@@ -205,15 +222,15 @@ static void on_tick(struct node *n)
 
 /* ---- status ---- */
 
-static void describe_file_wait(struct node *n, struct buf *out)
+static void describe_file_wait(struct node *n, const char *error, struct buf *out)
 {
     if (!secrets_store_get(n, SPAN(SECRET_SEAL))) {
         const struct transit *t = seal_of(n)->transit;
         if (n->params.seal_transit_address[0])
             buf_text(out, "whoever leads, who makes a seal with the transit");
         else if (t)
-            buf_format(out, "the leader, which makes a seal with the KMS%s%s",
-                       t->why[0] ? ": " : "", t->why);
+            buf_format(out, "the leader, which makes a seal with the KMS%s%s", error[0] ? ": " : "",
+                       error);
         else if (!n->params.seal_key_file[0])
             buf_text(out, "a seal: start the members with seal-key-file or seal-transit-address, "
                           "or confman seal init");
@@ -225,9 +242,12 @@ static void describe_file_wait(struct node *n, struct buf *out)
     }
 }
 
-void seal_describe_why_sealed(struct node *n, struct buf *out)
+static void describe_why_sealed(struct node *n, bool errors, struct buf *out)
 {
     const struct seal *s = seal_of(n);
+    const char *error = !s->transit || !s->transit->why[0] ? ""
+                        : errors                           ? s->transit->why
+                                                           : "it failed; see the server's log";
     struct secret_seal config;
     enum err e = seal_read_config(n, &config);
     if (seal_is_unsealed(n))
@@ -235,7 +255,7 @@ void seal_describe_why_sealed(struct node *n, struct buf *out)
     if (s->by_hand)
         buf_text(out, "confman seal unseal, because an operator sealed this member");
     else if (e == ERR_NOT_FOUND)
-        describe_file_wait(n, out);
+        describe_file_wait(n, error, out);
     else if (e != ERR_OK)
         buf_format(out, "a seal that can be read: %s", err_text(e));
     else if (config.type == SECRET_SEAL_SHAMIR)
@@ -244,12 +264,12 @@ void seal_describe_why_sealed(struct node *n, struct buf *out)
     else if (config.type == SECRET_SEAL_KMS && !seal_type_is_configured(&n->params, config.type))
         buf_text(out, "the KMS: start this member with " KMS_SETTINGS);
     else if (config.type == SECRET_SEAL_KMS)
-        buf_format(out, "the KMS: %s", s->transit->why[0] ? s->transit->why : "it is being asked");
+        buf_format(out, "the KMS: %s", error[0] ? error : "it is being asked");
     else if (!n->params.seal_transit_address[0])
         buf_text(out, "the transit that seals: start this member with seal-transit-address, "
                       "seal-transit-key and seal-transit-token-file");
-    else if (s->transit->why[0])
-        buf_format(out, "the transit that seals: %s", s->transit->why);
+    else if (error[0])
+        buf_format(out, "the transit that seals: %s", error);
     else
         buf_format(out, "the transit that seals, at %s", n->params.seal_transit_address);
 }
@@ -262,11 +282,11 @@ bool seal_is_unconfigured(struct node *n)
            seal_read_config(n, &config) == ERR_NOT_FOUND;
 }
 
-static struct span wait_description(struct node *n)
+struct span seal_describe_wait(struct node *n, bool errors)
 {
     struct buf b;
     buf_open(&b, &n->alloc);
-    seal_describe_why_sealed(n, &b);
+    describe_why_sealed(n, errors, &b);
     if (key_archive_is_missing_seal_key(n, NULL))
         buf_text(&b, "the key of a seal that lost a conflict, which some secrets need: give its "
                      "shares to confman seal unseal, or its file as --seal-key-file-previous");
@@ -314,7 +334,7 @@ void seal_get_status(struct node *n, struct secret_answer *out)
         if (config.type == SECRET_SEAL_TRANSIT && transit_ciphertext_good(config.sealed))
             out->transit_key = transit_version(config.sealed);
     }
-    out->waits_for = wait_description(n);
+    out->waits_for = seal_describe_wait(n, true);
     if (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK)
         out->root_keys = (int64_t)roots.n;
     rewrap_get_progress(n, out);
@@ -343,23 +363,23 @@ enum err seal_install_key(struct node *n, const uint8_t key[CIPHER_KEY])
     return e == ERR_OK && !seal_install_key_of(n, &config, key) ? ERR_SHARE : e;
 }
 
-/* Decodes a share from hexadecimal or base64. */
-static bool read_share(struct node *n, struct span text, uint8_t out[SECRET_SHARE_BYTES])
+/* Decodes hexadecimal or base64, and returns false unless that gives `len` bytes. */
+static bool decode(struct node *n, struct span text, uint8_t *out, size_t len)
 {
     struct buf b;
+    if (text.len == 2 * len)
+        return hex_decode(text, out);
     buf_open(&b, &n->alloc);
-    bool is_hex = text.len == (size_t)2 * SECRET_SHARE_BYTES;
-    if (is_hex) {
-        buf_room(&b, SECRET_SHARE_BYTES);
-        b.len = SECRET_SHARE_BYTES;
-    }
-    bool good = is_hex ? hex_decode(text, b.data) : base64_decode_standard_or_url(text, &b);
-    good = good && b.len == SECRET_SHARE_BYTES && b.data[SECRET_KEY_BYTES] != 0;
+    bool good = base64_decode_standard_or_url(text, &b) && b.len == len;
     if (good)
-        memcpy(out, b.data, SECRET_SHARE_BYTES);
-    cipher_wipe(b.data, b.len);
-    buf_close(&b);
+        memcpy(out, b.data, len);
+    buf_close_wiped(&b);
     return good;
+}
+
+static bool read_share(struct node *n, struct span text, uint8_t out[SECRET_SHARE_BYTES])
+{
+    return decode(n, text, out, SECRET_SHARE_BYTES) && out[SECRET_KEY_BYTES] != 0;
 }
 
 enum err seal_add_share(struct node *n, const struct secret_seal *config, struct span text)
@@ -412,7 +432,26 @@ static enum err add_lost_share(struct node *n, struct span text)
     return e == ERR_NOT_FOUND ? ERR_OK : e;
 }
 
-enum err seal_unseal(struct node *n, const struct secret_ask *a)
+/* True if the request has the proof for the seal key, or, as from Vault's clients, the key itself.
+ * A key that the cluster has replaced since the node was sealed does not count. */
+static bool proves_key(struct node *n, const struct secret_ask *a)
+{
+    const struct seal *s = seal_of(n);
+    uint8_t key[CIPHER_KEY], proof[CIPHER_HASH], hash[CIPHER_HASH];
+    struct secret_keys roots;
+    bool given = decode(n, a->proof, proof, sizeof(proof));
+    if (!given && (given = decode(n, a->data, key, sizeof(key))))
+        cipher_prove(key, proof);
+    if (given)
+        cipher_hash(span_of(proof, sizeof(proof)), hash);
+    cipher_wipe(key, sizeof(key));
+    cipher_wipe(proof, sizeof(proof));
+    return given && memcmp(hash, s->verifier, sizeof(hash)) == 0 &&
+           seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK &&
+           (!roots.n || memcmp(roots.items[roots.n - 1].by, s->sealed_id, CIPHER_ID) == 0);
+}
+
+enum err seal_unseal(struct node *n, const struct secret_ask *a, bool by_root)
 {
     struct secret_seal config;
     struct secret_answer now;
@@ -421,6 +460,9 @@ enum err seal_unseal(struct node *n, const struct secret_ask *a)
         forget_shares(seal_of(n));
     if (a->data.len && key_archive_is_missing_seal_key(n, NULL))
         return add_lost_share(n, a->data);
+    /* Shares are their own proof. */
+    if (seal_of(n)->by_hand && config.type != SECRET_SEAL_SHAMIR && !by_root && !proves_key(n, a))
+        return ERR_PERMISSION_DENIED;
     seal_get_status(n, &now);
     if (e == ERR_NOT_FOUND && n->params.seal_key_file[0] && now.sealed) {
         seal_wipe_keys(n);

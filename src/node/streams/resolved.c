@@ -600,6 +600,12 @@ static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *se
     return is;
 }
 
+static void outdate_all(struct resolved_views *x)
+{
+    while (!ring_is_alone(&x->current))
+        snapshot_outdate(x, x->current.next->owner);
+}
+
 void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_change *changes,
                                              size_t count)
 {
@@ -608,6 +614,9 @@ void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_cha
     size_t total;
     if (!x->n_subscribers && !x->n_requests)
         return;
+    for (size_t i = 0; i < count && auth_enabled(n->machine.auth); i++)
+        if (secret_key_affects_denies(kv_key(changes[i].now)))
+            outdate_all(x);
     watch_match_changes(x->hub, changes, count, &n->apply, &batches, &total);
     /* Collect the affected snapshots first, because marking a snapshot as outdated frees all its
      * watchers. */
@@ -639,8 +648,7 @@ void resolved_views_on_permissions_changed(struct node *n)
     if (x->permissions == permissions_version(n))
         return;
     x->permissions = permissions_version(n);
-    while (!ring_is_alone(&x->current))
-        snapshot_outdate(x, x->current.next->owner);
+    outdate_all(x);
 }
 
 /* Called when this member has no leader, and so may be missing config changes that a majority

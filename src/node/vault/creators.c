@@ -125,10 +125,8 @@ const struct vault_creator *vault_list_denying_ancestors(struct vault_work *w,
     return list;
 }
 
-static bool has_deny_rule(struct vault_work *w, const struct bearer_token *t)
+static bool has_deny_rule(struct vault_work *w, json_t *names)
 {
-    json_t *names = vault_get_token_policies(w, t);
-    json_array_extend(names, vault_list_removed_roles(w, t));
     for (size_t i = 0; i < json_array_size(names); i++)
         if (policy_has_deny(vault_get_policy(w, vault_get_string_from_array(names, i))) ||
             policy_has_deny(vault_get_deleted_policy(w, vault_get_string_from_array(names, i))))
@@ -141,7 +139,8 @@ bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t)
     struct arena scratch;
     arena_open(&scratch, &n->alloc);
     struct vault_work w = { .node = n, .arena = &scratch, .pool = json_array() };
-    bool found = !vault_token_has_root_access(&w, t) && (has_deny_rule(&w, t) || w.err != ERR_OK);
+    bool found = !vault_token_has_root_access(&w, t) &&
+                 (has_deny_rule(&w, vault_list_removed_roles(&w, t)) || w.err != ERR_OK);
     vault_free_autoreleased_json(&w);
     arena_close(&scratch);
     return found;
@@ -175,15 +174,10 @@ bool vault_token_record_roles(struct node *n, struct bearer_token *t, struct are
 
 bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
 {
-    bool can_store = w->node->machine.level >= MACHINE_LEVEL_TOKEN_BOUNDS;
     size_t count = 0;
     struct buf all, one;
     const struct vault_creator *creators = vault_list_denying_ancestors(w, t);
     for (const struct vault_creator *c = creators; c; c = c->next) {
-        if (c->token.chosen && !can_store && has_deny_rule(w, &c->token))
-            return VAULT_FAIL(w, 503,
-                              "an orphan of a token with a \"deny\" needs cluster version 11: "
-                              "finish the upgrade first");
         if (c->token.chosen && ++count > VAULT_CREATORS_MAX)
             return VAULT_BAD(w,
                              "an orphan can descend from at most %d tokens with different "
@@ -193,7 +187,7 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     buf_open(&all, w->arena->alloc);
     buf_open(&one, w->arena->alloc);
     buf_span(&all, vault_encode_login_ancestor_of_token(w, t));
-    for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
+    for (const struct vault_creator *c = creators; c; c = c->next) {
         /* Store the orphan token's former ancestors, so that their "deny" rules still apply to the
          * orphan. An ancestor without its own policy list need not be stored: its rules come from
          * its user's roles, and the orphan has the same user. */

@@ -1,10 +1,8 @@
 /* The KV secrets engine, versions 1 and 2. It translates requests for node/secrets, which
  * executes them.
  *
- * By Vault's rule, the larger of a secret's and its mount's max_versions applies, and versions
- * beyond it stay until the next write. Unlike in Vault, oldest_version is 0 while version 1 is
- * kept, version 0 in a list of versions is refused, and a PATCH of a deleted secret gets 404 even
- * if it lacks a required "cas". */
+ * Unlike in Vault, oldest_version is 0 while version 1 is kept, version 0 in a list of versions is
+ * refused, and a PATCH of a deleted secret gets 404 even if it lacks a required "cas". */
 #include "node/vault/vault_int.h"
 #include "api/rest/secret/secret.h"
 #include "base/text.h"
@@ -77,12 +75,8 @@ static bool respond_result(struct vault_work *w)
     buf_grow(&b, a->data.len + 200);
     vault_kv_encode_data(a, w->arena, &b);
     w->out.data_text = vault_move_buf_to_arena(w->arena, &b);
-    if (w->rest.warning && w->out.data_text.len) /* A warning would turn a 204 into a 200. */
-        vault_warn(w, w->rest.warning);
-    /* If the version is deleted, respond with 404, but still include its metadata. We recognize a
-     * deleted version by the result `a`: it has no data after a read, and no settings after a
-     * PATCH. */
-    if (reads ? !a->data.len : a->ask->verb == SECRET_PATCH && !a->settings)
+    /* If the version is deleted, respond with 404, but still include its metadata. */
+    if (reads ? !a->data.len : a->ask->verb == SECRET_PATCH && !a->written)
         w->out.status = 404;
     else if (reads && a->ask->unversioned)
         w->out.lease_s = refresh_after_s(w, a->data);

@@ -166,29 +166,6 @@ const char *vault_find_role_ignoring_case(json_t *spellings, const char *name)
     return json_array_size(roles) == 1 ? vault_get_string_from_array(roles, 0) : name;
 }
 
-/* Adds a warning to the response if the policy has a "deny" rule that is not fully enforced for
- * confman's own users. There are two such cases. The policy "default" does not apply to those users
- * at all. A policy that is named after one of their roles applies only in the Vault API, not in
- * confman's other APIs. */
-static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, json_t *rules)
-{
-    if (!policy_has_deny(rules))
-        return;
-    json_t *found = vault_copy_json(w, NULL), *roles = json_array();
-    json_object_set_new_nocheck(found, name, roles);
-    find_roles(w, found);
-    if (strcmp(name, "default") == 0)
-        vault_warn(w, "A \"deny\" in the policy \"default\" does not bind confman users. To keep a "
-                      "secret from them, remove it from the grants of their roles.");
-    else if (json_array_size(roles))
-        vault_warn(w, VAULT_TEXT(w,
-                                 "A \"deny\" applies to Vault's API only, so confman's other APIs "
-                                 "refuse the Vault tokens of users with the role \"%s\". With "
-                                 "another credential, those users keep what their roles grant: "
-                                 "remove the secret from those grants.",
-                                 vault_get_string_from_array(roles, 0)));
-}
-
 bool vault_handle_policies_request(struct vault_work *w)
 {
     json_t *names = vault_list_key_names(w, POLICIES, true);
@@ -220,8 +197,10 @@ static bool write_policy(struct vault_work *w, const char *key, const char *prob
                          : NULL;
     if (!parsed)
         return VAULT_BAD(w, "%s: %s", problem, why);
-    if (read == policy_parse_acl)
-        warn_if_deny_cannot_bind(w, name, parsed);
+    if (read == policy_parse_acl && strcmp(name, "default") == 0 && policy_has_deny(parsed))
+        vault_warn(w,
+                   "A \"deny\" in the policy \"default\" does not bind confman users. To keep a "
+                   "secret from them, put the rule into a policy that is named like their role.");
     if (read == policy_parse_acl && vault_is_project_role(w, name))
         vault_warn(w,
                    "A project has a role of this name. The policy grants nothing to its holders.");

@@ -105,6 +105,7 @@ bool vault_handle_seal_request(struct vault_work *w)
     a->threshold = jsonr_get_integer(w->in, "secret_threshold");
     a->data = arena_copy(w->arena, span_text(jsonr_get_string(w->in, "key")));
     a->reset = jsonr_get_bool(w->in, "reset");
+    a->by_root = op == VAULT_UNSEAL && vault_sender_is_root(w);
     if (op == VAULT_INIT && (a->shares > SECRET_SHARES_MAX || !secret_shares_good(a)))
         return VAULT_BAD(w, "secret_threshold must be from 2 to secret_shares, which can be at "
                             "most 64, unless both are 1");

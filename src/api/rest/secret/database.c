@@ -91,7 +91,7 @@ enum err rest_parse_databases_request(const struct http_request *http, struct ar
 enum err rest_parse_database_request(const struct http_request *http, struct arena *arena,
                                      struct rest_call *c, const char **detail)
 {
-    static const char *const fields[] = { "url", "user", "password", "allow", NULL };
+    static const char *const fields[] = { "url", "user", "password", "allow", "version", NULL };
     struct jdoc *body;
     enum err e = begin(http, arena, c, DATABASE_ASK_GET, detail);
     struct database_record *d = &c->database->database;
@@ -104,6 +104,11 @@ enum err rest_parse_database_request(const struct http_request *http, struct are
     if (!read_text(body, "url", &d->url) || !read_text(body, "user", &d->user) ||
         !read_text(body, "password", &d->password))
         return BAD("url, user and password must be strings that are not empty");
+    const struct jdoc *version = jdoc_get(body, "version");
+    c->database->has_version = version != NULL;
+    if (version &&
+        (version->type != JDOC_NUMBER || !number_read(version->text, &c->database->version)))
+        return BAD("version must be a whole number, 0 or more");
     if (jdoc_get(body, "allow") && !read_allowed(jdoc_get(body, "allow"), arena, &d->allowed))
         return BAD("allow must map a project or a folder of secrets to an array of accounts, as in "
                    "{\"shop/prod\": [\"shop_a\", \"shop_b\"]}");

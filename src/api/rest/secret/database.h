@@ -17,6 +17,8 @@ struct database_request {
     enum database_verb verb;
     bool of_rotation;
     bool force; /* stops a rotation although that may break logins */
+    bool has_version;
+    int64_t version; /* that the database's record must have; 0 if it must not exist */
     /* The fields that the request gives. The password is not encrypted. An omitted text is
      * SPAN_NONE, and an omitted duration is -1. */
     struct database_record database;

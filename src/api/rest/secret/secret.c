@@ -82,6 +82,23 @@ static enum err take_pair(void *context, struct span name, struct span value)
 
 /* ---- the body ---- */
 
+/* Makes a field that a read has returned the condition of the write. */
+static enum err take_condition(struct reading *r, const json_t *body, const char *name)
+{
+    const json_t *v = json_object_get(body, name);
+    struct secret_ask *a = r->ask;
+    if (!v)
+        return ERR_OK;
+    if (!json_is_integer(v) || json_integer_value(v) < 0)
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           arena_format(r->arena, "%s must be a whole number, 0 or more", name));
+    /* The query's version wins, so that a client can send an older version back to restore it. */
+    if (!a->has_check)
+        a->check = json_integer_value(v);
+    a->has_check = true;
+    return ERR_OK;
+}
+
 /* The object as text, in the arena. */
 static enum err take_data(struct reading *r, const json_t *body)
 {
@@ -89,9 +106,11 @@ static enum err take_data(struct reading *r, const json_t *body)
     struct buf b;
     if (!json_is_object(data))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "the body wants {\"data\": {...}}");
-    if (json_object_size(body) > 1) /* ignoring a condition would overwrite a newer version */
+    if (json_object_size(body) > 1u + (json_object_get(body, "version") != NULL))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
-                           "the body has only data; version and namespace are query parameters");
+                           "the body has only data and version; namespace is a query parameter");
+    if (take_condition(r, body, "version") != ERR_OK)
+        return ERR_BAD_REQUEST;
     buf_open(&b, r->arena->alloc);
     jsonr_write_lossless(data, &b);
     enum err e = b.len > SECRET_DATA_MAX ? ERR_BODY_TOO_LARGE : ERR_OK;
@@ -142,6 +161,11 @@ static enum err take_custom(struct reading *r, const json_t *custom)
     return good ? ERR_OK : http_refuse(r->detail, ERR_BAD_REQUEST, "custom is 16384 bytes at most");
 }
 
+static const char *condition_of_settings(const struct secret_ask *a)
+{
+    return a->verb == SECRET_CONFIGURE ? "updated_at_ms" : "version";
+}
+
 /* Skipping a misspelled setting could leave a secret with less protection than was meant. */
 static enum err check_setting_names(struct reading *r, const json_t *body)
 {
@@ -152,7 +176,8 @@ static enum err check_setting_names(struct reading *r, const json_t *body)
     json_object_foreach((json_t *)(uintptr_t)body, name, value)
     {
         if (!strcmp(name, "max_versions") || !strcmp(name, "delete_after_s") ||
-            !strcmp(name, "check_required") || !strcmp(name, own))
+            !strcmp(name, "check_required") || !strcmp(name, own) ||
+            !strcmp(name, condition_of_settings(r->ask)))
             continue;
         *r->detail = arena_format(r->arena,
                                   "%s is not a setting of a %s; use max_versions, delete_after_s, "
@@ -161,7 +186,10 @@ static enum err check_setting_names(struct reading *r, const json_t *body)
                                   r->ask->verb == SECRET_CONFIGURE ? "secret" : "namespace", own);
         return ERR_BAD_REQUEST;
     }
-    return ERR_OK;
+    return json_object_size(body)
+               ? take_condition(r, body, condition_of_settings(r->ask))
+               : http_refuse(r->detail, ERR_BAD_REQUEST,
+                             "no setting is given; add one, such as max_versions");
 }
 
 static enum err take_settings(struct reading *r, const json_t *body)
@@ -216,6 +244,9 @@ static enum err take_seal(struct reading *r, const json_t *body)
         return http_refuse(r->detail, ERR_BAD_REQUEST, "share is a text");
     if (share)
         a->data = arena_copy(r->arena, jsonr_string_to_span(share));
+    a->proof = arena_copy(r->arena, jsonr_get_text(body, "proof"));
+    if (json_object_get(body, "proof") && !a->proof.len)
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "proof must be 64 hexadecimal digits");
     if (a->verb == SECRET_MIGRATE && take_kind(r, body) != ERR_OK)
         return ERR_BAD_REQUEST;
     if (a->verb != SECRET_INIT)
@@ -237,13 +268,13 @@ static enum err check_seal_fields(struct reading *r, const json_t *body)
         const char *name;
         bool boolean;
     } fields[] = {
-        { SECRET_INIT, "shares", false },        { SECRET_INIT, "threshold", false },
-        { SECRET_INIT, "renew", true },          { SECRET_INIT, "type", false },
-        { SECRET_MIGRATE, "shares", false },     { SECRET_MIGRATE, "threshold", false },
-        { SECRET_MIGRATE, "renew", true },       { SECRET_MIGRATE, "type", false },
-        { SECRET_UNSEAL, "share", false },       { SECRET_UNSEAL, "reset", true },
-        { SECRET_IMPORT, "config", false },      { SECRET_MIGRATE, "recovery_key", true },
-        { SECRET_CONFIRM_COPY, "key_id", false }
+        { SECRET_INIT, "shares", false },         { SECRET_INIT, "threshold", false },
+        { SECRET_INIT, "renew", true },           { SECRET_INIT, "type", false },
+        { SECRET_MIGRATE, "shares", false },      { SECRET_MIGRATE, "threshold", false },
+        { SECRET_MIGRATE, "renew", true },        { SECRET_MIGRATE, "type", false },
+        { SECRET_UNSEAL, "share", false },        { SECRET_UNSEAL, "reset", true },
+        { SECRET_IMPORT, "config", false },       { SECRET_MIGRATE, "recovery_key", true },
+        { SECRET_CONFIRM_COPY, "key_id", false }, { SECRET_UNSEAL, "proof", false }
     };
     size_t known = 0;
     for (size_t i = 0; i < sizeof(fields) / sizeof(fields[0]); i++) {
@@ -258,7 +289,7 @@ static enum err check_seal_fields(struct reading *r, const json_t *body)
     if (known != json_object_size(body))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "unknown field; init takes shares, threshold and renew, migrate also "
-                           "type and recovery_key, unseal share and reset, import config, "
+                           "type and recovery_key, unseal share, proof and reset, import config, "
                            "confirm-copy key_id, and the others none");
     if (r->ask->verb == SECRET_INIT && json_object_get(body, "type") &&
         !span_is(jsonr_get_text(body, "type"), "shamir"))
@@ -537,20 +568,29 @@ enum err rest_parse_seal_action_request(const struct http_request *http, struct 
     return e;
 }
 
-bool rest_check_secret_loss(struct rest_call *call, const struct kv *kv,
-                            const struct secret_loss *loss, bool refuses, struct arena *arena,
+struct secret_access rest_secret_access(const struct rest_call *call, struct arena *arena)
+{
+    const struct secret_ask *a = call->secret;
+    return (struct secret_access){ a->verb,
+                                   .key = a->verb == SECRET_LIST
+                                              ? secret_store_key(a->name_space, a->path, arena)
+                                              : call->request.range.key };
+}
+
+bool rest_check_secret_loss(const struct rest_call *call, const struct kv *kv,
+                            const struct secret_loss *loss, struct arena *arena,
                             struct http_answer *out)
 {
     if (call->consent.forced)
         return true;
     struct config_errors faults = secret_find_referrers(call->world, kv, loss, arena);
-    if (faults.n && refuses)
-        faults_answer(ERR_REFERRED, NULL, &faults, arena, out);
-    else if (faults.n)
-        call->warning = arena_format(arena, "%.*s; write the field again, or change %s",
-                                     SPAN_ARG(faults.items[0].message),
-                                     faults.n > 1 ? "all references to it" : "that reference");
-    return !faults.n || !refuses;
+    if (faults.n)
+        faults_answer(ERR_REFERRED,
+                      loss->before ? "this write drops a field that configs refer to; keep the "
+                                     "field, or change the configs first"
+                                   : "configs refer to this secret; change them first",
+                      &faults, arena, out);
+    return !faults.n;
 }
 
 /* ---- answers ---- */
@@ -572,14 +612,14 @@ static void write_version(struct jsonw *w, const struct secret_version *v, int64
     jsonw_put_number(w, "key_version", v->key);
 }
 
-static void write_versions(struct jsonw *w, const struct secret *s, int64_t now_ms)
+/* The settings are those that apply, which may come from the namespace. */
+static void write_versions(struct jsonw *w, const struct secret *s,
+                           const struct secret_settings *all, int64_t now_ms)
 {
     jsonw_put_number(w, "current_version", s->current);
-    jsonw_put_number(w, "max_versions",
-                     s->versions_max ? s->versions_max : SECRET_VERSIONS_DEFAULT);
-    jsonw_put_bool(w, "check_required", s->check_required);
-    if (s->delete_after_ms)
-        jsonw_put_number(w, "delete_after_s", s->delete_after_ms / 1000);
+    jsonw_put_number(w, "max_versions", secret_versions_kept(s, all));
+    jsonw_put_bool(w, "check_required", s->check_required || all->check_required);
+    jsonw_put_number_if_set(w, "delete_after_s", secret_lifetime_ms(s, all) / 1000);
     if (s->custom.len)
         jsonw_put_raw(w, "custom", s->custom);
     jsonw_put_number(w, "created_at_ms", s->created_ms);
@@ -597,6 +637,7 @@ static void write_settings(struct jsonw *w, const struct secret_answer *a)
 {
     const struct secret_settings *s = a->settings;
     jsonw_put_text(w, "namespace", a->ask->name_space);
+    jsonw_put_number(w, "version", a->settings_version);
     jsonw_put_number(w, "max_versions",
                      s->versions_max ? s->versions_max : SECRET_VERSIONS_DEFAULT);
     jsonw_put_number(w, "delete_after_s", s->delete_after_ms / 1000);
@@ -682,7 +723,7 @@ static void write_answer(struct jsonw *w, const struct secret_answer *a)
     case SECRET_CONFIGURE:
     default:
         name_of(w, a->ask);
-        write_versions(w, a->secret, a->now_ms);
+        write_versions(w, a->secret, a->settings, a->now_ms);
     }
 }
 

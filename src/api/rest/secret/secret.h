@@ -10,12 +10,14 @@
 void rest_build_secret_request(const struct secret_ask *a, struct arena *arena,
                                struct request *out);
 
+/* Returns what the call's secret operation does, for the "deny" rules of Vault's policies. */
+struct secret_access rest_secret_access(const struct rest_call *call, struct arena *arena);
+
 struct secret_loss;
 /* Looks for configs that a write of a secret would break, unless the write is forced. If there are
- * any and `refuses` is set, returns false with an error response in *out. Without `refuses`, sets
- * call->warning. */
-bool rest_check_secret_loss(struct rest_call *call, const struct kv *kv,
-                            const struct secret_loss *loss, bool refuses, struct arena *arena,
+ * any, returns false with an error response in *out. */
+bool rest_check_secret_loss(const struct rest_call *call, const struct kv *kv,
+                            const struct secret_loss *loss, struct arena *arena,
                             struct http_answer *out);
 
 /*
