@@ -240,14 +240,11 @@ static const char *take_document(void *context, struct span json)
     bool fits = r->cost <= r->bytes_max &&
                 jdoc_read_large(json, &scratch, &root, &error) == ERR_OK &&
                 flatten(r, root, &name, document);
-    /* A Kubernetes Secret gets a warning here instead of the usual error, because Spring serves
-     * such a file like any other. */
-    if (fits && docfile_check_for_kubernetes_secret(&(struct docfile){ .root = root }))
-        cli_error(EXIT_DONE, "warning: a file of the repository has a Kubernetes Secret, whose "
-                             "values become unencrypted configs");
+    const char *why = fits ? docfile_check_for_kubernetes_secret(&(struct docfile){ .root = root })
+                           : SPRING_FILE_TOO_LARGE;
     buf_close(&name);
     arena_close(&scratch);
-    return fits ? NULL : SPRING_FILE_TOO_LARGE;
+    return why;
 }
 
 const char *spring_parse_yaml(struct span text, size_t bytes_max, json_t *documents,

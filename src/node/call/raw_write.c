@@ -133,10 +133,21 @@ static enum err authorize_raw_write(struct call *call, const struct request *r)
     return e == ERR_OK ? flag_authorize_raw_write(&world, n->machine.kv, r, &n->alloc) : e;
 }
 
+static enum err check_referenced_secrets(struct node *n, const struct request *r)
+{
+    if (r->type == REQUEST_PUT && !keys_is_reserved(r->put.key))
+        return ERR_OK;
+    struct config_callbacks world = { .permits = NULL };
+    config_fill_validation_context(n, &world);
+    return secret_refs_check_raw(&world, n->machine.kv, r, &n->turn);
+}
+
 enum err call_check_raw_write(struct call *call, const struct request *r,
                               const struct request_fence **fence)
 {
     enum err e = authorize_raw_write(call, r);
+    if (e == ERR_OK)
+        e = check_referenced_secrets(call->node, r);
     if (e == ERR_OK)
         e = check_raw_guards(call, r, fence);
     if (e != ERR_OK)

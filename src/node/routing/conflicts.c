@@ -422,7 +422,11 @@ static const char *secret_restore_objection(struct call *call, const struct regi
     if (reencrypted && !secret_has_same_settings(now, lost))
         return "this write re-encrypted a secret that has other settings now; review them, and use "
                "force to restore it";
-    return NULL;
+    return secrets_record_breaks_reference(call->node, c->key,
+                                           c->lost.deleted ? SPAN_NONE : c->value)
+               ? "restoring this write would remove a secret or field that a config refers to; "
+                 "change the config first, or use force to restore it"
+               : NULL;
 }
 
 /* True if the losing write of `c` removed a secret, and a later conflict shows that the same region

@@ -131,14 +131,32 @@ static int share_body(struct options *o, struct buf *body, json_t **done)
     return status;
 }
 
+/* Sends only a proof, from which the key cannot be computed. */
+static int proof_body(const char *path, struct buf *body)
+{
+    uint8_t key[CIPHER_KEY], proof[CIPHER_HASH];
+    char why[CIPHER_WHY_MAX], hex[2 * CIPHER_HASH + 1] = "";
+    if (cipher_key_file(path, key, why) != ERR_OK)
+        return cli_error(EXIT_USAGE, "seal unseal: %s", why);
+    cipher_prove(key, proof);
+    cipher_wipe(key, sizeof(key));
+    hex_encode(span_of(proof, sizeof(proof)), hex);
+    buf_format(body, "{\"proof\":\"%s\"}", hex);
+    return EXIT_DONE;
+}
+
 static int run_unseal(const struct options *o, struct arena *arena)
 {
     struct options caller = *o;
     struct cli_request r;
     json_t *done = NULL;
     int status = request_open(o, arena, &r);
-    if (status == EXIT_DONE)
+    if (status == EXIT_DONE && option_text(o, "seal-key")) {
+        caller.token = "";
+        status = proof_body(option_text(o, "seal-key"), &r.body);
+    } else if (status == EXIT_DONE) {
         status = share_body(&caller, &r.body, &done);
+    }
     if (status == EXIT_DONE && !done) {
         status = request_send(&caller, &r, NULL);
     } else if (status == EXIT_DONE && o->json) {
@@ -159,16 +177,12 @@ static int run_without_quorum(const struct options *o, struct arena *arena)
     return request_run(&caller, arena);
 }
 
-/* An earlier release would ignore --recovery-key, and replace the seal all the same. */
 static int run_migrate(const struct options *o, struct arena *arena)
 {
     json_t *status = NULL;
     int result = request_ask(o, arena, &status);
     bool wants_key = result == EXIT_DONE && status && option_flag(o, "recovery-key");
-    if (wants_key && !json_object_get(status, "recovery_key"))
-        result = cli_error(EXIT_REFUSED, "seal migrate: the seal was migrated, but this server is "
-                                         "too old to create a recovery key; upgrade it");
-    else if (wants_key && (fflush(stdout) != 0 || ferror(stdout)))
+    if (wants_key && (fflush(stdout) != 0 || ferror(stdout)))
         result = cli_error(EXIT_REFUSED, "seal migrate: the recovery key could not be saved, and "
                                          "any earlier one is revoked; run the command again");
     json_decref(status);
@@ -182,8 +196,9 @@ static int check_kind(const struct options *o, struct cli_request *r)
         return cli_error(EXIT_USAGE, "seal migrate: wants kms, transit, static or shamir");
     if (strcmp(o->args[1], "shamir") != 0 &&
         (option_given(o, "shares") || option_given(o, "threshold")))
-        cli_error(EXIT_DONE, "warning: --shares and --threshold have no effect on a %s seal",
-                  o->args[1]);
+        return cli_error(EXIT_USAGE,
+                         "seal migrate: a %s seal has no shares; remove --shares and --threshold",
+                         o->args[1]);
     return EXIT_DONE;
 }
 
@@ -259,11 +274,13 @@ static int check_user(const struct options *o, struct cli_request *r)
     return EXIT_DONE;
 }
 
+/* Vault's API reports success for a role that does not exist. */
 static int check_approle(const struct options *o, struct cli_request *r)
 {
-    (void)r;
-    door_warn_if_missing(o, "/v1/auth/approle/role/", "approle", o->args[1]);
-    return EXIT_DONE;
+    return door_is_missing(o, &r->path)
+               ? cli_error(EXIT_REFUSED, "there is no AppRole %s; see confman approle list",
+                           o->args[1])
+               : EXIT_DONE;
 }
 
 /* ---- confman seal ---- */
@@ -283,6 +300,12 @@ static const struct cli_option opt_share_file = {
     "share-file", OPTION_TEXT, "FILE", .text = "read the share from this file; - is standard input"
 };
 
+static const struct cli_option opt_seal_key = {
+    "seal-key", OPTION_TEXT, "FILE",
+    .text = "instead of a login, prove that you have this key file or recovery key",
+    .excludes = "share-file"
+};
+
 static const struct cli_verb seal_verbs[] = {
     { "status", VERB_READS, run_without_quorum, .method = "GET", .path = "/v1/seal",
       .print = print_seal, .text = "show whether this member can decrypt secrets",
@@ -294,8 +317,9 @@ static const struct cli_verb seal_verbs[] = {
       .would = "make a new seal key; earlier keys and shares will not open the secrets",
       .destroys_with = "renew", .per_member = true },
     { "unseal", VERB_WRITES, run_unseal, .method = "POST", .path = "/v1/seal/unseal",
-      .print = print_seal, .text = "submit one key share to this member",
-      .options = { &opt_share_file }, .ignores = "renew shares threshold",
+      .print = print_seal,
+      .text = "submit one key share to this member; other seals need root or --seal-key",
+      .options = { &opt_share_file, &opt_seal_key }, .ignores = "renew shares threshold",
       .would = "unseal this member", .per_member = true, .anonymous = true },
     { "seal", VERB_WRITES, run_without_quorum, .method = "POST", .path = "/v1/seal/seal",
       .print = print_seal, .text = "erase the key from this member's memory",

@@ -1,8 +1,8 @@
 /* `confman secret`: over the REST door. */
 #include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
 #include "base/format.h"
+#include "base/time.h"
 #include "cli/changes.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
@@ -15,6 +15,7 @@
 #include "cli/refusal.h"
 #include "cli/request.h"
 #include "cli/table.h"
+#include "core/secret/secret.h"
 
 enum { READ_MAX = 1 << 20 };
 
@@ -54,17 +55,18 @@ static int object_of_input(const struct options *o, json_t **out)
     return status;
 }
 
-/* Both forms are valid, but probably store something other than what the user meant. */
-static void warn_of_doubtful_field(const json_t *data, struct span name, const char *value)
+/* Vault's command line reads a file for NAME=@FILE. The messages never show the value. */
+static int check_field(const json_t *data, struct span name, const char *value)
 {
     if (json_object_getn(data, (const char *)name.data, name.len))
-        cli_error(EXIT_DONE, "warning: field %.*s is given twice; its last value is stored",
-                  SPAN_ARG(name));
-    if (value[0] == '@' && access(value + 1, F_OK) == 0)
-        cli_error(EXIT_DONE,
-                  "warning: field %.*s gets the text that starts with @, not the file; to store "
-                  "a file, use %.*s=- < FILE",
-                  SPAN_ARG(name), SPAN_ARG(name));
+        return cli_error(EXIT_USAGE, "secret: field %.*s is given twice; give it once",
+                         SPAN_ARG(name));
+    if (value[0] == '@')
+        return cli_error(EXIT_USAGE,
+                         "secret: the value of field %.*s starts with @, which reads no file here; "
+                         "for a file, or for such a text, use %.*s=- and standard input",
+                         SPAN_ARG(name), SPAN_ARG(name));
+    return EXIT_DONE;
 }
 
 /* NAME=VALUE, or NAME=- for standard input as it is. */
@@ -75,10 +77,11 @@ static int add_word(const struct options *o, json_t *data, const char *word)
     if (!equals || equals == word)
         return cli_error(
             EXIT_USAGE, "secret: wants NAME=VALUE, NAME=- or - after the path, such as password=-");
-    warn_of_doubtful_field(data, (struct span){ (const uint8_t *)word, (size_t)(equals - word) },
-                           equals + 1);
+    int status = check_field(data, span_of(word, (size_t)(equals - word)), equals + 1);
+    if (status != EXIT_DONE)
+        return status;
     buf_open(&b, &cli_heap);
-    int status = read_input(o, equals + 1, &b);
+    status = read_input(o, equals + 1, &b);
     json_t *value = jsonr_new_string(buf_all(&b));
     if (status == EXIT_DONE && !value)
         status = cli_error(EXIT_USAGE, "secret: a value is not UTF-8; encode it in base64");
@@ -145,7 +148,8 @@ static int settings_body(const struct options *o, struct buf *body)
             json_object_setn_new(all, o->args[i], (size_t)(equals - o->args[i]), value);
     }
     if (status == EXIT_DONE && !json_object_size(all))
-        cli_error(EXIT_DONE, "warning: no setting is given; add one, such as max_versions=20");
+        status = cli_error(EXIT_USAGE, "secret configure: no setting is given; add one, such as "
+                                       "max_versions=20");
     jsonr_write_lossless(all, body);
     json_decref(all);
     return status;
@@ -172,10 +176,14 @@ static void print_data(const json_t *answer)
 
 static void state_cell(struct table *t, const json_t *version)
 {
+    char at[RFC3339_BYTES];
+    rfc3339_format(jsonr_get_integer(version, "deletes_at_ms"), at);
     if (jsonr_get_bool(version, "destroyed"))
         table_add_cell(t, "destroyed");
     else if (json_object_get(version, "deleted_at_ms"))
         table_add_cell(t, "deleted");
+    else if (json_object_get(version, "deletes_at_ms"))
+        table_add_cell(t, "expires %.19sZ", at);
 }
 
 static void print_versions(const json_t *answer)
@@ -253,68 +261,23 @@ static int64_t new_version_limit(const struct options *o)
     return limit;
 }
 
-static bool lowers_namespace_limit(const struct options *o)
+/* True if `secret configure` lowers the number of versions that the next write keeps. */
+static bool lowers_version_limit(const struct options *o)
 {
     int64_t limit = new_version_limit(o);
-    if (limit <= 0 || !strchr(o->args[1], '='))
+    bool named = o->n_args > 1 && !strchr(o->args[1], '=');
+    if (limit < 0)
         return false;
-    json_t *defaults = read_metadata(o, NULL);
-    bool lowers = limit < jsonr_get_integer(defaults, "max_versions");
+    json_t *now = read_metadata(o, named ? o->args[1] : NULL);
+    json_t *defaults = named && !limit ? read_metadata(o, NULL) : NULL;
+    limit = limit      ? limit
+            : defaults ? jsonr_get_integer(defaults, "max_versions")
+                       : SECRET_VERSIONS_DEFAULT;
+    bool lowers = named ? (size_t)limit < json_array_size(json_object_get(now, "versions"))
+                        : limit < jsonr_get_integer(now, "max_versions");
     json_decref(defaults);
+    json_decref(now);
     return lowers;
-}
-
-/* The number of versions with data that `secret configure` would remove by its max_versions. */
-static size_t count_excess_versions(const struct options *o)
-{
-    int64_t limit = new_version_limit(o);
-    size_t excess = 0;
-    if (limit < 0 || strchr(o->args[1], '='))
-        return 0;
-    if (limit == 0) {
-        json_t *defaults = read_metadata(o, NULL);
-        limit = jsonr_get_integer(defaults, "max_versions");
-        json_decref(defaults);
-    }
-    json_t *metadata = read_metadata(o, o->args[1]);
-    const json_t *versions = json_object_get(metadata, "versions");
-    for (size_t i = 0; i + (size_t)limit < json_array_size(versions); i++)
-        excess += !jsonr_get_bool(json_array_get(versions, i), "destroyed");
-    json_decref(metadata);
-    return excess;
-}
-
-static bool removes_versions(const struct options *o)
-{
-    return count_excess_versions(o) > 0 || lowers_namespace_limit(o);
-}
-
-/* The server skips a version that does not exist, as Vault does, so a typo would go unnoticed. */
-static void warn_of_missing_versions(const struct options *o, const char *list)
-{
-    json_t *metadata = read_metadata(o, o->args[1]), *version;
-    char *end;
-    size_t i;
-    for (; metadata && *list; list = end + (*end == ',')) {
-        long long number = strtoll(list, &end, 10);
-        const json_t *found = NULL;
-        if (end == list)
-            break;
-        json_array_foreach(json_object_get(metadata, "versions"), i, version)
-        {
-            if (jsonr_get_integer(version, "version") == number)
-                found = version;
-        }
-        if (!found)
-            cli_error(EXIT_DONE,
-                      "warning: secret %s has no version %lld; see confman secret versions",
-                      o->args[1], number);
-        else if (jsonr_get_bool(found, "destroyed") && strcmp(o->args[0], "undelete") == 0)
-            cli_error(EXIT_DONE,
-                      "warning: version %lld of secret %s is destroyed, and cannot be brought back",
-                      number, o->args[1]);
-    }
-    json_decref(metadata);
 }
 
 /* Settings may be stored before a secret's first version, so a typo would go unnoticed. */
@@ -369,8 +332,6 @@ static int prepare_write(const struct options *o, struct cli_request *r)
         return cli_error(EXIT_USAGE,
                          "secret %s: wants --versions N,...; confman secret versions lists them",
                          o->args[0]);
-    if (versions)
-        warn_of_missing_versions(o, versions);
     cli_clear_session_token_unless_user_set(o);
     return EXIT_DONE;
 }
@@ -378,13 +339,9 @@ static int prepare_write(const struct options *o, struct cli_request *r)
 static int prepare_configure(const struct options *o, struct cli_request *r)
 {
     bool named = o->n_args > 1 && !strchr(o->args[1], '=');
-    size_t excess = dry_run_is_active() ? count_excess_versions(o) : 0;
-    if (excess)
-        dry_run_add_detail("older versions of %s that max_versions destroys: %zu", o->args[1],
-                           excess);
-    else if (dry_run_is_active() && lowers_namespace_limit(o))
-        dry_run_add_detail(
-            "each secret without a limit of its own loses its older versions at its next write");
+    if (dry_run_is_active() && lowers_version_limit(o))
+        dry_run_add_detail("%s loses its older versions at its next write",
+                           named ? o->args[1] : "each secret without a higher limit of its own");
     if (named)
         warn_of_missing_secret(o);
     else if (names_empty_namespace(o))
@@ -397,14 +354,6 @@ static int prepare_configure(const struct options *o, struct cli_request *r)
     }
     cli_clear_session_token_unless_user_set(o);
     return settings_body(o, &r->body);
-}
-
-static int prepare_rotate(const struct options *o, struct cli_request *r)
-{
-    if (!option_flag(o, "force") && names_empty_namespace(o))
-        cli_error(EXIT_DONE, "warning: namespace %s has no secrets; check --namespace",
-                  option_text(o, "namespace"));
-    return prepare_write(o, r);
 }
 
 /* ---- listing ---- */
@@ -442,8 +391,6 @@ static void print_list(const struct options *o, json_t *last_page, json_t *names
         note_filtered_list();
     else if (!json_array_size(names))
         cli_explain_empty_result(o, "nothing found; check the path and --namespace");
-    if (jsonr_get_bool(last_page, "more"))
-        cli_error(EXIT_DONE, "this list is incomplete; upgrade the server to get all of it");
 }
 
 static int run_list(const struct options *o, struct arena *arena)
@@ -509,9 +456,9 @@ static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
 static const struct cli_option opt_put_force = { "force", OPTION_FLAG,
                                                  .text =
                                                      "drop fields even if configs refer to them" };
-static const struct cli_option opt_rotate_force = { "force", OPTION_FLAG,
-                                                    .text = "do not warn if the namespace "
-                                                            "has no secrets" };
+static const struct cli_option opt_rotate_force = {
+    "force", OPTION_FLAG, .text = "create the namespace if it does not exist"
+};
 static const struct cli_option opt_undelete_versions = { "versions", OPTION_TEXT, "N,...",
                                                          .text = "the version numbers; required" };
 static const struct cli_option opt_from_vault = {
@@ -523,7 +470,7 @@ static const struct cli_option opt_import_dry_run = { "dry-run", OPTION_FLAG,
                                                       .text =
                                                           "only report what would be imported" };
 static const struct cli_option opt_import_overwrite = {
-    "overwrite", OPTION_FLAG, .text = "also replace data that was written directly in confman"
+    "overwrite", OPTION_FLAG, .text = "also replace what was changed or deleted in confman"
 };
 
 static void print_written(const json_t *answer)
@@ -582,13 +529,13 @@ static const struct cli_verb secret_verbs[] = {
       .would = "remove secret $1 with all its versions" },
     { "configure [PATH] [NAME=VALUE...]", VERB_WRITES, .names = { NAMES_SECRET, .arg = 1 },
       .method = "POST", .path = "/v1/secrets/$1*?action=configure&namespace",
-      .prepare = prepare_configure, .says = "OK", .destroys_if = removes_versions,
+      .prepare = prepare_configure, .says = "OK", .destroys_if = lowers_version_limit,
       .text = "set max_versions, delete_after_s or check_required. Without PATH, configure the "
               "namespace, which also has the setting reason_required",
       .options = { &opt_folder, &opt_namespace },
       .would = "change the settings of the secret or namespace" },
     { "rotate", VERB_WRITES, .names = { NAMES_SECRET, .arg = 1 }, .method = "POST",
-      .path = "/v1/secrets?action=rotate&namespace", .prepare = prepare_rotate, .says = "OK",
+      .path = "/v1/secrets?action=rotate&namespace&force", .prepare = prepare_write, .says = "OK",
       .text = "create a new encryption key for the namespace",
       .options = { &opt_namespace, &opt_rotate_force },
       .would = "make a new key for the namespace" },
