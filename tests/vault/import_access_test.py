@@ -43,7 +43,7 @@ class Source(Web):
         return (data, dict(errors=[])) if isinstance(data, int) else (200, dict(data=data))
 
 
-class ImportAccessTest(unittest.TestCase):
+class ImportCase(unittest.TestCase):
     def setUp(self):
         self.source, self.target = self.enterContext(Source()), Confman()
         self.addCleanup(self.target.close)
@@ -54,6 +54,8 @@ class ImportAccessTest(unittest.TestCase):
              self.target.node.endpoint, "--user", "root:pw", *more],
             check=False, text=True, env=dict(VAULT_TOKEN="t"), capture_output=True).stdout
 
+
+class ImportAccessTest(ImportCase):
     def check(self, outcomes):
         """Maps each role to None if it must arrive, or else to a part of the reason."""
         planned, done = (json.loads(self.run_import("--output", "json", *more))["left_behind"]
@@ -106,7 +108,7 @@ class ImportAccessTest(unittest.TestCase):
         self.assertIn("roles: 0 created, 0 updated, 1 unchanged", self.run_import())
         for policies in ["wide"], ["wide", "other", "more"]:
             self.source.paths[ROLE + "a"]["token_policies"] = policies
-            self.assertIn("role/a: it differs", self.run_import())
+            self.assertIn("roles: 0 created, 1 updated", self.run_import())
 
     def test_the_default_policy_counts(self):
         self.source.policy("default", rule("x/{{identity.groups.names.a.id}}", "deny"))
@@ -232,3 +234,78 @@ class AppRoleCaseTest(unittest.TestCase):
             job = root.login("token/create", policies=["p"])
             self.assertEqual({name: job.ask("PUT", ROLE + name + "/secret-id", {})[0]
                               for name in statuses}, statuses)
+
+
+class RepeatedImportTest(ImportCase):
+    """A repeated import copies what changed in Vault, and never undoes a change in confman."""
+
+    def left(self, *more: str) -> dict[str, str]:
+        return dict(json.loads(self.run_import("--output", "json", *more))["left_behind"])
+
+    def text(self, policy: str) -> str:
+        return str(self.target.read("sys/policies/acl/" + policy)["policy"])
+
+    def test_unedited_items_are_updated(self) -> None:
+        self.source.approle("app", "wide", token_ttl=60)
+        self.source.paths["sys/auth"]["approle/"]["config"] = {"max_lease_ttl": 900}
+        self.assertEqual(set(self.left()), {"auth/jwt/config"})
+        narrow = rule("secret/data/app/*", "read")
+        self.source.policy("wide", narrow)
+        self.source.approle("app", "wide", token_ttl=30)
+        self.source.paths["sys/auth"]["approle/"]["config"] = {"max_lease_ttl": 600}
+        self.assertEqual(set(self.left("--dry-run")), {"auth/jwt/config"})
+        self.assertNotEqual(self.text("wide"), narrow)
+        self.assertEqual(set(self.left()), {"auth/jwt/config"})
+        self.assertEqual(self.text("wide"), narrow)
+        self.assertEqual(self.target.read(ROLE + "app")["token_ttl"], 30)
+        self.assertEqual(self.target.read("sys/auth/approle/tune")["max_lease_ttl"], 600)
+
+    def test_changes_and_deletions_here_are_kept(self) -> None:
+        for name in "edited", "deleted":
+            self.source.policy(name, rule("secret/data/a", "read"))
+            self.source.approle(name, "wide")
+        self.source.paths["sys/mounts"] = {"secret/": {"type": "kv", "options": {"version": "2"}}}
+        self.source.paths.update({
+            "secret/config": {}, "secret/data/a": {"data": {"k": "v"}},
+            "secret/metadata/a": {"current_version": 1, "versions": {"1": {}}}})
+        self.left()
+        self.assertEqual(self.target.status("secret/data/a"), 200)
+        self.target.write("sys/policy/edited", policy="# nothing")
+        self.target.write(ROLE + "edited", token_policies="default")
+        gone = ("sys/policies/acl/deleted", ROLE + "deleted", "sys/auth/jwt", "sys/mounts/secret")
+        for path in gone:
+            self.target.must("DELETE", path)
+        for _ in range(2):
+            left = self.left()
+            for path in gone:
+                self.assertIn("deleted in confman", left[path])
+            for path in "sys/policies/acl/edited", ROLE + "edited":
+                self.assertIn("changed in confman", left[path])
+        self.assertEqual(self.text("edited"), "# nothing")
+        self.assertEqual([self.target.status(p) for p in (*gone[:2], "secret/data/a")], [404] * 3)
+        self.left("--overwrite", "--yes")
+        self.assertEqual(set(self.left()), {"auth/jwt/config"})
+        self.assertEqual([self.target.status(p) for p in (*gone[:2], "secret/data/a")], [200] * 3)
+
+    def test_a_policy_deleted_before_any_record_stays_deleted(self) -> None:
+        self.target.write("sys/policy/wide", policy="# old")
+        self.target.must("DELETE", "sys/policy/wide")
+        self.assertIn("deleted in confman", self.left()["sys/policies/acl/wide"])
+
+    def test_an_update_reaches_no_secret_of_confman(self) -> None:
+        self.left()
+        for path in "own", "app/own":
+            self.target.write("secret/data/" + path, data={"k": "v"})
+        self.source.policy("wide", rule("secret/data/*", "read"))
+        self.assertIn("gives access to secret/own", self.left()["sys/policies/acl/wide"])
+        self.source.policy("wide", rule("secret/data/app/*", "read"))
+        self.assertNotIn("sys/policies/acl/wide", self.left())
+
+    def test_what_vault_has_deleted_is_named(self) -> None:
+        self.source.approle("app", "wide")
+        self.left()
+        for path in ROLE + "app", ROLE + "app/role-id":
+            del self.source.paths[path]
+        self.assertIn("deleted in Vault", self.left()[ROLE + "app"])
+        self.target.must("DELETE", ROLE + "app")
+        self.assertNotIn(ROLE + "app", self.left())

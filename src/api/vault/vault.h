@@ -8,6 +8,9 @@
 #include "base/format.h"
 #include "core/secret/secret.h"
 
+/* In sys/import-records, the fingerprint of an item that was deleted in confman. */
+#define VAULT_IMPORT_DELETED "deleted"
+
 enum vault_engine {
     VAULT_ENGINE_NONE,
     VAULT_ENGINE_SYS,

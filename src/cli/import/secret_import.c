@@ -2,7 +2,7 @@
  * its API.
  *
  * An item that cannot be copied is reported with the reason, and the import continues. The import
- * can be repeated: identical items are not written again. */
+ * can be repeated: it updates what has not changed in confman since the last import. */
 #include <stdlib.h>
 #include <strings.h>
 #include <unistd.h>
@@ -269,16 +269,19 @@ bool import_sync(struct import *im, const char *kind, const char *path, json_t *
     }
     if (here && !import_settings_differ(here, there)) {
         count(im, kind, "unchanged");
+        import_record(im, path, here);
         return true;
     }
-    if (!untouched && !option_flag(&im->options, "overwrite")) {
-        import_skip(im, path, "it differs in confman; --overwrite replaces it");
+    bool is_first = !json_object_get(im->records, path);
+    if (!import_may_replace(im, path, here, untouched) ||
+        !store(im, kind, path, json_incref(there), !here))
         return false;
-    }
-    bool done = store(im, kind, path, json_incref(there), !here);
-    if (done && untouched && here)
+    if (untouched && here && is_first)
         json_array_append_new(im->replaced_defaults, json_string_nocheck(path));
-    return done;
+    json_t *stored = import_read_copy(im, path);
+    import_record(im, path, stored);
+    json_decref(stored);
+    return true;
 }
 
 /* Copies the settings in `there` to confman, and releases that object. A mount's settings exist as
@@ -387,28 +390,60 @@ static bool is_same_key(json_t *here, json_t *there)
            jsonr_get_bool(there, "allow_plaintext_backup");
 }
 
-static void copy_key(struct import *im, const char *path)
+/* Returns the versions and settings of a transit key, without the times of its backups. */
+static json_t *describe_key(json_t *key)
+{
+    json_t *d =
+        !key ? NULL
+             : json_pack("{snsnsnsnsnsn}", "keys", "latest_version", "min_decryption_version",
+                         "min_encryption_version", "deletion_allowed", "auto_rotate_period");
+    json_object_update_existing(d, key);
+    return d;
+}
+
+static void restore_key(struct import *im, const char *path, bool exists)
 {
     const char *name = strrchr(path, '/') + 1;
+    json_t *backup = option_flag(&im->options, "dry-run")
+                         ? json_object()
+                         : import_read_or_skip(im, TEXT(im, "%sbackup/%s", im->mount, name));
+    if (json_object_set_new(backup, "force", json_boolean(exists)) != 0 ||
+        !store(im, "transit keys", TEXT(im, "%srestore/%s", im->mount, name), backup, !exists))
+        return;
+    json_t *stored = import_read_copy(im, path), *description = describe_key(stored);
+    mark_copied(im, path);
+    import_record(im, path, description);
+    json_decref(description);
+    json_decref(stored);
+}
+
+/* Without --overwrite, a key is replaced only by one that has all its versions, so that every
+ * ciphertext stays readable. */
+static void copy_key(struct import *im, const char *path)
+{
     json_t *here,
         *there = import_read_target(im, path, &here) ? import_read_or_skip(im, path) : NULL;
-    if (there && here && !option_flag(&im->options, "overwrite")) {
+    json_t *held = describe_key(here), *wanted = describe_key(there);
+    bool keeps = here && there && !option_flag(&im->options, "overwrite");
+    json_object_del(wanted, "keys");
+    if (keeps && is_same_key(here, there))
+        mark_copied(im, path);
+    if (keeps && !is_same_key(here, there)) {
         import_skip(im, path, "confman has a key of this name; --overwrite replaces it");
-        if (is_same_key(here, there))
-            mark_copied(im, path);
+    } else if (keeps && !import_settings_differ(held, wanted)) {
+        count(im, "transit keys", "unchanged");
+        import_record(im, path, held);
     } else if (jsonr_get_bool(there, "exportable") &&
                jsonr_get_bool(there, "allow_plaintext_backup")) {
-        json_t *backup = option_flag(&im->options, "dry-run")
-                             ? json_object()
-                             : import_read_or_skip(im, TEXT(im, "%sbackup/%s", im->mount, name));
-        if (json_object_set_new(backup, "force", json_boolean(here)) == 0 &&
-            store(im, "transit keys", TEXT(im, "%srestore/%s", im->mount, name), backup, !here))
-            mark_copied(im, path);
+        if (import_may_replace(im, path, held, false))
+            restore_key(im, path, here);
         report_certificate_chains(im, path, there);
     } else if (there) {
         import_skip(im, path,
                     "Vault gives out a key only if it has exportable and allow_plaintext_backup");
     }
+    json_decref(held);
+    json_decref(wanted);
     json_decref(there);
     json_decref(here);
 }
@@ -523,30 +558,50 @@ static bool is_untuned(const json_t *v)
     return is_unset(v) || span_is(jsonr_string_to_span(v), "default-service");
 }
 
+/* Returns those settings of a mount that the import copies. */
+static json_t *tuning_of(const json_t *mount)
+{
+    json_t *tuning = json_pack("{snsnsn}", "default_lease_ttl", "max_lease_ttl", "token_type");
+    json_object_update_existing(tuning, json_object_get(mount, "config"));
+    return tuning;
+}
+
+/* `path` is that of the mount's record, such as "sys/mounts/kv". */
+static void record_tuning(struct import *im, const char *path)
+{
+    json_t *mount = import_read_copy(im, path), *tuning = mount ? tuning_of(mount) : NULL;
+    import_record(im, TEXT(im, "%s/tune", path), tuning);
+    json_decref(tuning);
+    json_decref(mount);
+}
+
 /* Copies Vault's tuning settings to a mount that already exists in confman, such as auth/token/. */
-static void sync_tuning(struct import *im, const char *path, const json_t *there,
+static void sync_tuning(struct import *im, const char *mount, const json_t *there,
                         const json_t *here)
 {
-    static const char *const names[] = { "default_lease_ttl", "max_lease_ttl", "token_type" };
-    json_t *changes = json_object();
+    const char *path = TEXT(im, "%s/tune", mount), *name;
+    json_t *changes = json_object(), *held = tuning_of(here), *all = tuning_of(there), *wanted;
     bool untouched = true;
-    for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++) {
-        json_t *wanted = json_object_get(json_object_get(there, "config"), names[i]);
-        const json_t *held = json_object_get(json_object_get(here, "config"), names[i]);
-        if (is_untuned(wanted) || json_equal(wanted, held))
+    json_object_foreach(all, name, wanted)
+    {
+        if (is_untuned(wanted) || json_equal(wanted, json_object_get(held, name)))
             continue;
-        json_object_set(changes, names[i], wanted);
-        untouched = untouched && is_untuned(held);
+        json_object_set(changes, name, wanted);
+        untouched = untouched && is_untuned(json_object_get(held, name));
     }
-    if (!json_object_size(changes))
+    if (!json_object_size(changes)) {
         count(im, "mounts", "unchanged");
-    else if (untouched || option_flag(&im->options, "overwrite"))
-        store(im, "mounts", path, json_incref(changes), false);
-    else
-        import_skip(im, path, "it differs in confman; --overwrite replaces it");
+        if (!json_object_get(im->records, path) && !import_settings_differ(held, all))
+            import_record(im, path, held);
+    } else if (import_may_replace(im, path, held, untouched) &&
+               store(im, "mounts", path, json_incref(changes), false)) {
+        record_tuning(im, mount);
+    }
     if (json_object_get(im->left, path))
         import_block_logins(im, im->mount, TEXT(im, "the limits in %s were left behind", path));
     json_decref(changes);
+    json_decref(held);
+    json_decref(all);
 }
 
 /* An auth method without TTLs of its own has those of Vault's server. Puts them into the method's
@@ -570,26 +625,38 @@ static void inherit_server_ttls(struct import *im, json_t *there, const json_t *
     json_decref(effective);
 }
 
-/* Creates a mount if needed, and returns true if its content can be copied. The built-in secret/
- * mount may be replaced by another kind of mount while it is empty. */
-static bool copy_mount(struct import *im, const char *path, const json_t *there, const json_t *here)
+static bool create_mount(struct import *im, const char *path, const json_t *there)
 {
     json_t *config = json_pack("{snsnsnsn}", "default_lease_ttl", "max_lease_ttl", "token_type",
                                "listing_visibility");
     json_t *body = json_pack("{ssss%so}", "type", import_kind_of_mount(there), "description",
                              jsonr_get_string(there, "description"),
                              jsonr_get_text(there, "description").len, "config", config);
-    bool same = !strcmp(import_kind_of_mount(here), import_kind_of_mount(there));
     json_object_update_existing(config, json_object_get(there, "config"));
-    if (!here || (!same && !strcmp(path, "sys/mounts/secret/")))
-        return store(im, "mounts", path, body, true);
-    json_decref(body);
-    if (same)
-        sync_tuning(im, TEXT(im, "%stune", path), there, here);
-    else
+    if (!store(im, "mounts", TEXT(im, "%s/", path), body, true))
+        return false;
+    record_tuning(im, path);
+    return true;
+}
+
+/* Creates a mount if needed, and returns true if its content can be copied. The built-in secret/
+ * mount may be replaced by another kind of mount while it is empty. */
+static bool copy_mount(struct import *im, const char *path, const json_t *there, const json_t *here)
+{
+    json_t *kind = json_string(import_kind_of_mount(there));
+    bool same = !strcmp(import_kind_of_mount(here), import_kind_of_mount(there)), copies = false;
+    if (here && !same && strcmp(path, "sys/mounts/secret") != 0) {
         import_skip(im, im->mount,
                     TEXT(im, "confman has a mount of type %s there", import_kind_of_mount(here)));
-    return same;
+    } else if (import_may_replace(im, path, same ? kind : NULL, true)) {
+        if (same)
+            sync_tuning(im, path, there, here);
+        copies = same || create_mount(im, path, there);
+    }
+    if (copies)
+        import_record(im, path, kind);
+    json_decref(kind);
+    return copies;
 }
 
 /* A role admits whoever the issuer of its mount vouches for, so that must be Vault's issuer. */
@@ -664,8 +731,9 @@ static void copy_engine(struct import *im, bool auth, const char *name, json_t *
         json_object_set_new_nocheck(im->unserved, im->mount, json_true());
     if (e->folder && auth)
         inherit_server_ttls(im, there, here);
-    if (!e->folder ||
-        !copy_mount(im, TEXT(im, "sys/%s/%s", auth ? "auth" : "mounts", name), there, here))
+    const char *path =
+        TEXT(im, "sys/%s/%.*s", auth ? "auth" : "mounts", (int)strlen(name) - 1, name);
+    if (!e->folder || !copy_mount(im, path, there, here))
         return;
     mark_copied(im, im->mount);
     if (e->config)
@@ -772,6 +840,7 @@ int cli_run_secret_import_command(const struct options *o, struct arena *arena)
                   im.unserved = json_pack("{sb}", "identity/", true), im.policies = json_object(),
                   im.blocked = json_object(), im.entity_rules = json_object());
     catch_up_with_home_region(&im);
+    import_read_records(&im);
     copy_engines(&im, false);
     im.mount = "sys/";
     import_acl_policies(&im);
@@ -779,6 +848,7 @@ int cli_run_secret_import_command(const struct options *o, struct arena *arena)
     im.mount = "identity/";
     import_find_login_restrictions(&im);
     copy_engines(&im, true);
+    import_report_deleted_in_vault(&im);
     report(&im);
     status = im.status != EXIT_DONE      ? im.status
              : json_object_size(im.left) ? EXIT_REFUSED
@@ -786,6 +856,7 @@ int cli_run_secret_import_command(const struct options *o, struct arena *arena)
     json_decref(all);
     json_decref(im.role_names);
     json_decref(im.foreign);
+    json_decref(im.records);
     fetch_close(&im.source);
     buf_close(&im.answer);
     client_close(im.client);

@@ -1,6 +1,7 @@
 /* vault_int: what the files of `confman secret import` share.
  *
- * secret_import.c copies mounts and data. vault_logins.c copies ACL policies and the roles of auth
+ * secret_import.c copies mounts and data, and vault_records.c remembers what was copied.
+ * vault_logins.c copies ACL policies and the roles of auth
  * methods, and leaves a role behind if it could do more here than in Vault. vault_rules.c compares
  * policy rules for it, without I/O. */
 #pragma once
@@ -26,6 +27,7 @@ struct import {
     /* Paths of the items that were updated because they still had confman's default values. */
     json_t *replaced_defaults;
     const char *mount; /* the mount being copied, with its trailing slash */
+    json_t *records;   /* the fingerprints of the items that imports have written, by path */
     json_t *batch;
     size_t batch_bytes;
 
@@ -64,13 +66,29 @@ bool import_read_target(struct import *im, const char *path, json_t **here);
 void import_each_in(struct import *im, const char *folder,
                     void (*each)(struct import *im, const char *path));
 bool import_settings_differ(json_t *here, json_t *there);
-/* Writes `there` to confman, unless `here` has other settings and --overwrite is not given. Returns
- * true if confman then has Vault's settings. */
+/* Writes `there` to confman, unless import_may_replace forbids it. Returns true if confman then has
+ * Vault's settings. */
 bool import_sync(struct import *im, const char *kind, const char *path, json_t *here,
                  json_t *there);
 const char *import_kind_of_mount(const json_t *mount);
 
+/* ---- vault_records.c: `here` is confman's copy of the item at `path`, or NULL ---- */
+
+void import_read_records(struct import *im);
+/* True if an import has written the item, and it has not changed in confman since. */
+bool import_is_unedited(struct import *im, const char *path, const json_t *here);
+/* Returns true if the item may be written. Otherwise it is added to the report. An item that no
+ * import has written may be replaced only if it `has_defaults`. */
+bool import_may_replace(struct import *im, const char *path, const json_t *here, bool has_defaults);
+/* Remembers that `here` is a copy of Vault's item. */
+void import_record(struct import *im, const char *path, const json_t *here);
+/* Reports the imported policies and roles that only confman still has. */
+void import_report_deleted_in_vault(struct import *im);
+
 /* ---- vault_logins.c ---- */
+
+/* Reads an item in confman, with the role ID if it is an AppRole. Returns NULL on failure. */
+json_t *import_read_copy(struct import *im, const char *path);
 
 void import_acl_policies(struct import *im);
 /* Finds the logins that Vault restricts by other means than their roles. */
@@ -90,7 +108,8 @@ void import_rules_with_templates(struct import *im, json_t *rules, json_t *out);
 const char *import_rules_find_override(struct import *im, json_t *dropped, json_t *kept);
 /* Returns the capabilities that the rules grant on the path. */
 unsigned import_rules_grant(json_t *rules, const char *path);
-/* Returns the name of an item in im->foreign that the rules give access to, or NULL. */
-const char *import_rules_find_foreign(struct import *im, json_t *rules);
+/* Returns the name of an item in im->foreign on which `rules` grant more than `before`, or NULL.
+ * `before` may be NULL. */
+const char *import_rules_find_foreign(struct import *im, json_t *rules, json_t *before);
 /* True if the rules let their holder change policies, mounts or roles, and so gain any access. */
 bool import_rules_administer(json_t *rules);

@@ -61,12 +61,18 @@ static const char *find_role_conflict(struct import *im, const char *name)
     return role ? TEXT(im, "has the name of confman's role %s; rename one of them", role) : NULL;
 }
 
-static bool write_policy(struct import *im, const char *path, json_t *there)
+static const char *check_update(struct import *im, json_t *rules, const json_t *here);
+
+static bool write_policy(struct import *im, const char *path, json_t *there, json_t *rules)
 {
     json_t *here, *body = json_pack("{sO}", "policy", json_object_get(there, "policy"));
     const char *conflict = find_role_conflict(im, path + strlen(ACL));
     bool done = import_read_target(im, path, &here);
-    if (done && conflict && (!here || import_settings_differ(here, body))) {
+    bool differs = done && (!here || import_settings_differ(here, body));
+    if (differs && !conflict && import_is_unedited(im, path, here) &&
+        !option_flag(&im->options, "overwrite"))
+        conflict = check_update(im, rules, here);
+    if (differs && conflict) {
         import_skip(im, path, TEXT(im, "it %s", conflict));
         done = false;
     }
@@ -83,7 +89,7 @@ static void copy_policy(struct import *im, const char *path)
         return;
     json_t *there = import_read_or_skip(im, path), *templated = json_array();
     json_t *rules = there ? policy_parse_acl(jsonr_get_text(there, "policy"), why) : NULL;
-    bool copied = rules && write_policy(im, path, there);
+    bool copied = rules && write_policy(im, path, there, rules);
     if (there && !rules)
         import_skip(im, path, why);
     import_rules_with_templates(im, copied ? rules : NULL, templated);
@@ -277,15 +283,22 @@ static void add_role_id(struct import *im, const char *path, json_t *role, bool 
     json_decref(id);
 }
 
+json_t *import_read_copy(struct import *im, const char *path)
+{
+    json_t *here = import_ask_confman(im, "GET", path, NULL);
+    if (json_object_get(here, "bind_secret_id"))
+        add_role_id(im, path, here, false);
+    return here;
+}
+
 static bool role_is_copy(struct import *im, const struct store *s, const char *path)
 {
     json_t *there = import_ask_vault(im, path, "");
-    json_t *here = there ? import_ask_confman(im, "GET", path, NULL) : NULL;
-    if (!strcmp(s->kind, "approle")) {
+    json_t *here = there ? import_read_copy(im, path) : NULL;
+    if (!strcmp(s->kind, "approle"))
         add_role_id(im, path, there, true);
-        add_role_id(im, path, here, false);
-    }
-    bool same = here && strcmp(s->kind, "userpass") != 0 && !import_settings_differ(here, there);
+    bool same = here && strcmp(s->kind, "userpass") != 0 &&
+                (!import_settings_differ(here, there) || import_is_unedited(im, path, here));
     json_decref(here);
     json_decref(there);
     return same;
@@ -342,15 +355,28 @@ static void survey_mounts(struct import *im, bool auth)
 
 /* ---- roles ---- */
 
-static const char *check_policy(struct import *im, json_t *rules)
+static void survey(struct import *im)
 {
-    const char *why =
-        json_is_string(rules) ? json_string_value(rules) : import_rules_widen(im, rules);
-    const char *item = why ? NULL : import_rules_find_foreign(im, rules);
+    if (im->foreign)
+        return;
+    im->foreign = json_object();
+    survey_mounts(im, false);
+    survey_mounts(im, true);
+}
+
+/* Returns why no role may have these rules, or NULL. If the roles have the rules `before` already,
+ * only an objection that is new counts. */
+static const char *check_policy(struct import *im, json_t *rules, json_t *before)
+{
+    const char *why = json_is_string(rules)            ? json_string_value(rules)
+                      : import_rules_widen(im, before) ? NULL
+                                                       : import_rules_widen(im, rules);
+    const char *item = why ? NULL : import_rules_find_foreign(im, rules, before);
     bool has_roles = json_object_size(im->role_names) > !!json_object_get(im->role_names, "root");
     if (item)
         return TEXT(im, "gives access to %s, which is not a copy of Vault's", item);
-    if (!why && (has_roles || json_object_size(im->foreign)) && import_rules_administer(rules))
+    if (!why && (has_roles || json_object_size(im->foreign)) && import_rules_administer(rules) &&
+        !import_rules_administer(before))
         return "can hand out access, and confman has roles or secrets of its own";
     return why;
 }
@@ -410,21 +436,32 @@ static const char *check_rules(struct import *im, json_t *rules, const char *ali
     return why;
 }
 
+/* The roles that have a policy get its new rules at once, so these must pass the same checks. */
+static const char *check_update(struct import *im, json_t *rules, const json_t *here)
+{
+    char unused[POLICY_WHY_MAX];
+    json_t *before = policy_parse_acl(jsonr_get_text(here, "policy"), unused);
+    survey(im);
+    const char *why = check_policy(im, rules, before);
+    if (why)
+        why = TEXT(im, "has changed in Vault, and now %s", why);
+    else if (!check_rules(im, before, "") && (why = check_rules(im, rules, "")))
+        why = TEXT(im, "has changed in Vault, and no role may have it: %s", why);
+    json_decref(before);
+    return why ? TEXT(im, "%s; --overwrite replaces it", why) : NULL;
+}
+
 static const char *check_access(struct import *im, json_t *role)
 {
     const char *alias = TEXT(im, "%s%s", im->mount, jsonr_get_string(role, "role_id"));
     const char *logins[] = { alias, im->mount, EVERY_LOGIN }, *why = NULL, *name;
-    if (!im->foreign) {
-        im->foreign = json_object();
-        survey_mounts(im, false);
-        survey_mounts(im, true);
-    }
+    survey(im);
     json_t *names = list_policies(im, role), *all = json_array();
     for (size_t i = 0; i < sizeof(logins) / sizeof(*logins) && !why; i++)
         why = json_string_value(json_object_get(im->blocked, logins[i]));
     for (size_t i = 0; !why && (name = string_at(names, i)); i++) {
         json_t *rules = find_policy(im, lower(im, name));
-        if ((why = check_policy(im, rules)))
+        if ((why = check_policy(im, rules, NULL)))
             why = TEXT(im, "its policy %s %s", name, why);
         json_array_extend(all, rules);
     }
@@ -465,8 +502,8 @@ static void copy_role(struct import *im, const char *path, enum vault_op op, jso
     /* The secret IDs of an unrelated AppRole must not log in to its replacement. */
     bool unrelated =
         here && strcmp(jsonr_get_string(here, "role_id"), jsonr_get_string(there, "role_id")) != 0;
-    if (!why && unrelated && option_flag(&im->options, "overwrite") &&
-        !option_flag(&im->options, "dry-run")) {
+    if (!why && unrelated && !option_flag(&im->options, "dry-run") &&
+        (option_flag(&im->options, "overwrite") || import_is_unedited(im, path, here))) {
         json_t *deleted = import_ask_confman(im, "DELETE", path, NULL);
         why = deleted ? NULL : TEXT(im, "cannot replace it in confman: %s", im->why);
         json_decref(deleted);

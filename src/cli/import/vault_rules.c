@@ -163,12 +163,12 @@ unsigned import_rules_grant(json_t *rules, const char *path)
     return match(rules, path, false);
 }
 
-static bool reaches(json_t *rules, const char *path)
+static unsigned reaches(json_t *rules, const char *path)
 {
-    return match(rules, path, false) || (!strncmp(path, "auth/", 5) && match(rules, path, true));
+    return match(rules, path, false) | (strncmp(path, "auth/", 5) ? 0 : match(rules, path, true));
 }
 
-const char *import_rules_find_foreign(struct import *im, json_t *rules)
+const char *import_rules_find_foreign(struct import *im, json_t *rules, json_t *before)
 {
     const char *mount, *name;
     json_t *items, *paths;
@@ -176,9 +176,11 @@ const char *import_rules_find_foreign(struct import *im, json_t *rules)
     {
         json_object_foreach(reaches(rules, mount) ? items : NULL, name, paths)
         {
-            for (size_t i = 0; i < json_array_size(paths); i++)
-                if (reaches(rules, json_string_value(json_array_get(paths, i))))
+            for (size_t i = 0; i < json_array_size(paths); i++) {
+                const char *path = json_string_value(json_array_get(paths, i));
+                if (reaches(rules, path) & ~reaches(before, path))
                     return name;
+            }
         }
     }
     return NULL;

@@ -22,7 +22,7 @@
 #define BEARER_REVOKED_END "confman/revoked0"
 /* Revocation markers. A token is revoked if it was stored before the last write of a marker that
  * applies to it. Both revisions are those of one region, so no clock is involved. */
-#define BEARER_MOUNT_MARKERS "confman/vault/revoked-mount/"     /* then a built-in mount's store */
+#define BEARER_MOUNT_MARKERS "confman/vault/revoked-mount/"     /* then an auth method's store */
 #define BEARER_ACCOUNT_MARKERS "confman/vault/revoked-account/" /* then the account's user */
 #define BEARER_MADE "auth/token/create" /* the path of tokens that another one made */
 #define BEARER_PREFIX "hvs." /* of a token's text: the letters, a dot, and its place in the log */

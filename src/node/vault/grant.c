@@ -150,16 +150,16 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
         t->alias_meta = vault_encode_json(w, l->meta);
 }
 
-/* Ties a token to its auth method's mount, so that disabling the method revokes the token.
+/* Ties a token to its auth method's mount, so that disabling or moving the method revokes it.
  *
- * A built-in method has no mount record to tie the token to. Instead, the login's write gets a
- * compare that fails if the method is disabled meanwhile. In a federation this compare is left out,
+ * Moving a method, or disabling a built-in one, writes a marker that revokes only older tokens. So
+ * the login's write gets a compare on that marker. In a federation this compare is left out,
  * because tokens are region-local, and a region-local write cannot compare a shared key. */
 static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
 {
     if (w->mount.record)
         t->mount = span_text(vault_mount_accessor(w, &w->mount));
-    else if (!w->node->machine.regions)
+    if (!w->node->machine.regions)
         vault_txn_require_unchanged(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", w->mount.store));
 }
 

@@ -3,10 +3,20 @@
  *
  * The body is {"secrets": {PATH: metadata as Vault returns it, with "data" in each version}}. Each
  * secret is written atomically. An existing secret is replaced only if it was imported and has not
- * been changed here since, or if "overwrite" is set. */
+ * been changed here since, or if "overwrite" is set.
+ *
+ * sys/import-records remembers the same about the mounts, policies, roles and keys that `confman
+ * secret import` has written through their own routes. */
 #include "base/number.h"
+#include "core/keys/keys.h"
 #include "node/vault/vault_int.h"
 
+/* Below the first prefix, which takes a namespace, and below the second, each imported item has the
+ * fingerprint that it had after its import. The secrets' are deleted with their mount. */
+#define SECRETS_IMPORT_MARK VAULT_RECORDS "data/%s/imported/"
+#define IMPORT_RECORDS VAULT_RECORDS "imported/"
+
+enum { FINGERPRINT_MAX = 64 };
 enum { IMPORT_SECRETS_MAX = (TXN_MAX - 2) / 2 };
 
 struct imported_secret {
@@ -128,7 +138,7 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
     struct imported_secret im = { .request = { .name_space = span_text(m->store),
                                                .path = span_text(path) } };
     const char *key = VAULT_TEXT(w, SECRET_ROOT "%s/%s", m->store, path);
-    const char *mark = VAULT_TEXT(w, SECRETS_IMPORT_MARK, m->store, path),
+    const char *mark = VAULT_TEXT(w, SECRETS_IMPORT_MARK "%s", m->store, path),
                *why = read_secret(w, given, &im);
     const struct kv_version *stored = vault_store_get(w, key), *marked = vault_store_get(w, mark);
     struct secret here;
@@ -148,6 +158,11 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
     bool untouched = readable && marked && span_is(kv_value(marked), fingerprint(w, &here, true));
     if ((stored || marked) && !untouched && !jsonr_get_bool(w->in, "overwrite"))
         return "it was written or removed in confman; --overwrite replaces it";
+    const struct secret_version *newest = secret_find(&im.secret, 0);
+    bool is_live = newest && !secret_deleted(newest, vault_now_ms(w));
+    if (secrets_data_breaks_reference(w->node, im.request.name_space, im.request.path,
+                                      is_live ? im.data[newest - im.secret.versions] : SPAN_NONE))
+        return "a config refers to it, or to a field that Vault's copy lacks; change the config";
     if (!jsonr_get_bool(w->in, "dry_run"))
         write_secret(w, &im, key, mark);
     return stored ? "updated" : "created";
@@ -194,5 +209,49 @@ bool vault_handle_secrets_import_request(struct vault_work *w)
     {
         vault_set_string(w->out.data, path, import_one(w, &m, path, given));
     }
+    return true;
+}
+
+/* ---- records of the other imported items ---- */
+
+void vault_record_disabled_mount(struct vault_work *w, const struct vault_mount *m)
+{
+    const char *key = VAULT_TEXT(w, IMPORT_RECORDS "sys/%s%s",
+                                 mount_is_auth_path(m->path) ? "" : "mounts/", m->path);
+    if (vault_store_get(w, key) ||
+        vault_count_store_keys_with_prefix(w, VAULT_TEXT(w, SECRETS_IMPORT_MARK, m->store)))
+        vault_txn_put(w, key, SPAN(VAULT_IMPORT_DELETED));
+}
+
+/* A deleted policy is listed even if no import has recorded it. */
+static bool list_records(struct vault_work *w)
+{
+    json_t *paths = vault_list_key_names(w, IMPORT_RECORDS, true);
+    json_t *policies = vault_list_key_names(w, KEYS_DELETED_POLICIES, true);
+    vault_respond_data(w, json_object());
+    for (size_t i = 0; i < json_array_size(policies); i++)
+        vault_set_string(
+            w->out.data,
+            VAULT_TEXT(w, "sys/policies/acl/%s", vault_get_string_from_array(policies, i)),
+            VAULT_IMPORT_DELETED);
+    for (size_t i = 0; i < json_array_size(paths); i++) {
+        const char *path = vault_get_string_from_array(paths, i);
+        const struct kv_version *v = vault_store_get(w, VAULT_TEXT(w, IMPORT_RECORDS "%s", path));
+        if (v)
+            json_object_set_new(w->out.data, path, vault_json_string_from_span(kv_value(v)));
+    }
+    return true;
+}
+
+bool vault_handle_import_records_request(struct vault_work *w)
+{
+    if (w->request.method == VAULT_GET)
+        return list_records(w);
+    const char *path = jsonr_get_string(w->in, "path");
+    struct span fingerprint = span_text(jsonr_get_string(w->in, "fingerprint"));
+    if (!secret_path_good(span_text(path)) || !fingerprint.len || fingerprint.len > FINGERPRINT_MAX)
+        return VAULT_BAD(w, "a record needs the item's path, and a fingerprint of 1 to %d bytes",
+                         FINGERPRINT_MAX);
+    vault_txn_put(w, VAULT_TEXT(w, IMPORT_RECORDS "%s", path), fingerprint);
     return true;
 }

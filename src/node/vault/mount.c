@@ -650,6 +650,24 @@ static bool check_no_project(struct vault_work *w, const struct vault_mount *m)
                      m->path, m->store);
 }
 
+static bool check_secrets_are_unused(struct vault_work *w, const char *prefix)
+{
+    const char *rotated = secrets_why_rotation_forbids(w->node, span_text(prefix));
+    if (rotated)
+        return VAULT_BAD(w, "%s", rotated);
+    struct span key = secrets_find_referenced(w->node, span_text(prefix));
+    return !key.len || VAULT_BAD(w,
+                                 "a config refers to the secret %.*s of this mount: change the "
+                                 "config first, or use `confman secret remove --force`",
+                                 SPAN_ARG(span_from(key, strlen(prefix))));
+}
+
+static void revoke_tokens(struct vault_work *w, const struct vault_mount *m)
+{
+    vault_txn_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
+                  span_text(vault_make_uuid(w, NULL)));
+}
+
 /* Disables a Vault mount and deletes its data. The mount's store keys are derived from its storage
  * name, `m->store`. After a conflict between regions, two mounts of different types can have the
  * same storage name. The store keys that the two mounts share are then kept until both are
@@ -667,9 +685,9 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
         return vault_check_err(w, ERR_PERMISSION_DENIED);
     if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
-    const char *rotated = secrets_why_rotation_forbids(w->node, span_text(prefix));
-    if (rotated)
-        return VAULT_BAD(w, "%s", rotated);
+    if (is_kv(m) && !check_secrets_are_unused(w, prefix))
+        return false;
+    vault_record_disabled_mount(w, m);
     vault_txn_require_unchanged(w, MOUNT_TABLE_VERSION);
     /* remove_store, called below, may delete a range that includes `prefix`. In that case do not
      * also delete `prefix` here, or its keys would count twice against the size limits of a
@@ -696,8 +714,7 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
      * of a built-in auth method does not always refer to an accessor, so write a marker key that
      * revokes those tokens too. */
     if (is_built_in_auth(m->store))
-        vault_txn_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
-                      span_text(vault_make_uuid(w, NULL)));
+        revoke_tokens(w, m);
     if (!shared)
         remove_store(w, m);
     remove_records(w, m, "");
@@ -790,6 +807,11 @@ bool vault_handle_remount_request(struct vault_work *w)
     if (m.engine == VAULT_ENGINE_DATABASE &&
         !(path_is_free(w, to, VAULT_ENGINE_NONE) && vault_revoke_leases_of_mount(w, &m)))
         return false;
+    /* As in Vault, the tokens of an auth method end, and its accessor stays. */
+    if (mount_is_auth_path(from) && !machine_supports(&w->node->machine, FEATURE_0_5))
+        return vault_check_err(w, ERR_LEVEL);
+    if (mount_is_auth_path(from))
+        revoke_tokens(w, &m);
     json_t *record = record_of(w, &m);
     vault_set_string(record, "migration_id", id);
     vault_set_string(record, "moved_from", from);
