@@ -1,7 +1,8 @@
-// Audit: who did what, and when, as this node has written it down.
+// Audit: who did what, and when, from the logs of all members.
 import { h, button, clock, count, debounced } from "./dom.js";
 import { get, queryOf } from "./http.js";
 import {
+  banner,
   bar,
   card,
   checkbox,
@@ -98,20 +99,21 @@ export function audit(view) {
   async function read(until) {
     const mine = ++asked;
     try {
-      const query = queryOf({ ...filters(), limit: PAGE, until });
+      const query = queryOf({ ...filters(), limit: PAGE, until, partial: true });
       const page = await get(`/v1/audit?${query}`);
       if (mine !== asked) return;
       lines = [...(until ? lines : []), ...page.items];
       update(
         body,
-        page.members > 1 &&
-          hint(`Only 1 of ${page.members} members was searched; use confman audit --all-members.`),
+        page.missing.map((m) =>
+          banner("warn", `The log of member ${m.member} was not searched: ${m.error}.`),
+        ),
         card(
           "",
           lines.length
             ? table("Audit log", COLUMNS, lines.map(row))
             : empty(
-                `No ${page.next_until ? "recent " : ""}line matches on this member`,
+                `No ${page.next_until ? "recent " : ""}line matches`,
                 "Search for the start of a name, or for words such as approved.",
                 link("See the timeline", "#/timeline", "button"),
               ),

@@ -96,17 +96,11 @@ void audit_log_failed_login(struct call *call, struct span user, enum err e);
  * permission or while the log fails. */
 void audit_log_if_secret_denied(struct call *call, enum err e);
 
-/* The result of an audit log search, valid only during the completion callback. If `more` is set,
- * further matching lines exist that are older than the timestamp in the field `last`. */
-struct audit_found {
-    struct span lines;
-    bool more;
-    struct span last;
-};
+struct audit_found;
 typedef void audit_done(void *context, const struct audit_found *f);
 struct audit_query;
-/* audit_start_search searches the audit log on a worker thread. The query must stay valid
- * until the done callback is called. Fails with ERR_AUDIT_OFF, ERR_AUDIT_STREAM or
+/* audit_start_search searches the audit logs of all members, each on a worker thread. The query
+ * must stay valid until the done callback is called. Fails with ERR_AUDIT_OFF, ERR_AUDIT_STREAM or
  * ERR_OVERLOADED. */
 enum err audit_start_search(struct node *n, const struct audit_query *query, audit_done *done,
                             void *context) MUST_CHECK;

@@ -218,6 +218,8 @@ static void audit_close(struct node *n)
     if (!a)
         return;
     loop_timer_clear(n->loop, &a->slow_timer);
+    a->closing = true;
+    audit_stop_waiting_for_members(a);
     thread_drain(a->worker);
     a->reopen_wanted = false;
     a->retry_ms = 0;
@@ -248,4 +250,5 @@ const struct subsystem audit_subsystem = {
     .runs_while_loading = true,
     .measure = measure,
     .iteration = on_iteration,
+    .frame = audit_on_peer_frame,
 };

@@ -12,7 +12,7 @@
 
 enum { BLOCK_BYTES = 256 << 10 };
 
-/* The worker thread owns this struct from audit_start_search until the search is done. */
+/* The worker thread owns this struct from audit_search_own_log until the search is done. */
 struct audit_search {
     struct job job;
     struct audit_search *next;
@@ -27,7 +27,7 @@ struct audit_search {
     struct buf lines, block, tail;
     uint64_t looked;
     int64_t found;
-    bool over, more;
+    bool over;
     char seen[32], told[32]; /* timestamps of the last examined line and the last match */
     const char *last;        /* all lines from this time onward have been examined */
 };
@@ -70,19 +70,19 @@ static bool has_short_name(const struct jdoc *line, struct span project, struct 
     return any;
 }
 
-static bool is_about(const struct jdoc *line, struct span prefix, bool by_name, struct arena *arena)
+static bool is_about(const struct jdoc *line, struct span prefix, struct arena *arena)
 {
     return span_starts(key_of(line, arena), prefix) ||
            any_starts(jdoc_member(line, SPAN("put")), prefix) ||
            any_starts(jdoc_member(line, SPAN("asked")), prefix) ||
            any_starts(jdoc_member(line, SPAN("deleted")), prefix) ||
-           (by_name && (span_starts(jdoc_get_text(line, "object"), prefix) ||
-                        any_starts(jdoc_member(line, SPAN("objects")), prefix)));
+           span_starts(jdoc_get_text(line, "object"), prefix) ||
+           any_starts(jdoc_member(line, SPAN("objects")), prefix);
 }
 
-static bool is_by(const struct jdoc *line, struct span user, bool logins)
+static bool is_by(const struct jdoc *line, struct span user)
 {
-    bool login = logins && span_is(jdoc_get_text(line, "request"), "authenticate");
+    bool login = span_is(jdoc_get_text(line, "request"), "authenticate");
     return span_equal(jdoc_get_text(line, "user"), user) ||
            (user.len &&
             span_equal(jdoc_get_text(line, login ? "about_user" : "token_owner"), user));
@@ -101,22 +101,21 @@ static bool is_in_project(const struct audit_query *q, const struct jdoc *line, 
 static bool has_prefix(const struct audit_query *q, const struct jdoc *line, struct arena *arena)
 {
     struct span rest = q->prefix;
-    /* Programs for release 0.3 rely on `prefix` matching only keys. */
-    return is_about(line, q->prefix, q->brief || q->project.len, arena) ||
+    return is_about(line, q->prefix, arena) ||
            (q->project.len && span_equal(span_cut(&rest, '/'), q->project) &&
             has_short_name(line, q->project, rest));
 }
 
 static bool matches(const struct audit_query *q, const struct jdoc *line, struct arena *arena)
 {
-    bool named = is_about(line, q->text, true, arena) || has_short_name(line, q->project, q->text);
+    bool named = is_about(line, q->text, arena) || has_short_name(line, q->project, q->text);
     /* The step of a batch is the only record of most of its configs, so a search for a name inside
      * the batch's folder needs it. */
     struct span name = q->prefix.len ? q->prefix : q->text;
     bool inside = name.len && name.data[name.len - 1] != '/' && jdoc_get(line, "batch");
     return (!q->brief || q->previews || !jdoc_get_bool(line, "dry_run")) &&
            (!q->brief || (inside && named) || !jdoc_get_bool(line, "step")) &&
-           (!q->has_user || is_by(line, q->user, q->brief)) &&
+           (!q->has_user || is_by(line, q->user)) &&
            (!q->project.len || is_in_project(q, line, arena)) && has_prefix(q, line, arena) &&
            (named || span_contains(jdoc_get_text(line, "summary"), q->text));
 }
@@ -138,7 +137,7 @@ static void copy_time(char out[32], struct span time)
 /* Ends the search with more results remaining. All lines with this timestamp have been examined. */
 static void stop_at(struct audit_search *s, const char *time)
 {
-    s->over = s->more = true;
+    s->over = true;
     s->last = time;
 }
 
@@ -162,7 +161,7 @@ static void examine_line(struct audit_search *s, struct span line)
     copy_time(s->seen, time);
     if (!matches(q, v, &s->arena))
         return;
-    if (s->found >= q->limit && !span_is(time, s->told)) {
+    if ((s->found >= q->limit || s->lines.len > AUDIT_FOUND_BYTES_MAX) && !span_is(time, s->told)) {
         stop_at(s, s->told);
         return;
     }
@@ -280,13 +279,14 @@ static void search_free(struct audit_search *s)
 static void done(struct job *job)
 {
     struct audit_search *s = (struct audit_search *)job;
-    struct audit_found found = { buf_all(&s->lines), s->more, span_text(s->last ? s->last : "") };
+    struct audit_found found = { .lines = buf_all(&s->lines),
+                                 .last = span_text(s->last ? s->last : "") };
     s->done(s->context, &found);
     search_free(s);
 }
 
-enum err audit_start_search(struct node *n, const struct audit_query *ask, audit_done *found,
-                            void *context)
+enum err audit_search_own_log(struct node *n, const struct audit_query *ask, audit_done *found,
+                              void *context)
 {
     struct audit *a = n->state.audit;
     if (!a || a->searches >= AUDIT_SEARCHES_MAX)

@@ -14,8 +14,8 @@ static void on_search_done(void *context, const struct audit_found *f)
     if (!call_release_hold(call))
         return;
     snprintf(member, sizeof(member), "%016llx", (unsigned long long)n->header.member_id);
-    rest_respond_audit(call->rest->audit, f->lines, f->more, f->last, span_text(member),
-                       replica_members(n)->n, &n->turn, &a);
+    rest_respond_audit(call->rest->audit, f, span_text(member), replica_members(n)->n, &n->turn,
+                       &a);
     call_answer_http(call, &a);
 }
 

@@ -1,7 +1,8 @@
-/* The audit log of the node that is asked, searched: what to look for, and the answer. */
+/* Parses a search of the audit log, and encodes its result. */
 #include "api/rest/change/change.h"
 #include "api/rest/access/audit.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "base/time.h"
 
 struct asking {
@@ -24,6 +25,15 @@ static enum err take_time(struct asking *a, struct span value, struct span *out)
     return ERR_OK;
 }
 
+static bool *flag_of(struct audit_query *q, struct span name)
+{
+    return span_is(name, "brief")      ? &q->brief
+           : span_is(name, "previews") ? &q->previews
+           : span_is(name, "local")    ? &q->local
+           : span_is(name, "partial")  ? &q->partial
+                                       : NULL;
+}
+
 static enum err take_pair(void *context, struct span name, struct span value)
 {
     struct asking *a = context;
@@ -42,14 +52,14 @@ static enum err take_pair(void *context, struct span name, struct span value)
         *a->detail = "format must be json or lines";
         return q->as_lines || span_is(value, "json") ? ERR_OK : ERR_BAD_REQUEST;
     }
-    if (span_is(name, "brief") || span_is(name, "previews")) {
-        bool *flag = span_is(name, "brief") ? &q->brief : &q->previews;
+    bool *flag = flag_of(q, name);
+    if (flag) {
         *flag = span_is(value, "true");
-        *a->detail = "brief and previews must be true or false";
+        *a->detail = "brief, previews, local and partial must be true or false";
         return *flag || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
     }
     *a->detail = "unknown query parameter; known are: prefix text project user since until limit "
-                 "format brief previews";
+                 "format brief previews local partial";
     if (span_is(name, "prefix"))
         q->prefix = value;
     else if (span_is(name, "text"))
@@ -64,19 +74,29 @@ static enum err take_pair(void *context, struct span name, struct span value)
     return ERR_OK;
 }
 
+enum err rest_read_audit_query(struct span query, struct arena *arena, struct audit_query *out,
+                               const char **detail)
+{
+    struct asking a = { out, arena, detail };
+    *out = (struct audit_query){ .raw = arena_copy(arena, query), .limit = REST_PAGE_DEFAULT };
+    *detail = "a percent escape in the query is not valid";
+    enum err e = http_query_each(query, arena, take_pair, &a);
+    if (e != ERR_OK || !out->partial || !out->as_lines)
+        return e;
+    return http_refuse(detail, ERR_BAD_REQUEST,
+                       "format=lines cannot name a missing member; use partial without it");
+}
+
 enum err rest_parse_audit_request(const struct http_request *http, struct arena *arena,
                                   struct rest_call *c, const char **detail)
 {
-    struct audit_query *q = c->audit = ARENA_NEW(arena, struct audit_query);
-    struct asking a = { q, arena, detail };
     struct kv_range *r = &c->request.range;
-    q->limit = REST_PAGE_DEFAULT;
-    *detail = "a percent escape in the query is not valid";
+    c->audit = ARENA_NEW(arena, struct audit_query);
     c->request.type = REQUEST_RANGE; /* whoever may read this may read the log */
     c->request.serializable = true;
     *r = (struct kv_range){ .key = keys_prefix(KEYS_AUDIT), .limit = 1, .keys_only = true };
     r->range_end = kv_prefix_end(r->key, arena);
-    return http_query_each(http->query, arena, take_pair, &a);
+    return rest_read_audit_query(http->query, arena, c->audit, detail);
 }
 
 static void write_lines(struct jsonw *w, struct span lines)
@@ -92,15 +112,36 @@ static void write_lines(struct jsonw *w, struct span lines)
     jsonw_array_end(w);
 }
 
-void rest_respond_audit(const struct audit_query *ask, struct span lines, bool more,
-                        struct span last, struct span member, size_t members, struct arena *arena,
+static void write_missing(struct jsonw *w, const struct audit_found *found)
+{
+    jsonw_put_array(w, "missing");
+    for (size_t i = 0; i < found->n_missing; i++) {
+        jsonw_object(w);
+        jsonw_put_string(w, "member", found->missing[i].member);
+        jsonw_put_string(w, "error", found->missing[i].error);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
+void rest_respond_audit(const struct audit_query *ask, const struct audit_found *found,
+                        struct span member, size_t members, struct arena *arena,
                         struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
+    if (found->n_missing && !ask->partial) {
+        http_build_error(ERR_UNHEALTHY,
+                         arena_format(arena,
+                                      "the audit log of member %s was not searched: %s; add "
+                                      "partial=true for the records of the others",
+                                      found->missing[0].member, found->missing[0].error),
+                         arena, out);
+        return;
+    }
     buf_open(&b, arena->alloc);
     if (ask->as_lines) {
-        buf_span(&b, lines.len ? lines : SPAN("\n"));
+        buf_span(&b, found->lines.len ? found->lines : SPAN("\n"));
         http_answer_set_body(out, 200, "application/x-ndjson", &b, arena);
         return;
     }
@@ -108,9 +149,9 @@ void rest_respond_audit(const struct audit_query *ask, struct span lines, bool m
     jsonw_object(&w);
     jsonw_put_text(&w, "member", member);
     jsonw_put_number(&w, "members", (int64_t)members);
-    write_lines(&w, lines);
-    if (more)
-        jsonw_put_text(&w, "next_until", last);
+    write_missing(&w, found);
+    write_lines(&w, found->lines);
+    jsonw_put_text_if_set(&w, "next_until", found->last);
     jsonw_object_end(&w);
     http_answer_set_body(out, 200, "application/json", &b, arena);
 }

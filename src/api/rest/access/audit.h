@@ -4,25 +4,40 @@
 
 /* The filters of an audit log search. */
 struct audit_query {
-    struct span prefix; /* matches entries that are about a key with this prefix */
-    struct span text;   /* likewise for a key or name, or whose summary contains it */
+    struct span raw;    /* the query string, which the other members get */
+    struct span prefix; /* matches entries that are about a key or name with this prefix */
+    struct span text;   /* likewise, or whose summary contains it */
     struct span project;
-    struct span user;  /* matches entries of this user, if has_user is set */
+    struct span user;  /* matches the entries and logins of this user, if has_user is set */
     struct span since; /* start of the time range, in the log's time format; empty for no limit */
     /* End of the time range, in the log's time format; empty means the present. */
     struct span until;
     int64_t limit;
     bool has_user, as_lines;
-    bool brief;    /* leaves out steps; `prefix` also matches names, and `user` logins */
+    bool brief;    /* leaves out steps */
     bool previews; /* keeps the records of dry runs, which `brief` leaves out */
+    bool local;    /* searches only this member's log */
+    bool partial;  /* A result is wanted even if the log of a member is missing. */
     bool as_owner; /* set by the node: the caller may see only the records of `project` */
 };
 
-/*
- * Responds with audit log entries. `lines` holds them newest first, each ending in a newline. If
- * `more` is set, older matches exist, and `last` (the time of the last line) is returned as the
- * cursor for the next page.
- */
-void rest_respond_audit(const struct audit_query *ask, struct span lines, bool more,
-                        struct span last, struct span member, size_t members, struct arena *arena,
+enum err rest_read_audit_query(struct span query, struct arena *arena, struct audit_query *out,
+                               const char **detail) MUST_CHECK;
+
+struct audit_missing {
+    const char *member, *error;
+};
+
+struct audit_found {
+    struct span lines; /* newest first, each ending in a newline */
+    /* If not empty, the search has stopped early, after all entries from this time on. It is the
+     * cursor for the next page. */
+    struct span last;
+    const struct audit_missing *missing; /* the members whose logs were not searched */
+    size_t n_missing;
+};
+
+/* Responds with the entries, or with an error if a member is missing that the query needs. */
+void rest_respond_audit(const struct audit_query *ask, const struct audit_found *found,
+                        struct span member, size_t members, struct arena *arena,
                         struct http_answer *out);
