@@ -405,6 +405,7 @@ UNWRAP POST sys/wrapping/unwrap any
 WRAP_LOOKUP GET,POST sys/wrapping/lookup any
 REWRAP POST sys/wrapping/rewrap known
 IMPORT POST sys/import/team
+IMPORT_RECORDS GET,POST sys/import-records
 CUBBYHOLE GET,POST,DELETE,LIST cubbyhole/a known
 KV1 GET,POST,DELETE,LIST kv/a
 TOKEN_LOOKUP GET auth/token/lookup known
