@@ -205,7 +205,6 @@ struct consul_view {
     const struct catalog_regions *regions; /* the other datacenters; may be NULL */
     const struct consul_member *members;
     size_t n_members, self;
-    int64_t legacy_revision; /* records created up to this revision are from release 0.1 or 0.2 */
     /* True while the response is built on the core thread, where ?filter= gets only a small CPU
      * budget. If the budget runs out, a worker thread makes a second attempt. */
     bool first_attempt;

@@ -340,10 +340,8 @@ static void write_check_object(struct consul_response_writer *t,
     jsonw_put_texts(&t->w, "ServiceTags", s->record.tags, own ? s->record.n_tags : 0);
     jsonw_put_text(&t->w, "Type", t->untyped ? SPAN_NONE : c->type);
     /* As in Consul, the definition includes its headers, body and full URL only if the check was
-     * registered through catalog/register, not by an agent. Releases 0.1 and 0.2 never showed them,
-     * so the credentials in their records stay hidden. */
-    bool in_full = s->agent->named && s->created > t->view->legacy_revision;
-    consul_write_check_definition_json(&t->w, c->definition, in_full, &t->own);
+     * registered through catalog/register, not by an agent. */
+    consul_write_check_definition_json(&t->w, c->definition, s->agent->named, &t->own);
     consul_write_raft_indexes_json(t, s->created, c->modified);
     jsonw_object_end(&t->w);
 }

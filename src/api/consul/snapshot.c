@@ -15,7 +15,6 @@ struct consul_snapshot {
      * parameters, because only what matches them is copied. */
     struct consul_call call;
     struct span datacenter;
-    int64_t legacy_revision;
     struct element *first;                  /* for catalog/nodes and health/state */
     struct consul_listed_service *services; /* for catalog/services */
     size_t n_services;
@@ -234,7 +233,6 @@ const struct consul_snapshot *consul_snapshot_create_from_catalog(const struct c
     struct snapshot_builder b = { .reader = { .call = c, .view = view } };
     s->call = copy_request(c, arena);
     s->datacenter = arena_copy(arena, view->datacenter);
-    s->legacy_revision = view->legacy_revision;
     catalog_copier_open(&b.copier, arena);
     map_open(&b.readable, arena->alloc);
     if (is_lookup(c->op)) {
@@ -322,11 +320,9 @@ void consul_snapshot_write_list_response(const struct consul_snapshot *s, size_t
     struct consul_call call = s->call;
     bool services = call.op == CONSUL_CATALOG_SERVICES, nodes = call.op == CONSUL_CATALOG_NODES;
     struct snapshot_writer w = { .snapshot = s, .bytes_max = bytes_max };
-    struct consul_view view = { .datacenter = s->datacenter,
-                                .legacy_revision = s->legacy_revision,
-                                .may_read = may_read,
-                                .charge = check_size,
-                                .context = &w };
+    struct consul_view view = {
+        .datacenter = s->datacenter, .may_read = may_read, .charge = check_size, .context = &w
+    };
     if (call.filter_text.len) {
         const char *why;
         call.filter = consul_filter_compile(call.filter_text, filter_fields(call.op), arena, &why);

@@ -737,9 +737,6 @@ struct catalog_write_context {
     struct span agent;   /* the registering host's IP address, in canonical form */
     int64_t now_ms;      /* wall clock */
     struct arena *arena; /* holds the transaction that is built */
-    /* True if an instance is only hidden when a check's hide_after_ms has passed, and so comes back
-     * with its next heartbeat. That was the rule of releases 0.1 and 0.2. */
-    bool only_hides;
 };
 
 /* What a registration removes from an existing instance. */

@@ -114,7 +114,7 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
     for (size_t k = 0; k < r.n_checks; k++) {
         const struct catalog_check *c = &r.checks[k];
         int64_t postponed_ms = postponement_ms(catalog_find_check_timer(i, k), contact_ms);
-        if (context->only_hides || !c->hide_after_ms)
+        if (!c->hide_after_ms)
             hides = hides || is_critical_too_long(i, c, context->now_ms);
         else if (should_deregister(context, i, c, postponed_ms))
             return deregister(context, i, out);

@@ -95,14 +95,10 @@ static enum err charge_catalog_response(void *query, size_t bytes)
 
 struct consul_view consul_catalog_view_for_caller(struct consul_query *q, const struct catalog *c)
 {
-    const struct machine *m = &q->owner->node->machine;
     return (struct consul_view){ .catalog = c,
                                  .agent = q->agent,
                                  .datacenter = consul_get_query_datacenter(q),
                                  .regions = registry_remote_catalogs(q->owner->node),
-                                 .legacy_revision = machine_is_legacy(m, INT64_MAX)
-                                                        ? INT64_MAX
-                                                        : m->legacy_revision,
                                  .may_read = !q->request.auth_enabled ? NULL : may_read,
                                  .may_read_record = may_read_record,
                                  .charge = charge_catalog_response,

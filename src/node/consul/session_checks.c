@@ -103,17 +103,12 @@ static void each_check(struct node *n, const struct kv_version *v,
     arena_reset(&index_of(n)->scratch);
     if (!v || v->tombstone || !consul_session_decode(v, &index_of(n)->scratch, &s) || !s.lease)
         return;
-    /* A session from release 0.1 or 0.2 does not depend on its node, which may be long gone. The
-     * upgrade would otherwise take its locks from a running holder. */
-    bool needs_node = visit != link_session || !machine_is_legacy(&n->machine, v->mod_revision);
-    if (s.agent.len && needs_node)
+    if (s.agent.len)
         visit(n, &s, SPAN_NONE);
-    for (size_t i = 0; i < s.n_node_checks + s.n_service_checks; i++) {
-        struct span id =
-            i < s.n_node_checks ? s.node_checks[i] : s.service_checks[i - s.n_node_checks];
-        if (needs_node || !span_is(id, CONSUL_HOST_CHECK))
-            visit(n, &s, id);
-    }
+    for (size_t i = 0; i < s.n_node_checks; i++)
+        visit(n, &s, s.node_checks[i]);
+    for (size_t i = 0; i < s.n_service_checks; i++)
+        visit(n, &s, s.service_checks[i]);
 }
 
 static void clear(struct node *n)

@@ -101,7 +101,6 @@ void probe_copy_instance_addresses(struct probe *p, const struct catalog_instanc
         o->name = p->record.address;
     if (o->name.len)
         o->registered = (struct catalog_address){ .host = CATALOG_HOST_NAME };
-    o->is_legacy = machine_is_legacy(&p->node->machine, catalog_instance_get_create_revision(i));
     o->trusts_home = !agent->named && (agent->member || is_loopback(&o->home));
     o->is_local = o->trusts_home &&
                   (is_loopback(&o->home) || span_is(agent->member->name, p->node->params.name));
@@ -166,18 +165,6 @@ static const char *find_check_address(struct probe *p, struct catalog_address *a
     return networks_contain(allowed, bytes) ? NULL : "this address is not in probe-allow";
 }
 
-/* True if the instance's host is probed instead of a target that cannot be. For releases 0.1 and
- * 0.2, the instance's own address and all of 127.0.0.0/8 stood for that host, so their instances
- * may use names that no member can resolve. A check of "localhost" reaches the same host. */
-static bool falls_back_to_home(const struct probe *p)
-{
-    struct catalog_address a;
-    struct span host = p->run.target.host;
-    return p->owner.is_legacy && !p->resolving && may_probe_home(&p->owner) &&
-           (span_equal(host, p->record.address) ||
-            (catalog_parse_address(host, &a) && is_loopback(&a)));
-}
-
 /* Finds the address for probing the port of an instance with a TTL check. It does no DNS lookup. */
 static const char *find_port_address(const struct probe_owner *o, struct catalog_address *a)
 {
@@ -226,16 +213,11 @@ const char *probe_resolve_target(struct probe *p)
     char text[CATALOG_ADDRESS_TEXT];
     p->resolving = false;
     const char *why = p->found.look ? find_port_address(&p->owner, &a) : find_check_address(p, &a);
-    bool falls_back = why && !p->found.look && falls_back_to_home(p);
-    if (falls_back) {
-        a = p->owner.home;
-        why = NULL;
-    }
     if (!why && is_member_port(p->node, &a, p->run.target.port))
         why = "this is the port of a member, not of an instance";
     if (why)
         return why;
-    if (!falls_back && target_was_chosen_by_root(p))
+    if (target_was_chosen_by_root(p))
         p->root_choice = a;
     p->run.options.status_only = !p->found.look && !may_show_response(p, &a);
     size_t len = catalog_format_address(&a, text);

@@ -19,7 +19,6 @@ struct probe_owner {
     /* True if the instance's Consul node is identified by a name, not by its IP address.
      * Registering such a node again can change the node's address (the field `home`). */
     bool is_named;
-    bool is_legacy; /* true if the instance was first registered under release 0.1 or 0.2 */
 };
 
 struct probe {

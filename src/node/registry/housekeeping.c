@@ -59,8 +59,6 @@ static void retire(void *context, const struct catalog_instance *i)
         return; /* This tick's write limit is reached, so leave the instance to the next scan. */
     r->scope.ns = catalog_agent_namespace(i->agent);
     r->scope.agent = i->agent->text;
-    r->scope.only_hides =
-        machine_is_legacy(&r->node->machine, catalog_instance_get_create_revision(i));
     if (reap(r, i))
         return;
     if (catalog_build_expire_instance_txn(&r->scope, i, r->contact_ms, &t) == ERR_OK && t.n_ops)
