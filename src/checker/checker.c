@@ -14,9 +14,11 @@ enum {
 
 struct probe_options checker_options_of(const struct catalog_check *c)
 {
-    return (struct probe_options){
-        .method = c->method, .body = c->body, .headers = c->headers, .n_headers = c->n_headers
-    };
+    return (struct probe_options){ .method = c->method,
+                                   .body = c->body,
+                                   .headers = c->headers,
+                                   .n_headers = c->n_headers,
+                                   .output_max = c->output_max };
 }
 
 bool checker_parse_target(const struct catalog_check *c, struct arena *arena,
@@ -172,7 +174,8 @@ static void read_output(struct checker_run *r)
     for (int i = 0; i < SCRIPT_READS_MAX && got > 0; i++) {
         got = process_script_read_output(r->output_fd, bytes, sizeof(bytes));
         if (got > 0)
-            probe_append_script_output(&r->output, span_of(bytes, (size_t)got));
+            probe_append_script_output(&r->output, span_of(bytes, (size_t)got),
+                                       r->check->output_max);
     }
     /* A pipe without writers would always be readable. */
     if (got == 0)

@@ -32,6 +32,25 @@ class NodesTest(DiscoveryTest):
     def session(self, node):
         return self.must("PUT", "session/create", {"Node": node, "NodeChecks": []})["ID"]
 
+    def test_a_session_depends_on_both_checks_and_node_checks(self):
+        def set_checks(**statuses):
+            self.register("n", Checks=[dict(Name=name, Status=statuses.get(name, "passing"))
+                                       for name in ("a", "b")])
+
+        for failing in ("a", "b"):
+            set_checks()
+            made = self.must("PUT", "session/create",
+                             dict(Node="n", Checks=["a"], NodeChecks=["b"]))["ID"]
+            self.assertTrue(self.must("PUT", "kv/%s?acquire=%s" % (failing, made)))
+            set_checks(**{failing: "critical"})
+            wait_until(lambda key=failing: not self.must("GET", "kv/" + key)[0].get("Session"),
+                       SECONDS, "the lock is released")
+        set_checks()
+        for checks, wanted in ((["b", "a"], ["b", "a"]), (["serfHealth"], ["b"]), ([], ["b"])):
+            made = self.must("PUT", "session/create",
+                             dict(Node="n", Checks=checks, NodeChecks=["b"]))["ID"]
+            self.assertEqual(self.must("GET", "session/info/" + made)[0]["NodeChecks"], wanted)
+
     def test_null_checks_replace_the_default_check(self):
         for body, checks in (({}, ["serfHealth"]), ({"ServiceChecks": None}, ["serfHealth"]),
                              ({"Checks": None}, []), ({"NodeChecks": None}, []),

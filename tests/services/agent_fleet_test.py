@@ -251,8 +251,7 @@ class OptionsTest(unittest.TestCase):
         self.assertIn("loopback or private", self.agent(
             "--dns-servers", "127.0.0.1:1", "--listen-dns", "192.0.2.1:8600").refusal())
 
-    @pytest.mark.check
-    def test_a_container_cannot_use_the_agents_certificate(self):
+    def test_no_client_can_use_the_agents_certificate(self):
         agent = self.agent()
         port, cert = https_options(agent)
         key = agent.folder + "/key.pem"
@@ -262,6 +261,8 @@ class OptionsTest(unittest.TestCase):
         for path, body in (("user/add", {"name": "root", "password": "pw"}), ("role/add", {
                 "name": "root"}), ("user/grant", {"user": "root", "role": "root"}), ("enable", {})):
             node.rest.post("/v3/auth/" + path, body)
+        node.rest.put("service-accounts/app", {"roles": ["root"]}, user="root:pw")
+        token = node.rest.post("service-accounts/app?action=key", {}, user="root:pw")["key"]
         node.stop()
         process = subprocess.Popen(
             [*node.command(), "--cert-file", cert, "--key-file", key, "--trusted-ca-file", cert,
@@ -270,6 +271,20 @@ class OptionsTest(unittest.TestCase):
         self.addCleanup(process.kill)
         agent.args += ["--servers", "127.0.0.1:%d" % node.consul_port, "--cacert", cert,
                        "--cert", cert, "--key", key]
-        agent.start().must("PUT", "kv/a", "1")
+        agent.define("shop.json", {"service": TTL_SERVICE})
+        agent.start()
+        writes = ("agent/check/fail/service:shop", "agent/service/deregister/shop")
+        self.assertEqual([agent.call("PUT", path, body)[0] for path, body in (
+            ("kv/a", "1"), ("session/create", {}), ("agent/service/register", {"Name": "b"}),
+            ("agent/reload", None), *((path, None) for path in writes))], [403] * 6)
+        self.assertEqual(Http(agent.port).ask("GET", "kv/a", headers={"Authorization": "x"}).status,
+                         403)
+        self.assertEqual(agent.call("GET", "health/service/shop"), (200, []))
         for options in ({}, dict(token="wrong"), dict(user="nobody:x")):
             Container(port, cert).expect(403, "GET", "kv/a", **options)
+        self.assertEqual(len(agent.must("GET", "health/service/shop?passing", token=token)), 1)
+        # The agent would send these with its certificate once a member is back.
+        process.kill()
+        wait_until(lambda: not agent.metric("connected"), SECONDS, "the agent notices")
+        self.assertEqual([agent.call("PUT", path)[0] for path in writes], [500, 500])
+        self.assertEqual(agent.call("GET", "agent/services")[0], 500)

@@ -14,7 +14,7 @@ import dns.message
 import dns.rcode
 
 from lib.agent import Agent
-from lib.agent_case import TTL_SERVICE, WEB, AgentTest, Forwarder, Member
+from lib.agent_case import TTL_SERVICE, WEB, AgentTest, Forwarder, Health, Member
 from lib.consul import consul_node
 from lib.discovery import SECONDS
 from lib.dns_client import addresses, ask, free_both
@@ -85,11 +85,13 @@ class ProxyTest(AgentTest):
             answer = ask(port, name + ".service.consul", **options)
             return len(addresses(answer)), bool(answer.flags & dns.flags.TC)
 
-        wait_until(lambda: summary("web", use_edns=0) == (40, False), SECONDS, "all addresses")
-        self.assertEqual([summary("web"), summary("v1.web", tcp=True)], [(29, True), (40, False)])
+        large = dict(use_edns=0, payload=8192)
+        wait_until(lambda: summary("web", **large) == (40, False), SECONDS, "all addresses")
+        self.assertEqual([summary("v1.web"), summary("v1.web", tcp=True)],
+                         [(28, False), (40, False)])
         self.lose_the_member(agent)
         for name in ("web", "v1.web"):
-            self.assertEqual([summary(name), summary(name, use_edns=0), summary(name, tcp=True)],
+            self.assertEqual([summary(name), summary(name, **large), summary(name, tcp=True)],
                              [(29, True), (40, False), (40, False)], name)
 
     def test_a_cut_off_agent_waits_for_only_one_dns_server(self):
@@ -204,6 +206,38 @@ class ProxyTest(AgentTest):
         agent.define("a.json", {})
         agent.must("PUT", "agent/reload", token=self.root)
         self.wait_for_services()
+
+    def test_a_dead_service_turns_critical_after_its_token_is_revoked(self):
+        def define(key):
+            agent.define("a.json", {"service": {"name": "a", "token": key, "check": {
+                "http": "http://127.0.0.1:%d/" % server.server_port, "interval": "100ms",
+                "header": {"X-Key": ["k"]}}}})
+
+        def new_key(account):
+            self.must("PUT", "/v1/service-accounts/" + account, {"roles": ["root"]})
+            return self.must("POST", "/v1/service-accounts/%s?action=key" % account, {})["key"]
+
+        self.enable_auth()
+        server = self.serve(Health)
+        server.status = 200
+        agent = self.agent(start=False, args=["--sync-interval", "1s"])
+        agent.args += ["--token-file", agent.write("token", self.root)]
+        define(new_key("old"))
+        agent.start()
+        self.wait_for_checks({"service:a": "passing"})
+        self.must("DELETE", "/v1/service-accounts/old")
+        server.status = 500
+        self.wait_for_checks({"service:a": "critical"})
+        agent.wait_for_log("until its own token is replaced")
+        # The agent's token does not bring the service back.
+        server.status = 200
+        agent.wait_for_log('"service:a" is passing', 2)
+        refusals = agent.metric("refusals_total")
+        wait_until(lambda: agent.metric("refusals_total") > refusals + 1, SECONDS, "new attempts")
+        self.assertEqual(self.checks()["service:a"]["Status"], "critical")
+        define(new_key("new"))
+        agent.must("PUT", "agent/reload", token=self.root)
+        self.wait_for_checks({"service:a": "passing"})
 
     def test_a_token_that_loses_its_permission_cannot_write_through_the_agent(self):
         self.enable_auth()

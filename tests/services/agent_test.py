@@ -13,6 +13,13 @@ from lib.node import free_port, wait_until
 from lib.regions import request
 
 
+class Digits(Health):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(b"0123456789")
+
+
 class DefinitionsTest(AgentTest):
     def test_json_and_hcl_with_checks_of_loopback_ports(self):
         server = self.serve(Health)
@@ -45,6 +52,27 @@ class DefinitionsTest(AgentTest):
         self.assertEqual([found["Service"][k] for k in ("Address", "Tags", "Meta", "Weights")],
                          ["192.0.2.7", ["v1"], {"version": "7", "sh": '${A:-"\\t"}\tA\xe9'},
                           {"Passing": 3, "Warning": 2}])
+
+    def test_output_max_size_applies_at_the_agent_and_at_a_member(self):
+        def outputs():
+            return sorted(c["Output"] for c in self.must("GET", "health/checks/shop"))
+
+        url = "http://127.0.0.1:%d/version" % self.serve(Digits).server_port
+        agent = self.agent(args=["--enable-local-script-checks"], files={"a.json": {"service": {
+            "name": "shop", "id": "script", "check": {
+                "args": ["printf", "0123456789"], "interval": "1s", "output_max_size": 3}}}})
+        for host in (agent, self):
+            host.must("PUT", "agent/service/register", {"Name": "shop", "Checks": [
+                {"TTL": "1h", "OutputMaxSize": 5},
+                {"HTTP": url, "Interval": "1s", "OutputMaxSize": 4}]})
+            host.must("PUT", "agent/check/pass/service:shop:1?note=0123456789")
+            self.assertEqual(host.call("PUT", "agent/check/register",
+                                       {"Name": "c", "TTL": "1h", "OutputMaxSize": -1}),
+                             (400, "Invalid check: MaxOutputMaxSize must be positive"))
+        self.assertEqual(outputs().count("01234 ... (captured 5 of 10 bytes)"), 2)
+        wait_until(lambda: all(outputs()), SECONDS, "all checks have run")
+        self.assertEqual(outputs(), ["...\n789"] + ["01234 ... (captured 5 of 10 bytes)"] * 2 +
+                         ["HTTP GET %s: 200 OK Output: 6789" % url] * 2)
 
     def test_the_status_counts_if_the_body_does_not_end(self):
         server = self.serve(Health)

@@ -423,7 +423,7 @@ class CheckFormsTest(unittest.TestCase):
         times = dict(Interval="1h0m0s", Timeout="1.5s", DeregisterCriticalServiceAfter="30s")
         for definition in (dict(times, HTTP="http://u:p@127.0.0.2:%d/" % self.serve("127.0.0.2"),
                                 Method="POST", Body="b", Header=dict(A=["1", "2"], B=[""]),
-                                TLSSkipVerify=True, DisableRedirects=True),
+                                TLSSkipVerify=True, DisableRedirects=True, OutputMaxSize=9),
                            dict(times, Timeout="250ms"), {}):
             self.node.consul_api.expect(
                 200, "PUT", "catalog/register",

@@ -17,6 +17,7 @@ from lib.node import ROOT, Node
 SOURCES = os.path.join(ROOT, "tests", "services", "resolvers")
 SIZES = (1, 30, 3000)
 LIMIT = 8
+FIT_UDP = 28            # addresses in 512 bytes, which is all that musl before 1.2.4 takes
 SRV_OVER_TCP = 900      # at least so many SRV records fit into one message
 DNSMASQ = """listen-address=127.0.0.1
 bind-interfaces
@@ -81,7 +82,8 @@ def addresses_of(size):
 
 def register(node):
     records = [("s%d" % size, address, {}) for size in SIZES for address in addresses_of(size)]
-    records += [("ready", HOST, {}), ("named", HOST, dict(address="db.example"))]
+    records += [("ready", HOST, {}), ("with.some.dots", "127.3.0.1", {}),
+                ("named", HOST, dict(address="db.example"))]
     puts = [pb.RequestOp(request_put=pb.PutRequest(
         key=("confman/service/default/%s/%s/x" % (name, agent)).encode(),
         value=json.dumps(dict(name=name, port=80, **more)).encode()))
@@ -94,11 +96,12 @@ def register(node):
 
 def expectations(client, limit):
     """{name: (what may be found, the least and the most that must be found)}"""
-    want = {"named.service.consul": ({"127.2.0.1"}, 1, 1)}
+    want = {"named.service.consul": ({"127.2.0.1"}, 1, 1),
+            "with.some.dots.service.consul": ({"127.3.0.1"}, 1, 1)}
     for size in SIZES:
-        addresses, n = addresses_of(size), min(size, limit or size)
-        if limit or client != "musl" or size == 1:      # musl before 1.2.4 has no TCP
-            want["s%d.service.consul" % size] = (set(addresses), n, n)
+        addresses = addresses_of(size)
+        want["s%d.service.consul" % size] = (
+            set(addresses), min(size, limit or FIT_UDP), min(size, limit or FIT_UDP + 1))
         if client in ("go", "java"):
             targets = {"%s.addr.dc1.consul." % bytes(map(int, a.split("."))).hex()
                        for a in addresses}

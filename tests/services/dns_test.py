@@ -121,6 +121,15 @@ class Questions(DnsTest):
             self.registry.drop("", twins[number], "")
         self.assertEqual(ask(self.port, "twin.node.consul").rcode(), dns.rcode.NXDOMAIN)
 
+    def test_a_name_with_dots(self):
+        self.registry.put("Billing.Example.EU", "10.0.3.1", tags=["v1"])
+        for name in ("billing.example.eu.service.consul", "v1.BILLING.example.eu.svc",
+                     "billing.example.eu.default.ns.svc", "_billing.example.eu._v1.svc"):
+            self.assertEqual(addresses(ask(self.port, name)), ["10.0.3.1"], name)
+        self.assertEqual(ask(self.port, "example.eu.svc").rcode(), dns.rcode.NOERROR)
+        self.registry.drop("billing.example.eu", "10.0.3.1")
+        self.assertEqual(ask(self.port, "example.eu.svc").rcode(), dns.rcode.NXDOMAIN)
+
     def test_what_is_not_there(self):
         self.registry.put("ill", "10.0.0.5", status="critical")
         for name, kind, code in (("nope.service.consul", "A", dns.rcode.NXDOMAIN),
@@ -140,9 +149,13 @@ class Questions(DnsTest):
     def test_many_instances(self):
         for i in range(100):
             self.registry.put("many", "10.1.0.%d" % i)
-        first = ask(self.port, "many.service.consul")
-        self.assertTrue(first.flags & dns.flags.TC)
-        self.assertLess(len(addresses(first)), 32)
+        for options in ({}, dict(use_edns=0, payload=1232), dict(use_edns=0, payload=4096)):
+            some = ask(self.port, "many.service.consul", **options)
+            self.assertEqual((len(addresses(some)), some.flags & dns.flags.TC), (29, 0))
+            self.assertLessEqual(len(some.to_wire()), 512)
+        self.assertEqual(
+            len(addresses(ask(self.port, "many.service.consul", use_edns=0, payload=8192))), 100)
+        self.assertTrue(ask(self.port, "many.service.consul", "SRV").flags & dns.flags.TC)
         whole = ask(self.port, "many.service.consul", tcp=True)
         self.assertEqual(len(addresses(whole)), 100)
         large = ask(self.port, "many.service.consul", "SRV", use_edns=0, payload=8192)
@@ -463,6 +476,7 @@ class Rights(unittest.TestCase):
             registry = Registry(node)
             registry.put("web", "10.0.0.5")
             registry.put("other", "10.0.0.6")
+            registry.put("a.hidden", "10.0.0.7")
             enable_auth(node)
             self.assertEqual(ask(port, "web.svc").rcode(), dns.rcode.REFUSED)
             registry.close()
@@ -470,7 +484,8 @@ class Rights(unittest.TestCase):
             node.args += ["--dns-user", "dns"]
             node.start()
             self.assertEqual(addresses(ask(port, "web.svc")), ["10.0.0.5"])
-            self.assertEqual(ask(port, "other.svc").rcode(), dns.rcode.NXDOMAIN)
+            for name in ("other.svc", "a.hidden.svc", "hidden.svc"):
+                self.assertEqual(ask(port, name).rcode(), dns.rcode.NXDOMAIN)
 
     def test_a_disabled_account_as_dns_user(self):
         def set_account(disabled):

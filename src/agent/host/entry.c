@@ -40,6 +40,17 @@ struct span agent_registration_effective_acl_token(const struct agent_registrati
     return e->is.token.len ? e->is.token : e->agent->token;
 }
 
+bool agent_is_own_token(const struct agent *a, struct span token)
+{
+    return span_equal(token, a->token) &&
+           (token.len || a->is_open || !option_text(a->options, "cert"));
+}
+
+bool agent_registration_has_token(const struct agent_registration *e, struct span token)
+{
+    return e->is.token.len ? span_equal(token, e->is.token) : agent_is_own_token(e->agent, token);
+}
+
 static struct agent_registration *new_entry(struct agent *a)
 {
     struct agent_registration *e = mem_zero(&cli_heap, sizeof(*e));

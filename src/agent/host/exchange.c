@@ -287,6 +287,8 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
     struct span quorum = http1_response_header(r, CONSUL_QUORUM_HEADER);
     if (quorum.len && (x == &a->sync.heartbeat || x == &a->sync.exchange))
         a->sync.lacks_quorum = span_is(quorum, "false");
+    if (quorum.len)
+        a->is_open = http1_response_header(r, CONSUL_OPEN_HEADER).len;
     if (x == &a->sync.exchange && agent_response_is_provisional(r))
         a->sync.unconfirmed = true;
     if (x == &a->sync.heartbeat)
@@ -429,4 +431,11 @@ struct span agent_build_node_name_and_token_headers(const struct agent *a, struc
     return arena_format_span(arena, CONSUL_NODE_HEADER ": %.*s\r\n%s%.*s%s", SPAN_ARG(a->node),
                              token.len ? "x-consul-token: " : "", SPAN_ARG(token),
                              token.len ? "\r\n" : "");
+}
+
+struct span agent_build_headers_for_client(const struct agent *a, struct span token,
+                                           struct arena *arena)
+{
+    return ARENA_JOIN(arena, agent_build_node_name_and_token_headers(a, token, arena),
+                      SPAN(CONSUL_RELAYED_HEADER ": true\r\n"));
 }

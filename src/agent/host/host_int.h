@@ -128,6 +128,9 @@ int64_t agent_connect_timeout_ms(const struct agent *a);
 /* Returns the HTTP header lines with this node's name and the ACL token. `token` may be empty. */
 struct span agent_build_node_name_and_token_headers(const struct agent *a, struct span token,
                                                     struct arena *arena);
+/* The same for a request of a client, which the agent's certificate must not authorize. */
+struct span agent_build_headers_for_client(const struct agent *a, struct span token,
+                                           struct arena *arena);
 
 /* ---- cache.c: an LRU cache of the last successful responses ---- */
 
@@ -236,8 +239,9 @@ struct agent_registration {
     /* A member has refused this entry since the agent last compared its registrations with the
      * catalog. */
     bool refused;
-    bool complained; /* A member's refusal of this entry has already been logged. */
-    bool transient;  /* The last refusal was a rate limit or a server error. */
+    bool complained;     /* A member's refusal of this entry has already been logged. */
+    bool failure_logged; /* The result of sending its failure with the agent's token is logged. */
+    bool transient;      /* The last refusal was a rate limit or a server error. */
     int64_t sent_ms;
     /* The service's tags as overridden in the catalog, in JSON. The agent keeps them when it
      * registers the service again to repair a difference. */
@@ -292,6 +296,11 @@ bool agent_registration_belongs_to_service(const struct agent_registration *e,
                                            struct span service_id);
 /* Returns the entry's token, or the agent's token if the entry has none. */
 struct span agent_registration_effective_acl_token(const struct agent_registration *e);
+/* True if a client's `token` is the agent's own credential. An empty one is not, if the agent may
+ * be logging in with its certificate. */
+bool agent_is_own_token(const struct agent *a, struct span token);
+/* True if a client's `token` is the credential with which the entry is registered. */
+bool agent_registration_has_token(const struct agent_registration *e, struct span token);
 /* Loads the agent's service and check definition files. On failure, changes nothing and sets
  * *why. */
 bool agent_load_definition_files(struct agent *a, struct span *why, struct arena *arena);
@@ -398,6 +407,9 @@ void agent_set_status_of_ttl_check(struct agent_registration *e, enum catalog_st
 void agent_reap_critical_services(struct agent *a);
 
 /* ---- sync.c: sends all writes about this node, one at a time to keep them in order ---- */
+
+#define ALIVE_PATH "agent/check/update/" CONSUL_HOST_CHECK
+#define NODE_CHECKS_PATH "health/node/"
 
 enum sync_step {
     STEP_ADDRESS,
@@ -527,12 +539,30 @@ void agent_sync_send_request_to_server(struct agent *a, const char *method, stru
                                        struct span token, struct span body,
                                        void (*done)(struct upstream_request *x,
                                                     const struct http1_response *r));
+/* Sends a client's write in the same way, with only the client's permissions. */
+void agent_sync_relay_write(struct agent *a, struct span path, struct span token, struct span body,
+                            void (*done)(struct upstream_request *x,
+                                         const struct http1_response *r));
 /* Returns `prefix` followed by the escaped ID. */
 struct span agent_sync_build_url_path(struct agent *a, const char *prefix, struct span id);
 struct span agent_sync_build_maintenance_url_path(struct agent *a, struct span service_id,
                                                   bool enable, struct span reason);
 struct span agent_encode_health_check_status(struct agent *a, enum catalog_status status,
                                              struct span output);
+/* Returns the body of catalog/register for this node or, unless `whole`, of catalog/deregister. */
+struct span agent_sync_node_body(struct agent *a, bool whole);
+/* Returns the body of a successful response if it is JSON of this type, or else NULL. */
+const struct jdoc *agent_sync_read_body(struct agent *a, const struct http1_response *r,
+                                        bool array);
+const char *agent_sync_describe_failure(struct agent *a, const struct upstream_request *x,
+                                        const struct http1_response *r);
+
+/* ---- leave.c ---- */
+
+/* Sends the next request of the shutdown. No other request may be in progress. */
+void agent_leave(struct agent *a);
+/* Ends the shutdown after the request `x` has failed, without further deregistrations. */
+void agent_give_up_leaving(struct upstream_request *x, const struct http1_response *r);
 
 /* ---- write.c: clients' writes to /v1/agent/, applied locally once a member accepts them ---- */
 
@@ -586,7 +616,8 @@ struct agent {
     /* Set when a member reports that it has no quorum. Cleared when any member reports that it has
      * a quorum. */
     bool no_quorum;
-    bool joined; /* the cluster has accepted this host's registration under its node name */
+    bool is_open; /* the last member to answer said that authentication is off */
+    bool joined;  /* the cluster has accepted this host's registration under its node name */
     bool serving, ready, stopping;
 
     int http_fd, https_fd, dns_fd, signals_fd;

@@ -57,7 +57,8 @@ void agent_forward_response_to_client(struct agent_client *c, const struct http1
         struct span name = r->headers[i].name;
         if (!span_is(name, "connection") && !span_is(name, "keep-alive") &&
             !span_is(name, "content-length") && !span_is(name, "transfer-encoding") &&
-            !span_is(name, CONSUL_QUORUM_HEADER) && !span_is(name, CONSUL_HISTORY_HEADER))
+            !span_is(name, CONSUL_QUORUM_HEADER) && !span_is(name, CONSUL_HISTORY_HEADER) &&
+            !span_is(name, CONSUL_OPEN_HEADER))
             headers[n++] = r->headers[i];
     }
     respond(c, r->status, headers, n, r->body);
@@ -342,7 +343,7 @@ static struct span headers_for_member(struct api_request *q)
     struct span value;
     struct buf b;
     buf_open(&b, &cli_heap);
-    buf_span(&b, agent_build_node_name_and_token_headers(q->client->agent, q->token, &q->arena));
+    buf_span(&b, agent_build_headers_for_client(q->client->agent, q->token, &q->arena));
     for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++)
         if (http_header_find(&q->http, names[i], &value))
             buf_format(&b, "%s: %.*s\r\n", names[i], SPAN_ARG(value));
@@ -468,8 +469,10 @@ static void reload(struct api_request *q)
 {
     struct agent *a = q->client->agent;
     struct span why;
-    if (a->token.len && !span_equal(q->token, a->token))
-        agent_respond_text(q->client, 403, SPAN("Permission denied: use the agent's token"));
+    if (!agent_is_own_token(a, a->token.len ? q->token : SPAN_NONE))
+        agent_respond_text(
+            q->client, 403,
+            SPAN("Permission denied: use the agent's token, or send the agent SIGHUP"));
     else if (http_wants_dry_run(&q->http, &q->arena))
         agent_respond_text(q->client, 400, SPAN("A reload has no dry run"));
     else if (agent_reload(a, &why, &q->arena))
@@ -508,9 +511,8 @@ static enum err check_access(const struct api_request *q)
     return gateway_access(&access, &q->http, secure, cors, &n);
 }
 
-/* Returns why a client of --listen-https may not make this request, or NULL. Without a token, it
- * would act with the agent's client certificate, and its registrations with the agent's token. The
- * agent's own routes are refused because no member validates their token. */
+/* Returns why a client of --listen-https may not make this request, or NULL. Without a token, its
+ * registrations would be kept up with the agent's token. The agent's own routes are refused because no member validates their token. */
 static const char *refusal_for_guest(const struct api_request *q)
 {
     if (!q->client->tls)

@@ -22,17 +22,10 @@ struct local_read {
     bool current;
 };
 
-/* True if `token` is the one with which the entry was registered. That token may always read the
- * entry. */
-static bool is_owned(const struct agent_registration *e, struct span token)
-{
-    return span_equal(token, agent_registration_effective_acl_token(e));
-}
-
 bool agent_all_registrations_use_token(const struct agent *a, struct span token)
 {
     for (size_t i = 0; i < a->entries.n; i++)
-        if (!a->entries.items[i]->gone && !is_owned(a->entries.items[i], token))
+        if (!a->entries.items[i]->gone && !agent_registration_has_token(a->entries.items[i], token))
             return false;
     return true;
 }
@@ -72,8 +65,8 @@ struct span agent_read_permission_header(const struct agent *a, const struct con
     for (int rank = 0; rank <= 3; rank++) {
         for (size_t i = 0; i < a->entries.n; i++) {
             const struct agent_registration *e = a->entries.items[i];
-            if (e->gone || e->is.kind != CONSUL_IS_SERVICE || is_owned(e, token) ||
-                rank_of(e, c) != rank)
+            if (e->gone || e->is.kind != CONSUL_IS_SERVICE ||
+                agent_registration_has_token(e, token) || rank_of(e, c) != rank)
                 continue;
             struct span item = item_of(e, arena);
             if (b.len + item.len <= CONSUL_READABLE_BYTES_MAX)
@@ -100,7 +93,7 @@ static void add_entries(struct local_read *l, struct span token, struct span rea
     for (size_t i = 0; i < l->agent->entries.n; i++) {
         const struct agent_registration *e = l->agent->entries.items[i];
         struct consul_host_item item = { &e->is, e->status, buf_all(&e->output),
-                                         is_owned(e, token) };
+                                         agent_registration_has_token(e, token) };
         if (e->is.kind == CONSUL_IS_SERVICE && !item.visible)
             item.visible = is_readable(readable, item_of(e, l->arena));
         if (e->is.kind != CONSUL_IS_CHECK)

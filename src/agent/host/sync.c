@@ -42,14 +42,10 @@ enum {
     RESTORED_REASON_MAX = 2000,
 };
 
-#define ALIVE_PATH "agent/check/update/" CONSUL_HOST_CHECK
-#define NODE_CHECKS_PATH "health/node/"
-#define LEFT_BODY "{\"Status\":\"critical\",\"Output\":\"Agent has stopped\"}"
 #define ALIVE_BODY "{\"Status\":\"passing\",\"Output\":\"Agent alive and reachable\"}"
 
 static void proceed(void *context);
 static void beat(void *context);
-static void on_left(struct upstream_request *x, const struct http1_response *r);
 
 void agent_schedule_catalog_sync(struct agent *a)
 {
@@ -82,6 +78,20 @@ void agent_sync_send_request_to_server(struct agent *a, const char *method, stru
                             agent_build_node_name_and_token_headers(a, SPAN_NONE, &s->arena).len);
     agent_upstream_send_request(a, &s->exchange, span_text(method),
                                 ARENA_JOIN(&s->arena, SPAN("/v1/"), path), headers, body);
+}
+
+void agent_sync_relay_write(struct agent *a, struct span path, struct span token, struct span body,
+                            void (*done)(struct upstream_request *x,
+                                         const struct http1_response *r))
+{
+    struct agent_sync *s = &a->sync;
+    /* The request is not paced, because a 429 is passed on to the client. */
+    s->exchange = (struct upstream_request){
+        .done = done, .context = a, .timeout_ms = AGENT_REQUEST_MS, .repeatable = true
+    };
+    agent_upstream_send_request(a, &s->exchange, SPAN("PUT"),
+                                ARENA_JOIN(&s->arena, SPAN("/v1/"), path),
+                                agent_build_headers_for_client(a, token, &s->arena), body);
 }
 
 struct span agent_sync_build_url_path(struct agent *a, const char *prefix, struct span id)
@@ -125,7 +135,7 @@ struct span agent_encode_health_check_status(struct agent *a, enum catalog_statu
     return end_body(a, w);
 }
 
-static struct span node_body(struct agent *a, bool whole)
+struct span agent_sync_node_body(struct agent *a, bool whole)
 {
     const struct option_list *meta = option_list(a->options, "node-meta");
     struct jsonw *w = begin_body(a);
@@ -150,8 +160,8 @@ static struct span node_body(struct agent *a, bool whole)
     return end_body(a, w);
 }
 
-static const char *reason_of(struct agent *a, const struct upstream_request *x,
-                             const struct http1_response *r)
+const char *agent_sync_describe_failure(struct agent *a, const struct upstream_request *x,
+                                        const struct http1_response *r)
 {
     if (!r)
         return x->why;
@@ -314,7 +324,7 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
     a->sync.node_unsent = a->sync.node_unsent || !alive;
     if (!alive)
         a->sync.old_address = hash_bytes(address, 0);
-    if (same && agent_node_meta_differs_from_catalog(a, node_body(a, true), self))
+    if (same && agent_node_meta_differs_from_catalog(a, agent_sync_node_body(a, true), self))
         a->sync.record_unsent = true;
     if (same || !alive)
         return NULL;
@@ -422,8 +432,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         maintenance_end_or_resend(a, list);
 }
 
-/* Returns the body of a successful response if it is JSON of this type, or else NULL. */
-static const struct jdoc *read_body(struct agent *a, const struct http1_response *r, bool array)
+const struct jdoc *agent_sync_read_body(struct agent *a, const struct http1_response *r, bool array)
 {
     struct jdoc_fault error;
     struct jdoc *doc;
@@ -453,7 +462,8 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
         s->record_unsent = false;
     if (s->step >= STEP_NODE && s->step <= STEP_ALIVE)
         return NULL;
-    const struct jdoc *doc = read_body(a, r, s->step == STEP_LOCK || s->step == STEP_MAINTENANCE);
+    const struct jdoc *doc =
+        agent_sync_read_body(a, r, s->step == STEP_LOCK || s->step == STEP_MAINTENANCE);
     if (!doc)
         return "the member's response is not the expected JSON";
     if (s->step == STEP_SELF && is_shared_node(a, doc)) {
@@ -508,7 +518,8 @@ static void on_step(struct upstream_request *x, const struct http1_response *r)
     struct agent *a = x->context;
     struct agent_sync *s = &a->sync;
     enum sync_step next = step_after(s);
-    const char *why = r && r->status == 200 ? take_step_response(a, r, &next) : reason_of(a, x, r);
+    const char *why = r && r->status == 200 ? take_step_response(a, r, &next)
+                                            : agent_sync_describe_failure(a, x, r);
     if (why && r && strncmp(why, s->why, sizeof(s->why) - 1) != 0)
         AGENT_LOG("cannot register node \"%.*s\": %s", SPAN_ARG(a->node), why);
     /* Without a quorum, the heartbeats choose the member, because the next one may be older. */
@@ -536,7 +547,7 @@ static void send_step(struct agent *a)
                                                   (ALIVE_PATH),       "agent/services",
                                                   "agent/checks" };
     enum sync_step step = a->sync.step;
-    struct span body = step == STEP_NODE    ? node_body(a, true)
+    struct span body = step == STEP_NODE    ? agent_sync_node_body(a, true)
                        : step == STEP_ALIVE ? SPAN(ALIVE_BODY)
                                             : SPAN_NONE;
     if (step == STEP_HOST_CHECK)
@@ -602,6 +613,8 @@ static void record_outcome(struct agent_registration *e, bool done, const struct
     e->refused = e->complained = !done && r;
     e->transient = is_transient_failure(r);
     e->unsent = e->unsent || !done;
+    e->status_unsent = e->status_unsent || (!done && e->is.kind == CONSUL_IS_CHECK);
+    e->failure_logged = e->failure_logged && !done;
     if (!e->unsent)
         e->former_token = SPAN_NONE;
 }
@@ -633,7 +646,7 @@ static void on_entry_sent(struct upstream_request *x, const struct http1_respons
     }
     if (!done && r && !e->complained)
         AGENT_LOG("the cluster refuses %s%s \"%.*s\": %s", a->sync.removes ? "to remove " : "",
-                  kinds[e->is.kind], SPAN_ARG(e->is.id), reason_of(a, x, r));
+                  kinds[e->is.kind], SPAN_ARG(e->is.id), agent_sync_describe_failure(a, x, r));
     record_outcome(e, done, r);
 }
 
@@ -641,7 +654,7 @@ static void on_service_listed(struct upstream_request *x, const struct http1_res
 {
     struct agent *a = x->context;
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
-    const struct jdoc *listed = read_body(a, r, false);
+    const struct jdoc *listed = agent_sync_read_body(a, r, false);
     agent_schedule_catalog_sync(a);
     if (!e)
         return;
@@ -674,13 +687,12 @@ static void on_checks_listed(struct upstream_request *x, const struct http1_resp
 {
     struct agent *a = x->context;
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
-    const struct jdoc *list = read_body(a, r, false);
+    const struct jdoc *list = agent_sync_read_body(a, r, false);
     if (a->sync.leaving && is_transient_failure(r)) {
         /* The agent is shutting down, and has failed to read the service's checks. So it cannot
          * tell whether the service is in maintenance mode. Deregistering the service would end any
          * maintenance, so finish the shutdown without further deregistrations. */
-        on_left(x, r);
-        a->sync.left = true;
+        agent_give_up_leaving(x, r);
         return;
     }
     agent_schedule_catalog_sync(a);
@@ -749,6 +761,42 @@ static struct span definition_body(struct agent_registration *e)
     return arena_take(&a->sync.arena, &b);
 }
 
+/* True if a check has failed, and the cluster refuses its token, which may have been revoked. The
+ * agent then reports the failure with its own token, so that a dead service leaves lookups. It never
+ * reports a recovery that way, because a revoked token must not keep a service in them. */
+static bool has_unreported_failure(const struct agent_registration *e)
+{
+    return e->refused && !e->transient && !e->gone && e->is.token.len && e->status_unsent &&
+           e->status == CATALOG_CRITICAL;
+}
+
+/* A report that is lost is repeated when the cluster next refuses the check's token. */
+static void on_failure_reported(struct upstream_request *x, const struct http1_response *r)
+{
+    struct agent *a = x->context;
+    struct agent_registration *e = agent_registration_get(a, CONSUL_IS_CHECK, a->sync.id);
+    agent_schedule_catalog_sync(a);
+    if (!e || !r || e->failure_logged)
+        return;
+    e->failure_logged = true;
+    if (r->status == 200)
+        AGENT_LOG("check \"%.*s\" is reported as critical with the agent's token, and stays so "
+                  "until its own token is replaced",
+                  SPAN_ARG(e->is.id));
+    else
+        AGENT_LOG("the agent's token cannot report check \"%.*s\" as critical either: %s",
+                  SPAN_ARG(e->is.id), agent_sync_describe_failure(a, x, r));
+}
+
+static void report_failure(struct agent_registration *e)
+{
+    struct agent *a = e->agent;
+    e->status_unsent = false;
+    agent_sync_send_request_to_server(
+        a, "PUT", agent_sync_build_url_path(a, "agent/check/update/", e->is.id), a->token,
+        agent_encode_health_check_status(a, e->status, buf_all(&e->output)), on_failure_reported);
+}
+
 void agent_sync_send_registration(struct agent_registration *e)
 {
     struct agent *a = e->agent;
@@ -760,6 +808,10 @@ void agent_sync_send_registration(struct agent_registration *e)
     a->sync.ambiguous = e->foreign && a->sync.lacks_quorum;
     if (e->list_due && !e->gone) {
         send_list(e);
+        return;
+    }
+    if (has_unreported_failure(e)) {
+        report_failure(e);
         return;
     }
     if (e->is.kind == CONSUL_IS_MAINTENANCE) {
@@ -816,7 +868,8 @@ static struct agent_registration *next_entry(const struct agent *a)
         struct agent_registration *e = a->entries.items[i];
         enum send_rank rank = rank_of(e);
         bool removes = e->gone && !e->is.provisional;
-        if (e->refused || !(removes || e->unsent || e->status_unsent || e->list_due))
+        bool due = removes || e->unsent || e->status_unsent || e->list_due;
+        if (e->refused ? !has_unreported_failure(e) : !due)
             continue;
         if (!best || rank < best_rank || (rank == best_rank && e->sent_ms < best->sent_ms)) {
             best = e;
@@ -826,116 +879,7 @@ static struct agent_registration *next_entry(const struct agent *a)
     return best;
 }
 
-/* ---- shutdown, and choosing the next request to send ---- */
-
-static void on_left(struct upstream_request *x, const struct http1_response *r)
-{
-    struct agent *a = x->context;
-    if (!r || r->status != 200 || !a->sync.left)
-        AGENT_LOG("cannot deregister the node, which will turn critical: %s", reason_of(a, x, r));
-    else if (maintenance_is_on_anywhere(a))
-        AGENT_LOG("node \"%.*s\" stays in the catalog as critical, to keep its maintenance state",
-                  SPAN_ARG(a->node));
-    else if (a->sync.keeps_node)
-        AGENT_LOG("node \"%.*s\" stays in the catalog as critical, because removing it needs a "
-                  "quorum",
-                  SPAN_ARG(a->node));
-    else
-        AGENT_LOG("node \"%.*s\" is deregistered, with its services and sessions",
-                  SPAN_ARG(a->node));
-    loop_stop(a->loop);
-}
-
-/* Handles the response to deregistering the node. After a server error, such as a quorum that was
- * just lost, shutdown continues and leaves the node registered. */
-static void on_node_removed(struct upstream_request *x, const struct http1_response *r)
-{
-    struct agent *a = x->context;
-    if (!r || r->status < 500) {
-        on_left(x, r);
-        return;
-    }
-    a->sync.keeps_node = true;
-    a->sync.left = false;
-    agent_schedule_catalog_sync(a);
-}
-
-static void on_last_checks(struct upstream_request *x, const struct http1_response *r)
-{
-    struct agent *a = x->context;
-    const struct jdoc *checks = read_body(a, r, true);
-    if (!checks) {
-        on_left(x, r);
-        a->sync.left = true;
-        return;
-    }
-    for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_registration *e = a->entries.items[i];
-        bool hidden = e->is.kind == CONSUL_IS_SERVICE && !e->seen && e->is.token.len;
-        e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
-    }
-    maintenance_reconcile_with_catalog(a, r, checks);
-    maintenance_end_or_resend(a, NULL);
-    agent_schedule_catalog_sync(a);
-}
-
-/* Returns the next registration that needs a request during shutdown, or NULL. The order is:
- * - Services that must still be read from the cluster. These come first because each read saves the
- *   agent's registrations to disk, which must happen before any registration is removed.
- * - Provisional maintenance changes that must be sent again.
- * - Services to deregister, except those in maintenance mode.
- *
- * If `node_stays` is false, the whole node will be deregistered, which removes its services too.
- * The last step then covers only the services that have their own ACL token, because the agent's
- * token may not be allowed to remove those. */
-static struct agent_registration *next_to_leave(const struct agent *a, bool node_stays)
-{
-    for (size_t i = 0; i < a->entries.n; i++)
-        if (a->entries.items[i]->list_due && !a->entries.items[i]->gone)
-            return a->entries.items[i];
-    for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_registration *e = a->entries.items[i];
-        if (e->is.provisional && e->unsent && !e->refused)
-            return e;
-    }
-    for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_registration *e = a->entries.items[i];
-        if (e->is.kind == CONSUL_IS_SERVICE && (node_stays || e->is.token.len) &&
-            !(e->gone && e->refused) && !maintenance_find_registration(a, e->is.id))
-            return e;
-    }
-    return NULL;
-}
-
-/* Deregisters the services and the node at shutdown. A service in maintenance mode stays
- * registered, because deregistration would end the maintenance.
- *
- * The node stays registered if it or any of its services is in maintenance mode, or if there is no
- * quorum. It is then marked critical instead. */
-static void leave(struct agent *a)
-{
-    bool stays = maintenance_is_on_anywhere(a) || a->sync.lacks_quorum || a->sync.keeps_node;
-    struct agent_registration *e = a->reachable ? next_to_leave(a, stays) : NULL;
-    if (!a->joined) {
-        a->sync.left = true;
-        loop_stop(a->loop);
-    } else if (!a->sync.leaving) {
-        a->sync.leaving = true;
-        agent_sync_send_request_to_server(a, "GET",
-                                          agent_sync_build_url_path(a, NODE_CHECKS_PATH, a->node),
-                                          a->token, SPAN_NONE, on_last_checks);
-    } else if (e) {
-        if (e->is.kind == CONSUL_IS_SERVICE && !e->list_due)
-            agent_registration_remove(e);
-        agent_sync_send_registration(e);
-    } else {
-        a->sync.left = true;
-        a->sync.keeps_node = stays;
-        agent_sync_send_request_to_server(
-            a, "PUT", stays ? SPAN(ALIVE_PATH) : SPAN("catalog/deregister"), a->token,
-            stays ? SPAN(LEFT_BODY) : node_body(a, false), stays ? on_left : on_node_removed);
-    }
-}
+/* ---- choosing the next request to send ---- */
 
 /* Decides whose request is sent next. Returns true for a client's write, and false for one of the
  * agent's own sync requests. Normally the two alternate. But if s->holds_writes is set, client
@@ -959,7 +903,7 @@ static void proceed(void *context)
     arena_close(&s->arena);
     arena_open_small(&s->arena, &cli_heap);
     if (a->stopping) {
-        leave(a);
+        agent_leave(a);
         return;
     }
     bool sends = a->joined && !s->paused && !s->renamed && s->step == STEP_NONE;

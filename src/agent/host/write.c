@@ -69,6 +69,14 @@ static struct agent_registration *target_of(const struct client_write *w)
                                   w->call.name);
 }
 
+/* Returns the output of a check update. The members do not know the check's OutputMaxSize. */
+static struct span output_of(struct client_write *w)
+{
+    const struct catalog_check *c = &target_of(w)->is.check;
+    return c->output_max ? catalog_truncate_check_output(c, w->call.output, &w->arena)
+                         : w->call.output;
+}
+
 /* If the write deregisters a maintenance check, such as "_node_maintenance", returns the agent's
  * record of that maintenance mode. Otherwise returns NULL. */
 static struct agent_registration *deregistered_mark(const struct client_write *w)
@@ -136,7 +144,7 @@ static void apply_update(struct client_write *w, struct agent_registration *e, b
 {
     if (!e || e->is.check.target.len)
         return; /* A reload has removed the check or changed its type in the meantime. */
-    agent_set_status_of_ttl_check(e, w->status, w->call.output);
+    agent_set_status_of_ttl_check(e, w->status, output_of(w));
     if (!sent)
         return;
     e->status_unsent = false;
@@ -183,7 +191,7 @@ static bool is_by_owner(const struct client_write *w)
     if (is_update(w->call.op) && e->complained && !e->transient)
         /* The cluster refused this check's previous update, and would also refuse this one. */
         return false;
-    return span_equal(w->token, agent_registration_effective_acl_token(e)) ||
+    return agent_registration_has_token(e, w->token) ||
            (e->has_reporter && span_equal(w->token, buf_all(&e->reporter)));
 }
 
@@ -364,7 +372,7 @@ static void send_write(struct client_write *w)
         path = agent_sync_build_maintenance_url_path(a, c->name, c->enable, c->reason);
     } else if (is_update(c->op)) {
         path = agent_sync_build_url_path(a, "agent/check/update/", c->name);
-        body = agent_encode_health_check_status(a, w->status, c->output);
+        body = agent_encode_health_check_status(a, w->status, output_of(w));
     } else {
         path = agent_sync_build_url_path(a,
                                          c->op == CONSUL_CHECK_DEREGISTER
@@ -372,9 +380,7 @@ static void send_write(struct client_write *w)
                                              : "agent/service/deregister/",
                                          c->name);
     }
-    agent_sync_send_request_to_server(a, "PUT", path, w->token, body, on_response);
-    /* Pass a 429 on to the client instead of retrying. */
-    a->sync.exchange.paced = false;
+    agent_sync_relay_write(a, path, w->token, body, on_response);
 }
 
 /* Checks for a write that a member would accept but the agent cannot carry out. For such a write,

@@ -83,7 +83,7 @@ static const struct member members[] = {
     { "FailuresBeforeWarning", SHAPE_INTEGER, AT(warnings), NULL },
     { "FailuresBeforeCritical", SHAPE_INTEGER, AT(failures), NULL },
     { "DisableRedirects", SHAPE_BOOLEAN, AT(no_redirects), NULL },
-    { "OutputMaxSize", SHAPE_IGNORED, 0, NULL }, /* The limit is always CATALOG_OUTPUT_MAX. */
+    { "OutputMaxSize", SHAPE_INTEGER, AT(output_max), NULL },
     { "AgentCheckType", SHAPE_TEXT, AT(agent_type), NULL },
     /* Shell is ignored: Consul uses it only for Docker checks, which confman rejects. So are
      * ProxyHTTP and ProxyGRPC, which only Consul's mesh uses. */
@@ -224,6 +224,8 @@ bool consul_validate_check(struct consul_request_parser *r, const struct parsed_
         why = "TTL must be not be set for Alias checks";
     else if (!is_active && !alias && c->ttl_ms <= 0)
         why = "TTL must be > 0 for TTL checks";
+    else if (c->output_max < 0)
+        why = "MaxOutputMaxSize must be positive";
     else
         why = unsupported_error(r, c);
     if (why)
@@ -260,6 +262,9 @@ struct catalog_check consul_convert_to_catalog_check(const struct parsed_check *
                                .ttl_ms = check->ttl_ms,
                                .hide_after_ms = check->hide_after_ms,
                                .initial = CATALOG_CRITICAL };
+    if (check->output_max > 0)
+        c.output_max = (uint16_t)(check->output_max < CATALOG_OUTPUT_MAX ? check->output_max
+                                                                         : CATALOG_OUTPUT_MAX);
     if (check->status.len)
         CHECK(catalog_parse_status(check->status, &c.initial));
     c.status = c.initial;
@@ -341,6 +346,7 @@ void consul_write_check_definition_json(struct jsonw *w, const struct catalog_ch
         write_duration(w, "Timeout", c->timeout_ms, arena);
         if (c->hide_after_ms != NEVER_HIDE_MS)
             write_duration(w, "DeregisterCriticalServiceAfter", c->hide_after_ms, arena);
+        jsonw_put_number_if_set(w, "OutputMaxSize", c->output_max);
         if (url.len)
             write_target(
                 w, c, include_credentials ? url : span_text(redact_url_if_sensitive(url, arena)));

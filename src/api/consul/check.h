@@ -19,6 +19,7 @@ struct parsed_check {
     enum optional_bool h2ping_tls;
     int64_t ttl_ms, hide_after_ms, interval_ms, timeout_ms;
     int64_t successes, warnings, failures; /* consecutive results needed to change status */
+    int64_t output_max;
     /* The name of an unsupported target field that was set, such as "OSService". */
     const char *foreign;
 };

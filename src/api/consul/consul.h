@@ -93,6 +93,11 @@ struct consul_entry {
  * "false". */
 #define CONSUL_NODE_HEADER "x-confman-node"
 #define CONSUL_QUORUM_HEADER "x-confman-quorum"
+/* With this header, `confman agent` marks a request of one of its clients. The connection's
+ * certificate is the agent's, so a member does not accept it as that request's credential. */
+#define CONSUL_RELAYED_HEADER "x-confman-relayed"
+/* A response header for `confman agent`, which is present while authentication is off. */
+#define CONSUL_OPEN_HEADER "x-confman-open"
 /* A response header for `confman agent`, with the value "CLUSTER_ID/REVISION/APPLIED". APPLIED is
  * the member's revision. REVISION is the same, but 0 if the member's state may be stale. */
 #define CONSUL_HISTORY_HEADER "x-confman-history"

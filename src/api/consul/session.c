@@ -1,7 +1,7 @@
 /* Parses the requests and writes the responses of Consul's session endpoints.
  *
  * A session depends on its node's serfHealth unless it has NodeChecks or an empty Checks. Unlike in
- * Consul, LockDelay is not limited to 60 s, and a session may name serfHealth on an external node
+ * Consul, an empty Checks or NodeChecks does not cancel the other list, LockDelay is not limited to 60 s, and a session may name serfHealth on an external node
  * that lacks this check. A session that was created without authentication has no owner, so anyone
  * with permission on sessions can renew or destroy it. */
 #include "api/consul/decode.h"
@@ -102,16 +102,38 @@ static bool has_null_checks(const struct jdoc *doc)
     return false;
 }
 
-static struct texts with_host_check(struct texts checks, struct arena *arena)
+/* Returns the checks of `first`, followed by those of `second` that it lacks. */
+static struct texts join_checks(struct texts first, struct texts second, struct arena *arena)
 {
-    struct span *list = ARENA_ARRAY(arena, struct span, checks.n + 1);
-    list[0] = SPAN(CONSUL_HOST_CHECK);
-    for (size_t i = 0; i < checks.n; i++) {
-        if (span_is(checks.items[i], CONSUL_HOST_CHECK))
-            return checks;
-        list[i + 1] = checks.items[i];
+    struct span *list = ARENA_ARRAY(arena, struct span, first.n + second.n + 1);
+    size_t n = 0;
+    for (size_t i = 0; i < first.n + second.n && n <= COORDINATE_CHECKS_MAX; i++) {
+        struct span id = i < first.n ? first.items[i] : second.items[i - first.n];
+        if (!span_list_contains(list, n, id))
+            list[n++] = id;
     }
-    return (struct texts){ list, checks.n + 1, true };
+    return (struct texts){ list, n, true };
+}
+
+/* Returns the checks that a session depends on, apart from its ServiceChecks. */
+static struct texts choose_checks(const struct given_session *g, const struct jdoc *doc,
+                                  size_t n_service_checks, struct arena *arena)
+{
+    static const struct span host = { (const uint8_t *)CONSUL_HOST_CHECK,
+                                      sizeof(CONSUL_HOST_CHECK) - 1 };
+    /* Clients send the default in Checks, so Consul lets NodeChecks replace it. */
+    if (g->node_checks.given && g->checks.n == 1 && span_equal(g->checks.items[0], host))
+        return g->node_checks;
+    if (g->node_checks.given)
+        return join_checks(g->node_checks, g->checks, arena);
+    /* As in Consul, a session gets the default check "serfHealth" in addition to the IDs in Checks.
+     * It is not added if Checks is an empty list, or if the session already has the maximum number
+     * of checks. */
+    bool adds = g->checks.n && g->checks.n + n_service_checks < COORDINATE_CHECKS_MAX &&
+                !span_list_contains(g->checks.items, g->checks.n, host);
+    if ((g->checks.given && !adds) || has_null_checks(doc))
+        return g->checks;
+    return join_checks((struct texts){ &host, 1, true }, g->checks, arena);
 }
 
 bool consul_parse_session(struct consul_request_parser *r)
@@ -128,14 +150,8 @@ bool consul_parse_session(struct consul_request_parser *r)
                                      SPAN_ARG(g.behavior));
     if (!check_ttl(r, g.ttl))
         return false;
-    struct texts checks = g.node_checks.given ? g.node_checks : g.checks;
     size_t n_service_checks = g.service_checks ? g.service_checks->n : 0;
-    /* As in Consul, a session gets the default check "serfHealth" in addition to the IDs in Checks.
-     * It is not added if Checks is an empty list, or if the session already has the maximum number
-     * of checks. */
-    bool adds = checks.n && checks.n + n_service_checks < COORDINATE_CHECKS_MAX;
-    if (!g.node_checks.given && (!checks.given || adds) && !has_null_checks(doc))
-        checks = with_host_check(checks, r->arena);
+    struct texts checks = choose_checks(&g, doc, n_service_checks, r->arena);
     if (checks.n + n_service_checks > COORDINATE_CHECKS_MAX)
         return consul_reject_request(r, 400, "a session names at most %d checks",
                                      COORDINATE_CHECKS_MAX);

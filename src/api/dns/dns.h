@@ -9,7 +9,7 @@
  *  DOMAIN                            SOA, NS
  *  5.0.0.10.in-addr.arpa             PTR: the node or service at that address
  *
- * In domains other than "consul" the label "service" is optional. A response lists the passing and
+ * NAME and TAG can have dots. In domains other than "consul" the label "service" is optional. A response lists the passing and
  * warning instances in random order. A name that exists but has no record of the requested type
  * gets an empty answer. So does a name that only has other names below it, because resolvers query
  * those first (RFC 9156).
@@ -61,7 +61,8 @@ struct dns_zone *dns_zone_open(struct alloc *alloc, const char *domains, const c
 void dns_zone_close(struct dns_zone *z);
 
 struct dns_zone_settings {
-    uint32_t answer_limit; /* most addresses of a service in one response; 0 for no limit */
+    /* The most addresses of a service in one response; 0 for all, or over UDP as many as fit. */
+    uint32_t answer_limit;
     uint32_t service_ttl_s, node_ttl_s;
     bool only_passing; /* leave out instances with a warning */
 };

@@ -32,7 +32,7 @@ struct dns_zone {
     /* The state of the current response. */
     uint32_t scanned, parsed; /* counted against ZONE_SCAN_MAX and ZONE_TAGGED_MAX */
     struct dns_zone_forward forward;
-    bool query, failed_over;
+    bool udp, query, failed_over;
 };
 
 /* The lookup of one name. Following a CNAME starts another lookup. */

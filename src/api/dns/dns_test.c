@@ -181,6 +181,36 @@ TEST(zone_answers_for_services)
     EXPECT(teardown(&w));
 }
 
+TEST(zone_finds_names_with_dots)
+{
+    static const struct row rows[] = {
+        { DNS_A, "api.shop.eu.service.consul", "0 aa; an api.shop.eu.service.consul A 10.1.0.1" },
+        { DNS_A, "api.shop.eu.svc", "0 aa; an api.shop.eu.svc A 10.1.0.1" },
+        { DNS_A, "v1.2.api.shop.eu.svc", "0 aa; an v1.2.api.shop.eu.svc A 10.1.0.1" },
+        { DNS_A, "_api.shop.eu._tcp.consul", "0 aa; an _api.shop.eu._tcp.consul A 10.1.0.1" },
+        { DNS_A, "v3.api.shop.eu.service.consul", UNKNOWN },
+        /* Resolvers ask for these on their way to the names above. */
+        { DNS_A, "eu.service.consul", NONE },
+        { DNS_A, "shop.eu.service.consul", NONE },
+        { DNS_A, "2.api.shop.eu.service.consul", NONE },
+        { DNS_A, "shop.eu._tcp.consul", NONE },
+        { DNS_A, "hop.eu.service.consul", UNKNOWN },
+        { DNS_A, "eu.query.consul", UNKNOWN },
+        /* A tag of "web" comes first. */
+        { DNS_A, "b.web.svc", "0 aa; an b.web.svc A 10.0.0.5" },
+        { DNS_A, "_b.web._tcp.svc", "0 aa; an _b.web._tcp.svc A 10.1.0.2" },
+        { DNS_A, "c.d.web.svc", "0 aa; an c.d.web.svc A 10.1.0.3" },
+        { DNS_A, "d.web.service.consul", NONE },
+    };
+    struct fixture w;
+    setup(&w);
+    put(&w, S "api.shop.eu/10.1.0.1/x", "{\"name\":\"API.shop.eu\",\"tags\":[\"v1.2\"]}");
+    put(&w, S "b.web/10.1.0.2/x", "{\"name\":\"b.web\"}");
+    put(&w, S "c.d.web/10.1.0.3/x", "{\"name\":\"c.d.web\"}");
+    EXPECT_ROWS(&w, rows);
+    EXPECT(teardown(&w));
+}
+
 TEST(zone_answers_for_host_names)
 {
     static const struct row rows[] = {
@@ -429,7 +459,7 @@ TEST(zone_cuts_large_services)
         put(&w, key, value);
     }
     const char *got = query(&w, DNS_A, "big.service.consul", SPAN_NONE);
-    EXPECT(strncmp(got, "0 aa tc", 7) == 0 && records_of(got, "; an") == (512 - 12 - 24) / 16);
+    EXPECT(strncmp(got, "0 aa;", 5) == 0 && records_of(got, "; an") == (512 - 12 - 24 - 11) / 16);
     got = query(&w, DNS_SRV, "big.service.consul", SPAN_NONE);
     EXPECT(w.asked.cut && records_of(got, "; an") == records_of(got, "; ad") &&
            records_of(got, "; an") == (512 - 12 - 24) / (45 + 16));

@@ -9,6 +9,7 @@
 #include "api/dns/dns_int.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "core/catalog/browse.h"
 #include "core/prepared/prepared.h"
 #include <strings.h>
 
@@ -205,6 +206,25 @@ static bool find_tagged_address(const struct dns_lookup *l, const struct catalog
             dns_zone_find_other_family(l, i->agent->itself, primary, out));
 }
 
+/* Returns how many addresses of a service the response may hold; UINT32_MAX means all.
+ *
+ * musl before 1.2.4 cannot retry over TCP, and takes only 512 bytes. So an answer over UDP has as
+ * many addresses as fit into those, and is not marked as truncated. That also applies with EDNS,
+ * because a resolver that got more would pass none on to such a client. Resolvers offer at most
+ * RESOLVER_OFFER_MAX bytes. A client that offers more, as HAProxy does, wants every address. */
+static uint32_t address_limit(const struct dns_lookup *l)
+{
+    enum { RESOLVER_OFFER_MAX = 4096, OPT_BYTES = 11 };
+    const struct dns_response *a = l->answer;
+    if (l->view->settings.answer_limit)
+        return l->view->settings.answer_limit;
+    if (!l->zone->udp || a->section != DNS_ANSWERS || a->question->offered > RESOLVER_OFFER_MAX)
+        return UINT32_MAX;
+    size_t most = a->most < DNS_UDP_BYTES - OPT_BYTES ? a->most : DNS_UDP_BYTES - OPT_BYTES;
+    size_t each = ADDRESS_RECORD + l->owner.labels.len + (l->type == DNS_A ? 4 : 16);
+    return most >= a->len + each ? (uint32_t)((most - a->len) / each) : 1;
+}
+
 /* Writes A and AAAA records. If no instance has an IP address, sets *other to an instance with a
  * host name. */
 static void put_addresses(struct dns_lookup *l, struct walk *w,
@@ -213,14 +233,13 @@ static void put_addresses(struct dns_lookup *l, struct walk *w,
     const struct catalog_instance *i;
     struct dns_response *a = l->answer;
     struct catalog_address tagged;
-    uint32_t slots = clear_seen(l->zone, 2 * w->left), limit = l->view->settings.answer_limit;
+    uint32_t slots = clear_seen(l->zone, 2 * w->left), limit = address_limit(l);
     const uint16_t *count = &a->counts[a->section], before = *count;
-    uint32_t end = limit ? before + limit : UINT32_MAX;
     size_t len = a->len;
     bool any = false, fits = true;
     struct map searched;
     map_open(&searched, l->zone->alloc);
-    while (fits && *count < end && (i = walk_next(w)) != NULL) {
+    while (fits && (uint32_t)(*count - before) < limit && (i = walk_next(w)) != NULL) {
         struct target t = find_target(l, i);
         if (t.address->host == CATALOG_HOST_NAME) {
             *other = t.named;
@@ -228,7 +247,8 @@ static void put_addresses(struct dns_lookup *l, struct walk *w,
         }
         any = true;
         fits = put_new_address(l, slots, t.address);
-        if (fits && *count < end && find_tagged_address(l, i, t.address, &searched, &tagged))
+        if (fits && (uint32_t)(*count - before) < limit &&
+            find_tagged_address(l, i, t.address, &searched, &tagged))
             fits = put_new_address(l, slots, &tagged);
     }
     map_close(&searched);
@@ -378,19 +398,83 @@ static bool has_tag(const struct catalog_service *s, struct span tag)
     return has;
 }
 
-/* Splits "tag.of.web" or "_web._tag" into name and tag. *tag may point into out. */
+static bool is_visible(const struct dns_lookup *l, const struct catalog_service *s)
+{
+    return s && (!l->view->may || l->view->may(l->view->context, s));
+}
+
+/* Returns the catalog number `i` of those in which a service is searched, or NULL after the last. */
+static const struct catalog *searched_catalog(const struct dns_lookup *l, size_t i)
+{
+    const struct catalog_regions *others = l->pinned ? NULL : l->view->regions;
+    return !i ? l->catalog : others && i <= others->n ? others->items[i - 1].catalog : NULL;
+}
+
+/* True if the client may see a service of this name that has the tag, whatever its health. */
+static bool exists(const struct dns_lookup *l, struct span name, struct span tag)
+{
+    const struct catalog *c;
+    for (size_t i = 0; (c = searched_catalog(l, i)) != NULL; i++) {
+        const struct catalog_service *s = catalog_find_service(c, l->ns, name);
+        if (is_visible(l, s) && has_tag(s, tag))
+            return true;
+    }
+    return false;
+}
+
+static bool has_underscore(const struct dns_lookup *l, size_t label)
+{
+    return dns_name_label_at(&l->name, label).data[0] == '_';
+}
+
+/* Splits "tag.of.web" or "_web._tag" into name and tag, which may point into `out`. Both can have
+ * dots. The shortest name that exists with its tag is chosen, or else the last label. */
 static void split(const struct dns_lookup *l, size_t n, struct span *name, struct span *tag,
                   char out[DNS_NAME_MAX])
 {
-    struct span first = dns_name_label_at(&l->name, 0), last = dns_name_label_at(&l->name, n - 1);
+    struct span last = dns_name_label_at(&l->name, n - 1);
     *name = last;
     *tag = SPAN_NONE;
-    if (n == 2 && first.data[0] == '_' && last.data[0] == '_') {
-        *name = span_from(first, 1);
+    if (n == 1)
+        return;
+    struct span all = dns_zone_join_labels(l, n, out);
+    *tag = span_of(all.data, all.len - last.len - 1);
+    if (has_underscore(l, 0) && has_underscore(l, n - 1)) {
+        *name = span_from(*tag, 1);
         *tag = span_is(last, "_tcp") ? SPAN_NONE : span_from(last, 1);
         return;
     }
-    *tag = dns_zone_join_labels(l, n - 1, out);
+    for (size_t at = all.len + 1; n--;) {
+        at -= dns_name_label_at(&l->name, n).len + 1;
+        struct span longer = span_from(all, at), rest = span_of(all.data, at ? at - 1 : 0);
+        if (exists(l, longer, rest)) {
+            *name = longer;
+            *tag = rest;
+            return;
+        }
+    }
+}
+
+/* True if the first `n` labels are the end of a longer name: of a service "a.b" for "b" or
+ * "b._tcp", or of its tag "v1.2" for "2.a.b". */
+static bool has_names_below(const struct dns_lookup *l, size_t n)
+{
+    char text[1 + DNS_NAME_MAX] = ".";
+    struct span all = dns_zone_join_labels(l, n - (n > 1 && has_underscore(l, n - 1)), text + 1);
+    const struct catalog *c;
+    for (size_t i = 0; (c = searched_catalog(l, i)) != NULL; i++) {
+        if (catalog_has_service_with_ending(c, l->ns, span_of(text, 1 + all.len), l->view->may,
+                                            l->view->context))
+            return true;
+        for (size_t dot = 1; dot < all.len; dot++) {
+            const struct catalog_service *s =
+                all.data[dot] == '.' ? catalog_find_service(c, l->ns, span_from(all, dot + 1))
+                                     : NULL;
+            if (is_visible(l, s) && is_tag_suffix(s, span_of(all.data, dot)))
+                return true;
+        }
+    }
+    return false;
 }
 
 static void put_walked_records(struct dns_lookup *l, struct walk *w)
@@ -459,7 +543,7 @@ static const struct catalog_service *find_service(const struct dns_lookup *l, st
  * "_web._tcp.service" does not exist either. */
 static enum dns_code missing_service(const struct dns_lookup *l, size_t n)
 {
-    return n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_' ? DNS_OK : DNS_NXDOMAIN;
+    return (n == 1 && has_underscore(l, 0)) || has_names_below(l, n) ? DNS_OK : DNS_NXDOMAIN;
 }
 
 enum dns_code dns_zone_lookup_service(struct dns_lookup *l, size_t n_labels)
@@ -474,7 +558,7 @@ enum dns_code dns_zone_lookup_service(struct dns_lookup *l, size_t n_labels)
          * members. This region does not know them, so answer SERVFAIL. */
         return DNS_SERVFAIL;
     const struct catalog_service *s = find_service(l, name, tag, worst);
-    bool visible = s && (!l->view->may || l->view->may(l->view->context, s));
+    bool visible = is_visible(l, s);
     if (l->view->regions_loading && !l->pinned && !(visible && has_instance(s, tag, worst)))
         return DNS_SERVFAIL;
     if (!visible)
@@ -483,7 +567,8 @@ enum dns_code dns_zone_lookup_service(struct dns_lookup *l, size_t n_labels)
     l->answer->ttl_s = degraded ? ZONE_GEO_SHORT_TTL_S : settings->service_ttl_s;
     put_records(l, s, tag, worst);
     l->answer->ttl_s = 0;
-    if (l->answer->counts[DNS_ANSWERS] || !tag.len || has_tag(s, tag) || is_tag_suffix(s, tag))
+    if (l->answer->counts[DNS_ANSWERS] || !tag.len || has_tag(s, tag) || is_tag_suffix(s, tag) ||
+        has_names_below(l, n_labels))
         return DNS_OK;
     return DNS_NXDOMAIN;
 }
@@ -499,7 +584,7 @@ static enum dns_code execute_query(struct dns_lookup *l, const struct prepared_q
     struct walk w;
     l->zone->query = true;
     l->zone->scanned += found.scanned;
-    if (!found.service || (v->may && !v->may(v->context, found.service)))
+    if (!is_visible(l, found.service))
         return v->regions_loading ? DNS_SERVFAIL : DNS_NXDOMAIN;
     l->zone->failed_over |= found.region != NULL;
     walk_open(l, found.service, SPAN_NONE, &w);
@@ -540,7 +625,7 @@ enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labe
     /* If the name asks for another region's prepared query, answer SERVFAIL, because we do not know
      * that region's queries. */
     else
-        code = here ? missing_service(l, n_labels) : DNS_SERVFAIL;
+        code = !here ? DNS_SERVFAIL : n_labels == 1 && has_underscore(l, 0) ? DNS_OK : DNS_NXDOMAIN;
     arena_close(&scratch);
     arena_close(&arena);
     return code;
@@ -570,7 +655,7 @@ enum dns_code dns_zone_lookup_service_with_geodns(struct dns_lookup *l, size_t n
     split(l, n_labels, &wish.service, &wish.tag, buffer);
     struct geo_answer found = locate(l);
     struct catalog_region_choice c = catalog_choose_region(&wish, found.regions, found.n);
-    bool visible = c.service && (!l->view->may || l->view->may(l->view->context, c.service));
+    bool visible = is_visible(l, c.service);
     if (l->view->regions_loading && !(visible && c.fit < CATALOG_FIT_FAILING))
         return DNS_SERVFAIL;
     if (!visible)

@@ -173,8 +173,7 @@ static const struct kind *kind_of(const struct dns_lookup *l, size_t i)
 
 static bool is_srv_name(const struct dns_lookup *l, size_t n)
 {
-    return n == 2 && dns_name_label_at(&l->name, 0).data[0] == '_' &&
-           dns_name_label_at(&l->name, 1).data[0] == '_';
+    return n >= 2 && dns_name_label_at(&l->name, n - 1).data[0] == '_';
 }
 
 static bool is_other_region(const struct dns_zone_view *v, struct span name)
@@ -320,6 +319,7 @@ size_t dns_zone_answer_query(struct dns_zone *z, const struct dns_zone_view *vie
     enum dns_code code = q.code;
     a.recursion = view->recursion && !view->closed;
     z->scanned = z->parsed = 0;
+    z->udp = udp;
     z->query = z->failed_over = false;
     z->forward = outcome->forward = (struct dns_zone_forward){ 0 };
     if (code == DNS_OK) {

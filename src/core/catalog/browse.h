@@ -8,3 +8,10 @@
 const struct catalog_service *catalog_seek_service(const struct catalog *c, struct span ns,
                                                    struct span escaped_name, bool exclusive,
                                                    struct span *found_ns);
+
+/* True if a service's name ends with `ending`, which starts with a dot, and the service has a
+ * visible instance. `accepts` may be NULL, or else must accept the service too. */
+bool catalog_has_service_with_ending(const struct catalog *c, struct span ns, struct span ending,
+                                     bool (*accepts)(void *context,
+                                                     const struct catalog_service *s),
+                                     void *context);

@@ -13,6 +13,14 @@ static int compare_service(const void *key, const struct tree_node *node)
 {
     return span_compare(*(const struct span *)key, ((const struct catalog_service *)node)->key);
 }
+static int compare_ending(const void *key, const struct tree_node *node)
+{
+    struct span a = *(const struct span *)key, b = catalog_service_of_ending(node)->key;
+    for (; a.len && b.len; a.len--, b.len--)
+        if (a.data[a.len - 1] != b.data[b.len - 1])
+            return a.data[a.len - 1] - b.data[b.len - 1];
+    return (a.len > 0) - (b.len > 0);
+}
 static int compare_agent(const void *key, const struct tree_node *node)
 {
     return span_compare(*(const struct span *)key, ((const struct catalog_agent *)node)->text);
@@ -32,6 +40,7 @@ static int compare_tombstone(const void *key, const struct tree_node *node)
 }
 static const struct tree_type namespaces = { .compare = compare_ns };
 static const struct tree_type services = { .compare = compare_service };
+static const struct tree_type endings = { .compare = compare_ending };
 static const struct tree_type agents = { .compare = compare_agent };
 static const struct tree_type spellings = { .compare = compare_spelling };
 static const struct tree_type tombstones = { .compare = compare_tombstone };
@@ -60,6 +69,7 @@ struct catalog_ns *catalog_find_or_add_namespace(struct catalog *c, struct span 
     ns = new_named(c, sizeof(*ns), name, &copy);
     ns->name = copy;
     ns->services.type = &services;
+    ns->dotted.type = &endings;
     ns->agents.type = &agents;
     ns->spellings.type = &spellings;
     ns->labels.type = &catalog_label_order;
@@ -78,6 +88,8 @@ struct catalog_service *catalog_find_or_add_service(struct catalog *c, struct ca
     s->key = copy;
     s->ns = ns;
     tree_insert(&ns->services, &escaped_name, &s->node);
+    if (copy.len && memchr(copy.data, '.', copy.len))
+        tree_insert(&ns->dotted, &escaped_name, &s->ending);
     return s;
 }
 
@@ -87,6 +99,7 @@ void catalog_free_service_if_unused(struct catalog *c, struct catalog_service *s
         return;
     catalog_remove_from_service_list_hash(c, s);
     tree_remove(&s->ns->services, &s->key);
+    tree_remove(&s->ns->dotted, &s->key);
     mem_free(c->alloc, s, sizeof(*s) + s->key.len);
 }
 

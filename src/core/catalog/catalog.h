@@ -112,6 +112,12 @@ struct catalog_check {
      * - `warnings` to become warning; 0 means never.
      * - `successes` to become passing; 0 means that the first success is enough. */
     uint16_t failures, warnings, successes;
+    /* Consul's OutputMaxSize: how many bytes are kept of a TTL check's note, an HTTP response's body
+     * or a script's output. If it is 0, only CATALOG_OUTPUT_MAX applies. */
+    uint16_t output_max;
+    /* True if the check came through Consul's catalog/register. Nothing would register its instance
+     * again, so it never hides or deregisters that. */
+    bool external;
     int64_t interval_ms, timeout_ms; /* for checks that members probe */
     /* ttl_ms is the check's TTL, or 0 if it has none. hide_after_ms is Consul's
      * DeregisterCriticalServiceAfter: how long the check may be critical before the instance is
@@ -136,6 +142,10 @@ struct catalog_check {
 bool catalog_http_check_follows_redirects(const struct catalog_check *c);
 /* Returns the check's target without the fragment CATALOG_NO_REDIRECTS. */
 struct span catalog_get_health_check_url(const struct catalog_check *c);
+
+/* Truncates a check's output as Consul does: at a character boundary, with a note that says so. */
+struct span catalog_truncate_check_output(const struct catalog_check *c, struct span output,
+                                          struct arena *arena);
 
 struct catalog_past_status { /* a past status of a check */
     struct span check, output;
@@ -233,6 +243,7 @@ struct catalog_list {
 
 struct catalog_service {
     struct tree_node node;
+    struct tree_node ending; /* in ns->dotted, if the name has a dot */
     struct catalog_ns *ns;
     struct span key;               /* the service's name, in lower case and percent-encoded */
     struct catalog_list instances; /* visible instances; may be empty */
@@ -933,6 +944,7 @@ enum {
  * - The instance is hidden from lookups once it has been critical for too long.
  * - It is deregistered once it has been hidden for too long, or once a check has been critical for
  *   that check's hide_after_ms.
+ * - External checks do neither.
  *
  * `contact_ms` is how long the leader has been in contact with all members. If that time is short,
  * the leader may have missed writes or heartbeats, so a deregistration is postponed. */

@@ -77,11 +77,17 @@ static inline const struct catalog_agent *catalog_agent_of_spelling(const struct
     return (const void *)((const char *)node - offsetof(struct catalog_agent, spelling));
 }
 
+static inline const struct catalog_service *catalog_service_of_ending(const struct tree_node *node)
+{
+    return (const void *)((const char *)node - offsetof(struct catalog_service, ending));
+}
+
 struct catalog_ns {
     struct tree_node node;
     struct span name;
     struct tree services, agents, labels;
     struct tree spellings; /* the hosts that have a node name, sorted by that name in lower case */
+    struct tree dotted;    /* the services with a dot in their name, sorted by the reversed name */
     /* The highest revision of any instance's key in this namespace, or `floor` if that is
      * higher. */
     int64_t newest;
@@ -261,9 +267,6 @@ void catalog_clear_overlay(struct catalog *c, const struct kv *kv,
  * if it has none. */
 void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_record *r);
 
-/* Returns a check's output, truncated to CATALOG_OUTPUT_MAX bytes. */
-struct span catalog_truncate_check_output(const struct catalog_write_context *context,
-                                          struct span output);
 /* Extends a registration's transaction so that it also puts the instance in maintenance mode. If
  * the instance is already in that mode, `reason` does not replace the stored reason. */
 enum err catalog_enable_maintenance_mode_in_txn(const struct catalog_write_context *context,

@@ -20,13 +20,21 @@ static int64_t critical_limit_ms(const struct catalog_check *c)
     return c->hide_after_ms < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : c->hide_after_ms;
 }
 
+/* True if the check is critical, and may therefore hide or deregister its instance. Records of
+ * release 0.4 do not mark external checks. But only such a check is probed on a named node, because
+ * `confman agent` runs its own. */
+static bool counts_down(const struct catalog_instance *i, const struct catalog_check *c)
+{
+    return c->status == CATALOG_CRITICAL && !c->external && !(i->agent->named && c->target.len);
+}
+
 int64_t catalog_instance_earliest_expiry_ms(const struct catalog_instance *i,
                                             const struct catalog_record *r)
 {
     int64_t earliest = INT64_MAX, at;
     for (size_t k = 0; k < r->n_checks; k++) {
         const struct catalog_check *c = &r->checks[k];
-        if (c->status == CATALOG_CRITICAL &&
+        if (counts_down(i, c) &&
             !__builtin_add_overflow(status_since_ms(i, c), critical_limit_ms(c), &at) &&
             at < earliest)
             earliest = at;
@@ -40,7 +48,7 @@ static bool is_critical_too_long(const struct catalog_instance *i, const struct 
     int64_t since = status_since_ms(i, c);
     /* A check that was restored from an etcd-format backup has no timestamp. It never expires,
      * because we do not know how long it has been critical. */
-    return c->status == CATALOG_CRITICAL && since && now - since >= critical_limit_ms(c);
+    return counts_down(i, c) && since && now - since >= critical_limit_ms(c);
 }
 
 /* Returns how long to postpone an automatic deregistration: CATALOG_POSTPONE_MS or 0. `contact_ms`
@@ -66,6 +74,17 @@ static bool is_hidden_too_long(const struct catalog_instance *i, int64_t now, in
         if (overdue_ms < postponement_ms(t, contact_ms))
             return false;
     return overdue_ms >= postponement_ms(NULL, contact_ms);
+}
+
+/* Release 0.4 also hid such an instance. It returns when its checks pass. */
+static bool fails_only_externally(const struct catalog_instance *i, struct arena *arena)
+{
+    struct catalog_record r;
+    catalog_read_instance_record(i, arena, &r);
+    for (size_t k = 0; k < r.n_checks; k++)
+        if (counts_down(i, &r.checks[k]))
+            return false;
+    return i->own == CATALOG_CRITICAL;
 }
 
 /* True if the check has been critical for long enough to deregister its instance. Always false:
@@ -106,7 +125,8 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
     *out = (struct txn){ .arena = context->arena };
     if (!i->service || !i->record)
         return ERR_OK;
-    if (i->hidden && is_hidden_too_long(i, context->now_ms, contact_ms))
+    if (i->hidden && is_hidden_too_long(i, context->now_ms, contact_ms) &&
+        !fails_only_externally(i, context->arena))
         return deregister(context, i, out);
     if (context->now_ms < i->earliest_expiry_ms || catalog_instance_has_uncommitted_writes(i))
         return ERR_OK;

@@ -37,6 +37,7 @@ static void put_check(const struct catalog_write_context *x, struct catalog_reco
                       const struct catalog_check *check)
 {
     struct catalog_check *old = catalog_record_find_check(r, check->id), c = *check;
+    c.external = true;
     /* If the given check has no type, the caller is only reporting a result. Keep the old check's
      * TTL definition in that case. The client that registered the TTL still sends heartbeats, and
      * they would fail if the check had no TTL. */
@@ -44,8 +45,10 @@ static void put_check(const struct catalog_write_context *x, struct catalog_reco
         c.type = old->type;
         c.ttl_ms = old->ttl_ms;
         c.hide_after_ms = old->hide_after_ms;
+        c.output_max = old->output_max;
+        c.external = old->external;
     }
-    c.output = catalog_truncate_check_output(x, c.output);
+    c.output = catalog_truncate_check_output(&c, c.output, x->arena);
     bool same = old && old->status == c.status && span_equal(old->output, c.output);
     c.since_ms = same ? old->since_ms : x->now_ms;
     c.initial = old ? old->initial : c.status;

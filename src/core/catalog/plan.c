@@ -618,17 +618,17 @@ enum err catalog_build_remove_check_txn(const struct catalog_write_context *cont
     return save_instance(context, i, &d, out);
 }
 
-/* Truncates a health check's output at a UTF-8 character boundary and appends a note that says so,
- * as Consul does. */
-struct span catalog_truncate_check_output(const struct catalog_write_context *context,
-                                          struct span output)
+struct span catalog_truncate_check_output(const struct catalog_check *c, struct span output,
+                                          struct arena *arena)
 {
-    if (output.len <= CATALOG_OUTPUT_MAX)
+    /* A probe has already applied output_max, to the part of its output that the target sent. */
+    size_t max = c->ttl_ms && c->output_max ? c->output_max : CATALOG_OUTPUT_MAX;
+    if (output.len <= max)
         return output;
-    struct span kept = utf8_truncate(output, CATALOG_OUTPUT_MAX);
+    struct span kept = utf8_truncate(output, max);
     struct span note =
-        arena_format_span(context->arena, " ... (captured %zu of %zu bytes)", kept.len, output.len);
-    return ARENA_JOIN(context->arena, kept, note);
+        arena_format_span(arena, " ... (captured %zu of %zu bytes)", kept.len, output.len);
+    return ARENA_JOIN(arena, kept, note);
 }
 
 enum err catalog_build_update_check_txn(const struct catalog_write_context *context,
@@ -645,7 +645,8 @@ enum err catalog_build_update_check_txn(const struct catalog_write_context *cont
     if (c->status == status && !shows && !c->held)
         return ERR_OK;
     if (c->status != status)
-        catalog_change_check_status(c, &d.h, status, catalog_truncate_check_output(context, output),
+        catalog_change_check_status(c, &d.h, status,
+                                    catalog_truncate_check_output(c, output, context->arena),
                                     context->now_ms, context->arena);
     c->held = CATALOG_NOT_HELD;
     c->held_ms = 0;
@@ -663,7 +664,7 @@ enum err catalog_build_set_check_output_txn(const struct catalog_write_context *
     *out = (struct txn){ .arena = context->arena };
     if (!open_check(context, check, &d, &i, &c))
         return ERR_CHECK_NOT_FOUND;
-    c->output = catalog_truncate_check_output(context, output);
+    c->output = catalog_truncate_check_output(c, output, context->arena);
     return save(context, &d, out);
 }
 
@@ -677,7 +678,7 @@ enum err catalog_build_probe_result_txn(const struct catalog_write_context *cont
     *out = (struct txn){ .arena = context->arena };
     if (!open_check(context, r->check, &d, &i, &c))
         return ERR_CHECK_NOT_FOUND;
-    found.output = catalog_truncate_check_output(context, r->output);
+    found.output = catalog_truncate_check_output(c, r->output, context->arena);
     bool fails = r->status == CATALOG_CRITICAL, was_out = c->status == CATALOG_CRITICAL;
     int64_t alive = d.h.alive ? d.h.alive : catalog_instance_mod_revision(i);
     if (d.h.hidden && was_out && !fails && catalog_address_is_reused(context->catalog, i, alive)) {

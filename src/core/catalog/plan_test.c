@@ -504,6 +504,44 @@ static bool store_result(struct fixture *w, enum catalog_status status)
     return commit(w, catalog_build_probe_result_txn(&w->x, &r, &w->plan));
 }
 
+TEST(catalog_never_expires_an_instance_for_an_external_check)
+{
+    enum { WITH_TIME = 1, UNMARKED = 2 };
+    for (int how = 0; how < 4; how++) {
+        struct fixture w;
+        struct catalog_check c = { .id = SPAN("a"),
+                                   .type = SPAN("tcp"),
+                                   .target = SPAN("localhost:80"),
+                                   .interval_ms = 1000,
+                                   .hide_after_ms = how & WITH_TIME ? CATALOG_HIDE_MS_MIN : 0,
+                                   .initial = CATALOG_CRITICAL,
+                                   .status = CATALOG_CRITICAL };
+        struct catalog_record r = {
+            .name = SPAN("web"), .passing = 1, .warning = 1, .checks = &c, .n_checks = 1
+        };
+        setup(&w);
+        catalog_set_monotonic_clock(w.c, CATALOG_HIDE_MS_MIN);
+        if (how & UNMARKED) { /* as release 0.4 stored it */
+            w.x.agent = SPAN("far");
+            EXPECT(commit(
+                &w, catalog_build_register_txn(&w.x, SPAN("1"), &r, CATALOG_KEEP_CHECKS, &w.plan)));
+        } else {
+            EXPECT(commit(
+                &w, catalog_build_external_registration_txn(&w.x, SPAN("1"), &r, &c, 1, &w.plan)));
+        }
+        const struct catalog_instance *i =
+            catalog_find_service(w.c, w.x.ns, SPAN("web"))->instances.items[0];
+        w.x.now_ms += 2 * CATALOG_FORGET_MS;
+        EXPECT(catalog_build_expire_instance_txn(&w.x, i, INT64_MAX, &w.plan) == ERR_OK &&
+               !w.plan.n_ops);
+        EXPECT(commit(&w, catalog_build_hide_txn(&w.x, i, &w.plan)) && i->hidden);
+        w.x.now_ms += 2 * CATALOG_FORGET_MS;
+        EXPECT(catalog_build_expire_instance_txn(&w.x, i, INT64_MAX, &w.plan) == ERR_OK &&
+               !w.plan.n_ops);
+        EXPECT(teardown(&w));
+    }
+}
+
 TEST(catalog_keeps_a_passing_instance_whose_recovery_is_delayed)
 {
     struct fixture w;

@@ -2,6 +2,7 @@
 #include <stdio.h>
 #include "base/text.h"
 #include "core/catalog/catalog_int.h"
+#include "core/catalog/browse.h"
 #include "base/check.h"
 
 /* ---- one instance ---- */
@@ -123,6 +124,37 @@ const struct catalog_service *catalog_find_service(const struct catalog *c, stru
     const struct catalog_service *s =
         (const struct catalog_service *)tree_find(&in->services, &key);
     return s && s->instances.n ? s : NULL;
+}
+
+struct ending_search {
+    const struct tree *tree;
+    struct span ending;
+    bool (*accepts)(void *context, const struct catalog_service *s);
+    void *context;
+};
+
+/* The names with one ending are adjacent in the tree, so only a match needs both subtrees. */
+static bool has_ending(const struct ending_search *x, const struct tree_node *node)
+{
+    if (!node)
+        return false;
+    const struct catalog_service *s = catalog_service_of_ending(node);
+    if (s->key.len < x->ending.len ||
+        !span_equal(span_from(s->key, s->key.len - x->ending.len), x->ending))
+        return has_ending(x, node->child[x->tree->type->compare(&x->ending, node) > 0]);
+    return (s->instances.n && (!x->accepts || x->accepts(x->context, s))) ||
+           has_ending(x, node->child[0]) || has_ending(x, node->child[1]);
+}
+
+bool catalog_has_service_with_ending(const struct catalog *c, struct span ns, struct span ending,
+                                     bool (*accepts)(void *context,
+                                                     const struct catalog_service *s),
+                                     void *context)
+{
+    uint8_t bytes[KEY_BYTES];
+    const struct catalog_ns *in = catalog_find_namespace(c, ns);
+    struct ending_search x = { in ? &in->dotted : NULL, SPAN_NONE, accepts, context };
+    return in && escape_name(ending, bytes, &x.ending) && has_ending(&x, in->dotted.root);
 }
 
 /* Returns the service's name from the first field of the record, where catalog_encode_record writes

@@ -156,6 +156,8 @@ static bool read_check(const struct jdoc *v, struct arena *arena, struct catalog
               time_of(v, "interval_ms", &out->interval_ms) &&
               time_of(v, "timeout_ms", &out->timeout_ms) && time_of(v, "ttl_ms", &out->ttl_ms) &&
               time_of(v, "hide_after_ms", &out->hide_after_ms) &&
+              uint16_of(v, "output_max", 0, &out->output_max) &&
+              bool_of(v, "external", &out->external) &&
               (!jdoc_get(v, "initial") || status_of(v, "initial", &out->initial)) &&
               read_probe_options(v, arena, out);
     out->status = out->initial;
@@ -336,6 +338,8 @@ static void write_check(struct jsonw *w, const struct catalog_check *c)
     jsonw_put_number_if_set(w, "failures", c->failures);
     jsonw_put_number_if_set(w, "warnings", c->warnings);
     jsonw_put_number_if_set(w, "successes", c->successes);
+    jsonw_put_number_if_set(w, "output_max", c->output_max);
+    jsonw_put_bool_if_set(w, "external", c->external);
     jsonw_object_end(w);
 }
 

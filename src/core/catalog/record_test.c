@@ -35,6 +35,8 @@ static void make_check(struct prng *p, int i, struct catalog_check *c)
         .timeout_ms = random_number(p, 100000),
         .ttl_ms = random_number(p, 100000),
         .hide_after_ms = random_number(p, 100000),
+        .output_max = (uint16_t)random_number(p, CATALOG_OUTPUT_MAX),
+        .external = prng_below(p, 2),
         .initial = (enum catalog_status)prng_below(p, 3),
         .output = random_text(p, "out"),
         .since_ms = random_number(p, 1700000000000),
@@ -70,8 +72,9 @@ static bool same_check(const struct catalog_check *a, const struct catalog_check
            span_equal(a->notes, b->notes) && span_equal(a->type, b->type) &&
            span_equal(a->target, b->target) && a->interval_ms == b->interval_ms &&
            a->timeout_ms == b->timeout_ms && a->ttl_ms == b->ttl_ms &&
-           a->hide_after_ms == b->hide_after_ms && a->initial == b->initial &&
-           a->status == b->status && span_equal(a->output, b->output) && a->since_ms == b->since_ms;
+           a->hide_after_ms == b->hide_after_ms && a->output_max == b->output_max &&
+           a->external == b->external && a->initial == b->initial && a->status == b->status &&
+           span_equal(a->output, b->output) && a->since_ms == b->since_ms;
 }
 
 static bool same_lists(const struct catalog_record *a, const struct catalog_record *b)

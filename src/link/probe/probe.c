@@ -104,6 +104,17 @@ bool probe_exchange_accept_partial_response(struct probe_exchange *exchange)
 
 /* ---- the result ---- */
 
+/* Returns the last `max` bytes of the text, or fewer if that would split a UTF-8 character. */
+static struct span keep_end(struct span text, size_t max)
+{
+    if (!max || text.len <= max)
+        return text;
+    text = span_from(text, text.len - max);
+    for (int i = 1; i < UTF8_BYTES_MAX && text.len && (text.data[0] & 0xc0) == 0x80; i++)
+        text = span_from(text, 1);
+    return text;
+}
+
 static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *output,
                                         struct probe_redirect *redirect)
 {
@@ -118,7 +129,7 @@ static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *ou
     } else if (status.len) {
         buf_span(output, status);
         buf_text(output, " Output: ");
-        buf_span(output, buf_all(&body));
+        buf_span(output, keep_end(buf_all(&body), t->words->output_max));
     } else {
         buf_text(output, "the response is not HTTP");
     }
@@ -142,16 +153,14 @@ enum probe_verdict probe_exchange_get_result(struct probe_exchange *exchange, st
 
 /* ---- scripts ---- */
 
-void probe_append_script_output(struct buf *output, struct span more)
+void probe_append_script_output(struct buf *output, struct span more, size_t max)
 {
     const struct span mark = SPAN("...\n");
+    if (!max || max > PROBE_SCRIPT_OUTPUT_MAX - mark.len)
+        max = PROBE_SCRIPT_OUTPUT_MAX - mark.len;
     buf_span(output, more);
-    if (output->len <= PROBE_SCRIPT_OUTPUT_MAX)
+    if (output->len <= mark.len + max)
         return;
-    /* The output is too long, so replace its start with "...". To avoid splitting a UTF-8
-     * character, utf8_truncate may remove up to UTF8_BYTES_MAX - 1 bytes fewer than `cut` asks for.
-     * `cut` includes that many extra bytes, so that the remaining output still fits. */
-    size_t cut = output->len - PROBE_SCRIPT_OUTPUT_MAX + mark.len + UTF8_BYTES_MAX - 1;
-    buf_consume(output, utf8_truncate(buf_all(output), cut).len - mark.len);
+    buf_consume(output, output->len - keep_end(buf_all(output), max).len - mark.len);
     memcpy(output->data, mark.data, mark.len);
 }

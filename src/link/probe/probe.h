@@ -62,6 +62,7 @@ struct probe_options {
     /* If true, the check's output shows only the status, without the HTTP body or the gRPC error
      * message. */
     bool status_only;
+    size_t output_max; /* HTTP: how much of the body's end the output shows; 0 for all */
 };
 /* Returns an error message if the request cannot be sent, or NULL if it is valid. */
 const char *probe_validate_options(const struct probe_options *options);
@@ -104,5 +105,6 @@ enum probe_verdict probe_exchange_get_result(struct probe_exchange *exchange,
 /* Maximum length of a script's output. It is lower than the limit for a check's output, which must
  * also hold the script's name or a note about a timeout. */
 enum { PROBE_SCRIPT_OUTPUT_MAX = 4000 };
-/* Appends to a script's output. If that gets too long, "..." replaces its start. */
-void probe_append_script_output(struct buf *output, struct span more);
+/* Appends to a script's output. If that gets longer than `max`, "..." replaces its start. A `max`
+ * of 0 means the most that PROBE_SCRIPT_OUTPUT_MAX allows. */
+void probe_append_script_output(struct buf *output, struct span more, size_t max);

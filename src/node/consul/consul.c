@@ -19,6 +19,8 @@ static void add_agent_headers(struct call *call, struct http_answer *a)
     /* A stalled member may still know a leader, for example if it can receive but not send. */
     bool has_quorum = replica_leader_id(n) && !registry_is_provisional(n) && !replica_is_stalled(n);
     http_answer_add_header(a, CONSUL_QUORUM_HEADER, has_quorum ? SPAN("true") : SPAN("false"));
+    if (cluster_can_serve_reads(n) && !auth_enabled(n->machine.auth))
+        http_answer_add_header(a, CONSUL_OPEN_HEADER, SPAN("true"));
     http_answer_add_header(a, CONSUL_HISTORY_HEADER,
                            arena_format_span(&call->arena, "%llu/%lld/%lld",
                                              (unsigned long long)n->header.cluster_id,
@@ -728,6 +730,9 @@ static void decode(struct call *call)
 {
     struct consul_query *q = consul_of(call);
     struct http_answer a;
+    struct span unused;
+    if (http_header_find(&call->http, CONSUL_RELAYED_HEADER, &unused))
+        call->caller.certificate = false;
     if (!consul_parse_request(&call->http, &call->arena, &q->call, &a)) {
         consul_respond(call, &a);
         return;
