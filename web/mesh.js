@@ -46,7 +46,7 @@ const ISSUERS = {
 /**
  * The response of /v1/mesh.
  * @typedef {{authority?: any, configs: any[], dependencies: any[], denied: any[], callers: any[],
- *   rejections: any[]}} Mesh
+ *   rejections: any[], denies_unlisted: boolean}} Mesh
  */
 
 /** @type {(key: string) => string} */
@@ -259,6 +259,23 @@ const authority = (a) => card(
         ),
 );
 
+/** @type {(m: Mesh, configs: any[]) => HTMLElement} */
+function permissions(m, configs) {
+  const rows = configs
+    .filter((x) => x.config.startsWith("mesh/callers/"))
+    .map((x) => [
+      link(x.config, configAddress(x.config)),
+      x.allows_all ? stated("warn", "Allows every caller") : hint(`version ${x.version}`),
+    ]);
+  const rule = m.denies_unlisted
+    ? "A service without an allow list refuses every caller."
+    : "A service without an allow list allows every caller. With authentication, it refuses them.";
+  return card("Who may call", [
+    padded(hint(rule)),
+    rows.length > 0 && table("Lists of callers", ["Config", "State"], rows),
+  ]);
+}
+
 /** @type {(m: Mesh, chosen: string) => any[]} */
 function cards(m, chosen) {
   /** @type {(x: any) => boolean} */
@@ -288,6 +305,11 @@ function cards(m, chosen) {
     ),
     routes.length > 0 &&
       card("Traffic", table("Routes", ["Service", "Requests", "Go to", "Split", ">"], routes)),
+    m.authority &&
+      permissions(
+        m,
+        m.configs.filter((x) => shown(x) || x.service.endsWith("*")),
+      ),
     callers.length > 0 &&
       card(
         "Callers",

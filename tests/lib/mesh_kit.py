@@ -126,16 +126,17 @@ def values(data, number, *deeper):
 
 def struct(members):
     return b"".join(field(1, field(1, name),
-                          field(2, field(5, struct(v)) if isinstance(v, dict) else field(3, v)))
+                          field(2, field(5, struct(v)) if isinstance(v, dict)
+                                else b"\x20\x01" if v is True else field(3, v)))
                     for name, v in members.items())
 
 
 class Stream:
     """One ADS stream that speaks as Envoy does."""
 
-    def __init__(self, channel, upstreams=(), delta=False, zone="", metadata=()):
+    def __init__(self, channel, upstreams=(), delta=False, zone="", metadata=(), **more):
         self.delta, self.requests, self.names, self.nonces = delta, queue.Queue(), {}, {}
-        settings = dict(confman=dict(upstreams=dict.fromkeys(upstreams, "127.0.0.1:9001")))
+        settings = dict(confman=dict(upstreams=dict.fromkeys(upstreams, "127.0.0.1:9001"), **more))
         self.node = (field(1, "test-1") + field(2, "tester") + field(3, struct(settings))
                      + field(4, field(2, zone)))
         method = ADS + ("Delta" if delta else "Stream") + "AggregatedResources"

@@ -42,6 +42,17 @@ class Stories(Mesh):
             self.members[0].process.pid, web.popen.pid, *web.children("sidecar"),
             *web.children("envoy.json")))))
 
+    def test_a_service_without_a_list_refuses_every_caller(self):
+        self.begin()
+        self.api.must("DELETE", "/v1/config/mesh/callers/default/*?environment=mesh")
+        self.server("v1")
+        web = self.load()
+        self.until(lambda: "refused" in self.api.cli("mesh", "callers", "payment").stdout)
+        self.assertEqual(get(web.port, "/")[0], 403)
+        self.assertEqual(self.api.cli("mesh", "explain", "web", "payment").returncode, 1)
+        self.api.configure("callers", "payment", allow=[{"from": ["web"]}])
+        self.reach([web], "v1")
+
     def test_rollout(self):
         self.begin()
         old = [self.server(f"old{i}") for i in range(10)]

@@ -106,6 +106,7 @@ class Mesh(unittest.TestCase):
         self.api = Api(self.members[0])
         self.until(lambda: self.api.cli("mesh", "init", "--ttl", str(ttl_s)).returncode == 0)
         self.api.enable_auth()
+        self.api.configure("callers", "*", allow=[{"from": ["default/*"]}])
         print("\n" + self._testMethodName, flush=True)
 
     def end_processes(self):

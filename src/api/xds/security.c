@@ -135,7 +135,8 @@ static bool load_rules(struct xds_builder *m, struct mesh_caller_rules *out,
     xds_lookup_service_and_track_dependency(m, m->client->name, false);
     if (!m->use || !m->use->permitted_rules)
         return false;
-    xds_load_authorization_rules(m->view->kv, m->client->name, m->arena, out, sources);
+    xds_load_authorization_rules(m->view->kv, m->client->name, m->view->denies_unlisted, m->arena,
+                                 out, sources);
     return true;
 }
 

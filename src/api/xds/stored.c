@@ -56,7 +56,8 @@ void xds_load_traffic_config(const struct kv *kv, struct mesh_name service, stru
 }
 
 void xds_load_authorization_rules(const struct kv *kv, struct mesh_name service,
-                                  struct arena *arena, struct mesh_caller_rules *out,
+                                  bool denies_unlisted, struct arena *arena,
+                                  struct mesh_caller_rules *out,
                                   struct xds_source sources[MESH_LISTS])
 {
     memset(out, 0, sizeof(*out));
@@ -76,4 +77,5 @@ void xds_load_authorization_rules(const struct kv *kv, struct mesh_name service,
                                                   WHEN(v, kv_value(v)) };
             }
     }
+    out->lists[MESH_ALLOW].given |= denies_unlisted;
 }

@@ -37,9 +37,11 @@ struct xds_source {
 void xds_load_traffic_config(const struct kv *kv, struct mesh_name service, struct arena *arena,
                              struct mesh_traffic *out, struct xds_source *source);
 /* Loads the service's effective caller rules. If the stored config is invalid, its last valid
- * version is used; without one, all callers are denied. */
+ * version is used; without one, all callers are denied. So they are if no config has an `allow`
+ * list for the service, and `denies_unlisted` is set. */
 void xds_load_authorization_rules(const struct kv *kv, struct mesh_name service,
-                                  struct arena *arena, struct mesh_caller_rules *out,
+                                  bool denies_unlisted, struct arena *arena,
+                                  struct mesh_caller_rules *out,
                                   struct xds_source sources[MESH_LISTS]);
 
 /* ---- the server ---- */
@@ -52,7 +54,8 @@ enum xds_host { XDS_HOST_FOUND, XDS_HOST_PENDING, XDS_HOST_UNKNOWN };
 struct xds_view {
     const struct kv *kv;
     const struct catalog *catalog;
-    struct span domain;                    /* the CA's trust domain; empty if there is no CA */
+    struct span domain;   /* the CA's trust domain; empty if there is no CA */
+    bool denies_unlisted; /* a service without an `allow` list denies all callers */
     const struct catalog_regions *regions; /* NULL if regions are not in use */
     /* Optional; resolves a host name. Call xds_invalidate_resolved_host_names when a result
      * changes. */

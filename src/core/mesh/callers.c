@@ -103,3 +103,14 @@ bool mesh_rules_allow_request(const struct mesh_rules *rules, struct mesh_name f
     }
     return !rules->given || *rule >= 0;
 }
+
+bool mesh_rules_allow_all(const struct mesh_rules *rules)
+{
+    for (size_t i = 0; i < rules->n; i++) {
+        const struct mesh_rule *one = &rules->items[i];
+        for (size_t k = 0; k < one->n_from && !one->n_methods && !one->n_paths; k++)
+            if (span_is(one->from[k].ns, "*"))
+                return true;
+    }
+    return false;
+}

@@ -127,7 +127,7 @@ struct mesh_rule {
     size_t n_from, n_methods, n_paths; /* an empty list of methods or paths matches all */
 };
 struct mesh_rules {
-    bool given; /* false if the config omits this list of rules; then every caller is allowed */
+    bool given; /* false if there is no such list, which does not restrict any caller */
     struct mesh_rule *items;
     size_t n;
 };
@@ -149,6 +149,8 @@ struct span mesh_build_allowed_callers_key(struct mesh_name service, int wildcar
  * that is not normalized ("/a/../b", "//", "%2f") matches no rule that lists paths. */
 bool mesh_rules_allow_request(const struct mesh_rules *rules, struct mesh_name from,
                               struct span method, struct span path, int *rule);
+/* True if one rule allows every call. */
+bool mesh_rules_allow_all(const struct mesh_rules *rules);
 /* A pattern is an exact text, or a prefix followed by "*". Returns true for a prefix, and sets
  * *without_star to the pattern without the star. */
 bool mesh_pattern_is_prefix(struct span pattern, struct span *without_star);

@@ -37,6 +37,12 @@ bool mesh_are_all_region_catalogs_loaded(const struct node *n)
     return registry_get_catalog_if_ready(n) && !registry_is_loading_remote_catalogs(n);
 }
 
+/* Without authentication anybody can get any certificate, so a denial would protect nothing. */
+bool mesh_denies_unlisted_callers(const struct node *n)
+{
+    return auth_enabled(n->machine.auth) && machine_supports(&n->machine, FEATURE_MIGRATED);
+}
+
 static size_t count_in(const struct catalog *catalog, struct mesh_name name, struct span tag,
                        bool healthy)
 {
@@ -187,6 +193,17 @@ static bool begin(struct node *n)
     return true;
 }
 
+static void follow_default_rule(struct node *n)
+{
+    struct mesh *m = n->state.mesh;
+    if (!m->has_authority || m->denies_unlisted == mesh_denies_unlisted_callers(n))
+        return;
+    m->denies_unlisted = !m->denies_unlisted;
+    registry_resend_service_to_subscribers(n, SPAN("*"), SPAN("*"));
+    xds_invalidate_services_and_permissions(m->xds);
+    mesh_schedule_xds_push(n);
+}
+
 /* Reloads the mesh CA when the cluster version changes. A restore from an etcd-format backup needs
  * this. The restored store contains the CA, but the cluster starts at the lowest cluster version,
  * and ignores the stored CA until it reaches MESH_LEVEL. */
@@ -194,6 +211,7 @@ static bool on_iteration(struct node *n)
 {
     if (n->state.mesh->level != n->machine.level)
         mesh_load_ca(n);
+    follow_default_rule(n);
     return false;
 }
 
@@ -275,4 +293,5 @@ const struct subsystem mesh_subsystem = { .name = "mesh",
                                           .reauthorize = mesh_streams_reauthorize,
                                           .iteration = on_iteration,
                                           .tick = on_tick,
+                                          .migrate = mesh_migrate,
                                           .measure = measure };

@@ -56,6 +56,8 @@ struct mesh {
 
     /* Hash of the other regions' names in order of distance, to detect a change of that order. */
     uint64_t ranking;
+    bool denies_unlisted; /* the default rule that the clients were last sent */
+    int64_t migrate_ms;   /* the migration looks for services again from this time on */
 };
 
 /* ---- mesh.c ---- */
@@ -77,6 +79,12 @@ bool mesh_are_all_region_catalogs_loaded(
     const struct node *n); /* true once all regions' catalogs are loaded */
 /* Counts the healthy instances that calls from this region are routed to. */
 size_t mesh_count_healthy_instances(struct node *n, struct mesh_name name, struct span tag);
+/* True if a service without an `allow` list denies all callers, instead of allowing them. */
+bool mesh_denies_unlisted_callers(const struct node *n);
+
+/* ---- migrate.c ---- */
+
+bool mesh_migrate(struct node *n, struct txn *t);
 
 /* ---- stream.c ---- */
 

@@ -46,6 +46,16 @@ static void write_route(struct mesh_call *c, struct map *counts, const struct me
     jsonw_object_end(w);
 }
 
+/* True if the `allow` list that is in force for the config `key` allows every call. */
+static bool allows_all(struct mesh_call *c, struct span key, struct mesh_name name)
+{
+    struct mesh_caller_rules callers;
+    struct xds_source sources[MESH_LISTS];
+    xds_load_authorization_rules(c->node->machine.kv, name, true, &c->arena, &callers, sources);
+    return span_equal(sources[MESH_ALLOW].key, key) &&
+           mesh_rules_allow_all(&callers.lists[MESH_ALLOW]);
+}
+
 static void write_config(struct mesh_call *c, struct map *counts, const struct kv_version *v)
 {
     struct span key = span_from(kv_key(v), strlen(MESH_CONFIGS));
@@ -69,6 +79,8 @@ static void write_config(struct mesh_call *c, struct map *counts, const struct k
             write_route(c, counts, &t, &t.routes[i]);
         jsonw_array_end(&c->w);
     }
+    if (kind == MESH_IS_CALLERS && allows_all(c, key, name))
+        jsonw_put_bool(&c->w, "allows_all", true);
     jsonw_object_end(&c->w);
     arena_reset(&c->arena);
 }
@@ -78,6 +90,7 @@ enum err mesh_write_overview_json(struct mesh_call *c)
     struct kv_range_result found;
     if (c->node->state.mesh->has_authority)
         mesh_write_ca_status_json(c);
+    jsonw_put_bool(&c->w, "denies_unlisted", mesh_denies_unlisted_callers(c->node));
     mesh_list_store_keys(c->node, SPAN(MESH_CONFIGS), &found);
     jsonw_put_array(&c->w, "configs");
     struct map counts;
@@ -104,7 +117,8 @@ enum err mesh_explain_service_to_service_access(struct mesh_call *c)
     xds_load_traffic_config(kv, a->name, &c->arena, &traffic, sources);
     if (traffic.protocol == MESH_TCP)
         method = path = SPAN_NONE;
-    xds_load_authorization_rules(kv, a->name, &c->arena, &callers, sources);
+    xds_load_authorization_rules(kv, a->name, mesh_denies_unlisted_callers(c->node), &c->arena,
+                                 &callers, sources);
     for (int k = 0; k < MESH_LISTS; k++) {
         int rule;
         jsonw_put_object(&c->w, k == MESH_ALLOW ? "allow" : "try");
@@ -140,13 +154,15 @@ void mesh_append_service_settings_json(struct node *n, const struct mesh_name *o
     jsonw_put_text(&w, "domain", m->authority.domain);
     jsonw_put_text(&w, "traffic", source.text);
     /* Omit the rules on who may call the service until this region has a complete copy of the
-     * configs. Rules that have not arrived yet would be sent as "allow all callers". */
+     * configs. The default would be sent in place of rules that have not arrived yet. */
     if (include_caller_rules && region_check_configs_complete(n->machine.region) == ERR_OK) {
-        xds_load_authorization_rules(n->machine.kv, *of, &n->turn, &callers, sources);
+        xds_load_authorization_rules(n->machine.kv, *of, mesh_denies_unlisted_callers(n), &n->turn,
+                                     &callers, sources);
         source = sources[MESH_ALLOW];
         jsonw_put_text(&w, "callers",
-                       source.text.len ? source.text
-                                       : span_text(source.key.len ? "{\"allow\":[]}" : "{}"));
+                       source.text.len
+                           ? source.text
+                           : span_text(callers.lists[MESH_ALLOW].given ? "{\"allow\":[]}" : "{}"));
     }
     jsonw_object_end(&w);
     buf_text(out, ",");

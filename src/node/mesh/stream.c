@@ -77,7 +77,7 @@ static enum xds_host find_host(void *node, struct span name, struct catalog_addr
 }
 
 /* Ends all xDS streams if this region's copy of the configs is incomplete, and returns true in that
- * case. Without the mesh configs, proxies would be sent the default rule, which admits all callers.
+ * case. Without the mesh configs, proxies would be sent the default rule instead of their own.
  * Ending the streams is safe, because a proxy then keeps its last configuration. */
 static bool end_streams_without_configs(struct node *n)
 {
@@ -99,6 +99,7 @@ static void push(void *context)
     struct xds_view view = { .kv = n->machine.kv,
                              .catalog = registry_get_catalog_if_ready(n),
                              .domain = m->authority.domain,
+                             .denies_unlisted = mesh_denies_unlisted_callers(n),
                              .regions = registry_remote_catalogs(n),
                              .resolve = find_host,
                              .context = n };

@@ -39,6 +39,8 @@ static void show_config(const json_t *config)
     const json_t *routes = json_object_get(config, "routes");
     if (json_object_get(config, "invalid"))
         print_template("INVALID   {config} version {version} is not in force: {invalid}\n", config);
+    if (jsonr_get_bool(config, "allows_all"))
+        print_template("open      {config} allows every caller\n", config);
     for (size_t i = 0; i < json_array_size(routes); i++) {
         const json_t *route = json_array_get(routes, i), *to = json_object_get(route, "to");
         print_template("route     {service} ", config);
@@ -98,6 +100,9 @@ static void show_status(const json_t *answer)
         fputs("waits for ", stdout);
         print_name(jsonr_string_to_span(id));
     }
+    if (a)
+        printf("callers   a service without an allow list %s all\n",
+               jsonr_get_bool(answer, "denies_unlisted") ? "refuses" : "allows");
     show_each("calls     {from} -> {service}\n", answer, "dependencies");
     for (size_t i = 0; i < json_array_size(configs); i++)
         show_config(json_array_get(configs, i));
@@ -136,8 +141,11 @@ static int show_callers(const struct options *o, struct arena *arena)
 static void show_verdict(const json_t *v)
 {
     if (!json_object_get(v, "config"))
-        puts("allowed: no config has rules for this service, so every service of the mesh may call "
-             "it");
+        puts(jsonr_get_bool(v, "allowed")
+                 ? "allowed: the service has no allow list; with authentication, that refuses all "
+                   "callers"
+                 : "refused: the service has no allow list; name its callers in the config "
+                   "mesh/callers/NAMESPACE/SERVICE of the environment mesh");
     else if (json_object_get(v, "rule"))
         print_template("allowed by rule {rule} of {config}, version {version}\n", v);
     else
