@@ -2,6 +2,8 @@
 #include "agent/host/host.h"
 #include <errno.h>
 #include <signal.h>
+#include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 #include "agent/host/host_int.h"
 #include "base/format.h"
@@ -112,9 +114,11 @@ static const char *read_token(struct agent *a, const char *name, struct arena *a
                               struct span *out)
 {
     const char *path = option_text(a->options, name);
-    *out = SPAN_NONE;
+    const char *variable = strcmp(name, "token-file") == 0 ? getenv("CONFMAN_TOKEN") : NULL;
+    *out = !path && variable ? span_text(variable) : SPAN_NONE;
     if (!path)
-        return NULL;
+        return consul_token_is_valid_header_value(*out) ? NULL
+                                                        : "CONFMAN_TOKEN must hold one token";
     if (!agent_read_file(path, arena, out))
         return arena_format(arena, "--%s %s: %s", name, path, strerror(errno));
     while (out->len && out->data[out->len - 1] <= ' ')
@@ -367,11 +371,30 @@ static void on_stop_signal(void *context, int signal)
     agent_schedule_catalog_sync(a);
 }
 
+/* The file may be missing or empty while it is being replaced, and a pipe can be read only once. */
+static void follow_token_file(struct agent *a)
+{
+    const char *path = option_text(a->options, "token-file");
+    struct arena arena;
+    struct span token;
+    struct stat s;
+    if (!path || stat(path, &s) != 0 || !S_ISREG(s.st_mode))
+        return;
+    arena_open(&arena, &cli_heap);
+    if (!read_token(a, "token-file", &arena, &token) && !span_equal(token, a->token)) {
+        keep_token(a, &a->token, token);
+        agent_schedule_anti_entropy(a, 0);
+    }
+    arena_close(&arena);
+}
+
 static void tick(void *context)
 {
     struct agent *a = context;
-    if (!a->stopping)
+    if (!a->stopping) {
+        follow_token_file(a);
         agent_reap_critical_services(a);
+    }
     agent_set_timer(a, &a->tick, TICK_MS, tick, a);
 }
 
