@@ -2,6 +2,7 @@
 #include "node/doctor/rules.h"
 #include <stdlib.h>
 #include <string.h>
+#include "base/copy_mark.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "node/host/new_cluster.h"
@@ -929,6 +930,13 @@ static void check_recovery(struct doctor_report *r)
             c->self->name)
             ->action = "Remove that setting and restart the member. It acts only once, and cannot "
                        "be used again until the member has started without it.";
+    FOR_MEMBERS(m, c)
+    {
+        if (m->dir_copied)
+            add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m,
+                "The data directory of %s was copied or moved", m->name)
+                ->action = COPIED_DIR_ADVICE;
+    }
     if (c->copy)
         add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "This cluster is a test copy")->action =
             "It was restored with --copy, so " COPY_OMITS " are off. For production, restore the "
