@@ -141,6 +141,34 @@ class SourceTest(unittest.TestCase):
         self.assertIn("nothing to import", self.bring(*words, "--until-caught-up", status=1))
         self.assertEqual(configs(self.node), {"app/text": "${x}"})
 
+    def test_a_second_import_keeps_what_was_changed_here(self):
+        def bring(value, *words, names="abcd", status=0):
+            files = {"shop.properties": "".join("%s=%s\n" % (name, value) for name in names)}
+            return self.bring("spring", write_repository(self.node.folder + "/repo", files),
+                              *words, status=status)
+
+        bring("one", "--until-caught-up", "--change-log", "first")
+        put(self.node, "shop/a", "newer")
+        put(self.node, "shop/ours", "mine")
+        cli(self.node, "config", "delete", "shop/b", "--yes")
+        said = bring("two")
+        self.assertIn("left out: shop/a in default was written here", said)
+        self.assertIn("left out: shop/b in default was deleted here", said)
+        wanted = {"shop/a": "newer", "shop/c": "two", "shop/d": "two", "shop/ours": "mine"}
+        self.assertEqual(configs(self.node), wanted)
+        bring("two", "--replace", names="abc")
+        self.assertNotIn("shop/d", configs(self.node))
+        self.assertIn("3 configs differ", bring("two", "--until-caught-up", status=1))
+        self.assertEqual(configs(self.node), wanted)
+        bring("two", "--until-caught-up", "--overwrite")
+        self.assertEqual(configs(self.node), {"shop/" + name: "two" for name in "abcd"})
+
+    def test_an_import_in_several_transactions_is_recognized_too(self):
+        for value in ("one", "two"):
+            files = {"shop.properties": "".join("k%d=%s\n" % (i, value) for i in range(400))}
+            self.bring("spring", write_repository(self.node.folder + "/repo", files),
+                       "--below", "x/", "--until-caught-up")
+
     def test_only_a_wiped_source_needs_confirmation(self):
         def catch_up(numbers, *words, status=0):
             files = {"shop.properties": "".join("k%d=1\n" % i for i in numbers)}

@@ -365,11 +365,11 @@ class ImportTest(SpringCase):
         self.assertEqual(self.seen("shop/prod/local"), {"a": "prod"})
 
     @pytest.mark.check
-    def test_following_undoes_an_edit(self):
+    def test_following_with_overwrite_undoes_an_edit(self):
         folder = write_repository(self.node.folder + "/followed", {"shop.yml": "a: 1"})
         with subprocess.Popen([confman_bin(), "import", "spring", folder, "--follow", "--below",
-                               "@follow/", "--endpoint", self.node.endpoint], text=True,
-                              stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as follower:
+                               "@follow/", "--overwrite", "--endpoint", self.node.endpoint],
+                              text=True, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as follower:
             try:
                 self.assertIn("following", follower.stderr.readline())
                 self.put("default", {"@follow/shop/a": 2})
@@ -384,7 +384,7 @@ class ImportTest(SpringCase):
 
     def test_the_main_branch_leaves_labels_alone(self):
         self.put("kept", {"@other/shop/a": 1})
-        for options in (["--replace"], ["--until-caught-up", "--overwrite"]):
+        for options in (["--replace", "--overwrite"], ["--until-caught-up", "--overwrite"]):
             self.put("kept", {"shop/stale": 1})
             with tempfile.TemporaryDirectory() as folder:
                 cli(self.node, "import", "spring", "--environment", "kept", *options,

@@ -16,6 +16,10 @@ NODES = 'node_prefix "" { policy = "read" }\n'
 ANONYMOUS = "00000000-0000-0000-0000-000000000002"
 
 
+def entries(values):
+    return [dict(Key=key, Flags=0, Value=b64(value)) for key, value in values.items()]
+
+
 class Consul(Web):
     def __init__(self):
         super().__init__()
@@ -295,6 +299,105 @@ class ImportTest(DiscoveryTest):
         s.paths["acl/tokens"].clear()
         self.assertIn("service-account delete " + account["name"], self.bring())
 
+    def account_of(self, token, report):
+        name, = (c["name"] for c in report["changes"] if " for token %s " % token in c["name"])
+        return "/v1/service-accounts/" + name.split()[0]
+
+    def test_a_second_run_revives_no_token(self):
+        s = self.source
+        names = ("deleted", "revoked", "narrowed", "roleless", "untouched")
+        tokens = [s.token(name, s.policy(name, 'key "a" { policy = "write" }')) for name in names]
+        first = self.report()
+        roles = {name: self.must("GET", self.account_of(name, first))["roles"][0] for name in names}
+        self.must("DELETE", self.account_of("deleted", first))
+        self.must("POST", self.account_of("revoked", first) + "?action=update",
+                  dict(remove_roles=[roles["revoked"]]))
+        self.must("PUT", "/v1/roles/" + roles["narrowed"],
+                  dict(permissions=[dict(right="read", key="confman/kv/a")]))
+        self.must("DELETE", "/v1/roles/" + roles["roleless"])
+        # Neither a policy that is unreadable for a while nor a new one resets these changes.
+        for rules in ('key "a" { policy = "write" }', 'key_prefix "a" { policy = "write" }'):
+            for name in names:
+                s.policy(name, rules)
+            said = self.bring()
+            self.assertEqual([self.rights(token, "a") for token in tokens], ["", "", "r", "", "rw"])
+            for reason in ("deleted .*: it was deleted here", "revoked .*: it was changed here",
+                           "narrowed.*was changed here", "roleless .*: it was changed here"):
+                self.assertRegex(said, "left out: .*%s; --overwrite" % reason)
+            s.policy("revoked", "not understood")
+            self.bring()
+        s.policy("revoked", 'key "a" { policy = "write" }')
+        self.bring("--overwrite")
+        self.assertEqual([self.rights(token, "a") for token in tokens], ["rw"] * 5)
+        self.assertIn("0 changed, 0 left out", self.bring())
+
+    def test_a_token_stays_deleted_after_an_import_that_left_no_records(self):
+        s = self.source
+        policy = s.policy("p", 'key "a" { policy = "write" }')
+        tokens = [s.token(name, policy, CreateTime="2020-01-01T00:00:00Z")
+                  for name in ("deleted", "kept")]
+        self.must("DELETE", self.account_of("deleted", self.report()))
+        self.must("POST", "/v3/kv/deleterange",
+                  dict(key=b64("confman/imported/"), range_end=b64("confman/imported0")))
+        tokens.append(s.token("later", policy, CreateTime="2200-01-01T00:00:00Z"))
+        for _ in range(2):
+            self.assertRegex(self.bring(), "token deleted .*: it was deleted here")
+            self.assertEqual([self.rights(token, "a") for token in tokens], ["", "rw", "rw"])
+
+    def test_a_second_run_keeps_newer_keys_queries_and_deregistrations(self):
+        def values():
+            return {e["Key"]: base64.b64decode(e["Value"]).decode()
+                    for e in self.must("GET", "kv/?recurse") if e["Key"][0] != "k"}
+
+        s = self.source
+        many = {"k%d" % i: "v" for i in range(120)}
+        names = ("changed", "deleted", "followed", "ours")
+        s.paths["kv/"] = entries({**dict.fromkeys(names, "1"), **many})
+        s.instance("db-7", "192.0.2.7", "db")
+        s.paths["query"] = [dict(ID=str(uuid.uuid4()), Name=name, Service=dict(Service="db"))
+                            for name in ("changed", "deleted")]
+        changed, deleted = ("query/" + query["ID"] for query in s.paths["query"])
+        self.must("PUT", "kv/ours", b"mine")
+        self.assertEqual(list(self.report()["left_out"]), ["key ours"])
+        self.must("PUT", "kv/changed", b"newer")
+        self.must("DELETE", "kv/deleted")
+        self.must("DELETE", "kv/k?recurse")
+        self.must("PUT", "catalog/deregister", dict(Node="db-7"))
+        self.must("PUT", changed, dict(Name="changed", Service=dict(Service="other")))
+        self.must("DELETE", deleted)
+        s.paths["kv/"] = entries({**dict.fromkeys(names, "2"), **many})
+        dry = self.report("--dry-run")
+        self.assertEqual(self.report(), dict(dry, dry_run=False))
+        self.assertEqual([c["name"] for c in dry["changes"]], ["followed"])
+        self.assertEqual([name for name in dry["left_out"] if name[4:] not in many], [
+            "key changed", "key deleted", "key ours", "instance db on db-7", "query changed",
+            "query deleted"])
+        self.assertEqual(values(), dict(changed="newer", followed="2", ours="mine"))
+        self.assertEqual(self.report("--overwrite")["left_out"], {})
+        self.assertEqual(values(), dict.fromkeys(names, "2"))
+        self.assertEqual(len(self.must("GET", changed + "/execute")["Nodes"]), 1)
+
+    def test_a_held_key_keeps_a_value_that_was_written_here(self):
+        self.must("PUT", "kv/lock", b"newer")
+        self.source.paths["kv/"] = [dict(Key="lock", Flags=0, Value=b64("old"), Session="s")]
+        for held in (True, False):
+            self.bring()
+            [lock] = self.must("GET", "kv/lock")
+            self.assertEqual((lock["Value"], "Session" in lock), (b64("newer"), held))
+            self.source.paths["kv/"] = entries(dict(lock="old"))
+
+    def test_a_semaphore_is_held_while_it_has_a_holder_in_consul(self):
+        session, flags = str(uuid.uuid4()), 0xe0f69a2baa414de0
+        holders = b64(json.dumps(dict(Limit=1, Holders={session: True})))
+        self.source.paths["kv/"] = [dict(Key="job/.lock", Flags=flags, Value=holders),
+                                    dict(Key="job/" + session, Flags=flags, Session=session)]
+        self.assertIn("lock job/.lock: a client holds it", self.bring())
+        self.assertEqual(self.must("GET", "kv/job/.lock")[0]["Value"], b64("held in Consul"))
+        self.source.paths["kv/"].pop()
+        self.bring()
+        self.assertEqual([(e["Key"], e["Value"], "Session" in e)
+                          for e in self.must("GET", "kv/?recurse")], [("job/.lock", holders, False)])
+
     def test_everything_with_a_dry_run_and_twice(self):
         s = self.source
         s.token("t", s.policy("p", 'key_prefix "\u00ff" { policy = "write" }'))
@@ -310,12 +413,13 @@ class ImportTest(DiscoveryTest):
         s.paths["query"] = [query, dict(query, Name="own", Token="hidden-secret")]
         dry = self.report("--dry-run")
         self.assertEqual([c["kind"] for c in dry["changes"]],
-                         "role account key key instance instance query".split())
-        self.assertEqual(list(dry["left_out"]), ["key lock", "instance web on dead",
-                                                 "instance proxy on db-7", "query own"])
-        self.assertRegex("\n".join(dry["warnings"]), "lock lock: .*SECOND HOLDER.*--hold-locks")
+                         "role account key key key instance instance query".split())
+        self.assertEqual(list(dry["left_out"]),
+                         ["instance web on dead", "instance proxy on db-7", "query own"])
+        self.assertRegex("\n".join(dry["warnings"]), "lock lock: .*second holder")
         self.assertEqual(self.report(), dict(dry, dry_run=False))
-        keys = self.must("GET", "kv/?recurse")
+        *keys, lock = self.must("GET", "kv/?recurse")
+        self.assertTrue(lock["Session"])
         self.assertEqual([(e["Key"], e["Flags"], e["Value"]) for e in keys],
                          [(e["Key"], e["Flags"], e["Value"]) for e in s.paths["kv/"][:2]])
         [db] = self.must("GET", "query/%s/execute" % query["ID"])["Nodes"]
@@ -326,7 +430,7 @@ class ImportTest(DiscoveryTest):
             self.node.consul_port, "PUT", "/v1/agent/service/register",
             dict(Name="web", Port=81, Check=dict(TTL="1h")),
             {"X-Consul-Token": self.root, "X-Confman-Node": "host"}).status, 200)
-        self.assertIn("0 changed, 4 left out", self.bring())
+        self.assertIn("0 changed, 3 left out", self.bring())
         [web] = self.must("GET", "health/service/web")
         self.assertEqual((web["Service"]["Port"], [c["Type"] for c in web["Checks"]
                                                    if c["ServiceID"]]), (81, ["ttl"]))
@@ -344,13 +448,13 @@ class ImportTest(DiscoveryTest):
                           for key in ("both", "deleted", "kept", "released")]
         session = self.must("PUT", "session/create", {})["ID"]
         self.assertTrue(acquires("both"))
-        self.assertRegex("\n".join(self.report("--hold-locks")["warnings"]),
+        self.assertRegex("\n".join(self.report()["warnings"]),
                          "^lock both has TWO HOLDERS: db-1.*\n"
                          "(lock [a-z]+: db-1 holds it in Consul.*second holder.*\n?){3}$")
         self.assertEqual([acquires(key) for key in ("deleted", "kept", "released")], [False] * 3)
         [kept] = self.must("GET", "kv/kept")
         self.assertEqual((kept["Flags"], kept["Value"]), (7, b64("held in Consul")))
-        self.assertEqual(self.report()["changes"], [])
+        self.assertEqual(self.report("--hold-locks")["changes"], [])
         s.paths["kv/"] = [dict(Key="kept", Flags=7, Value=b64("db-2"), Session="other"),
                           dict(Key="released", Flags=7, Value=None)]
         s.paths["acl/token/self"] = 403
@@ -368,9 +472,11 @@ class ImportTest(DiscoveryTest):
 
     def test_replace_deletes_the_keys_that_consul_no_longer_has(self):
         s = self.source
-        for key in ("app/gone", "app/same", "other"):
-            self.must("PUT", "kv/" + key, b"v")
-        s.paths["kv/app%2F"] = [dict(Key="app/same", Flags=0, Value=b64("v"))]
+        s.paths["kv/"] = entries({"app/gone": "v", "app/same": "v", "app/edited": "v", "other": "v"})
+        self.bring()
+        for key in ("app/edited", "app/ours"):
+            self.must("PUT", "kv/" + key, b"new")
+        s.paths["kv/app%2F"] = entries({"app/same": "v"})
         replace = ("--source-prefix", "app/", "--replace")
         self.assertIn("0 changed", self.bring(*replace[:2]))
         self.assertIn("add them to --only", self.bring("--replace", "--only", "acls", status=2))
@@ -379,7 +485,10 @@ class ImportTest(DiscoveryTest):
         for s.paths in {**paths, "acl/token/self": 403}, {**paths, "acl/token/self": 500}, {}:
             self.assertIn("management token", self.bring(*replace, "--only", "keys", status=1))
         s.paths = paths
-        self.assertIn("delete key app/gone\n1 changed", self.bring(*replace))
+        self.assertIn("delete key app/gone\nleft out: key app/edited: it was changed here",
+                      self.bring(*replace))
+        self.assertEqual(self.must("GET", "kv/app/?keys"), ["app/edited", "app/ours", "app/same"])
+        self.bring(*replace, "--overwrite")
         self.assertEqual(self.must("GET", "kv/?keys"), ["app/same", "other"])
 
     def test_what_will_fail_later_gets_a_warning(self):
@@ -390,8 +499,7 @@ class ImportTest(DiscoveryTest):
                 ("named", "passing", dict(TCP="db.test:1")),
                 ("local", "passing", dict(TCP="localhost:1")),
                 ("script", "passing", dict(ScriptArgs=["x"])),
-                ("broken", "passing", dict(TCP="no port")),
-                ("failed", "critical", {})):
+                ("broken", "passing", dict(TCP="no port"))):
             s.instance("db-7", "192.0.2.7", name, (name, status))
             s.paths["health/service/" + name][0]["Checks"][0]["Definition"] = dict(
                 definition, Interval="1h", DeregisterCriticalServiceAfter="1m")
@@ -402,10 +510,10 @@ class ImportTest(DiscoveryTest):
         s.paths["agent/self"]["Config"]["Datacenter"] = "east"
         report = self.report("--dry-run")
         self.assertEqual(list(report["left_out"]), ["instance moved on ip-192-0-2-1"])
-        wanted = ("--datacenter east", "far on.*192.0.2.8 unless --probe-allow.*deletes the inst",
+        wanted = ("--datacenter east", "far on.*192.0.2.8 unless --probe-allow",
                   "named on.*db.test unless it resolves", "local on.*192.0.2.7 instead of loopback",
                   "script on.*--check-scripts", "broken on.*cannot read",
-                  "failed on.*is critical.*deletes", "web on dev.*--probe-allow has that address$",
+                  "web on dev.*--probe-allow has that address$",
                   "web on dev.*127.0.0.1:80 accepts TCP", "node dev.*: web$", 'query q.*"west"')
         self.assertEqual(len(report["warnings"]), len(wanted), report["warnings"])
         for warning, pattern in zip(report["warnings"], wanted):

@@ -318,10 +318,10 @@ def move_keys_and_locks(world, databases):
     databases[0].patronictl("pause")
     for d in databases:
         d.stop_lock()
-    world.bring("--only", "keys", "--hold-locks", "--replace")
+    world.bring("--only", "keys", "--replace")
     for d in databases:
         d.move()
-    until("no lock is held in Consul", lambda: not world.bring("--only", "keys", "--hold-locks"))
+    until("no lock is held in Consul", lambda: not world.bring("--only", "keys"))
     holders = len(world.lines("holders"))
     for d in databases:
         d.start_lock()
@@ -350,6 +350,8 @@ def story(world, order):
              Host(world, "web2", ["web"])]
     databases = [DatabaseHost(world, "db1"), DatabaseHost(world, "db2")]
     databases[0].sql("create table t (n int); select 1")
+    # Patroni does not promote a standby that is behind.
+    until("the standby streams", lambda: databases[1].sql("select count(*) + 1 from t"))
     balancer = free_port()
     world.spawn("haproxy", "haproxy", "-db", "-f",
                 world.write("haproxy.cfg", HAPROXY % (hosts[1].dns, balancer)))
@@ -357,7 +359,7 @@ def story(world, order):
     until("all pass", lambda: [len(ask(world.port, "GET", "health/service/%s?passing" % name))
                                for name in ("web", "single", "pg")] == [2, 1, 2])
 
-    warnings = world.bring("--only", "acls,keys,queries", "--hold-locks")
+    warnings = world.bring("--only", "acls,keys,queries")
     for lock in ("job/.lock: db1", "service/pg/leader: db1"):
         assert any(lock in line for line in warnings), warnings
     sync = Sync(world.node, world.url, *world.source, "--token", world.key)

@@ -18,6 +18,7 @@ struct import_session {
      * (a "unit") becomes one import request, and maps names to strings that contain JSON. */
     json_t *units;
     json_t *secrets; /* maps the path of each secret to the "ENVIRONMENT/NAME" that refers to it */
+    json_t *named_edits; /* the set of configs that were reported as changed in confman */
     size_t bytes;
     /* Suppresses notes on stderr, because an earlier pass over the source has printed them. */
     bool quiet;
@@ -53,6 +54,18 @@ void import_print_note_about_config(struct import_session *h, struct span name, 
 bool import_fail_with_error(struct import_session *h, struct span name, const char *why);
 /* Encodes one environment's collected values as a JSON object. */
 void import_encode_values_as_json(json_t *values, struct buf *out);
+
+/* The configs that one import request writes. */
+struct import_target {
+    const char *environment, *below; /* `below` is the prefix of their names, or "" */
+    const char *reason;              /* "import KIND" */
+    bool deletes;                    /* It deletes the configs that the source lacks, */
+    const char *keep;                /* except those with this prefix, if it is not NULL. */
+};
+/* Changes `unit` so that importing it leaves alone what was changed or deleted in confman. Names
+ * those configs, and adds their number to *spared. Returns an exit status. */
+int import_spare_edits(struct import_session *h, const struct import_target *target, json_t *unit,
+                       size_t *spared);
 
 /* One reader for each kind of source system. A reader that cannot read the whole source records the
  * reason in h->error. */

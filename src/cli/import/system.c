@@ -28,7 +28,7 @@
 
 enum { PAUSE_MIN_MS = 1000, PAUSE_FACTOR = 4, CATCH_UP_PASSES_MAX = 10 };
 /* With --follow, every COMPARE_EVERY-th pass sends all data, even what is unchanged at the source.
- * That reverts edits that were made in confman. */
+ * That finds edits that were made in confman, and with --overwrite reverts them. */
 enum { COMPARE_EVERY = 5 };
 enum { DRY = 1, REPLACE = 2, SHOW = 4 };
 
@@ -61,6 +61,7 @@ struct import_state {
     /* Number of configs and flags that this pass would add to and remove from the environments in
      * `owned`. */
     int64_t added, removed;
+    size_t spared; /* configs that this pass leaves as they were changed in confman */
 };
 
 /* ---- the marker key, which records the environments that this import mirrors ---- */
@@ -192,15 +193,43 @@ static unsigned replace_mode(const struct import_state *m)
     return m->mirrors || option_flag(m->o, "replace") ? REPLACE : 0;
 }
 
+static int name_environment(const char *id, int status)
+{
+    if (status == EXIT_REFUSED)
+        cli_error(status, "the error is in the environment %s",
+                  terminal_escape_single_line(environment_of(id)));
+    return status;
+}
+
+static int spare_edits(struct import_state *m, const char *id, bool deletes)
+{
+    bool has_labels =
+        m->kind->read == import_read_spring_cloud_config && !(m->below && m->below[0]);
+    struct import_target target = { .environment = environment_of(id),
+                                    .below = m->below ? m->below : "",
+                                    .reason = arena_format(&m->h.arena, "import %s", m->kind->name),
+                                    .deletes = deletes,
+                                    .keep = has_labels ? LABEL_MARK : NULL };
+    if (has_flags(id) || option_flag(m->o, "overwrite"))
+        return EXIT_DONE;
+    return name_environment(
+        id, import_spare_edits(&m->h, &target, json_object_get(m->h.units, id), &m->spared));
+}
+
+/* A first mirror does not look at the configs that the source lacks, because it refuses to start if
+ * there are any. */
+static int prepare_unit(struct import_state *m, const char *id, int64_t *changed)
+{
+    (void)changed;
+    return spare_edits(m, id, m->mirrors ? json_object_get(m->owned, id) != NULL : replace_mode(m));
+}
+
 static int dry_run_unit(struct import_state *m, const char *id, int64_t *changed)
 {
     int64_t all = 0, puts = 0;
     bool guarded = m->mirrors && !option_flag(m->o, "overwrite") && !json_object_get(m->owned, id);
-    int status = send_unit(m, id, DRY | replace_mode(m), &all);
+    int status = name_environment(id, send_unit(m, id, DRY | replace_mode(m), &all));
     *changed += all;
-    if (status == EXIT_REFUSED)
-        cli_error(status, "the error is in the environment %s",
-                  terminal_escape_single_line(environment_of(id)));
     if (status != EXIT_DONE || !guarded || !all)
         return status;
     status = send_unit(m, id, DRY, &puts);
@@ -330,7 +359,10 @@ static int check_deletions(const struct import_state *m)
 static int run_pass(struct import_state *m, int64_t *changed)
 {
     *changed = m->added = m->removed = 0;
+    m->spared = 0;
     int status = read_source(m);
+    if (status == EXIT_DONE)
+        status = each_unit(m, prepare_unit, changed);
     if (status == EXIT_DONE && (m->mirrors || !option_flag(m->o, "dry-run")))
         status = each_unit(m, dry_run_unit, changed);
     if (status == EXIT_DONE)
@@ -374,6 +406,11 @@ static int run(struct import_state *m)
     if (status == EXIT_DONE && changed)
         return cli_error(EXIT_REFUSED, "%lld values differed again; somebody is still writing",
                          (long long)changed);
+    if (status == EXIT_DONE && m->spared)
+        return cli_error(EXIT_REFUSED,
+                         "%zu configs differ because they were changed here, and all others are "
+                         "the same; --overwrite makes them equal to the source",
+                         m->spared);
     if (status == EXIT_DONE && !m->o->json)
         puts("caught up: every value is the same");
     return status;
@@ -450,7 +487,10 @@ static int prepare(struct import_state *m, struct arena *arena)
     for (size_t i = 0; i < sizeof(scope) / sizeof(*scope); i++)
         sum = scope[i] ? crc32c(sum, scope[i], strlen(scope[i]) + 1) : crc32c(sum, "", 1);
     m->mark = arena_format(arena, "confman/mirror-%s/%08x", m->kind->name, sum);
-    m->reason = option_text_or(o, "change-log", arena_format(arena, "import %s", m->kind->name));
+    /* A later import recognizes the writes of this one by the start of their reason. */
+    const char *log = option_text(o, "change-log");
+    m->reason =
+        arena_format(arena, "import %s%s%s", m->kind->name, log ? ": " : "", log ? log : "");
     m->mirrors = option_flag(o, "follow") || option_flag(o, "until-caught-up");
     int status = check_label(m);
     return status == EXIT_DONE ? read_credentials(&m->h, arena) : status;
@@ -471,6 +511,7 @@ int import_from_external_system(const struct options *o, struct arena *arena)
         return status;
     arena_open(&m.h.arena, &cli_heap);
     arena_open(&m.h.scratch, &cli_heap);
+    m.h.named_edits = json_object();
     if (option_text_if_declared(o, "to"))
         status = import_migrate_from_consul(&m.h);
     else if (option_text_if_declared(o, "only"))
@@ -482,6 +523,7 @@ int import_from_external_system(const struct options *o, struct arena *arena)
     json_decref(m.owned);
     json_decref(m.written);
     json_decref(m.h.units);
+    json_decref(m.h.named_edits);
     arena_close(&m.h.arena);
     arena_close(&m.h.scratch);
     return status;

@@ -176,7 +176,8 @@ static const struct cli_option opt_consul_only = {
 };
 static const struct cli_option opt_hold_locks = {
     "hold-locks", OPTION_FLAG,
-    .text = "with --to, hold the locks that are held in Consul, until an import finds them free"
+    .text = "the default with --to: hold the locks that are held in Consul, until an import finds "
+            "them free"
 };
 static const struct cli_option opt_from_endpoint = { "from-endpoint", OPTION_TEXT, "HOST:PORT,...",
                                                      .text = "the endpoints of a running etcd" };
@@ -210,9 +211,10 @@ static const struct cli_verb import_verbs[] = {
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_redis_format,
                    &opt_source_cacert, &opt_source_password_file } },
     { "consul URL", VERB_WRITES, import_from_external_system,
-      .text = "import Consul's keys as configs. With --to, copy ACLs, keys, services and prepared "
-              "queries to confman's Consul API instead; --replace then deletes the keys that "
-              "Consul lacks",
+      .text =
+          "import Consul's keys as configs. With --to, copy ACLs, keys, services and prepared "
+          "queries to confman's Consul API instead; --replace then deletes the imported keys that "
+          "Consul no longer has",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
@@ -251,7 +253,9 @@ const struct cli_command import_command = {
     .group = GROUP_CONFIGS,
     .summary = "read configs from a file or another system",
     .text = "import configs from a file (docs/configs/values.md) or from another system "
-            "(docs/migrate/import.md). A file is imported completely or not at all. To migrate an "
+            "(docs/migrate/import.md). A file is imported completely or not at all. From another "
+            "system, what was changed or deleted here is left out, unless you pass --overwrite. To "
+            "migrate an "
             "etcd cluster, take one snapshot, and run import etcd on that snapshot once for each "
             "member",
     .example = "confman import app.yaml --below app/ --environment prod --dry-run",

@@ -11,7 +11,8 @@
  * itself is below confman/.
  *
  * Every transaction writes the mark, so the mark's history at the target shows which keys the
- * mirror wrote. Without --overwrite, a walk deletes only those.
+ * mirror wrote. Without --overwrite, a walk deletes only those, and a mirror does not start again
+ * once another writer has changed or deleted a key that the source has.
  *
  * The mirror stops, and the target keeps its keys, if the source seems to have lost data: its
  * revision is below the mark, its first 10,000 keys differ from the copy at the mark's revision, or
@@ -52,6 +53,7 @@ enum walk_mode {
     WALK_COPY,
     WALK_DRY_RUN, /* counts what WALK_COPY would do */
     WALK_COMPARE, /* counts all of them */
+    WALK_EDITS,   /* counts those that another writer has changed or deleted at the target */
     WALK_VERIFY,  /* counts those that the mirror copied before the mark's revision */
 };
 
@@ -72,6 +74,7 @@ struct mirror {
     int64_t done;       /* all of this revision is there; 0: nothing yet */
     int64_t marked;     /* the source's revision that the mark has */
     int64_t taken_over; /* the target's revision that created the mark; 0: this run did */
+    int64_t last_write; /* the target's revision that last wrote the mark, when it was read */
     int64_t forgotten;  /* the target has no history up to this revision */
     int64_t own;        /* the target's revision that was last found to be the mirror's */
     int64_t goal;       /* of the source, when it was last asked */
@@ -89,6 +92,7 @@ struct mirror {
     bool contradicts_mark; /* it found a write from before the mark that the target lacks */
     bool heard;            /* the watch has reported its progress, or a whole revision */
     bool walked;           /* this run has made the target equal to the source */
+    bool began;            /* this run has passed the checks of its start */
     struct tally differs, replaced, deleted, kept; /* found by the last walk */
     bool spares_own; /* the target's range has confman/, and does not name it */
     bool warned;     /* that keys of the source are left out */
@@ -298,12 +302,26 @@ static int is_own(struct mirror *m, int64_t revision, bool *own)
     return EXIT_DONE;
 }
 
+/* Counts a key of the source that differs because of another writer. A key whose history is
+ * compacted counts only if it is newer than the mark. */
+static int count_if_edited(struct mirror *m, struct span key, const struct pb_key_value *kv,
+                           const struct pb_key_value *old)
+{
+    bool own = !old && kv->create_revision > m->done;
+    int status = old ? is_own(m, old->mod_revision, &own) : EXIT_DONE;
+    if (!own && (!old || old->mod_revision > m->forgotten || old->mod_revision > m->last_write))
+        count(&m->kept, key);
+    return status;
+}
+
 /* kv: what the source has, or NULL. old: what the target has, or NULL. */
 static int differ(struct mirror *m, struct span key, const struct pb_key_value *kv,
                   const struct pb_key_value *old)
 {
     if (is_spared(m, key, kv != NULL))
         return EXIT_DONE;
+    if (m->mode == WALK_EDITS)
+        return kv ? count_if_edited(m, key, kv, old) : EXIT_DONE;
     count(&m->differs, key);
     m->added += !old;
     if (kv && (old ? kv->mod_revision : kv->create_revision) <= m->done)
@@ -670,6 +688,22 @@ static int check_resume(struct mirror *m, bool foreign_mark)
     return m->done ? verify_source(m) : check_resync(m);
 }
 
+/* After the cut-over, the target's clients own its keys. A mirror that is started again by mistake
+ * must not put the source's older values back. */
+static int check_edits(struct mirror *m)
+{
+    int64_t revision = 0;
+    if (m->began || option_flag(m->o, "overwrite"))
+        return EXIT_DONE;
+    int status = compare(m, WALK_EDITS, &revision);
+    if (status != EXIT_DONE || !m->kept.n)
+        return status;
+    return cli_error(EXIT_REFUSED,
+                     "another writer has changed or deleted %" PRIu64 " of the source's keys at "
+                     "the target%s; nothing was copied. To undo those changes, use --overwrite",
+                     m->kept.n, terminal_escape_single_line(m->kept.example));
+}
+
 /* From where on: what the mark there says, if it is of this source. */
 static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64_t others)
 {
@@ -704,7 +738,9 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
                          "To replace them, delete the mark %.*s and use --overwrite",
                          m->done, m->goal, SPAN_ARG(m->mark));
     m->marked = m->done;
-    return check_resume(m, target && strcmp(target, own_target) != 0);
+    m->last_write = r->kvs[0].mod_revision;
+    int status = check_resume(m, target && strcmp(target, own_target) != 0);
+    return status == EXIT_DONE ? check_edits(m) : status;
 }
 
 static bool overlap(struct span a, struct span b)
@@ -816,6 +852,7 @@ static bool can_retry(const struct mirror *m)
 static int go_on(struct mirror *m)
 {
     int status = connect_all(m);
+    m->began = m->began || status == EXIT_DONE;
     if (status == EXIT_DONE && m->done == 0)
         status = copy(m, 0);
     if (status == EXIT_DONE) {

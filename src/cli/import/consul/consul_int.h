@@ -21,10 +21,9 @@ struct migration_write {
     enum migration_api api;
     const char *method, *path; /* for MOVE_RAW, the path is the key to put */
     struct span body;
-    /* The body of a partial update; may be empty. If it is set, it is posted to ?action=update
-     * instead of sending `body`. `body` is then the fallback for a server that does not support
-     * that action. */
-    struct span update;
+    /* The record that remembers the item, or NULL. `fingerprint` is its value after the write; if
+     * that is NULL, the item is forgotten. */
+    const char *record, *fingerprint;
     bool locks; /* The key is to be locked by a new session named MIGRATION_SESSION. */
 };
 
@@ -40,6 +39,11 @@ struct migration {
     struct move_connection rest, consul;
     int status;           /* exit status of the first failed request to the cluster */
     bool sees_everything; /* Consul hides nothing from the source's token. */
+    bool overwrites;      /* Changes that were made here are not spared. */
+    bool remembers_acls;  /* An earlier import has left a record of an account or a role. */
+    /* These map records to fingerprints: as they were at the start, and as they have yet to be
+     * stored. */
+    json_t *remembered, *unsaved;
     VEC(struct migration_write) writes;
     json_t *left_out; /* maps "KIND NAME" to the reason why that item is not imported */
     VEC(const char *) warnings;
@@ -48,6 +52,8 @@ struct migration {
 };
 
 bool migration_has_failed(const struct migration *m);
+/* Returns the client for one of confman's APIs, or NULL once the import has failed. */
+struct client *migration_client_for(struct migration *m, enum migration_api api);
 /* Reads from Consul. The result has the given type, unless it is JSON null. */
 __attribute__((format(printf, 3, 4))) const struct jdoc *
 migration_fetch_from_source(struct migration *m, enum jdoc_type type, const char *format, ...);
@@ -77,6 +83,24 @@ __attribute__((format(printf, 2, 3))) void migration_warn(struct migration *m, c
 bool migration_node_name_to_address(struct migration *m, struct span node,
                                     struct catalog_address *ip);
 void migration_skip_item(struct migration *m, const char *kind, const char *name, const char *why);
+
+/* ---- memory.c; a fingerprint of NULL stands for an item that does not exist ---- */
+
+void migration_read_memory(struct migration *m);
+const char *migration_fingerprint(struct migration *m, struct span contents);
+const char *migration_record_of(struct migration *m, const char *kind, struct span id);
+/* True if the item, whose fingerprint in the cluster is `here`, is as the last import left it. */
+bool migration_is_unchanged_here(const struct migration *m, const char *record, const char *here);
+/* True if the write is needed, and undoes no change that was made here. If it would, reports the
+ * item as left out. If the item already is as the write would leave it, remembers that. */
+bool migration_may_change(struct migration *m, const struct migration_write *w, const char *here);
+void migration_remember(struct migration *m, const char *record, const char *fingerprint);
+/* Stores what migration_remember has collected: all of it, or else only full transactions. */
+int migration_save_memory(struct migration *m, bool all);
+/* Carries out a write of the kind MOVE_RAW, in one transaction with its record. */
+int migration_put_with_record(struct migration *m, const struct migration_write *w);
+
+/* ---- acls.c, keys.c, services.c ---- */
 
 void migration_add_acls_to_plan(struct migration *m);
 void migration_add_keys_to_plan(struct migration *m);

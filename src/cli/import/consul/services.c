@@ -1,6 +1,6 @@
 /* Plans the registration of Consul's service instances through catalog/register. */
 #include "base/text.h"
-#include "cli/import/consul_int.h"
+#include "cli/import/consul/consul_int.h"
 #include "cli/output.h"
 #include "core/catalog/catalog.h"
 #include "io/tcp/tcp.h"
@@ -169,24 +169,15 @@ static const char *predict_failure(struct migration *m, const struct instance *i
                                 : "it resolves to the instance's address or one in --probe-allow");
 }
 
-/* Warns if an imported check may turn critical or deregister its instance. That can happen because
- * confman runs the checks that are registered through /v1/catalog/register, whereas Consul's
- * servers only store them. */
+/* Warns if an imported check may turn critical. That can happen because confman runs the checks
+ * that are registered through /v1/catalog/register, whereas Consul's servers only store them. */
 static void warn_about_check(struct migration *m, const struct instance *i, const char *name,
-                             const struct consul_external_check *external)
+                             const struct catalog_check *c)
 {
-    const struct catalog_check *c = &external->check;
     const char *why = c->target.len ? predict_failure(m, i, c) : NULL;
-    bool removes =
-        external->service_id.len && c->hide_after_ms && c->hide_after_ms != NEVER_HIDE_MS;
-    const char *removal = "; if it stays critical, its DeregisterCriticalServiceAfter deletes the "
-                          "instance";
     if (why)
-        migration_warn(m, "instance %s: check \"%.*s\" may turn critical, because %s%s", name,
-                       SPAN_ARG(c->id), why, removes ? removal : "");
-    else if (removes && c->status == CATALOG_CRITICAL)
-        migration_warn(m, "instance %s: check \"%.*s\" is critical%s", name, SPAN_ARG(c->id),
-                       removal);
+        migration_warn(m, "instance %s: check \"%.*s\" may turn critical, because %s", name,
+                       SPAN_ARG(c->id), why);
 }
 
 /* True if the output of one of Consul's checks, such as "TCP connect 10.0.0.5:80: Success", shows
@@ -268,24 +259,29 @@ static void plan_instance(struct migration *m, const struct jdoc *entry,
     i.has_agent = has_check(&i, "CheckID", "serfHealth");
     i.node_name = jdoc_get_text(i.node, "Node");
     i.by_address = migration_node_name_to_address(m, i.node_name, &i.ip);
-    if (is_registered(&i, existing) || jdoc_get(jdoc_get(i.node, "Meta"), CONSUL_COPY_META))
+    if (jdoc_get(jdoc_get(i.node, "Meta"), CONSUL_COPY_META))
         return;
+    struct span id = ARENA_JOIN(m->arena, i.node_name, SPAN("/"), i.id);
+    bool registered = is_registered(&i, existing);
     if (i.has_agent && i.by_address && is_address(i.address, &i.ip)) {
         i.node_name = ARENA_JOIN(m->arena, i.node_name, SPAN(CONSUL_AGENT_SUFFIX));
         i.by_address = false;
-        if (is_registered(&i, existing))
-            return;
+        registered = registered || is_registered(&i, existing);
     }
     const char *name = arena_format(m->arena, "%s on %s", import_printable_name(m->arena, i.id),
                                     import_printable_name(m->arena, i.node_name));
-    const char *obstacle = find_obstacle(m, &i);
     struct migration_write w = { "create",
                                  "instance",
                                  name,
                                  MOVE_CONSUL,
                                  "PUT",
                                  "/v1/catalog/register",
-                                 .body = encode_registration(m, &i) };
+                                 .record = migration_record_of(m, "instance", id),
+                                 .fingerprint = "registered" };
+    if (!migration_may_change(m, &w, registered ? w.fingerprint : NULL))
+        return;
+    w.body = encode_registration(m, &i);
+    const char *obstacle = find_obstacle(m, &i);
     struct consul_call call;
     if (obstacle)
         migration_skip_item(m, "instance", name, obstacle);
@@ -293,7 +289,7 @@ static void plan_instance(struct migration *m, const struct jdoc *entry,
         return;
     migration_add_write_to_plan(m, w);
     for (size_t k = 0; k < call.entry->n_checks; k++)
-        warn_about_check(m, &i, name, &call.entry->checks[k]);
+        warn_about_check(m, &i, name, &call.entry->checks[k].check);
     if (i.has_agent) {
         warn_about_port_check(m, &i, name);
         note_for_takeover(m, &i, ids_by_node);

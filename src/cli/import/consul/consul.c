@@ -1,7 +1,6 @@
 /* `confman import consul URL --to ADDRESS`: copies Consul's ACLs, keys, services and prepared
  * queries, so that Consul's clients find them at the cluster's Consul API. */
-#include "cli/door.h"
-#include "cli/import/consul_int.h"
+#include "cli/import/consul/consul_int.h"
 #include "api/consul/consul.h"
 #include "cli/connection.h"
 #include "cli/message.h"
@@ -54,9 +53,8 @@ static int connect_both(struct migration *m)
     return m->consul.client ? EXIT_DONE : EXIT_UNREACHABLE;
 }
 
-/* Returns the client for one of confman's APIs, or NULL once the import has failed. Reconnects
- * after a long idle time, because the server may have closed the connection. */
-static struct client *client_for(struct migration *m, enum migration_api api)
+/* Reconnects after a long idle time, because the server may have closed the connection. */
+struct client *migration_client_for(struct migration *m, enum migration_api api)
 {
     struct move_connection *c = api == MOVE_CONSUL ? &m->consul : &m->rest;
     if (!migration_has_failed(m) && (!c->client || loop_lasting_ms() - c->used_ms > IDLE_MAX_MS))
@@ -85,7 +83,7 @@ const struct jdoc *migration_fetch_from_source(struct migration *m, enum jdoc_ty
 const struct jdoc *migration_fetch_from_confman_cluster(struct migration *m, enum migration_api api,
                                                         const char *format, ...)
 {
-    struct client *c = client_for(m, api);
+    struct client *c = migration_client_for(m, api);
     struct jdoc_fault error;
     struct jdoc *doc;
     struct span answer = SPAN_NONE;
@@ -229,6 +227,7 @@ static void plan_query(struct migration *m, const struct jdoc *query, const stru
                                  "/v1/query",
                                  .body = jdoc_serialize(query, m->arena) };
     const char *id = migration_format_field_for_display(m, query, "ID");
+    const char *here = NULL;
     struct consul_call wanted, held;
     w.name = w.name[0] ? w.name : id;
     if (!migration_parse_planned_consul_write(m, &w, &wanted))
@@ -239,8 +238,7 @@ static void plan_query(struct migration *m, const struct jdoc *query, const stru
         if (!migration_parse_planned_consul_write(m, &old, &held))
             return;
         if (span_equal(held.id, wanted.id)) {
-            if (span_equal(held.definition, wanted.definition))
-                return;
+            here = migration_fingerprint(m, held.definition);
             w.action = "update";
             w.method = "PUT";
             w.path = arena_format(m->arena, "/v1/query/%s", id);
@@ -250,6 +248,10 @@ static void plan_query(struct migration *m, const struct jdoc *query, const stru
             return;
         }
     }
+    w.record = migration_record_of(m, w.kind, wanted.id);
+    w.fingerprint = migration_fingerprint(m, wanted.definition);
+    if (!migration_may_change(m, &w, here))
+        return;
     migration_add_write_to_plan(m, w);
     const struct jdoc *failover =
         migration_get_json_array(jdoc_get(jdoc_get(query, "Service"), "Failover"), "Datacenters");
@@ -328,25 +330,6 @@ enum { PART_KEYS = 1, PARTS = sizeof(parts) / sizeof(*parts) };
 
 /* ---- writing ---- */
 
-/* Writes a new service account's record through etcd's API, because no REST route accepts the hash
- * of an API key. */
-static int put_raw(struct migration *m, const struct migration_write *w)
-{
-    struct options before = m->rest.options;
-    struct span answer;
-    struct buf b;
-    buf_open(&b, &cli_heap);
-    pb_put_request_encode(&(struct pb_put_request){ .key = span_text(w->path), .value = w->body },
-                          &b);
-    m->rest.options.quiet = false;
-    /* Have the write forwarded to the home region of the service accounts. */
-    m->rest.options.consistency = "home";
-    int status = client_call(m->rest.client, "/etcdserverpb.KV/Put", &b, &answer);
-    m->rest.options = before;
-    buf_close(&b);
-    return status;
-}
-
 /* Writes a key and locks it with a new session, which lasts until it is destroyed. */
 static int put_locked(struct migration *m, struct client *c, const struct migration_write *w,
                       struct span *answer)
@@ -373,25 +356,45 @@ static int send_http(struct migration *m, struct client *c, const struct migrati
 {
     if (w->locks)
         return put_locked(m, c, w, answer);
-    if (w->update.len) {
-        const char *path = arena_format(m->arena, "%s?action=update", w->path);
-        int status = client_http(c, "POST", path, w->update, answer);
-        if (status != EXIT_REFUSED || !strstr(arena_text(m->arena, *answer), DOOR_UNKNOWN_ACTION))
-            return status;
-    }
-    return client_http(c, w->method, w->path, w->body, answer);
+    int status = client_http(c, w->method, w->path, w->body, answer);
+    if (status != EXIT_DONE || !span_starts(*answer, SPAN("false")))
+        return status;
+    *answer = SPAN("a client of confman has just changed it"); /* The ?cas has failed. */
+    return EXIT_REFUSED;
 }
 
 static int send_write(struct migration *m, const struct migration_write *w)
 {
     struct span answer = SPAN_NONE;
-    struct client *c = client_for(m, w->api);
-    int status = !c ? m->status : w->api == MOVE_RAW ? put_raw(m, w) : send_http(m, c, w, &answer);
-    if (status == EXIT_DONE)
+    struct client *c = migration_client_for(m, w->api);
+    int status = !c                   ? m->status
+                 : w->api == MOVE_RAW ? migration_put_with_record(m, w)
+                                      : send_http(m, c, w, &answer);
+    if (status != EXIT_DONE) {
+        cli_error(status, "import consul: stopped at the %s; a second run continues there",
+                  terminal_escape_single_line(
+                      arena_format(m->arena, "%s %s: %.*s", w->kind, w->name, SPAN_ARG(answer))));
+        if (status == EXIT_REFUSED)
+            (void)migration_save_memory(m, true);
         return status;
-    return cli_error(status, "import consul: stopped at the %s; a second run continues there",
-                     terminal_escape_single_line(arena_format(m->arena, "%s %s: %.*s", w->kind,
-                                                              w->name, SPAN_ARG(answer))));
+    }
+    if (w->record && w->api != MOVE_RAW)
+        migration_remember(m, w->record, w->fingerprint);
+    /* If the record of a key is lost, the next import finds the key equal, and makes it then. */
+    return migration_save_memory(m, w->api == MOVE_REST);
+}
+
+static int send_writes(struct migration *m, bool dry_run, size_t *changes)
+{
+    int status = dry_run ? EXIT_DONE : migration_save_memory(m, true);
+    for (size_t i = 0; i < m->writes.n && status == EXIT_DONE; i++) {
+        const struct migration_write *w = &m->writes.items[i];
+        status = dry_run ? EXIT_DONE : send_write(m, w);
+        *changes += w->action != NULL;
+        if (status == EXIT_DONE && w->action && !m->source->o->json)
+            printf("%s %s %s\n", w->action, w->kind, terminal_escape_single_line(w->name));
+    }
+    return dry_run || status != EXIT_DONE ? status : migration_save_memory(m, true);
 }
 
 static void print_report_as_json(const struct migration *m, bool dry_run)
@@ -438,15 +441,9 @@ static int carry_out(struct migration *m)
     size_t changes = 0;
     const char *name;
     json_t *why;
-    for (size_t i = 0; i < m->writes.n; i++) {
-        const struct migration_write *w = &m->writes.items[i];
-        int status = dry_run ? EXIT_DONE : send_write(m, w);
-        if (status != EXIT_DONE)
-            return status;
-        changes += w->action != NULL;
-        if (w->action && !o->json)
-            printf("%s %s %s\n", w->action, w->kind, terminal_escape_single_line(w->name));
-    }
+    int status = send_writes(m, dry_run, &changes);
+    if (status != EXIT_DONE)
+        return status;
     if (o->json) {
         print_report_as_json(m, dry_run);
         return EXIT_DONE;
@@ -465,8 +462,8 @@ static int carry_out(struct migration *m)
 
 static int read_options(const struct options *o, struct arena *arena, bool chosen[PARTS])
 {
-    static const char *const flags[] = { "partial", "confirm",         "force",    "now",
-                                         "follow",  "until-caught-up", "overwrite" };
+    static const char *const flags[] = { "partial", "confirm", "force",
+                                         "now",     "follow",  "until-caught-up" };
     static const char *const texts[] = { "environment", "below", "change-log" };
     const char *other = NULL;
     for (size_t i = 0; i < sizeof(flags) / sizeof(*flags); i++)
@@ -501,6 +498,7 @@ static int plan_and_write(struct migration *m, const bool chosen[PARTS])
     if (m->datacenters->type != JDOC_ARRAY && !migration_has_failed(m))
         return cli_error(EXIT_USAGE, "import consul: --to must be an address of --listen-consul");
     read_members(m);
+    migration_read_memory(m);
     if (!migration_has_failed(m))
         warn_about_source(m);
     for (size_t i = 0; i < PARTS; i++)
@@ -530,10 +528,15 @@ int import_migrate_from_consul(struct import_session *source)
     m.rest.options.quiet = true;
     *consul = m.rest.options;
     connection_use_consul_api(consul, option_text(source->o, "to"));
+    m.overwrites = option_flag(source->o, "overwrite");
+    m.remembered = json_object();
+    m.unsaved = json_object();
     m.left_out = json_object();
     m.members = catalog_open(&cli_heap);
     status = plan_and_write(&m, chosen);
     disconnect(&m);
+    json_decref(m.remembered);
+    json_decref(m.unsaved);
     json_decref(m.left_out);
     catalog_close(m.members);
     VEC_CLOSE(&m.warnings, &cli_heap);

@@ -3,7 +3,8 @@
  * A role's name ends with a hash of its permissions, so different permissions always give a
  * different role. A later import therefore never alters the roles of tokens imported earlier, even
  * if a policy has changed, or another Consul cluster has a policy of the same name. */
-#include "cli/import/consul_int.h"
+#include "cli/import/consul/consul_int.h"
+#include <stdlib.h>
 #include <time.h>
 #include "api/consul/acl.h"
 #include "base/time.h"
@@ -20,7 +21,10 @@ enum {
     TOKEN_ROLES_MAX = 32,
     LABEL_MAX = 100,
     ROLE_HASH_BYTES = 8,
+    CLOCK_SLACK_MS = 60000,
 };
+
+enum role_state { ROLE_NEW, ROLE_PRESENT, ROLE_CHANGED_HERE };
 
 struct acls {
     struct migration *m;
@@ -28,7 +32,9 @@ struct acls {
     struct span datacenter;
     bool has_regions;  /* regions are in use, so roles and accounts apply in all of them */
     json_t *documents; /* Consul's policies and roles as JSON texts, by path */
-    json_t *planned;   /* the set of role and account names that have been handled already */
+    json_t *planned;   /* maps the roles and accounts that are handled to their enum role_state */
+    /* When an import that left no records last created an account; 0 if that is unknown. */
+    int64_t unrecorded_ms;
 };
 
 /* One Consul ACL token that is being converted to a service account. */
@@ -38,6 +44,7 @@ struct token {
     const char *error; /* why the token gets no permissions, or NULL */
     struct span roles[TOKEN_ROLES_MAX];
     size_t n_roles;
+    int64_t created_ms; /* in Consul; 0 if unknown */
 };
 
 /* ---- collecting a token's rules ---- */
@@ -168,35 +175,60 @@ static struct span encode_permissions(const struct auth_permission *list, size_t
 
 static bool is_first_time(struct acls *x, const char *name)
 {
-    bool first = !json_object_get(x->planned, name);
-    json_object_set_new(x->planned, name, json_true());
-    return first;
+    return !json_object_get(x->planned, name) &&
+           json_object_set_new_nocheck(x->planned, name, json_integer(ROLE_NEW)) == 0;
+}
+
+static enum role_state state_of(const struct acls *x, struct span role)
+{
+    return json_integer_value(json_object_getn(x->planned, (const char *)role.data, role.len));
+}
+
+static const char *hash_permissions(struct migration *m, struct span permissions)
+{
+    return arena_format(m->arena, "%.*s", 2 * ROLE_HASH_BYTES,
+                        migration_fingerprint(m, permissions));
+}
+
+static const char *path_of_role(struct migration *m, struct span name)
+{
+    return arena_format(m->arena, "/v1/roles/%s", migration_url_escape(m, name));
+}
+
+/* Returns the hash of a role's permissions in the cluster, or NULL if there is no such role. */
+static const char *hash_role_here(struct migration *m, struct span name)
+{
+    const struct jdoc *role =
+        migration_fetch_from_confman_cluster(m, MOVE_REST, "%s", path_of_role(m, name));
+    const struct jdoc *permissions = jdoc_get(role, "permissions");
+    return permissions ? hash_permissions(m, jdoc_serialize(permissions, m->arena)) : NULL;
 }
 
 static struct span plan_role(struct acls *x, struct span label, struct span permissions)
 {
     struct migration *m = x->m;
-    uint8_t hash[CIPHER_HASH];
-    char hex[2 * ROLE_HASH_BYTES + 1] = "";
-    struct jdoc_fault error;
-    struct jdoc *wanted;
-    cipher_hash(permissions, hash);
-    hex_encode(span_of(hash, ROLE_HASH_BYTES), hex);
+    const char *hash = hash_permissions(m, permissions);
     label = label.len ? utf8_truncate(label, LABEL_MAX) : SPAN("default");
-    const char *name = arena_format(m->arena, ROLE_PREFIX "%.*s:%s", SPAN_ARG(label), hex);
-    const char *path =
-        arena_format(m->arena, "/v1/roles/%s", migration_url_escape(m, span_text(name)));
+    const char *name = arena_format(m->arena, ROLE_PREFIX "%.*s:%s", SPAN_ARG(label), hash);
     if (!is_first_time(x, name))
         return span_text(name);
-    const struct jdoc *old =
-        jdoc_get(migration_fetch_from_confman_cluster(m, MOVE_REST, "%s", path), "permissions");
-    if (jdoc_read(permissions, m->arena, &wanted, &error) != ERR_OK ||
-        !migration_json_equal(old, wanted))
-        migration_add_write_to_plan(
-            m,
-            (struct migration_write){
-                old ? "update" : "create", "role", name, MOVE_REST, "PUT", path,
-                .body = ARENA_JOIN(m->arena, SPAN("{\"permissions\":"), permissions, SPAN("}")) });
+    const char *here = hash_role_here(m, span_text(name));
+    struct migration_write w = { here ? "update" : "create",
+                                 "role",
+                                 name,
+                                 MOVE_REST,
+                                 "PUT",
+                                 path_of_role(m, span_text(name)),
+                                 ARENA_JOIN(m->arena, SPAN("{\"permissions\":"), permissions,
+                                            SPAN("}")),
+                                 .record = migration_record_of(m, "role", span_text(name)),
+                                 .fingerprint = hash };
+    if (migration_may_change(m, &w, here))
+        migration_add_write_to_plan(m, w);
+    else
+        json_object_set_new_nocheck(
+            x->planned, name,
+            json_integer(here && strcmp(here, hash) == 0 ? ROLE_PRESENT : ROLE_CHANGED_HERE));
     return span_text(name);
 }
 
@@ -246,47 +278,29 @@ static void plan_roles(struct acls *x, struct token *t)
 
 /* ---- accounts ---- */
 
-static bool has_role(const struct jdoc *roles, struct span name)
+/* Returns a fingerprint of a set of roles, whatever their order. */
+static const char *fingerprint_roles(struct migration *m, const struct span *roles, size_t n)
 {
-    for (uint32_t i = 0; i < roles->n; i++)
-        if (span_equal(roles->items[i].text, name))
-            return true;
-    return false;
+    uint64_t sum = 0;
+    for (size_t i = 0; i < n; i++)
+        sum += strtoull(hash_permissions(m, roles[i]), NULL, 16);
+    return arena_format(m->arena, "%016llx", (unsigned long long)sum);
 }
 
-/* Encodes a service account with its imported roles. An existing account keeps any roles that an
- * operator has added, and stays disabled if it was. Returns an empty span if the account already
- * has the imported roles. */
-static struct span encode_account(struct migration *m, const struct token *t,
-                                  const struct jdoc *old)
+/* Collects those of an account's roles that imports grant. Returns their number. */
+static size_t list_imported_roles(struct migration *m, const struct jdoc *account,
+                                  struct span **out)
 {
-    const struct jdoc *held = migration_get_json_array(old, "roles");
-    size_t imported = 0;
-    bool same = old->type == JDOC_OBJECT;
-    struct jsonw w;
-    struct buf b;
-    buf_open(&b, &cli_heap);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_bool(&w, "disabled", jdoc_get_bool(old, "disabled"));
-    jsonw_put_array(&w, "roles");
-    for (uint32_t i = 0; i < held->n; i++) {
+    const struct jdoc *held = migration_get_json_array(account, "roles");
+    size_t n = 0;
+    *out = ARENA_ARRAY(m->arena, struct span, held->n + 1);
+    for (uint32_t i = 0; i < held->n; i++)
         if (span_starts(held->items[i].text, SPAN(ROLE_PREFIX)))
-            imported++;
-        else
-            jsonw_text(&w, held->items[i].text);
-    }
-    for (size_t i = 0; i < t->n_roles; i++) {
-        jsonw_text(&w, t->roles[i]);
-        same = same && has_role(held, t->roles[i]);
-    }
-    jsonw_array_end(&w);
-    jsonw_object_end(&w);
-    struct span body = arena_take(m->arena, &b);
-    return same && imported == t->n_roles ? SPAN_NONE : body;
+            (*out)[n++] = held->items[i].text;
+    return n;
 }
 
-/* Builds the request body that gives an existing service account the roles of the Consul token `t`.
+/* Builds the request body that gives a service account the roles of the Consul token `t`.
  * It lists roles to add and remove instead of replacing the account, so that concurrent changes to
  * the account are preserved. */
 static struct span encode_account_update(struct migration *m, const struct token *t,
@@ -312,38 +326,126 @@ static struct span encode_account_update(struct migration *m, const struct token
     return arena_take(m->arena, &b);
 }
 
+/* Returns a role that the token would gain or lose, and that was changed or deleted here. Replacing
+ * such a role could undo a revocation. Returns an empty span if there is none. */
+static struct span find_changed_role(struct acls *x, const struct token *t, const struct span *held,
+                                     size_t n_held)
+{
+    for (size_t i = 0; i < t->n_roles; i++)
+        if (state_of(x, t->roles[i]) == ROLE_CHANGED_HERE)
+            return t->roles[i];
+    for (size_t i = 0; i < n_held; i++) {
+        const char *hash = hash_role_here(x->m, held[i]);
+        if (hash && !strstr(arena_text(x->m->arena, held[i]), hash))
+            return held[i];
+    }
+    return SPAN_NONE;
+}
+
+/* True if a token has no account because that was deleted after an import by release 0.4, which
+ * left no records. Such an import has created the token's roles, and did not precede the token. */
+static bool was_imported_unrecorded(const struct acls *x, const struct token *t)
+{
+    bool had_roles = t->n_roles > 0;
+    for (size_t i = 0; i < t->n_roles; i++)
+        had_roles = had_roles && state_of(x, t->roles[i]) != ROLE_NEW;
+    return !x->m->remembers_acls && had_roles &&
+           (!x->unrecorded_ms || t->created_ms <= x->unrecorded_ms);
+}
+
+static int64_t find_last_account_creation(struct migration *m)
+{
+    const struct jdoc *all = migration_get_json_array(
+        migration_fetch_from_confman_cluster(m, MOVE_REST, "/v1/service-accounts"),
+        "service_accounts");
+    int64_t last_ms = 0;
+    for (const struct jdoc *a = all->items; a < all->items + all->n; a++) {
+        const struct jdoc *keys = migration_get_json_array(a, "keys");
+        if (!keys->n || !span_is(jdoc_get_text(&keys->items[0], "id"), CONSUL_TOKEN_KEY_ID))
+            continue;
+        int64_t ms = (int64_t)jdoc_get_uint(&keys->items[0], "created_at_ms", 0);
+        last_ms = ms > last_ms ? ms : last_ms;
+    }
+    /* The times are whole seconds, and come from another clock than Consul's. */
+    return last_ms ? last_ms + CLOCK_SLACK_MS : 0;
+}
+
+/* Plans the creation of an account with the token as its key, but without roles. It goes through
+ * etcd's API, because no REST route accepts the hash of a key. */
+static void plan_key_of_account(struct migration *m, struct migration_write w,
+                                const struct consul_token *key, int64_t expires_ms)
+{
+    struct account a = {
+        .keys = { { .created_ms = (int64_t)time(NULL) * 1000, .expires_ms = expires_ms } }, .n = 1
+    };
+    struct buf b;
+    memcpy(a.keys[0].id, CONSUL_TOKEN_KEY_ID, ACCOUNT_ID);
+    memcpy(a.keys[0].hash, key->hash, ACCOUNT_HASH);
+    buf_open(&b, &cli_heap);
+    account_write(&a, &b);
+    w.action = NULL;
+    w.api = MOVE_RAW;
+    w.path = arena_text(m->arena, account_place(key->account, m->arena));
+    w.body = arena_take(m->arena, &b);
+    w.fingerprint = fingerprint_roles(m, NULL, 0);
+    migration_add_write_to_plan(m, w);
+}
+
+/* True if the account may get the roles of the write `w`. `here` is the fingerprint of `held`, or
+ * NULL if there is no account. */
+static bool may_set_roles(struct acls *x, const struct token *t, struct migration_write *w,
+                          const char *here, const struct span *held, size_t n_held)
+{
+    struct migration *m = x->m;
+    /* A token that has lost all its permissions in Consul always loses them here. The record must
+     * not forget a change that was made here, or the next import would undo that. */
+    if (here && !t->n_roles && !migration_is_unchanged_here(m, w->record, here)) {
+        w->record = NULL;
+        return n_held > 0;
+    }
+    if (!here && was_imported_unrecorded(x, t)) {
+        json_object_set_new_nocheck(m->remembered, w->record, json_string(w->fingerprint));
+        migration_remember(m, w->record, w->fingerprint);
+    }
+    if (!migration_may_change(m, w, here))
+        return false;
+    struct span role =
+        m->overwrites || !t->n_roles ? SPAN_NONE : find_changed_role(x, t, held, n_held);
+    if (role.len)
+        migration_skip_item(m, w->kind, w->name,
+                            arena_format(m->arena,
+                                         "its role %.*s was changed here; --overwrite imports it",
+                                         SPAN_ARG(role)));
+    return !role.len;
+}
+
 /* Plans the service account for a Consul token. The token becomes the account's API key only if the
- * account is new, so that a repeated import does not restore a key that was revoked in confman. */
-static void plan_account(struct migration *m, const struct token *t, const struct consul_token *key,
+ * account is new, so that not even --overwrite restores a key that was revoked in confman. */
+static void plan_account(struct acls *x, const struct token *t, const struct consul_token *key,
                          const char *token_name, int64_t expires_ms)
 {
+    struct migration *m = x->m;
     const char *path = arena_format(m->arena, "/v1/service-accounts/%.*s", SPAN_ARG(key->account));
-    const char *name =
-        arena_format(m->arena, "%.*s for token %s", SPAN_ARG(key->account), token_name);
     const struct jdoc *old = migration_fetch_from_confman_cluster(m, MOVE_REST, "%s", path);
     bool exists = old->type == JDOC_OBJECT;
-    if (!exists && t->error)
+    struct span *held;
+    size_t n_held = list_imported_roles(m, old, &held);
+    struct migration_write w = { exists ? "update" : "create",
+                                 "account",
+                                 arena_format(m->arena, "%.*s for token %s", SPAN_ARG(key->account),
+                                              token_name),
+                                 MOVE_REST,
+                                 "POST",
+                                 arena_format(m->arena, "%s?action=update", path),
+                                 encode_account_update(m, t, old),
+                                 .record = migration_record_of(m, "account", key->account),
+                                 .fingerprint = fingerprint_roles(m, t->roles, t->n_roles) };
+    if ((!exists && t->error) ||
+        !may_set_roles(x, t, &w, exists ? fingerprint_roles(m, held, n_held) : NULL, held, n_held))
         return;
-    if (!exists) {
-        struct account a = { .keys = { { .created_ms = (int64_t)time(NULL) * 1000,
-                                         .expires_ms = expires_ms } },
-                             .n = 1 };
-        struct buf b;
-        memcpy(a.keys[0].id, CONSUL_TOKEN_KEY_ID, ACCOUNT_ID);
-        memcpy(a.keys[0].hash, key->hash, ACCOUNT_HASH);
-        buf_open(&b, &cli_heap);
-        account_write(&a, &b);
-        const char *record = arena_text(m->arena, account_place(key->account, m->arena));
-        migration_add_write_to_plan(
-            m, (struct migration_write){ NULL, "account", name, MOVE_RAW, NULL, record,
-                                         .body = arena_take(m->arena, &b) });
-    }
-    struct span body = encode_account(m, t, old);
-    struct span update = exists ? encode_account_update(m, t, old) : SPAN_NONE;
-    if (body.len)
-        migration_add_write_to_plan(
-            m, (struct migration_write){ exists ? "update" : "create", "account", name, MOVE_REST,
-                                         "PUT", path, .body = body, .update = update });
+    if (!exists)
+        plan_key_of_account(m, w, key, expires_ms);
+    migration_add_write_to_plan(m, w);
 }
 
 static const char *name_token(struct migration *m, const struct jdoc *token)
@@ -377,6 +479,8 @@ static void plan_token(struct acls *x, struct token *t, const struct jdoc *token
         return;
     }
     bool derived = consul_token_derive_from_secret(secret, cipher_hash, m->arena, &key);
+    if (!rfc3339_parse(jdoc_get_text(token, "CreateTime"), &t->created_ms))
+        t->created_ms = 0;
     collect_rules(x, t, token);
     if (has_expired(token, &expires_ms))
         t->error = "it has expired";
@@ -395,7 +499,7 @@ static void plan_token(struct acls *x, struct token *t, const struct jdoc *token
     if (t->error)
         migration_skip_item(m, "token", name, t->error);
     if (derived && is_first_time(x, arena_text(m->arena, key.account)))
-        plan_account(m, t, &key, name, expires_ms);
+        plan_account(x, t, &key, name, expires_ms);
 }
 
 static void warn_of_other_accounts(struct acls *x)
@@ -489,6 +593,7 @@ void migration_add_acls_to_plan(struct migration *m)
         return;
     const struct jdoc *all =
         migration_fetch_from_source(m, JDOC_ARRAY, "/v1/acl/tokens?consistent");
+    x.unrecorded_ms = m->remembers_acls ? 0 : find_last_account_creation(m);
     x.documents = json_object();
     x.planned = json_object();
     for (uint32_t i = 0; i < all->n && !migration_has_failed(m); i++) {
