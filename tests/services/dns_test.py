@@ -563,12 +563,15 @@ class InFront(DnsTest):
     def follows(self, service, port):
         for i in range(40):
             self.registry.put(service, "10.2.0.%d" % i)
-        self.assertEqual(len(addresses(ask(port, service + ".service.consul", use_edns=0))), 40)
+        some = ask(port, service + ".service.consul")  # as musl before 1.2.4 asks
+        self.assertEqual((len(addresses(some)), some.flags & dns.flags.TC), (28, 0))
         answer = ask(port, "_%s._tcp.service.consul" % service, "SRV", tcp=True)
         self.assertEqual(len(texts(answer.answer)), 40)
         self.assertEqual(ask(port, "nope.service.consul").rcode(), dns.rcode.NXDOMAIN)
         self.registry.put("v", "10.3.0.1", tags=["v1.2"])
         self.assertEqual(addresses(ask(port, "v1.2.v.service.consul")), ["10.3.0.1"])
+        self.registry.put("with.two.dots", "10.3.0.2")
+        self.assertEqual(addresses(ask(port, "with.two.dots.service.consul")), ["10.3.0.2"])
         for i in range(1, 40):
             self.registry.drop(service, "10.2.0.%d" % i)
         self.assertEqual(addresses(ask(port, service + ".service.consul")), ["10.2.0.0"])

@@ -23,6 +23,27 @@ async function reject(link) {
 }
 
 module.exports = {
+  async mesh_says_who_may_call() {
+    const key = "config/mesh/callers/shop/pay?environment=mesh";
+    await api("PUT", key, { value: { allow: [{ from: ["*"] }] } });
+    const page = await open("#/configs");
+    // The other tests need a server without a CA or authentication.
+    const expiry = "2200-01-01T00:00:00Z";
+    const authority = { ttl_s: 3600, issuer_expires_at: expiry, root_expires_at: expiry };
+    const json = {
+      ...(await api("GET", "mesh")),
+      authority: { ...authority, domain: "a.test", revoked: 0, waiting_for: [], regions: [] },
+      denies_unlisted: true,
+    };
+    await page.route(/\/v1\/mesh$/, (route) => route.fulfill({ json }));
+    await page.goto(new URL("#/mesh", page.url()).href);
+    await page.see("A service without an allow list refuses every caller.");
+    await page.see("Allows every caller");
+    await accessible(page);
+    await api("DELETE", key);
+    await close(page);
+  },
+
   async mesh_split_and_rejection() {
     const page = await open("#/mesh");
     await page.see("No Envoy or gRPC client is connected");
