@@ -164,10 +164,12 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     buf_open(&body, &cli_heap);
     buf_text(&path, flags ? "/v1/import?format=flags" : "/v1/import?format=json");
     path_query(&path, "environment", environment_of(id));
-    path_query(&path, "prefix", flags ? NULL : m->below);
+    path_query(&path, "prefix", flags ? NULL : m->below || !m->mirrors ? m->below : "");
     path_query(&path, "change_log", m->reason);
     path_query(&path, "replace", how & REPLACE ? "true" : NULL);
     path_query(&path, "keep", how & REPLACE && must_keep_labels(m, id) ? LABEL_MARK : NULL);
+    /* Spring's profiles override values whatever their types. */
+    path_query(&path, "retype", m->kind->read == import_read_spring_cloud_config ? "true" : NULL);
     path_query(&path, "dry_run", how & DRY ? "true" : NULL);
     path_query(&path, "confirm", option_flag(m->o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(m->o, "force") ? "true" : NULL);

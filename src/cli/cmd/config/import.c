@@ -31,12 +31,8 @@ static enum docfile_format inspect(const struct options *o, enum docfile_format 
         options.format = format = DOCFILE_CONFIGMAP;
         good = docfile_read(text, options, &arena, &file) == ERR_OK;
     }
-    if (good && !docfile_check_for_kubernetes_secret(&file)) {
+    if (good && !docfile_check_for_kubernetes_secret(&file))
         cli_print_file_parse_warnings(o->args[0], &file);
-        if (file.n_respelled)
-            cli_error(EXIT_DONE, "to keep such values as they are written, quote them or add "
-                                 "--numbers-as-text");
-    }
     arena_close(&arena);
     return format;
 }
@@ -130,8 +126,7 @@ static const struct cli_option opt_select = {
             "object, or the Nth document"
 };
 static const struct cli_option opt_numbers_as_text = {
-    "numbers-as-text", OPTION_FLAG,
-    .text = "keep numbers such as 01234 and 1.10 as text, exactly as written"
+    "numbers-as-text", OPTION_FLAG, .text = "keep numbers such as 1.10 as text, exactly as written"
 };
 static const struct cli_option opt_references_as_text = {
     "references-as-text", OPTION_FLAG, .text = "keep ${...} as text, not as a reference to a config"
@@ -142,8 +137,10 @@ static const struct cli_option opt_nested = { "nested", OPTION_FLAG,
 static const struct cli_option opt_below = { "below", OPTION_TEXT, "PREFIX",
                                              .text = "the prefix to put before the imported names",
                                              .names = NAMES_CONFIG };
-static const struct cli_option opt_replace = { "replace", OPTION_FLAG,
-                                               .text = "delete configs that are not in the file" };
+static const struct cli_option opt_replace = {
+    "replace", OPTION_FLAG,
+    .text = "delete the configs that the file lacks, below --below or in the project"
+};
 static const struct cli_option opt_partial = {
     "partial", OPTION_FLAG, .text = "has no effect, because an import is always complete"
 };
