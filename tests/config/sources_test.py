@@ -156,7 +156,7 @@ class SourceTest(unittest.TestCase):
         self.assertIn("left out: shop/b in default was deleted here", said)
         wanted = {"shop/a": "newer", "shop/c": "two", "shop/d": "two", "shop/ours": "mine"}
         self.assertEqual(configs(self.node), wanted)
-        bring("two", "--replace", names="abc")
+        bring("two", "--replace", "--below", "", names="abc")
         self.assertNotIn("shop/d", configs(self.node))
         self.assertIn("3 configs differ", bring("two", "--until-caught-up", status=1))
         self.assertEqual(configs(self.node), wanted)

@@ -73,7 +73,7 @@ class SpringTest(ServerTest):
 
 class SpringCase(ServerTest):
     def put(self, environment, values):
-        ask(self.node, "/v1/import?format=json&environment=" + environment, values)
+        ask(self.node, "/v1/import?format=json&retype=true&environment=" + environment, values)
 
     def declare(self, environment, **record):
         ask(self.node, "/v1/environments/" + environment, record, "PUT")
@@ -369,7 +369,8 @@ class ImportTest(SpringCase):
         folder = write_repository(self.node.folder + "/followed", {"shop.yml": "a: 1"})
         with subprocess.Popen([confman_bin(), "import", "spring", folder, "--follow", "--below",
                                "@follow/", "--overwrite", "--endpoint", self.node.endpoint],
-                              text=True, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as follower:
+                              text=True, stdout=subprocess.DEVNULL,
+                              stderr=subprocess.PIPE) as follower:
             try:
                 self.assertIn("following", follower.stderr.readline())
                 self.put("default", {"@follow/shop/a": 2})
@@ -384,10 +385,10 @@ class ImportTest(SpringCase):
 
     def test_the_main_branch_leaves_labels_alone(self):
         self.put("kept", {"@other/shop/a": 1})
-        for options in (["--replace", "--overwrite"], ["--until-caught-up", "--overwrite"]):
+        for options in (["--replace", "--below", ""], ["--until-caught-up"]):
             self.put("kept", {"shop/stale": 1})
             with tempfile.TemporaryDirectory() as folder:
-                cli(self.node, "import", "spring", "--environment", "kept", *options,
+                cli(self.node, "import", "spring", "--environment", "kept", "--overwrite", *options,
                     write_repository(folder, {"application-kept.yml": "a: 2"}))
             self.assertEqual(self.seen("shop/kept"), {"a": 2})
             self.assertEqual(self.seen("shop/kept/other"), {"a": 1})

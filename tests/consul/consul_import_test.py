@@ -395,8 +395,8 @@ class ImportTest(DiscoveryTest):
         self.assertEqual(self.must("GET", "kv/job/.lock")[0]["Value"], b64("held in Consul"))
         self.source.paths["kv/"].pop()
         self.bring()
-        self.assertEqual([(e["Key"], e["Value"], "Session" in e)
-                          for e in self.must("GET", "kv/?recurse")], [("job/.lock", holders, False)])
+        [left] = self.must("GET", "kv/?recurse")
+        self.assertEqual((left["Value"], "Session" in left), (holders, False))
 
     def test_everything_with_a_dry_run_and_twice(self):
         s = self.source
@@ -472,7 +472,8 @@ class ImportTest(DiscoveryTest):
 
     def test_replace_deletes_the_keys_that_consul_no_longer_has(self):
         s = self.source
-        s.paths["kv/"] = entries({"app/gone": "v", "app/same": "v", "app/edited": "v", "other": "v"})
+        keys = ("app/gone", "app/same", "app/edited", "other")
+        s.paths["kv/"] = entries(dict.fromkeys(keys, "v"))
         self.bring()
         for key in ("app/edited", "app/ours"):
             self.must("PUT", "kv/" + key, b"new")

@@ -512,7 +512,8 @@ static enum err check_access(const struct api_request *q)
 }
 
 /* Returns why a client of --listen-https may not make this request, or NULL. Without a token, its
- * registrations would be kept up with the agent's token. The agent's own routes are refused because no member validates their token. */
+ * registrations would be kept up with the agent's token. The agent's own routes are refused because
+ * no member validates their token. */
 static const char *refusal_for_guest(const struct api_request *q)
 {
     if (!q->client->tls)

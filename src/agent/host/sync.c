@@ -762,8 +762,8 @@ static struct span definition_body(struct agent_registration *e)
 }
 
 /* True if a check has failed, and the cluster refuses its token, which may have been revoked. The
- * agent then reports the failure with its own token, so that a dead service leaves lookups. It never
- * reports a recovery that way, because a revoked token must not keep a service in them. */
+ * agent then reports the failure with its own token, so that a dead service leaves lookups. It
+ * never reports a recovery that way, because a revoked token must not keep a service in them. */
 static bool has_unreported_failure(const struct agent_registration *e)
 {
     return e->refused && !e->transient && !e->gone && e->is.token.len && e->status_unsent &&

@@ -1,9 +1,10 @@
 /* Parses the requests and writes the responses of Consul's session endpoints.
  *
  * A session depends on its node's serfHealth unless it has NodeChecks or an empty Checks. Unlike in
- * Consul, an empty Checks or NodeChecks does not cancel the other list, LockDelay is not limited to 60 s, and a session may name serfHealth on an external node
- * that lacks this check. A session that was created without authentication has no owner, so anyone
- * with permission on sessions can renew or destroy it. */
+ * Consul, an empty Checks or NodeChecks does not cancel the other list, LockDelay is not limited to
+ * 60 s, and a session may name serfHealth on an external node that lacks this check. A session that
+ * was created without authentication has no owner, so anyone with permission on sessions can renew
+ * or destroy it. */
 #include "api/consul/decode.h"
 #include "wire/json/json.h"
 

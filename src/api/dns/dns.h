@@ -9,10 +9,10 @@
  *  DOMAIN                            SOA, NS
  *  5.0.0.10.in-addr.arpa             PTR: the node or service at that address
  *
- * NAME and TAG can have dots. In domains other than "consul" the label "service" is optional. A response lists the passing and
- * warning instances in random order. A name that exists but has no record of the requested type
- * gets an empty answer. So does a name that only has other names below it, because resolvers query
- * those first (RFC 9156).
+ * NAME and TAG can have dots. In domains other than "consul" the label "service" is optional. A
+ * response lists the passing and warning instances in random order. A name that exists but has no
+ * record of the requested type gets an empty answer. So does a name that only has other names below
+ * it, because resolvers query those first (RFC 9156).
  *
  * DC may name any region. Without DC, a service that has no healthy local instance is answered from
  * the nearest region that has one.

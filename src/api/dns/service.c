@@ -403,7 +403,8 @@ static bool is_visible(const struct dns_lookup *l, const struct catalog_service 
     return s && (!l->view->may || l->view->may(l->view->context, s));
 }
 
-/* Returns the catalog number `i` of those in which a service is searched, or NULL after the last. */
+/* Returns the catalog number `i` of those in which a service is searched, or NULL after the
+ * last. */
 static const struct catalog *searched_catalog(const struct dns_lookup *l, size_t i)
 {
     const struct catalog_regions *others = l->pinned ? NULL : l->view->regions;

@@ -112,8 +112,8 @@ struct catalog_check {
      * - `warnings` to become warning; 0 means never.
      * - `successes` to become passing; 0 means that the first success is enough. */
     uint16_t failures, warnings, successes;
-    /* Consul's OutputMaxSize: how many bytes are kept of a TTL check's note, an HTTP response's body
-     * or a script's output. If it is 0, only CATALOG_OUTPUT_MAX applies. */
+    /* Consul's OutputMaxSize: how many bytes are kept of a TTL check's note, an HTTP response's
+     * body or a script's output. If it is 0, only CATALOG_OUTPUT_MAX applies. */
     uint16_t output_max;
     /* True if the check came through Consul's catalog/register. Nothing would register its instance
      * again, so it never hides or deregisters that. */

@@ -1,11 +1,10 @@
-/* Release 0.4 allowed every caller of a service without an `allow` list. So that the upgrade cuts no
- * call, each such service that the mesh knows gets a list that allows `*`.
+/* Release 0.4 allowed every caller of a service without an `allow` list. So that the upgrade cuts
+ * no call, each such service that the mesh knows gets a list that allows `*`.
  *
  * Only an admitted service gets certificates, and admissions are users, which all regions share.
  * They therefore cover other regions, and services without instances. A removed service runs until
  * its certificate expires, and is found by the mesh port of its instances. */
 #include "base/format.h"
-#include "core/catalog/browse.h"
 #include "core/config/config.h"
 #include "node/mesh/mesh_int.h"
 
@@ -81,26 +80,32 @@ static void keep_configured_open(struct node *n, struct txn *t)
             keep_open(n, t, name);
 }
 
-static bool has_mesh_port(const struct catalog_service *s)
+struct instance_scan {
+    struct node *node;
+    struct txn *txn;
+    const struct catalog_service *handled;
+};
+
+static void keep_open_if_in_mesh(void *context, const struct catalog_instance *i)
 {
     const struct span field = SPAN("\"" MESH_PORT_META "\":");
-    for (uint32_t i = 0; i < s->by_id.n; i++) {
-        const struct kv_version *record = s->by_id.items[i]->record;
-        if (record && memmem(kv_value(record).data, kv_value(record).len, field.data, field.len))
-            return true;
-    }
-    return false;
+    struct instance_scan *s = context;
+    if (!i->service || i->service == s->handled || !i->record ||
+        !memmem(kv_value(i->record).data, kv_value(i->record).len, field.data, field.len))
+        return;
+    s->handled = i->service;
+    keep_open(s->node, s->txn,
+              (struct mesh_name){ catalog_agent_namespace(i->agent), i->service->key });
 }
 
 static void keep_running_open(struct node *n, struct txn *t, const struct catalog *c)
 {
-    struct mesh_name name = { SPAN(""), SPAN("") };
-    const struct catalog_service *s;
-    while (!is_full(t) && (s = catalog_seek_service(c, name.ns, name.service, true, &name.ns))) {
-        name.service = s->key;
-        if (has_mesh_port(s))
-            keep_open(n, t, name);
-    }
+    struct instance_scan s = { n, t, NULL };
+    struct buf cursor;
+    buf_open(&cursor, &n->alloc);
+    if (!is_full(t))
+        (void)catalog_visit_instances(c, &cursor, SIZE_MAX, keep_open_if_in_mesh, &s);
+    buf_close(&cursor);
 }
 
 bool mesh_migrate(struct node *n, struct txn *t)

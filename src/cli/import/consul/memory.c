@@ -1,5 +1,5 @@
-/* Remembers what `confman import consul --to` has imported, so that a later import can tell a change
- * in Consul from one that was made here.
+/* Remembers what `confman import consul --to` has imported, so that a later import can tell a
+ * change in Consul from one that was made here.
  *
  * The cluster has one record for each item, with a fingerprint of what was imported. An item that
  * no longer matches its record was changed or deleted here. The records are named by a hash, and
