@@ -601,8 +601,10 @@ bool client_credential_is_invalid(const struct client *c)
 {
     const struct options *o = c->options;
     const char *user = c->uses_login && can_renew_login(c) ? o->context->user : o->user;
-    /* With a password, a rejected token is not final, because a later login may succeed. */
+    /* With a password or a token file, a rejected token is not final: a later one may succeed. */
     bool refused;
+    if (credentials_token_file(o))
+        return false;
     if (user && !o->token)
         refused = credentials_were_refused(user, c->endpoint);
     else /* A member that is down may still know a token that this one forgot in a restart. */
@@ -672,11 +674,12 @@ int client_log_in(struct client *c)
 {
     struct pb_authenticate_request r = { .name = SPAN_NONE };
     const struct options *o = c->options;
-    if (c->proven)
+    if (c->proven && !credentials_token_file(o))
         return EXIT_DONE;
     c->proven = true;
-    if (c->options->token) {
-        buf_text(&c->token, c->options->token);
+    if (o->token) {
+        buf_reset(&c->token);
+        buf_text(&c->token, credentials_token(o));
         return EXIT_DONE;
     }
     c->uses_login = !o->user && login_find_saved_token(o, c->endpoint, &c->token);

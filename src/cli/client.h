@@ -165,6 +165,12 @@ int delete_range(const struct options *o, const struct pb_delete_range_request *
 /* Gets the user and password that the options specify; both are empty without a user. The password
  * is read only once. Prints an error and returns EXIT_USAGE if it cannot be read. */
 int credentials_read(const struct options *o, struct span *user, struct span *password);
+/* Sets o->token to the token in this file. Prints an error and returns EXIT_USAGE on failure. */
+int credentials_use_token_file(struct options *o, const char *path);
+/* Returns the file in which o->token may be renewed, or NULL. */
+const char *credentials_token_file(const struct options *o);
+/* Returns o->token, after reading its file again if it has one. */
+const char *credentials_token(const struct options *o);
 /* These functions remember for a while that a member has refused a password, so that it is not sent
  * to that member again. A command that retries could otherwise lock its user out.
  *

@@ -40,13 +40,26 @@ static bool needs_password(const struct options *o)
     return !o->user || !strchr(o->user, ':');
 }
 
+static int read_token_variables(struct options *o)
+{
+    const char *file = variable("CONFMAN_TOKEN_FILE");
+    if (o->user || o->token)
+        return EXIT_DONE;
+    o->token = variable("CONFMAN_TOKEN");
+    if (file && (o->token || variable("CONFMAN_USER")))
+        return cli_error(EXIT_USAGE, "the credentials conflict; set only one of CONFMAN_TOKEN, "
+                                     "CONFMAN_TOKEN_FILE and CONFMAN_USER");
+    return file ? credentials_use_token_file(o, file) : EXIT_DONE;
+}
+
 /* Reads credentials from environment variables. An option overrides related variables too: --user
  * overrides CONFMAN_TOKEN, and --cacert overrides CONFMAN_INSECURE_SKIP_TLS_VERIFY. */
 static int read_credential_variables(struct options *o)
 {
     const char *insecure = variable("CONFMAN_INSECURE_SKIP_TLS_VERIFY");
-    if (!o->user)
-        default_to(&o->token, variable("CONFMAN_TOKEN"));
+    int status = read_token_variables(o);
+    if (status != EXIT_DONE)
+        return status;
     default_to(&o->user, variable("CONFMAN_USER"));
     if (needs_password(o))
         default_to(&o->password_file, variable("CONFMAN_PASSWORD_FILE"));
@@ -67,6 +80,7 @@ static int read_credential_variables(struct options *o)
 static int read_timeout_variable(struct options *o)
 {
     const char *text = variable("CONFMAN_TIMEOUT");
+    o->timeout_typed = o->timeout_given;
     if (!text || o->timeout_given)
         return EXIT_DONE;
     o->timeout_given = true;
@@ -265,7 +279,9 @@ static void warn_of_unused_password(const struct options *o, struct typed_creden
         if (typed.user || typed.password_file)
             cli_error(EXIT_DONE, "warning: %s%s has no effect with %s%s", dashes,
                       typed.user ? "user" : "password-file", typed.token ? dashes : "",
-                      typed.token ? "token" : "CONFMAN_TOKEN");
+                      typed.token                 ? "token"
+                      : credentials_token_file(o) ? "CONFMAN_TOKEN_FILE"
+                                                  : "CONFMAN_TOKEN");
     } else if (typed.password_file && (is_command(o, "logout") ? !typed.user : !o->user)) {
         cli_error(EXIT_DONE, "warning: %spassword-file has no effect without %suser", dashes,
                   dashes);

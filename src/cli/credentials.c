@@ -5,6 +5,7 @@
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <termios.h>
 #include <unistd.h>
 #include "base/text.h"
@@ -13,6 +14,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "io/file/token.h"
 #include "io/loop/loop.h"
 #include "io/tcp/tcp.h"
 
@@ -157,6 +159,35 @@ int credentials_read(const struct options *o, struct span *user, struct span *pa
         return read_password_once(o, password);
     *password = span_text(colon + 1);
     return EXIT_DONE;
+}
+
+/* Copies of the options share the file's token by pointing to it. */
+static struct {
+    const char *path;
+    char token[TOKEN_FILE_MAX];
+} token_file;
+
+int credentials_use_token_file(struct options *o, const char *path)
+{
+    const char *why = token_file_read(path, token_file.token);
+    if (why)
+        return cli_error(EXIT_USAGE, "CONFMAN_TOKEN_FILE: %s: %s", path, why);
+    struct stat s; /* A pipe can be read only once. */
+    token_file.path = stat(path, &s) == 0 && S_ISREG(s.st_mode) ? path : NULL;
+    o->token = token_file.token;
+    return EXIT_DONE;
+}
+
+const char *credentials_token_file(const struct options *o)
+{
+    return o->token == token_file.token ? token_file.path : NULL;
+}
+
+const char *credentials_token(const struct options *o)
+{
+    if (credentials_token_file(o)) /* The old token stays while the file is being replaced. */
+        (void)token_file_read(token_file.path, token_file.token);
+    return o->token;
 }
 
 /* A refusal expires, because the user or the old password may be restored. */

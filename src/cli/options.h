@@ -35,7 +35,8 @@ struct options {
     int64_t timeout_ms;
     int64_t confirm_deletions;
     bool insecure_skip_verify, json, help, dry_run, yes;
-    bool insecure_given, timeout_given;
+    bool insecure_given, timeout_given; /* by an option or a variable */
+    bool timeout_typed;                 /* by --timeout */
     /* The project that --project, CONFMAN_PROJECT or the context selects. NULL if there is none, or
      * if the verb declares no cli_verb.names. */
     const char *project;

@@ -555,6 +555,8 @@ static void take_incoming(struct confman *c)
         buf_reset(&c->token);
         buf_text(&c->token, token);
         buf_reset(&c->user); /* a token is stronger than a user */
+        free(c->token_file);
+        c->token_file = NULL;
         explicit_bzero(token, strlen(token));
         free(token);
     }
@@ -584,6 +586,7 @@ static bool turn(void *context)
 {
     struct confman *c = context;
     take_incoming(c);
+    client_reread_token(c);
     copy_turn(c);
     instance_tick_all(c);
     service_tick_all(c);

@@ -211,14 +211,15 @@ void path_begin_query(struct buf *b, const char *environment)
     path_escape(b, environment);
 }
 
-static void path_of(struct buf *b, const char *key, const char *environment)
+static void path_of(const struct confman *c, struct buf *b, const char *key,
+                    const char *environment)
 {
     buf_text(b, "/v1/config");
     if (key) {
         buf_u8(b, '/');
         path_escape(b, key);
     }
-    path_begin_query(b, environment);
+    path_begin_query(b, environment ? environment : c->environment);
 }
 
 /* CONFMAN_OK: *out is in arena. */
@@ -228,9 +229,11 @@ static void read_one(struct work *w, const char *environment, const char *key, b
     struct rpc *call = ask(w, "GET", "");
     if (!call)
         return;
-    path_of(&call->path, key, environment);
+    path_of(w->c, &call->path, key, environment);
     if (settles)
-        buf_text(&call->path, "&own=true&consistency=linearizable");
+        buf_text(&call->path, "&own=true");
+    if (settles || w->c->strict)
+        buf_text(&call->path, "&consistency=linearizable");
     if (!answered(w, call))
         return;
     if (!decode_one(arena_copy(arena, buf_all(&call->in)), arena, out))
@@ -276,7 +279,9 @@ static void read_pages(struct reading *r, struct arena *arena, struct item **ite
         struct rpc *call = ask(&r->work, "GET", "");
         if (!call)
             return;
-        path_of(&call->path, NULL, r->environment);
+        path_of(r->work.c, &call->path, NULL, r->environment);
+        if (r->work.c->strict)
+            buf_text(&call->path, "&consistency=linearizable");
         buf_format(&call->path, "&limit=%d&prefix=", (int)PAGE);
         path_escape(&call->path, r->key ? r->key : "");
         if (page.next.len) {
@@ -426,7 +431,7 @@ static void do_write(void *context)
     struct item item;
     if (!call)
         return;
-    path_of(&call->path, p->key, p->environment);
+    path_of(p->work.c, &call->path, p->key, p->environment);
     put_condition(p, &call->path);
     call->writes = true;
     call->repeats = p->if_version >= 0;

@@ -70,7 +70,11 @@ CONFMAN_API const char *confman_version(void);
 
 /* ---- a client ---- */
 
-/* Begin with CONFMAN_OPTIONS, then set what is wanted; NULL and 0 take the default. */
+/* Begin with CONFMAN_OPTIONS, then set what is wanted. NULL and 0 take the value of the variable
+ * that the SDKs read, or else the default: CONFMAN_ENDPOINT, CONFMAN_CACERT, CONFMAN_CERT,
+ * CONFMAN_KEY, CONFMAN_TIMEOUT, CONFMAN_INSECURE_SKIP_TLS_VERIFY, CONFMAN_CLIENT, CONFMAN_INSTANCE
+ * and CONFMAN_STRICT_READS. Without a user, token or token_file, the credentials come from
+ * CONFMAN_TOKEN, CONFMAN_TOKEN_FILE, or CONFMAN_USER and CONFMAN_PASSWORD_FILE. */
 struct confman_options {
     size_t size; /* sizeof(struct confman_options), set by CONFMAN_OPTIONS */
     /* Endpoints behind a ";", such as another region's, are used while none before it answers. */
@@ -90,11 +94,17 @@ struct confman_options {
     /* For the waves of rollouts: "zone=a,tier=canary". Those of the variable CONFMAN_LABELS and
      * the name of the host are added. NULL: only those. */
     const char *labels;
+    const char *token_file; /* instead of user or token; it is read again every second */
+    /* Not 0: an error is better than an old config. confman_get and confman_list need a quorum. A
+     * copy of configs does not start from its cache file, and gives CONFMAN_UNAVAILABLE once it has
+     * been CONFMAN_STALE for timeout_ms. */
+    int strict_reads;
+    int ignore_variables; /* not 0: no variable but CONFMAN_LABELS is read */
 };
 #define CONFMAN_OPTIONS                                                                            \
     {                                                                                              \
         sizeof(struct confman_options), NULL, NULL, NULL, NULL, NULL, NULL, NULL, 0, 0, 0, NULL,   \
-            NULL, 0, NULL                                                                          \
+            NULL, 0, NULL, NULL, 0, 0                                                              \
     }
 
 struct confman;
@@ -134,6 +144,7 @@ CONFMAN_API int confman_timeout_ms(struct confman *c);
 CONFMAN_API enum confman_code confman_step(struct confman *c, struct confman_error *error);
 
 /* Another token from now on, such as a new one of an issuer's; what is under way has the old one.
+ * token_file is not read any more.
  * CONFMAN_INVALID: it has characters that no token has. */
 CONFMAN_API enum confman_code confman_token(struct confman *c, const char *token,
                                             struct confman_error *error);
@@ -195,7 +206,7 @@ struct confman_list {
 };
 CONFMAN_FREE void confman_list_free(struct confman_list *list);
 
-/* environment NULL is that of a project's key, or else "default". Reads are repeated at another
+/* environment NULL is CONFMAN_ENVIRONMENT, or that of a project's key, or else "default". Reads are repeated at another
  * server when one fails. A config that the environment does not have is its parent's.
  * CONFMAN_NOT_FOUND. */
 CONFMAN_API enum confman_code confman_get(struct confman *c, const char *environment,
@@ -467,7 +478,7 @@ struct confman_copy;
 
 struct confman_copy_options {
     size_t size;             /* by CONFMAN_COPY_OPTIONS */
-    const char *environment; /* that of a project's key, or else "default" */
+    const char *environment; /* NULL: as for confman_get */
     const char *prefix;      /* NULL: all */
     int configs;             /* not 0: configs are wanted */
     int flags;               /* not 0: flags are wanted */
@@ -475,7 +486,8 @@ struct confman_copy_options {
      * changed, and read by confman_copy_open, so that a program may start while no server
      * answers. Whole or not at all, with a checksum, its owner's alone to read. Secrets are never
      * in it: after a start from the file, a config with a secret is unresolved. A change that the
-     * program has reported a problem with is not written. NULL: none. */
+     * program has reported a problem with is not written. NULL: CONFMAN_CACHE_FILE, with
+     * ".flags" appended if only flags are wanted. "": none. Each copy needs its own file. */
     const char *cache_file;
     /* Called on the client's thread after each change: must not wait, nor call but what reads the
      * copy. */

@@ -152,6 +152,15 @@ void path_begin_query(struct buf *b, const char *environment);
 /* Returns, to be freed, the environment that a cache file records. If the server chooses it, this
  * names the key instead, so that no application starts with the file of another key. */
 char *environment_label(struct confman *c, const char *environment);
+/* Takes a changed token from the token file, at most once a second. */
+void client_reread_token(struct confman *c);
+
+/* ---- variables.c ---- */
+
+const char *variable_value(const char *name); /* NULL if it is unset or empty */
+/* Fills in what `o` leaves open. New texts are in the arena. */
+enum confman_code variables_complete_options(struct confman_options *o, struct arena *arena,
+                                             struct confman_error *error);
 
 /* ---- the last known good (cache.c) ---- */
 
@@ -281,7 +290,10 @@ struct confman {
     struct loop *loop;
     struct alloc alloc;
     struct tls_context *tls;
-    bool secure, stay;
+    bool secure, stay, strict;
+    char *environment, *cache_file; /* of the variables, or NULL */
+    char *token_file;               /* or NULL */
+    int64_t token_read_ms;
     struct buf user, password, token;
     bool auth_off, logging_in, login_failed;
     bool token_may_have_expired; /* log in again when the stream ends */
@@ -439,6 +451,7 @@ struct confman_copy {
     /* under the lock: */
     struct part *configs, *flags; /* NULL: not known */
     enum confman_state state;
+    int64_t state_since_us;
     int64_t changes, revision;
     struct confman_error error;
     bool closing, closed;

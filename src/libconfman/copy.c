@@ -25,6 +25,7 @@ static void set_state(struct confman_copy *copy, enum confman_state state)
         return;
     monitor_enter(c->monitor);
     copy->state = state;
+    copy->state_since_us = loop_clock_us();
     monitor_signal(copy->event);
     monitor_wake(c->monitor);
     monitor_leave(c->monitor);
@@ -429,12 +430,24 @@ static bool take_secret_options(struct confman_copy *copy, const struct confman_
     return true;
 }
 
+/* Returns false if there is no memory. */
+static bool name_cache_file(struct confman_copy *copy, const struct confman_copy_options *o)
+{
+    const char *path = o->cache_file ? o->cache_file : copy->client->cache_file;
+    if (!path || !path[0] ||
+        asprintf(&copy->cache_file, "%s%s", path, o->cache_file || o->configs ? "" : ".flags") >= 0)
+        return true;
+    copy->cache_file = NULL;
+    return false;
+}
+
 static void do_open(void *context)
 {
     struct copying *p = context;
     struct confman_copy *copy = p->copy;
     struct confman *c = p->work.c;
     const struct confman_copy_options *o = p->o;
+    const char *environment = o->environment ? o->environment : c->environment;
     copy->client = c;
     copy->wants[OF_CONFIGS] = o->configs != 0;
     copy->wants[OF_FLAGS] = o->flags != 0;
@@ -442,21 +455,19 @@ static void do_open(void *context)
     copy->resolves = o->resolve != 0;
     copy->on_change = o->on_change;
     copy->context = o->context;
-    copy->environment = environment_label(c, o->environment);
-    copy->names_environment = o->environment != NULL;
+    copy->environment = environment_label(c, environment);
+    copy->names_environment = environment != NULL;
     monitor_enter(c->monitor);
     memcpy(copy->key_name, c->key_name, sizeof(copy->key_name));
     monitor_leave(c->monitor);
     copy->prefix = strdup(o->prefix ? o->prefix : "");
-    copy->cache_file = o->cache_file ? strdup(o->cache_file) : NULL;
     copy->event = monitor_event();
-    if (!copy->environment || !copy->prefix || (o->cache_file && !copy->cache_file) ||
-        copy->event < 0) {
+    if (!copy->environment || !copy->prefix || !name_cache_file(copy, o) || copy->event < 0) {
         error_set(p->work.error, CONFMAN_NO_MEMORY, "no memory, or no descriptor");
         return;
     }
-    if (!is_environment(o->environment ? o->environment : "default") ||
-        strlen(copy->prefix) > 256 || (copy->cache_file && strlen(copy->cache_file) > 4000)) {
+    if (!is_environment(environment ? environment : "default") || strlen(copy->prefix) > 256 ||
+        (copy->cache_file && strlen(copy->cache_file) > 4000)) {
         error_set(p->work.error, CONFMAN_INVALID,
                   "no name of an environment, or a path or prefix "
                   "that is too long");
@@ -465,7 +476,7 @@ static void do_open(void *context)
     alloc_heap(&copy->alloc);
     if (!take_secret_options(copy, o, p->work.error))
         return;
-    if (copy->cache_file)
+    if (copy->cache_file && !(c->strict && o->configs))
         (void)copy_restore(copy, p->work.error); /* what is wrong with it is told, no more */
     monitor_enter(c->monitor);
     copy->next = c->opening;
@@ -549,7 +560,7 @@ enum confman_code confman_copy_wait(struct confman_copy *copy, enum confman_stat
     while (copy->state < state && in_time && !hopeless) {
         enum confman_code code = copy->error.code;
         hopeless = code == CONFMAN_LOGIN || code == CONFMAN_DENIED || code == CONFMAN_INVALID ||
-                   code == CONFMAN_BUG;
+                   code == CONFMAN_NOT_FOUND || code == CONFMAN_CONFLICT || code == CONFMAN_BUG;
         if (!hopeless)
             in_time = client_wait(c, until_us);
     }
@@ -682,13 +693,27 @@ static size_t place_of(const struct part *p, struct span key)
     return low;
 }
 
+/* Returns NULL if there are none yet, or if strict reads find them too old. */
+static struct part *hold_configs(struct confman_copy *copy)
+{
+    struct confman *c = copy->client;
+    bool too_old = false;
+    if (c->strict) {
+        monitor_enter(c->monitor);
+        too_old = copy->state != CONFMAN_LIVE &&
+                  loop_clock_us() - copy->state_since_us > c->timeout_ms * 1000;
+        monitor_leave(c->monitor);
+    }
+    return too_old ? NULL : copy_hold(copy, &copy->configs);
+}
+
 enum confman_code confman_copy_get(struct confman_copy *copy, const char *key,
                                    struct confman_config **out)
 {
     if (!copy || !key || !out)
         return CONFMAN_MISUSE;
     *out = NULL;
-    struct part *p = copy_hold(copy, &copy->configs);
+    struct part *p = hold_configs(copy);
     if (!p)
         return CONFMAN_UNAVAILABLE;
     size_t at = place_of(p, span_text(key));
@@ -708,7 +733,7 @@ enum confman_code confman_copy_list(struct confman_copy *copy, const char *prefi
     if (!copy || !out)
         return CONFMAN_MISUSE;
     *out = NULL;
-    struct part *p = copy_hold(copy, &copy->configs);
+    struct part *p = hold_configs(copy);
     if (!p)
         return CONFMAN_UNAVAILABLE;
     struct span start = prefix ? span_text(prefix) : SPAN_NONE;

@@ -30,8 +30,8 @@ static void said(struct confman *c, struct rpc *call)
         buf_reset(&c->token);
         c->auth_off = false;
     }
-    bool ended = call->http == 404 || call->http == 421 || code == CONFMAN_UNKNOWN ||
-                 code == CONFMAN_UNAVAILABLE;
+    bool ended = strcmp(call->error.reason, err_code(ERR_STREAM_NOT_FOUND)) == 0 ||
+                 call->http == 421 || code == CONFMAN_UNKNOWN || code == CONFMAN_UNAVAILABLE;
     if (code != CONFMAN_OK && !ended && copy)
         copy_failed(copy, &call->error);
     else if (code != CONFMAN_OK && copy && !copy->subscribed[call->about % OF_KINDS])

@@ -1,17 +1,20 @@
 /* A client's beginning and end. */
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
+#include "io/file/token.h"
 #include "libconfman/confman_int.h"
 #include "wire/protobuf/protobuf.h"
 
+enum { TOKEN_FILE_MS = 1000 };
+
 struct opening {
-    const struct confman_options *o;
+    struct confman_options *o; /* a copy with all members, also if the caller's has fewer */
+    struct alloc heap;
+    struct arena arena;
     struct confman *c;
     struct confman_error *error, own;
 };
-
-/* Whether the caller's struct, perhaps of an older header, has the member. */
-#define HAS(o, member) ((o)->size >= offsetof(struct confman_options, member) + sizeof((o)->member))
 
 static enum confman_code take_endpoints(struct opening *p, const char *list)
 {
@@ -87,6 +90,24 @@ char *environment_label(struct confman *c, const char *environment)
     return strdup(environment ? environment : label);
 }
 
+void client_reread_token(struct confman *c)
+{
+    char token[TOKEN_FILE_MAX];
+    if (!c->token_file || client_now(c) - c->token_read_ms < TOKEN_FILE_MS)
+        return;
+    c->token_read_ms = client_now(c);
+    /* The file may be missing or empty while it is being replaced. */
+    if (!token_file_read(c->token_file, token) && !span_is(buf_all(&c->token), token)) {
+        buf_reset(&c->token);
+        buf_text(&c->token, token);
+        c->stream_stale = true; /* The server ends it when the old token expires. */
+        monitor_enter(c->monitor);
+        note_key_name(c, token);
+        monitor_leave(c->monitor);
+    }
+    explicit_bzero(token, sizeof(token));
+}
+
 struct token_work {
     struct work work;
     const char *token;
@@ -122,8 +143,8 @@ static bool take_names(struct opening *p)
 {
     struct confman *c = p->c;
     const struct confman_options *o = p->o;
-    const char *client = HAS(o, client) ? o->client : NULL;
-    const char *instance = HAS(o, instance) ? o->instance : NULL;
+    const char *client = o->client;
+    const char *instance = o->instance;
     char host[NAME_MAX_BYTES / 2];
     monitor_names(c->name, sizeof(c->name), host, sizeof(host));
     snprintf(c->instance, sizeof(c->instance), "%s/%d/%012llx", host, monitor_process(),
@@ -136,10 +157,57 @@ static bool take_names(struct opening *p)
                  (!instance || strlen(instance) <= NAME_MAX_BYTES);
     if (!whole || !utf8_valid(span_text(c->name)) || !utf8_valid(span_text(c->instance)))
         error_set(p->error, CONFMAN_INVALID, "client and instance have at most 128 bytes of UTF-8");
-    const char *why = labels_init_from_options(c, HAS(o, labels) ? o->labels : NULL, host);
+    const char *why = labels_init_from_options(c, o->labels, host);
     if (why)
         error_set(p->error, CONFMAN_INVALID, "%s", why);
     return p->error->code == CONFMAN_OK;
+}
+
+static char *copy_text(const char *text)
+{
+    char *copy = text ? strdup(text) : NULL;
+    CHECK(copy || !text);
+    return copy;
+}
+
+static enum confman_code take_variables(struct opening *p)
+{
+    if (p->o->ignore_variables)
+        return CONFMAN_OK;
+    p->c->environment = copy_text(variable_value("CONFMAN_ENVIRONMENT"));
+    p->c->cache_file = copy_text(variable_value("CONFMAN_CACHE_FILE"));
+    return variables_complete_options(p->o, &p->arena, p->error);
+}
+
+static enum confman_code take_credentials(struct opening *p)
+{
+    struct confman *c = p->c;
+    struct confman_options *o = p->o;
+    if (o->token_file && (o->token || o->user))
+        return error_set(p->error, CONFMAN_INVALID,
+                         "the credentials conflict; set only one of token, token_file and user, or "
+                         "of their CONFMAN_ variables");
+    if (o->token_file) {
+        char *token = arena_alloc(&p->arena, TOKEN_FILE_MAX);
+        const char *why = token_file_read(o->token_file, token);
+        if (why)
+            return error_set(p->error, CONFMAN_INVALID, "the token file %.150s: %s", o->token_file,
+                             why);
+        o->token = token;
+        struct stat s; /* A pipe can be read only once. */
+        if (stat(o->token_file, &s) == 0 && S_ISREG(s.st_mode))
+            c->token_file = copy_text(o->token_file);
+    }
+    if (o->token && !is_token(o->token))
+        return error_set(p->error, CONFMAN_INVALID, "the token has characters that no token has");
+    note_key_name(c, o->token);
+    if (o->token) {
+        buf_text(&c->token, o->token);
+    } else if (o->user) {
+        buf_text(&c->user, o->user);
+        buf_text(&c->password, o->password ? o->password : "");
+    }
+    return CONFMAN_OK;
 }
 
 static void do_open(void *context)
@@ -153,25 +221,19 @@ static void do_open(void *context)
     buf_open(&c->user, &c->alloc);
     buf_open(&c->password, &c->alloc);
     buf_open(&c->token, &c->alloc);
+    alloc_heap(&p->heap);
+    arena_open(&p->arena, &p->heap);
+    if (take_variables(p) != CONFMAN_OK)
+        return;
     c->incoming_end = &c->incoming;
     c->process = monitor_process();
     c->timeout_ms = o->timeout_ms > 0 ? o->timeout_ms : TIMEOUT_MS;
     c->random = loop_random() | 1;
     c->next_copy = 1;
-    c->stay = HAS(o, stay) && o->stay;
-    if (!take_names(p))
+    c->stay = o->stay;
+    c->strict = o->strict_reads;
+    if (!take_names(p) || take_credentials(p) != CONFMAN_OK)
         return;
-    if (o->token && !is_token(o->token)) {
-        error_set(p->error, CONFMAN_INVALID, "the token has characters that no token has");
-        return;
-    }
-    note_key_name(c, o->token);
-    if (o->token)
-        buf_text(&c->token, o->token);
-    else if (o->user) {
-        buf_text(&c->user, o->user);
-        buf_text(&c->password, o->password ? o->password : "");
-    }
     if (take_endpoints(p, o->endpoints ? o->endpoints : "127.0.0.1:2379") != CONFMAN_OK ||
         take_tls(p) != CONFMAN_OK)
         return;
@@ -179,7 +241,7 @@ static void do_open(void *context)
     c->next_endpoint = (int)(c->random % (uint64_t)c->n_preferred);
     c->monitor = monitor_open();
     c->loop = c->monitor ? loop_open(&c->alloc) : NULL;
-    bool alone = HAS(o, own_loop) && o->own_loop;
+    bool alone = o->own_loop;
     if (c->loop && alone)
         client_start(c);
     else if (c->loop)
@@ -199,6 +261,9 @@ static void free_all(struct confman *c)
             buf_close(secrets[i]);
     }
     free(c->next_token);
+    free(c->environment);
+    free(c->cache_file);
+    free(c->token_file);
     if (c->loop)
         loop_close(c->loop);
     if (c->tls)
@@ -211,14 +276,16 @@ static void free_all(struct confman *c)
 enum confman_code confman_open(const struct confman_options *options, struct confman **out,
                                struct confman_error *error)
 {
-    static const struct confman_options none = CONFMAN_OPTIONS;
-    struct opening p = { .o = options ? options : &none, .error = error };
+    struct confman_options all = CONFMAN_OPTIONS;
+    struct opening p = { .o = &all, .error = error };
     struct check_catch bug;
     if (!p.error)
         p.error = &p.own;
     *p.error = (struct confman_error){ .code = CONFMAN_OK };
-    if (!out || !HAS(p.o, stay))
+    if (!out || (options && options->size < offsetof(struct confman_options, client)))
         return error_set(p.error, CONFMAN_MISUSE, "out is NULL, or options is not CONFMAN_OPTIONS");
+    if (options)
+        memcpy(&all, options, options->size < sizeof(all) ? options->size : sizeof(all));
     *out = NULL;
     p.c = calloc(1, sizeof(*p.c));
     if (!p.c)
@@ -226,6 +293,7 @@ enum confman_code confman_open(const struct confman_options *options, struct con
     if (check_caught(do_open, &p, &bug)) /* what it has got is lost */
         return error_set(p.error, CONFMAN_BUG,
                          "no descriptor or no memory, or a bug of libconfman: %.180s", bug.what);
+    arena_close(&p.arena);
     if (p.error->code != CONFMAN_OK)
         free_all(p.c);
     else

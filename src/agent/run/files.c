@@ -2,11 +2,15 @@
  *
  * If one file cannot be written, none is replaced, and the change is retried. A symbolic link is
  * replaced, and a device or pipe is refused. The file of a deleted config is removed only if this
- * or an earlier run wrote it (is_ours). */
+ * or an earlier run wrote it (is_ours).
+ *
+ * A file keeps its owner and mode, unless options set them. A file that is a mount point cannot be
+ * replaced, so it is overwritten. */
 #include "agent/run/files.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <grp.h>
+#include <libgen.h>
 #include <pwd.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -20,14 +24,16 @@
 #include "io/process/process.h"
 
 enum { PRIVATE_MODE = 0600, NS_PER_MS = 1000000 };
+#define SAME_MODE ((mode_t)(-1))
 #define SAME_USER ((uid_t)(-1))
 #define SAME_GROUP ((gid_t)(-1))
 
 struct output {
     const char *path;
-    mode_t mode;
+    mode_t mode; /* these three are those of the options */
     uid_t user;
     gid_t group;
+    struct stat before;      /* of the file that was last found at the path; st_mode is 0 if none */
     bool warned;             /* of a secret that everybody can read */
     struct timespec written; /* the modification time of this process's last write, or 0 */
 };
@@ -72,9 +78,8 @@ int files_refuse_disk(const char *path)
 
 static struct output plain_output(const char *path)
 {
-    return (struct output){
-        .path = path, .mode = PRIVATE_MODE, .user = SAME_USER, .group = SAME_GROUP
-    };
+    return (
+        struct output){ .path = path, .mode = SAME_MODE, .user = SAME_USER, .group = SAME_GROUP };
 }
 
 static struct output *find_output(struct files *files, struct span path)
@@ -100,7 +105,7 @@ static bool is_template(const struct options *o, const struct stat *file, struct
 }
 
 static int add_output(struct files *files, const struct options *o, const char *path,
-                      bool templated, struct arena *arena)
+                      struct arena *arena)
 {
     static const char *const reserved[] = { "cache-file", "cache-key-file" };
     struct stat s;
@@ -108,12 +113,8 @@ static int add_output(struct files *files, const struct options *o, const char *
         if (strcmp(path, option_text_or(o, reserved[i], "")) == 0)
             return cli_error(EXIT_USAGE, "run: %s is also the --%s; name another file", path,
                              reserved[i]);
-    if (templated && find_output(files, span_text(path)))
-        return cli_error(EXIT_USAGE, "run: %s is named twice; give each template its own file",
-                         path);
-    if (find_output(files, span_text(path))) /* earlier releases accept this */
-        return cli_error(EXIT_DONE, "run: %s is named twice, and gets only one of the values",
-                         path);
+    if (find_output(files, span_text(path)))
+        return cli_error(EXIT_USAGE, "run: %s is named twice; give each value its own file", path);
     files->items[files->n++] = plain_output(path);
     if (stat(path, &s) != 0 || S_ISDIR(s.st_mode))
         return EXIT_DONE;
@@ -219,7 +220,7 @@ int files_read_options(const struct options *o, struct arena *arena, struct file
         for (int k = 0; k < list->n && status == EXIT_DONE; k++) {
             const char *path = path_in(options[i], list->items[k]);
             if (path)
-                status = add_output(files, o, path, strcmp(options[i], "template") == 0, arena);
+                status = add_output(files, o, path, arena);
         }
     }
     if (status == EXIT_DONE && !o->command && !files->n)
@@ -228,6 +229,11 @@ int files_read_options(const struct options *o, struct arena *arena, struct file
     if (status == EXIT_DONE)
         status = apply_option(files, o, "file-mode", set_mode, arena);
     return status == EXIT_DONE ? apply_option(files, o, "file-owner", set_owner, arena) : status;
+}
+
+size_t files_count(const struct files *files)
+{
+    return files->n;
 }
 
 /* ---- writing ---- */
@@ -288,33 +294,68 @@ static bool is_ours(const struct output *out, const struct stat *s)
              s->st_mtim.tv_nsec == out->written.tv_nsec));
 }
 
-/* The folder may belong to the file's future owner, who must not be able to redirect the writing
- * with a link. So the file is created exclusively, and changed only through its descriptor. */
-static int write_temporary(struct output *out, const char *temporary, struct span value)
+/* Anybody can plant a file in a folder such as /dev/shm, and must not become the owner that way. */
+static void note_existing_file(struct output *out, struct arena *arena)
 {
-    unlink(temporary);
-    int fd = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, PRIVATE_MODE);
-    const char *failed = fd < 0 ? "open" : NULL;
-    while (!failed && value.len) {
-        ssize_t n = write(fd, value.data, value.len);
+    struct stat file, folder;
+    if (lstat(out->path, &file) != 0 || !S_ISREG(file.st_mode) ||
+        stat(dirname(arena_text(arena, span_text(out->path))), &folder) != 0)
+        return;
+    if (!(folder.st_mode & S_IWOTH) || file.st_uid == geteuid() || file.st_uid == folder.st_uid)
+        out->before = file;
+}
+
+/* Returns the name of the call that failed, or NULL. Only root can keep another user's ownership.
+ * Without --file-mode, a secret is closed to all but the owner and the file's former group. */
+static const char *set_access(const struct output *out, int fd, bool secret)
+{
+    const struct stat *before = &out->before;
+    mode_t mode = before->st_mode ? before->st_mode & 0777 : PRIVATE_MODE;
+    struct stat s;
+    if (before->st_mode && fchown(fd, before->st_uid, before->st_gid) != 0 &&
+        fchown(fd, SAME_USER, before->st_gid) != 0 && secret && out->group == SAME_GROUP)
+        mode &= ~(mode_t)S_IRWXG;
+    if ((out->user != SAME_USER || out->group != SAME_GROUP) &&
+        fchown(fd, out->user, out->group) != 0)
+        return "chown";
+    mode = out->mode != SAME_MODE ? out->mode : secret ? mode & ~(mode_t)S_IRWXO : mode;
+    return fstat(fd, &s) == 0 && ((s.st_mode & 0777) == mode || fchmod(fd, mode) == 0) ? NULL
+                                                                                       : "chmod";
+}
+
+/* Gives the file at `path` its access, and then its content. The folder may belong to the file's
+ * owner, who must not be able to redirect the writing with a link. So a temporary file is created
+ * exclusively, and changed only through its descriptor. */
+static int write_file(struct output *out, const char *path, int flags,
+                      const struct rendered_file *f)
+{
+    struct span rest = f->value;
+    int fd = open(path, O_WRONLY | O_NOFOLLOW | O_CLOEXEC | flags, PRIVATE_MODE);
+    const char *failed = fd < 0 ? "open" : set_access(out, fd, f->kind == KIND_SECRET);
+    while (!failed && rest.len) {
+        ssize_t n = write(fd, rest.data, rest.len);
         if (n >= 0)
-            value = span_from(value, (size_t)n);
+            rest = span_from(rest, (size_t)n);
         else if (errno != EINTR)
             failed = "write";
     }
+    if (!failed && ftruncate(fd, (off_t)f->value.len) != 0)
+        failed = "truncate";
+    int status = failed ? cli_error(EXIT_REFUSED, "run: %s %s: %s", failed, path, strerror(errno))
+                        : EXIT_DONE;
     if (!failed)
         mark_file(out, fd);
-    if (!failed && (out->user != SAME_USER || out->group != SAME_GROUP) &&
-        fchown(fd, out->user, out->group) != 0)
-        failed = "chown";
-    if (!failed && out->mode != PRIVATE_MODE && fchmod(fd, out->mode) != 0)
-        failed = "chmod";
-    int status = failed
-                     ? cli_error(EXIT_REFUSED, "run: %s %s: %s", failed, temporary, strerror(errno))
-                     : EXIT_DONE;
     if (fd >= 0)
         close(fd);
     return status;
+}
+
+/* Linux tells this from version 5.8. */
+static bool is_mounted_file(const char *path)
+{
+    struct statx s;
+    return statx(AT_FDCWD, path, AT_SYMLINK_NOFOLLOW, STATX_TYPE, &s) == 0 && S_ISREG(s.stx_mode) &&
+           (s.stx_attributes & STATX_ATTR_MOUNT_ROOT);
 }
 
 static void remove_ours(const struct output *out)
@@ -325,14 +366,16 @@ static void remove_ours(const struct output *out)
     if (!is_ours(out, &s))
         cli_error(EXIT_DONE, "run: %s is not deleted because confman run did not write it",
                   out->path);
-    else if (file_remove(out->path) != ERR_OK)
-        cli_error(EXIT_DONE, "run: %s", file_why());
+    else if ((is_mounted_file(out->path) ? truncate(out->path, 0) : unlink(out->path)) != 0)
+        cli_error(EXIT_DONE, "run: %s cannot be deleted: %s", out->path, strerror(errno));
 }
 
 static int replace(const char *temporary, const char *path)
 {
-    return file_rename(temporary, path) == ERR_OK ? EXIT_DONE
-                                                  : cli_error(EXIT_REFUSED, "run: %s", file_why());
+    if (rename(temporary, path) == 0)
+        return EXIT_DONE;
+    return cli_error(EXIT_REFUSED, "run: %s cannot be replaced: %s%s", path, strerror(errno),
+                     errno == EBUSY ? "; mount its folder instead of the file" : "");
 }
 
 /* Values from the cache were rendered when other file systems may have been mounted. */
@@ -340,7 +383,7 @@ static int check_secret_file(struct output *out)
 {
     if (!process_in_memory(out->path))
         return files_refuse_disk(out->path);
-    if ((out->mode & S_IRWXO) && !out->warned)
+    if (out->mode != SAME_MODE && (out->mode & S_IRWXO) && !out->warned)
         cli_error(EXIT_DONE,
                   "run: %s contains a secret, and mode %04o opens it to every user; use "
                   "--file-owner with mode 0640 or 0600",
@@ -351,24 +394,38 @@ static int check_secret_file(struct output *out)
 
 enum write_step { STEP_CHECK, STEP_WRITE, STEP_RENAME, STEP_DISCARD };
 
-static int step_file(enum write_step step, struct output *out, const struct rendered_file *f,
-                     const char *temporary)
+static int step_mounted_file(enum write_step step, struct output *out,
+                             const struct rendered_file *f)
 {
+    if (step == STEP_WRITE && faccessat(AT_FDCWD, f->path, W_OK, AT_EACCESS) != 0)
+        return cli_error(EXIT_REFUSED, "run: %s cannot be written: %s", f->path, strerror(errno));
+    return step == STEP_RENAME ? write_file(out, f->path, 0, f) : EXIT_DONE;
+}
+
+static int step_file(enum write_step step, struct output *out, const struct rendered_file *f,
+                     struct arena *arena)
+{
+    const char *temporary = temporary_name(f->path, arena);
     struct stat s;
+    if (step == STEP_CHECK) {
+        note_existing_file(out, arena);
+        return f->kind == KIND_SECRET ? check_secret_file(out) : EXIT_DONE;
+    }
     if (f->kind == KIND_REMOVED) {
         if (step == STEP_RENAME)
             remove_ours(out);
         return EXIT_DONE;
     }
-    if (step == STEP_CHECK)
-        return f->kind == KIND_SECRET ? check_secret_file(out) : EXIT_DONE;
-    if (step == STEP_DISCARD) {
-        unlink(temporary);
+    if (is_mounted_file(f->path))
+        return step_mounted_file(step, out, f);
+    if (step == STEP_RENAME)
+        return replace(temporary, f->path);
+    unlink(temporary);
+    if (step == STEP_DISCARD)
         return EXIT_DONE;
-    }
-    if (step == STEP_RENAME) /* it is gone if the same path was given twice */
-        return lstat(temporary, &s) == 0 ? replace(temporary, f->path) : EXIT_DONE;
-    int status = write_temporary(out, temporary, f->value);
+    if (f->kind == KIND_SECRET && !process_in_memory(temporary))
+        return files_refuse_disk(temporary);
+    int status = write_file(out, temporary, O_CREAT | O_EXCL, f);
     /* Renaming onto a directory fails, which must be known before another file is replaced. */
     if (status == EXIT_DONE && lstat(f->path, &s) == 0 && S_ISDIR(s.st_mode))
         status = replace(temporary, f->path);
@@ -388,7 +445,7 @@ static int step_all_files(struct files *files, const struct rendered_output *r,
             struct output *out = find_output(files, span_text(f.path));
             /* The options do not show the path of a key that contains "=". */
             struct output plain = plain_output(f.path);
-            status = step_file(step, out ? out : &plain, &f, temporary_name(f.path, &arena));
+            status = step_file(step, out ? out : &plain, &f, &arena);
         }
     arena_close(&arena);
     return status;

@@ -14,6 +14,7 @@ struct files;
 /* Prints an error and returns EXIT_USAGE if a mode or an owner cannot be set, or if a file would
  * overwrite a device, a pipe, a template, the cache file or the cache's key file. */
 int files_read_options(const struct options *o, struct arena *arena, struct files **out);
+size_t files_count(const struct files *files);
 /* Writes the program's files and removes obsolete ones. No file is replaced if any of them cannot
  * be written, or if a file with a secret would be stored on disk instead of in a memory file system
  * such as tmpfs. */

@@ -56,7 +56,7 @@ int last_good_cache_open(struct last_good_cache *cache, const struct options *o,
 {
     char why[CIPHER_WHY_MAX];
     const char *key_file = option_text(o, "cache-key-file");
-    const char *path = option_text(o, "cache-file");
+    const char *path = option_text_or(o, "cache-file", "")[0] ? option_text(o, "cache-file") : NULL;
     struct stat s;
     *cache = (struct last_good_cache){
         .o = o, .templates = templates, .path = path, .has_key = key_file != NULL
@@ -162,7 +162,7 @@ static bool decode(const struct options *o, struct span plain, struct rendered_o
 }
 
 bool last_good_cache_load_encrypted(const struct last_good_cache *cache,
-                                    const struct confman_list *list, struct rendered_output *out)
+                                    struct rendered_output *out)
 {
     struct arena arena;
     struct buf plain;
@@ -183,9 +183,6 @@ bool last_good_cache_load_encrypted(const struct last_good_cache *cache,
         cipher_wipe(plain.data, plain.cap);
     buf_close(&plain);
     arena_close(&arena);
-    for (size_t i = 0; good && i < list->count; i++)
-        if (list->configs[i]->secret)
-            rendered_add_secret_key(out, list->configs[i]->key);
     return good;
 }
 
@@ -199,8 +196,8 @@ bool last_good_cache_load(const struct last_good_cache *cache, struct confman *c
         return false;
     out->revision = list->revision;
     bool loaded =
-        last_good_cache_load_encrypted(cache, list, out) ||
-        (render_configs(o, cache->templates, c, list, out, out) == EXIT_DONE &&
+        last_good_cache_load_encrypted(cache, out) ||
+        (render_configs(o, cache->templates, list, out) == EXIT_DONE &&
          render_secrets(o, cache->templates, c, out) == EXIT_DONE && render_end(out) == EXIT_DONE);
     confman_list_free(list);
     if (!loaded) {

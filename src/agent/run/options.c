@@ -24,9 +24,8 @@ static int take_action(const struct options *o, struct on_change *change)
         change->action = ACTION_SIGNAL;
     } else {
         return cli_error(EXIT_USAGE,
-                         "run: --on-change wants restart, signal:NAME (HUP, INT, "
-                         "QUIT, TERM, USR1, USR2, or a number), exec:COMMAND or "
-                         "none, not \"%s\"",
+                         "run: --on-change wants restart, signal:NAME (such as HUP, or a number), "
+                         "exec:COMMAND or none, not \"%s\"",
                          what);
     }
     for (int i = 0; i < option_list(o, "map")->n + option_list(o, "file")->n; i++) {
@@ -45,7 +44,7 @@ static int take_action(const struct options *o, struct on_change *change)
 
 static int check_program(const struct options *o, const struct on_change *change)
 {
-    static const char *const lasting[] = { "on-change", "follow-secrets" };
+    static const char *const lasting[] = { "on-change", "follow-secrets", "spread" };
     bool once = option_flag(o, "once");
     if (o->command)
         return once ? cli_error(EXIT_USAGE, "run: --once starts no program; to start one and "
@@ -65,7 +64,7 @@ static int check_program(const struct options *o, const struct on_change *change
     return EXIT_DONE;
 }
 
-static void warn_of_repeated_keys(const struct options *o, const char *option)
+static int check_repeated_keys(const struct options *o, const char *option)
 {
     const struct option_list *list = option_list(o, option);
     for (int i = 0; i < list->n; i++) {
@@ -74,18 +73,21 @@ static void warn_of_repeated_keys(const struct options *o, const char *option)
         while (strncmp(list->items[first], list->items[i], len) != 0)
             first++;
         if (strcmp(list->items[first], list->items[i]) != 0)
-            cli_error(EXIT_DONE, "run: --%s %s has no effect, because --%s %s comes first", option,
-                      list->items[i], option, list->items[first]);
+            return cli_error(EXIT_USAGE, "run: --%s %s and --%s %s name the same config; give one",
+                             option, list->items[first], option, list->items[i]);
     }
+    return EXIT_DONE;
 }
 
 static int check_secret_options(const struct options *o, const struct on_change *change)
 {
     bool follows = option_flag(o, "follow-secrets");
-    if (follows && change->action == ACTION_NONE)
-        return cli_error(EXIT_USAGE, "run: --follow-secrets cannot be used with --on-change none");
-    if (option_given(o, "spread") && !follows)
-        return cli_error(EXIT_USAGE, "run: --spread needs --follow-secrets");
+    if (option_given(o, "follow-secrets") && !follows)
+        return cli_error(EXIT_USAGE, "run: secrets are always followed; to ignore all changes, "
+                                     "give --on-change none");
+    if (change->action == ACTION_NONE && (follows || option_given(o, "spread")))
+        return cli_error(EXIT_USAGE, "run: --%s cannot be used with --on-change none",
+                         follows ? "follow-secrets" : "spread");
     if (option_number(o, "spread") > SPREAD_MAX_S)
         return cli_error(EXIT_USAGE, "run: --spread must be at most 7 days");
     return EXIT_DONE;
@@ -112,9 +114,14 @@ int run_check_options(const struct options *o, struct on_change *change)
         status = check_secret_options(o, change);
     if (status == EXIT_DONE)
         status = check_reload_timeout(o, change);
-    if (status == EXIT_DONE) {
-        warn_of_repeated_keys(o, "map");
-        warn_of_repeated_keys(o, "file");
-    }
+    if (status == EXIT_DONE)
+        status = check_repeated_keys(o, "map");
+    if (status == EXIT_DONE)
+        status = check_repeated_keys(o, "file");
+    /* A project has set the prefix by now. */
+    if (status == EXIT_DONE && !option_given(o, "prefix"))
+        return cli_error(
+            EXIT_USAGE, "run: give --prefix, such as --prefix app/, or select a project. "
+                        "--prefix '' passes on all configs, including other applications' secrets");
     return status;
 }

@@ -1,7 +1,4 @@
-/* Configs and secrets as what a program takes: variables and files.
- *
- * An unresolved config is passed as written, unless it refers to a secret or contained one before.
- * A reference to an unreadable config whose name has a slash is treated like a secret. */
+/* Configs and secrets as what a program takes: variables and files. */
 #include <ctype.h>
 #include <stdlib.h>
 #include <string.h>
@@ -26,7 +23,6 @@ void rendered_open(struct rendered_output *r)
 {
     *r = (struct rendered_output){ .snapshot = NULL };
     buf_open(&r->variables, &cli_heap);
-    buf_open(&r->secret_keys, &cli_heap);
     buf_open(&r->files, &cli_heap);
     buf_open(&r->inputs, &cli_heap);
     buf_open(&r->expanded, &cli_heap);
@@ -34,7 +30,6 @@ void rendered_open(struct rendered_output *r)
 
 void rendered_close(struct rendered_output *r)
 {
-    buf_close(&r->secret_keys);
     buf_close_wiped(&r->variables);
     buf_close_wiped(&r->files);
     buf_close_wiped(&r->inputs);
@@ -66,25 +61,41 @@ static bool has_variable_with_prefix(struct span variables, struct span prefix)
     return false;
 }
 
-/* Lists the variables of `these` that `others` lack, or also those that have another value. */
-static void list_missing(struct span these, struct span others, bool by_value, struct buf *out)
+static bool is_named_by(const struct option_list *list, struct span name)
+{
+    for (int i = 0; i < list->n; i++) {
+        const char *equals = strrchr(list->items[i], '=');
+        if (equals && span_is(name, equals + 1))
+            return true;
+    }
+    return false;
+}
+
+/* Lists the variables of `these` that `others` lack, or also those that have another value. With
+ * `named`, only those that its options name. */
+static void list_missing(const struct options *named, struct span these, struct span others,
+                         bool by_value, struct buf *out)
 {
     enum { LIST_BYTES = 256 };
     while (these.len && out->len < LIST_BYTES) {
         struct span variable = next_variable(&these);
-        size_t len = strcspn((const char *)variable.data, "=");
+        struct span name = span_of(variable.data, strcspn((const char *)variable.data, "="));
+        if (named && !is_named_by(option_list(named, "map"), name) &&
+            !is_named_by(option_list(named, "secret"), name))
+            continue;
         if (!has_variable_with_prefix(others,
-                                      by_value ? variable : span_of(variable.data, len + 1)))
-            buf_format(out, "%s%.*s", out->len ? ", " : "", (int)len, (const char *)variable.data);
+                                      by_value ? variable : span_of(name.data, name.len + 1)))
+            buf_format(out, "%s%.*s", out->len ? ", " : "", SPAN_ARG(name));
     }
 }
 
-void list_changed_variables(struct span before, struct span after, struct buf *out)
+void list_stale_variables(const struct options *o, bool has_files, struct span before,
+                          struct span after, struct buf *out)
 {
     if (span_equal(before, after))
         return;
-    list_missing(after, before, true, out);
-    list_missing(before, after, false, out);
+    list_missing(has_files ? o : NULL, after, before, true, out);
+    list_missing(has_files ? o : NULL, before, after, false, out);
 }
 
 /* What stands behind "KEY=", or NULL. */
@@ -173,30 +184,6 @@ int render_end(const struct rendered_output *r)
     return status;
 }
 
-/* In a list from an older server all configs are marked as secret if one is, so the server is asked
- * for this one alone. */
-static int ask_if_secret(const struct options *o, struct confman *c, const char *key, bool *secret)
-{
-    struct confman_answer *answer = NULL;
-    struct confman_error e;
-    struct buf url;
-    const char *environment = option_text_or(o, "environment", "default");
-    buf_open(&url, &cli_heap);
-    buf_text(&url, "/v1/config/");
-    path_add(&url, key, "/");
-    buf_text(&url, "?resolve=true&environment=");
-    path_add(&url, environment, "/");
-    buf_u8(&url, 0);
-    enum confman_code code =
-        confman_request(c, "GET", (const char *)url.data, NULL, 0, 1, &answer, &e);
-    buf_close(&url);
-    *secret = code != CONFMAN_OK || answer->no_store;
-    confman_answer_free(answer);
-    if (code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN || code == CONFMAN_BUSY)
-        return cli_error(EXIT_UNREACHABLE, "run: %s: %s", key, e.text);
-    return EXIT_DONE;
-}
-
 static int by_key(const void *key, const void *config)
 {
     return strcmp(key, (*(const struct confman_config *const *)config)->key);
@@ -221,36 +208,11 @@ static void miss(const struct option_list *options, const struct confman_list *l
     }
 }
 
-void rendered_add_secret_key(struct rendered_output *r, const char *key)
+/* A broken reference is never passed as text: the program would use it as an address, or as a
+ * password that anybody can guess. The reason names the reference, which may be in another
+ * config. */
+static int check_resolved(const struct confman_config *k, struct rendered_output *r)
 {
-    buf_text(&r->secret_keys, key);
-    buf_u8(&r->secret_keys, 0);
-}
-
-static bool held_secret(const struct rendered_output *r, const char *key)
-{
-    const char *keys = (const char *)r->secret_keys.data;
-    for (size_t at = 0; at < r->secret_keys.len; at += strlen(keys + at) + 1)
-        if (strcmp(keys + at, key) == 0)
-            return true;
-    return false;
-}
-
-/* The server gives this reason for missing keys too. A name without a slash is therefore taken for
- * the program's own placeholder, such as ${HOME}. */
-static bool names_unreadable_path(const char *reason)
-{
-    const char *name = strstr(reason, "${");
-    return name && name[strcspn(name, "/:}")] == '/' && strstr(name, "may not be read");
-}
-
-/* A reference that failed is passed as it was written, with a warning. One to a secret is refused,
- * because the program would use a text that anybody can guess as its password or key. The reason
- * names the reference that failed, which may be in another config. */
-static int check_resolved(const struct confman_config *k, const struct rendered_output *previous,
-                          struct rendered_output *r)
-{
-    static const char *const secrets[] = { "${secret:", "${vault:", "${env:" };
     if (!k->unresolved)
         return EXIT_DONE;
     if (k->secret && !k->value_size) /* it comes from the cache file */
@@ -262,27 +224,16 @@ static int check_resolved(const struct confman_config *k, const struct rendered_
     if (k->sealed)
         return cli_error(EXIT_REFUSED, "run: %s refers to a secret and cannot be resolved: %s",
                          k->key, k->unresolved);
-    for (size_t i = 0; i < sizeof(secrets) / sizeof(secrets[0]); i++)
-        if (strstr(k->unresolved, secrets[i]) || strstr(k->value, secrets[i]))
-            return cli_error(EXIT_REFUSED,
-                             "run: %s refers to a secret and cannot be resolved: %s; correct "
-                             "that, or leave the config out with --map %s=",
-                             k->key, k->unresolved, k->key);
-    /* The server cannot report a secret behind a config that is unreadable or deleted. */
-    if (names_unreadable_path(k->unresolved) || held_secret(previous, k->key))
-        return cli_error(EXIT_REFUSED,
-                         "run: %s may refer to a secret and cannot be resolved: %s; correct "
-                         "that, or leave the config out with --map %s=",
-                         k->key, k->unresolved, k->key);
-    return cli_error(EXIT_DONE, "run: %s cannot be resolved and is passed as it was written: %s",
-                     k->key, k->unresolved);
+    return cli_error(EXIT_REFUSED,
+                     "run: %s cannot be resolved: %s; correct that, write $${ for a literal ${, or "
+                     "leave the config out with --map %s=",
+                     k->key, k->unresolved, k->key);
 }
 
-/* An older server sends no template_hash, and may mark configs without a secret as secret. */
 static uint64_t hash_config(const struct confman_config *k, uint64_t hash)
 {
     if (k->secret)
-        hash ^= k->template_hash ? k->template_hash : (uint64_t)k->revision;
+        hash ^= k->template_hash;
     else
         hash = hash_bytes(span_of(k->value, k->value_size), hash);
     return hash_bytes(span_text(k->key), hash);
@@ -308,25 +259,12 @@ struct rendering {
     struct rendered_output *out;
 };
 
-static int add_config_file(const struct rendering *g, const struct confman_config *k,
-                           const char *path)
+static int add_config_file(const struct confman_config *k, const char *path,
+                           struct rendered_output *r)
 {
-    bool secret = k->secret, on_disk = secret && !process_in_memory(path);
-    int status =
-        on_disk && !k->template_hash ? ask_if_secret(g->o, g->client, k->key, &secret) : EXIT_DONE;
-    files_add(&g->out->files, path, secret ? KIND_SECRET : KIND_PLAIN,
+    files_add(&r->files, path, k->secret ? KIND_SECRET : KIND_PLAIN,
               span_of(k->value, k->value_size));
-    return on_disk && secret && status == EXIT_DONE ? files_refuse_disk(path) : status;
-}
-
-static int add_config_input(const struct rendering *g, const struct confman_config *k,
-                            struct template_input *input)
-{
-    int status = k->secret && !k->template_hash
-                     ? ask_if_secret(g->o, g->client, k->key, &input->secret)
-                     : EXIT_DONE;
-    template_input_add(&g->out->inputs, input);
-    return status;
+    return k->secret && !process_in_memory(path) ? files_refuse_disk(path) : EXIT_DONE;
 }
 
 static int add_usual_variable(const struct confman_config *k, const char *short_key,
@@ -343,8 +281,7 @@ static int add_usual_variable(const struct confman_config *k, const char *short_
 }
 
 /* A config that goes into a file or a template is also a variable only if --map says so. */
-static int render_config(const struct rendering *g, const struct confman_config *k,
-                         const struct rendered_output *previous)
+static int render_config(const struct rendering *g, const struct confman_config *k)
 {
     struct rendered_output *r = g->out;
     const char *short_key = k->key + strlen(option_text_or(g->o, "prefix", ""));
@@ -359,16 +296,14 @@ static int render_config(const struct rendering *g, const struct confman_config 
     bool templated = !omitted && templates_use(g->templates, &input);
     if (!file && !templated && (name ? omitted : !g->o->command))
         return EXIT_DONE;
-    int status = check_resolved(k, previous, r);
-    if (k->secret && !k->unresolved)
-        rendered_add_secret_key(r, k->key);
+    int status = check_resolved(k, r);
     r->has_secrets |= k->secret;
     r->staged |= k->staged;
     r->configs_hash = hash_config(k, r->configs_hash);
     if (status == EXIT_DONE && file)
-        status = add_config_file(g, k, file);
+        status = add_config_file(k, file, r);
     if (status == EXIT_DONE && templated)
-        status = add_config_input(g, k, &input);
+        template_input_add(&r->inputs, &input);
     if (status != EXIT_DONE || omitted)
         return status;
     if (name)
@@ -376,16 +311,15 @@ static int render_config(const struct rendering *g, const struct confman_config 
     return file || templated ? EXIT_DONE : add_usual_variable(k, short_key, r);
 }
 
-int render_configs(const struct options *o, const struct templates *templates, struct confman *c,
-                   const struct confman_list *list, const struct rendered_output *previous,
-                   struct rendered_output *r)
+int render_configs(const struct options *o, const struct templates *templates,
+                   const struct confman_list *list, struct rendered_output *r)
 {
-    struct rendering g = { .o = o, .templates = templates, .client = c, .out = r };
+    struct rendering g = { .o = o, .templates = templates, .out = r };
     int status = EXIT_DONE;
     miss(option_list(o, "file"), list, r, true);
     miss(option_list(o, "map"), list, r, false);
     for (size_t i = 0; i < list->count && status == EXIT_DONE; i++)
-        status = render_config(&g, list->configs[i], previous);
+        status = render_config(&g, list->configs[i]);
     return status;
 }
 

@@ -7,13 +7,13 @@
  * succeeded, and with --service once the health check has passed too. Without --service, a program
  * that starts with a rollout's value is checked by running the exec: command until it succeeds.
  * Being stopped while the program is unhealthy, as by a liveness probe, counts as a failure. Any
- * other stop from outside is reported as an orderly shutdown.
+ * other stop from outside, and an exit with status 0, is reported as an orderly shutdown.
  *
  * If the program never starts, the exit status is 1 for a refusal, 2 for a usage error, and 3 if
  * there is neither a server nor a usable cache file.
  *
- * SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1 and SIGUSR2 are forwarded. Those that stop a program
- * also reach its children in its process group. The --session file is read, but never updated.
+ * All signals are forwarded. SIGINT, SIGQUIT and SIGTERM also reach the program's children in its
+ * process group. The --session file is read, but never updated.
  * Without the permission to subscribe, configs are polled about every 2 s and secrets once a
  * minute. A polled secret, like a new value of ${vault:...}, is applied at a random time within
  * --spread. */
@@ -90,7 +90,7 @@ static int render(struct running *r, struct rendered_output *out)
     rendered_open(out);
     enum confman_code code = read_copy(r, out, &list);
     int status = code == CONFMAN_OK
-                     ? render_configs(r->o, r->templates, r->client, list, &r->now, out)
+                     ? render_configs(r->o, r->templates, list, out)
                      : cli_error(EXIT_UNREACHABLE, "run: %s", confman_code_name(code));
     if (code == CONFMAN_OK)
         rendered_hash_configs(list, out);
@@ -170,15 +170,16 @@ static void on_settled(void *context)
 
 /* ---- reports ---- */
 
-/* A signal cannot change the variables of a running process. Returns the names of those that are
- * out of date, or NULL. A reload command gets the new variables, and can pass them on. */
+/* A reload cannot change the variables of a running process. Returns the names of those that are
+ * out of date, or NULL. */
 static const char *stale_variables(const struct running *r, struct arena *arena)
 {
     struct buf names;
-    if (r->change.action != ACTION_SIGNAL)
+    if (!r->o->command || (r->change.action != ACTION_SIGNAL && r->change.action != ACTION_EXEC))
         return NULL;
     buf_open(&names, &cli_heap);
-    list_changed_variables(buf_all(&r->started_variables), buf_all(&r->now.variables), &names);
+    list_stale_variables(r->o, files_count(r->files) > 0, buf_all(&r->started_variables),
+                         buf_all(&r->now.variables), &names);
     const char *text = arena_take_text(arena, &names);
     return text[0] ? text : NULL;
 }
@@ -428,7 +429,7 @@ static void warn_of_stale_variables(const struct running *r)
     const char *stale = stale_variables(r, &arena);
     if (stale)
         cli_error(EXIT_DONE,
-                  "run: a variable has changed, and a signal cannot deliver it; the program needs "
+                  "run: a variable has changed, and a reload cannot deliver it; the program needs "
                   "a restart for %s. Use --file instead, or omit the config with --map KEY=",
                   stale);
     arena_close(&arena);
@@ -472,8 +473,7 @@ static void on_rotation_due(void *context)
  * not restart at once. Returns false if the change is to be applied now. */
 static bool postpone_rotation(struct running *r, const struct rendered_output *next)
 {
-    if (!option_flag(r->o, "follow-secrets") || next->configs_hash != r->now.configs_hash ||
-        r->rotation == ROTATION_DUE)
+    if (next->configs_hash != r->now.configs_hash || r->rotation == ROTATION_DUE)
         return false;
     int64_t spread_s = option_number_or(r->o, "spread", SPREAD_S);
     if (r->rotation == ROTATION_NONE) /* the stagger is in thousandths */
@@ -481,13 +481,6 @@ static bool postpone_rotation(struct running *r, const struct rendered_output *n
                        loop_clock_us() / 1000 + spread_s * confman_copy_stagger(r->copy));
     r->rotation = ROTATION_WAITING;
     return true;
-}
-
-/* Without --follow-secrets, a new version of a secret waits for the next change of configs. */
-static bool ignores_rotation(const struct running *r, const struct rendered_output *next)
-{
-    return !option_flag(r->o, "follow-secrets") && !r->unusable &&
-           next->templates_hash == r->now.templates_hash && next->values_hash != r->now.values_hash;
 }
 
 static void retry_later(struct running *r)
@@ -559,9 +552,7 @@ static void on_due(void *context)
         return;
     }
     int status = render(r, &next);
-    if (ignores_rotation(r, &next)) {
-        rendered_close(&next);
-    } else if (status == EXIT_UNREACHABLE || (status != EXIT_DONE && next.unavailable)) {
+    if (status == EXIT_UNREACHABLE || (status != EXIT_DONE && next.unavailable)) {
         /* This says nothing about the values, so it holds a rollout and does not roll it back. */
         rendered_close(&next);
         retry_later(r);
@@ -673,8 +664,7 @@ static void finish(struct running *r)
             return;
         }
     } else {
-        /* With --on-change none, status 0 is the normal end of a job. */
-        r->leaving = r->leaving || (!status && !r->ending && r->change.action == ACTION_NONE);
+        r->leaving = r->leaving || (!status && !r->ending); /* the normal end of a job */
         if (!status && !r->ending && !r->unproven)
             save_cache(r);
     }
@@ -761,6 +751,8 @@ static void on_signal(void *context, int fd, int events)
             on_reload_ended(r, status);
         else
             service_registration_on_child_exit(r->served, id, status);
+    if (r->child && !r->exited)
+        process_follow_suspension(r->child);
     if (r->ending && !was_ending)
         announce_shutdown(r, unhealthy);
     finish_if_all_exited(r);
@@ -777,10 +769,7 @@ static bool no_more(void *context)
 static int prepare_first_values(struct running *r)
 {
     static const char why[] = "these values failed before the program's last start";
-    struct confman_list *list = NULL;
-    bool cached = r->offline && confman_copy_list(r->copy, NULL, &list) == CONFMAN_OK &&
-                  last_good_cache_load_encrypted(&r->cache, list, &r->now);
-    confman_list_free(list);
+    bool cached = r->offline && last_good_cache_load_encrypted(&r->cache, &r->now);
     int status = cached ? expand(r, &r->now) : render(r, &r->now);
     r->revision = r->now.revision;
     if (status != EXIT_DONE)

@@ -28,9 +28,8 @@ struct templates;
 /* The environment variables and files that are generated for the child process. They are rebuilt
  * from all configs and secrets, and compared with the previous result to detect a change. */
 struct rendered_output {
-    struct buf variables;   /* "NAME=value", each ended by NUL */
-    struct buf files;       /* path, NUL, enum file_kind (1 byte), length (varint), value */
-    struct buf secret_keys; /* NUL-terminated keys of the configs that contain a secret */
+    struct buf variables; /* "NAME=value", each ended by NUL */
+    struct buf files;     /* path, NUL, enum file_kind (1 byte), length (varint), value */
     /* The configs and secrets that templates use, and the files that templates_expand has made of
      * them, in the form of `files`. Keeping the inputs lets any set of values, such as the last
      * good one, be combined with the current service instances. */
@@ -52,17 +51,18 @@ struct rendered_output {
 void rendered_open(struct rendered_output *r);
 void rendered_close(struct rendered_output *r); /* wipes the buffers, which may hold secrets */
 bool rendered_same(const struct rendered_output *a, const struct rendered_output *b);
-/* Appends the names of the variables that differ between two buffers like `variables`. */
-void list_changed_variables(struct span before, struct span after, struct buf *out);
+/* Appends the names of the variables that differ between two buffers like `variables`. If the
+ * program has files, only variables that --map or --secret names count: it is taken not to read the
+ * others, which exist for every config. */
+void list_stale_variables(const struct options *o, bool has_files, struct span before,
+                          struct span after, struct buf *out);
 /* Adds the configs in `list` to `r`, as environment variables and files. Prints an error and
- * returns EXIT_USAGE if a value is invalid for a variable, or if a secret would be stored on
- * disk. */
-int render_configs(const struct options *o, const struct templates *templates, struct confman *c,
-                   const struct confman_list *list, const struct rendered_output *previous,
-                   struct rendered_output *r);
+ * returns its exit status if a value is unresolved or invalid for a variable, or if a secret would
+ * be stored on disk. */
+int render_configs(const struct options *o, const struct templates *templates,
+                   const struct confman_list *list, struct rendered_output *r);
 /* Sets templates_hash and values_hash. */
 void rendered_hash_configs(const struct confman_list *list, struct rendered_output *out);
-void rendered_add_secret_key(struct rendered_output *r, const char *key);
 int render_secrets(const struct options *o, const struct templates *templates, struct confman *c,
                    struct rendered_output *r);
 /* Call this after the other render functions. Prints an error and returns EXIT_USAGE if two
@@ -94,9 +94,9 @@ int last_good_cache_open(struct last_good_cache *cache, const struct options *o,
 void last_good_cache_close(struct last_good_cache *cache);
 void last_good_cache_save(const struct last_good_cache *cache, const struct rendered_output *r);
 /* Loads the last saved configs and secrets from the encrypted cache file into `out`, which must be
- * empty. `list` has the cached configs. Returns false if there are no such saved values. */
+ * empty. Returns false if there are no such saved values. */
 bool last_good_cache_load_encrypted(const struct last_good_cache *cache,
-                                    const struct confman_list *list, struct rendered_output *out);
+                                    struct rendered_output *out);
 /* Loads the cached values from whichever file has them. `out` must be empty, and stays empty if
  * this returns false. Without an encrypted file, the secrets of --secret are read from the
  * server. */

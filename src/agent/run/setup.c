@@ -1,4 +1,5 @@
 /* Sets up `confman run`: reads its options and templates, and connects to a server. */
+#include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 #include <unistd.h>
@@ -12,24 +13,27 @@
 
 enum { GOODBYE_MS = 4000 }; /* how long the exit waits for a server to record an orderly shutdown */
 
-/* An environment needs no record, so it is unknown only if it has no configs either. */
-static void warn_of_unknown_environment(const struct running *r, struct arena *arena)
+/* The cache file stands in for servers that do not answer, but never overrules one that refuses. */
+static int start_unsubscribed(struct running *r, const struct confman_error *e)
 {
-    const char *name = option_text_or(r->o, "environment", "default");
-    struct confman_answer *record = NULL, *configs = NULL;
-    if (strcmp(name, "default") != 0 &&
-        confman_request(r->client, "GET", arena_format(arena, "/v1/environments/%s", name), NULL, 0,
-                        1, &record, NULL) == CONFMAN_NOT_FOUND &&
-        confman_request(r->client, "GET",
-                        arena_format(arena, "/v1/config?limit=1&environment=%s", name), NULL, 0, 1,
-                        &configs, NULL) == CONFMAN_OK &&
-        strstr(configs->body, "{\"items\":[]") == configs->body)
-        cli_error(EXIT_DONE,
-                  "run: there is no environment \"%s\", so the program gets no configs; "
-                  "confman environment list shows those that exist",
-                  name);
-    confman_answer_free(record);
-    confman_answer_free(configs);
+    bool loaded = confman_copy_changes(r->copy) > 0;
+    /* The CORRUPT alarm stops everyone's reads, so it is an outage and not a denial of access. */
+    bool outage =
+        e->code == CONFMAN_UNAVAILABLE || strcmp(e->reason, err_code(ERR_CORRUPT_CLUSTER)) == 0;
+    bool refused = !outage && (e->code == CONFMAN_LOGIN || e->code == CONFMAN_DENIED ||
+                               (e->http >= 400 && e->http < 500 && e->code != CONFMAN_BUSY));
+    r->offline = outage && !loaded;
+    r->refused = loaded && e->code == CONFMAN_DENIED;
+    if (r->refused)
+        return cli_error(EXIT_DONE,
+                         "run: the configs are polled, because subscribing to so many needs read "
+                         "on the whole environment and its parents: %s",
+                         e->text);
+    if (refused || confman_copy_state(r->copy) == CONFMAN_EMPTY)
+        return cli_error(e->code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED,
+                         "run: %s", e->text);
+    return cli_error(EXIT_DONE, "run: with the last known good, of revision %lld: %s",
+                     (long long)confman_copy_revision(r->copy), e->text);
 }
 
 static int follow(struct running *r, struct arena *arena)
@@ -42,41 +46,23 @@ static int follow(struct running *r, struct arena *arena)
     what.resolve = 1;
     what.reports = 1;
     what.cache_read_only = 1;
-    what.follow_secrets = option_flag(r->o, "follow-secrets");
+    what.follow_secrets = r->change.action != ACTION_NONE;
     what.secrets = secret_names(r->o, arena);
     enum confman_code code = confman_copy_open(r->client, &what, &r->copy, &e);
-    if (code == CONFMAN_INVALID && what.secrets[0] && !what.follow_secrets) {
-        what.secrets = NULL;
-        code = confman_copy_open(r->client, &what, &r->copy, &e);
-        if (code == CONFMAN_OK)
-            cli_error(EXIT_DONE, "run: --secret names too many secrets for confman deliveries "
-                                 "to show their versions");
-    }
     if (code != CONFMAN_OK)
         return cli_error(EXIT_USAGE, "run: %s", e.text);
     r->cached = what.cache_file && e.code != CONFMAN_FILE && access(what.cache_file, F_OK) == 0;
     if (e.code == CONFMAN_FILE)
         cli_error(EXIT_DONE, "run: the last known good is not used: %s", e.text);
-    if (confman_copy_wait(r->copy, CONFMAN_LIVE, r->o->timeout_ms, &e) == CONFMAN_OK) {
-        warn_of_unknown_environment(r, arena);
-        return EXIT_DONE;
-    }
-    /* The CORRUPT alarm stops everyone's reads, so it is an outage and not a denial of access. */
-    bool outage =
-        e.code == CONFMAN_UNAVAILABLE || strcmp(e.reason, err_code(ERR_CORRUPT_CLUSTER)) == 0;
-    r->offline = outage && !confman_copy_changes(r->copy);
-    if (confman_copy_state(r->copy) == CONFMAN_EMPTY && e.code == CONFMAN_DENIED && !what.prefix)
-        return cli_error(EXIT_REFUSED, "run: %s; without --prefix, all configs are read", e.text);
-    if (confman_copy_state(r->copy) == CONFMAN_EMPTY)
-        return cli_error(e.code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED, "run: %s",
-                         e.text);
-    cli_error(EXIT_DONE, "run: with the last known good, of revision %lld: %s",
-              (long long)confman_copy_revision(r->copy), e.text);
-    r->refused = e.code == CONFMAN_LOGIN || e.code == CONFMAN_DENIED;
-    if (e.code == CONFMAN_DENIED)
-        cli_error(EXIT_DONE, "run: with an older server, or configs that exceed a resolved view, "
-                             "subscribing needs read on the whole environment and its parents");
-    return EXIT_DONE;
+    return confman_copy_wait(r->copy, CONFMAN_LIVE, r->o->timeout_ms, &e) == CONFMAN_OK
+               ? EXIT_DONE
+               : start_unsubscribed(r, &e);
+}
+
+static const char *variable(const char *name)
+{
+    const char *value = getenv(name);
+    return value && value[0] ? value : NULL;
 }
 
 static const char *name_of(char *const *command)
@@ -117,7 +103,10 @@ static int open_client(struct running *r, struct arena *arena)
     options.insecure_skip_verify = o->insecure_skip_verify;
     options.client = option_text_or(o, "client", name_of(o->command));
     options.labels = labels_of(r, arena);
-    options.token = o->token;
+    options.instance = variable("CONFMAN_INSTANCE");
+    options.ignore_variables = 1; /* A context may have overruled them. */
+    options.token_file = credentials_token_file(o);
+    options.token = options.token_file ? NULL : o->token;
     if (!o->token && user.len) {
         options.user = arena_text(arena, user);
         options.password = arena_text(arena, password);
@@ -127,11 +116,28 @@ static int open_client(struct running *r, struct arena *arena)
         options.token = arena_text(arena, buf_all(&kept));
     buf_close(&kept);
     options.timeout_ms = o->timeout_ms;
-    r->signals = process_signals(); /* before there are threads */
+    r->signals = process_signals(o->command != NULL); /* before there are threads */
     if (r->signals < 0 || confman_open(&options, &r->client, &e) != CONFMAN_OK)
         return cli_error(EXIT_USAGE, "run: %s", r->signals < 0 ? "no descriptor" : e.text);
     if (confman_session_set(r->client, cli_get_session_token(o), &e) != CONFMAN_OK)
         return cli_error(EXIT_USAGE, "run: %s: %s", o->session, e.text);
+    return EXIT_DONE;
+}
+
+static int apply_cache_variables(struct running *r, struct arena *arena)
+{
+    const char *inherited = variable("CONFMAN_CACHE_FILE");
+    const char *strict = variable("CONFMAN_STRICT_READS");
+    /* An SDK in the program must not write the same file. */
+    if (inherited && r->cache.path && strcmp(inherited, r->cache.path) == 0)
+        setenv("CONFMAN_CACHE_FILE", arena_format(arena, "%s.sdk", inherited), 1);
+    if (!strict || strcasecmp(strict, "false") == 0 || strcmp(strict, "0") == 0)
+        return EXIT_DONE;
+    if (strcasecmp(strict, "true") != 0 && strcmp(strict, "1") != 0)
+        return cli_error(EXIT_USAGE, "CONFMAN_STRICT_READS must be true or false, not \"%s\"",
+                         strict);
+    r->cache.path = NULL;
+    r->cache.has_key = false;
     return EXIT_DONE;
 }
 
@@ -146,7 +152,9 @@ static int read_options(struct running *r, struct arena *arena)
         status = templates_load(o, arena, &r->templates);
     if (status == EXIT_DONE)
         status = files_read_options(o, arena, &r->files);
-    return status == EXIT_DONE ? last_good_cache_open(&r->cache, o, r->templates) : status;
+    if (status == EXIT_DONE)
+        status = last_good_cache_open(&r->cache, o, r->templates);
+    return status == EXIT_DONE ? apply_cache_variables(r, arena) : status;
 }
 
 int run_run(const struct options *o, struct arena *arena)

@@ -27,7 +27,7 @@ static int start_exec_hook(struct cert_renewer *k)
 static int renew_until_stopped(struct sidecar *s, int *relay)
 {
     struct cert_renewer *k = &s->renewer;
-    struct pollfd signals = { .fd = process_signals(), .events = POLLIN };
+    struct pollfd signals = { .fd = process_signals(false), .events = POLLIN };
     int64_t reported_generation = 0;
     int running = 0, id, status, number;
     for (bool typed, ended;;) {

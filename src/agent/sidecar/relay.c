@@ -279,6 +279,10 @@ static const struct h2_events events = {
 static void subscribe(struct link *l)
 {
     struct xds_relay *r = l->relay;
+    if (r->sidecar->options->token) {
+        buf_reset(&r->token);
+        buf_text(&r->token, credentials_token(r->sidecar->options));
+    }
     bool choosy = l->failures < r->sidecar->renewer.n_members;
     const struct http_header headers[] = {
         { SPAN(":method"), SPAN("POST") },
@@ -548,9 +552,7 @@ static int relay_run(void *sidecar)
     buf_open(&r.token, &cli_heap);
     buf_open(&r.out, &cli_heap);
     buf_open(&r.log, &cli_heap);
-    if (s->options->token)
-        buf_text(&r.token, s->options->token);
-    else
+    if (!s->options->token)
         login_find_saved_token(s->options, s->options->endpoint, &r.token);
     xds_relay_load_cache(&r);
     loop_on_signal(r.loop, on_signal, r.loop);

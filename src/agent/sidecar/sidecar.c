@@ -132,9 +132,13 @@ static void poll_events(struct supervisor *v)
     bool typed, ended;
     poll(&p, 1, STEP_MS);
     for (int number; process_signal_next(v->signals, &number, &typed, &ended);) {
-        v->reload |= number == SIGHUP;
-        v->stops += number == SIGTERM || number == SIGINT || number == SIGQUIT;
-        if ((number == SIGUSR1 || number == SIGUSR2) && v->program)
+        if (number == SIGHUP)
+            v->reload = true;
+        else if (number == SIGTERM || number == SIGINT || number == SIGQUIT)
+            v->stops++;
+        else if (v->program && ended)
+            process_follow_suspension(v->program);
+        else if (v->program && !typed)
             process_send(v->program, number);
     }
     reap(v);
@@ -321,7 +325,7 @@ int run_sidecar(const struct options *o, struct arena *arena)
     int status = check_options(o);
     if (status != EXIT_DONE)
         return status;
-    v.signals = process_signals();
+    v.signals = process_signals(o->command != NULL);
     rendered_open(&s->variables);
     status = cert_renewer_open(&s->renewer, o, arena);
     if (status == EXIT_DONE)

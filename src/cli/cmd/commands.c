@@ -185,44 +185,51 @@ static void warn_of_misspelled_variables(void)
     }
 }
 
-/* Warns about environment variables that the SDKs read but this command ignores. They are ignored
- * because they are often set for an application. A script that inherits them must not have its
- * writes redirected.
- *
- * For `confman agent`, this also warns about the connection variables. The agent ignores them
- * because it uses a different API. */
-static void warn_of_sdk_variables(const struct options *o)
+/* The agent calls the Consul API, which may be plaintext while the other APIs have TLS. */
+static bool agent_has_https(const struct options *o)
 {
-    static const struct {
+    return o->of == &agent_command && strstr(option_text_or(o, "servers", ""), "https://");
+}
+
+/* Sets a command's own options from the variables that the SDKs read. connection_resolve_options
+ * does that for the global options. */
+static void apply_sdk_variables(struct options *o)
+{
+    bool run = o->of == &run_command, agent = o->of == &agent_command;
+    const struct {
         const char *name, *option;
-        /* Warn only for this command. If NULL, warn for every verb that accepts `option`. */
-        const struct cli_command *command;
+        bool applies;
     } variables[] = {
-        { "CONFMAN_ENVIRONMENT", "environment", NULL },
-        { "CONFMAN_CACHE_FILE", "cache-file", &run_command },
-        { "CONFMAN_CLIENT", "client", &run_command },
-        { "CONFMAN_INSTANCE", NULL, &run_command },
-        { "CONFMAN_ENDPOINT", "servers", &agent_command },
-        { "CONFMAN_TOKEN", "token-file", &agent_command },
-        { "CONFMAN_USER", "token-file", &agent_command },
-        { "CONFMAN_CACERT", "cacert", &agent_command },
-        { "CONFMAN_CERT", "cert", &agent_command },
-        { "CONFMAN_KEY", "key", &agent_command },
+        { "CONFMAN_ENVIRONMENT", "environment", run },
+        { "CONFMAN_CACHE_FILE", "cache-file", run },
+        { "CONFMAN_CLIENT", "client", run },
+        { "CONFMAN_TOKEN_FILE", "token-file", agent },
+        { "CONFMAN_CACERT", "cacert", agent_has_https(o) },
+        { "CONFMAN_CERT", "cert", agent_has_https(o) },
+        { "CONFMAN_KEY", "key", agent_has_https(o) },
     };
     for (size_t i = 0; i < sizeof(variables) / sizeof(*variables); i++) {
-        const char *name = variables[i].name, *value = getenv(name), *option = variables[i].option;
-        const struct cli_command *only = variables[i].command;
-        if (!value || !value[0] || (only ? only != o->of : strcmp(value, "default") == 0))
-            continue;
-        /* For these verbs, --environment is valid only in a project. */
-        if (!only && space_separated_list_contains("secret service", o->of->name))
-            continue;
-        if (!option)
-            cli_error(EXIT_DONE, "warning: %s has no effect on confman %s", name, o->of->name);
-        else if (verb_find_option(o->verb, option) >= 0 && !option_given(o, option))
-            cli_error(EXIT_DONE, "warning: %s has no effect on confman %s; give --%s", name,
-                      o->of->name, option);
+        const char *value = getenv(variables[i].name);
+        if (variables[i].applies && value && value[0] && !option_given(o, variables[i].option))
+            option_set(o, variables[i].option, value);
     }
+}
+
+/* Warns about variables that the SDKs read but this command ignores. The Consul API has no login. */
+static void warn_of_sdk_variables(const struct options *o)
+{
+    const char *environment = getenv("CONFMAN_ENVIRONMENT"), *user = getenv("CONFMAN_USER");
+    /* For secrets and services, --environment is valid only in a project. */
+    if (environment && environment[0] && strcmp(environment, "default") != 0 &&
+        !space_separated_list_contains("secret service", o->of->name) &&
+        verb_find_option(o->verb, "environment") >= 0 && !option_given(o, "environment"))
+        cli_error(EXIT_DONE,
+                  "warning: CONFMAN_ENVIRONMENT has no effect on confman %s; give "
+                  "--environment",
+                  o->of->name);
+    if (o->of == &agent_command && user && user[0] && !option_given(o, "token-file"))
+        cli_error(EXIT_DONE,
+                  "warning: CONFMAN_USER has no effect on confman agent; give --token-file");
 }
 
 /* True if the user has set CONFMAN_DRY_RUN for a verb that writes, but has not given --dry-run.
@@ -266,6 +273,7 @@ static int run(const struct cli_command *c, int argc, char **argv)
     if (dry_run_is_only_in_variable(&o))
         return cli_error(EXIT_USAGE, "CONFMAN_DRY_RUN is not supported; nothing was done. Give "
                                      "--dry-run, or unset the variable to write");
+    apply_sdk_variables(&o);
     warn_of_sdk_variables(&o);
     arena_open(&arena, &cli_heap);
     if (!c->offline && !c->local) {

@@ -167,8 +167,9 @@ static int load_record_for_run(struct options *o, struct arena *arena)
         return EXIT_DONE;
     if (failed && cached && cached[0])
         o->project_record = json_pack("{s:s*}", "environment", is_key ? cached : NULL);
-    /* A service account that is older than projects may have a name like that of a key. */
-    if (!o->project && status != EXIT_UNREACHABLE &&
+    /* A service account that is older than projects may have a name like that of a key. Without a
+     * prefix, the reason of a failure matters more. */
+    if (!o->project && status != EXIT_UNREACHABLE && (!failed || option_given(o, "prefix")) &&
         !json_object_get(o->project_record, "environment"))
         return !o->project_record
                    ? EXIT_DONE

@@ -106,7 +106,20 @@ void process_group_close(struct process_group *g)
     VEC_CLOSE(&g->inherited, &g->alloc);
 }
 
-int process_send_signal_to_group(struct process_group *g, int command, bool running, int number)
+static bool is_in_group(int id, int command)
+{
+    int group = getpgid(id);
+    return group == getpgrp() || group == command;
+}
+
+static bool is_in_session(int id, int command)
+{
+    (void)command;
+    return getsid(id) == getsid(0);
+}
+
+static int signal_members(struct process_group *g, int command, bool running, int number,
+                          bool (*is_member)(int id, int command))
 {
     VEC(int) members = { 0 };
     int reached = 0;
@@ -115,17 +128,25 @@ int process_send_signal_to_group(struct process_group *g, int command, bool runn
     /* List all processes before signaling any. A signaled process may start a child to clean up,
      * and that child must not get the signal. */
     DIR *proc = proc_is_usable() ? opendir("/proc") : NULL;
-    for (int id; (id = next_process(proc)) != 0;) {
-        int group = getpgid(id);
-        if ((group == getpgrp() || group == command) && id != command && is_own_descendant(g, id))
+    for (int id; (id = next_process(proc)) != 0;)
+        if (is_member(id, command) && id != command && is_own_descendant(g, id))
             VEC_PUSH(&members, &g->alloc, id);
-    }
     if (proc)
         closedir(proc);
     for (size_t i = 0; i < members.n; i++)
         reached += kill(members.items[i], number) == 0;
     VEC_CLOSE(&members, &g->alloc);
     return reached;
+}
+
+int process_send_signal_to_group(struct process_group *g, int command, bool running, int number)
+{
+    return signal_members(g, command, running, number, is_in_group);
+}
+
+int process_send_signal_to_session(struct process_group *g, int command, int number)
+{
+    return signal_members(g, command, command != 0, number, is_in_session);
 }
 
 static bool descends_from(int id, int ancestor)

@@ -39,10 +39,14 @@ int process_read_signalfd(int fd); /* the number of the next pending one, or 0 *
 
 /* ---- to look after a command with other work beside it ---- */
 
-/* From now on what a command is to be told of (SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2),
- * and that a process has ended (SIGCHLD), comes by this descriptor, and orphans of the command are
- * ours. -1: no descriptor is to be had. */
-int process_signals(void);
+void process_adopt_orphans(void); /* those of our descendants become our children */
+/* From now on SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1 and SIGUSR2 come by the returned
+ * descriptor, and orphans are adopted. With `all`, so does every other signal that can be passed on
+ * to a command. -1: no descriptor is to be had. */
+int process_signals(bool all);
+/* Call after SIGCHLD. If job control has suspended the command, suspends this process too, so that
+ * the shell notices. */
+void process_follow_suspension(int command);
 /* False: none any more. *typed: the terminal sent it, so the command has it too. *ended: it is
  * SIGCHLD. */
 bool process_signal_next(int fd, int *number, bool *typed, bool *ended);
@@ -71,6 +75,9 @@ void process_group_close(struct process_group *g);
  * in its process group and are not inherited. Returns how many processes were reached; signal 0
  * only counts them. */
 int process_send_signal_to_group(struct process_group *g, int command, bool running, int number);
+/* Like process_send_signal_to_group, for all descendants but daemons, which have their own session.
+ * `command` is 0 once it has been reaped. */
+int process_send_signal_to_session(struct process_group *g, int command, int number);
 /* Signals a command of process_spawn that has not been reaped, and its descendants. A daemon that
  * it has started is no longer its descendant. */
 void process_send_signal_to_tree(int command, int number);

@@ -159,17 +159,19 @@ static void set_due(struct contender *l)
 
 /* ---- internal requests, made with the caller's identity ---- */
 
-/* Sets `out` to the range of all keys under NAME/. */
+/* Sets `out` to the range of the contenders' keys, "NAME/LEASE". The key "NAME/" itself is left
+ * out, because `confman lock --once-per` keeps the time of its last run there. */
 static void prefix_range(struct span name, struct arena *arena, struct kv_range *out)
 {
-    uint8_t *from = arena_alloc(arena, name.len + 1), *to = arena_alloc(arena, name.len + 1);
+    uint8_t *from = arena_alloc(arena, name.len + 2), *to = arena_alloc(arena, name.len + 1);
     if (name.len) {
         memcpy(from, name.data, name.len);
         memcpy(to, name.data, name.len);
     }
     from[name.len] = '/';
+    from[name.len + 1] = 0;
     to[name.len] = '/' + 1;
-    out->key = span_of(from, name.len + 1);
+    out->key = span_of(from, name.len + 2);
     out->range_end = span_of(to, name.len + 1);
 }
 

@@ -5,9 +5,11 @@
 
 /* ---- confman run ---- */
 
-static const struct cli_option opt_run_prefix = { "prefix", OPTION_TEXT, "PREFIX",
-                                                  .text = "only configs with this prefix",
-                                                  .names = NAMES_CONFIG };
+static const struct cli_option opt_run_prefix = {
+    "prefix", OPTION_TEXT, "PREFIX",
+    .text = "pass the configs with this prefix; required outside a project, and '' for all",
+    .names = NAMES_CONFIG
+};
 static const struct cli_option opt_map = {
     "map", OPTION_LIST, "KEY=VARIABLE",
     .text = "use another variable name for a config; an empty name omits the config",
@@ -24,7 +26,8 @@ static const struct cli_option opt_template = {
 };
 static const struct cli_option opt_file_mode = {
     "file-mode", OPTION_LIST, "[PATH=]MODE",
-    .text = "the octal mode of one written file, or of all others (default: 0600)"
+    .text = "the octal mode of one written file, or of all others (default: the existing file's, "
+            "or 0600)"
 };
 static const struct cli_option opt_file_owner = {
     "file-owner", OPTION_LIST, "[PATH=]USER[:GROUP]",
@@ -52,7 +55,7 @@ static const struct cli_option opt_reload_timeout = {
 static const struct cli_option opt_cache_file = {
     "cache-file", OPTION_TEXT, "FILE",
     .text = "cache the last known good configs here, and start from them when no server answers or "
-            "the program refuses the current ones"
+            "the program refuses the current ones (CONFMAN_CACHE_FILE)"
 };
 static const struct cli_option opt_cache_key_file = {
     "cache-key-file", OPTION_TEXT, "FILE",
@@ -60,17 +63,16 @@ static const struct cli_option opt_cache_key_file = {
 };
 static const struct cli_option opt_follow_secrets = {
     "follow-secrets", OPTION_FLAG,
-    .text = "also perform the --on-change action when a secret has "
-            "a new version"
+    .text = "perform the --on-change action when a secret has a new version (always on)"
 };
 static const struct cli_option opt_spread = {
     "spread", OPTION_SECONDS, "DURATION",
-    .text = "with --follow-secrets: spread the instances' restarts or reloads over this period "
+    .text = "spread the instances' restarts or reloads over this period "
             "when a secret changes (default: 1m)"
 };
 static const struct cli_option opt_client = {
     "client", OPTION_TEXT, "NAME",
-    .text = "the client name in confman deliveries (default: the program's name)"
+    .text = "the client name in confman deliveries (CONFMAN_CLIENT; default: the program's name)"
 };
 static const struct cli_option opt_label = {
     "label", OPTION_LIST, "NAME=VALUE",
@@ -120,8 +122,8 @@ const struct cli_command run_command = {
     .text =
         "start a program with the configs of an environment as variables or files. For "
         "example, with --prefix app/, the key app/db-host becomes DB_HOST. In a project, and with "
-        "a project's key, the prefix is that of the project. When the configs "
-        "change, the program is restarted or notified. confman run forwards signals to the "
+        "a project's key, the prefix is that of the project. When a config or secret "
+        "changes, the program is restarted or notified. confman run forwards signals to the "
         "program, and exits with the program's status. Without a program, it keeps the files up to "
         "date",
     .example =

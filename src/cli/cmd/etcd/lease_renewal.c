@@ -55,7 +55,7 @@ static int renew_over_one_connection(struct lease_renewal *renewal)
         /* The login token may be rejected at a later renewal. Print no error for that, because we
          * then reconnect and log in again. */
         client_expect(c, ERR_AUTH_TOKEN);
-        nanosleep(&(struct timespec){ ttl_s / 3 > 0 ? ttl_s / 3 : 1, 0 }, NULL);
+        nanosleep(&(struct timespec){ ttl_s / 3, ttl_s % 3 * (1000000000L / 3) }, NULL);
     }
     if (status != EXIT_DONE && renewal->expires_ms && client_refusal_is_temporary(c))
         status = EXIT_UNREACHABLE;

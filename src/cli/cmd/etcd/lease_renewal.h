@@ -12,6 +12,7 @@ struct lease_renewal {
     int64_t expires_ms;
     /* Called after each renewal. Returns false to stop renewing. */
     bool (*on_renewed)(const struct lease_renewal *renewal, int64_t ttl_s);
+    const void *context; /* for on_renewed */
 };
 
 /* Renews the lease every third of its TTL. After a temporary failure it keeps trying to reconnect,

@@ -1,78 +1,61 @@
-/* Taking turns: a lock while a command runs, and elections. The server does the waiting; the lease
- * that all hangs on is kept alive by a process of its own, so that nothing here has to wait for two
- * things at once. */
-#include <signal.h>
+/* `confman lock` and `confman elect`: queue at the server, and wait for the turn. */
+#include "cli/cmd/etcd/lock.h"
 #include <time.h>
-#include "base/check.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/etcd/lease_renewal.h"
 #include "cli/connection.h"
 #include "cli/message.h"
-#include "cli/options.h"
 #include "cli/output.h"
 #include "io/loop/loop.h"
 #include "io/process/process.h"
 
-enum { TTL_S = 60 };
+enum { TTL_S = 60, PERIOD_MAX_S = 366 * 86400 };
 
-struct turn {
-    const struct options *o;
-    struct arena *arena;
-    int64_t lease, ttl_s, asked_ms; /* asked_ms: when it was asked for */
-    int keeper;
-};
+/* ---- requests ---- */
 
-static int grant(struct client *c, struct turn *t)
+int lock_grant_lease(struct client *c, int64_t *ttl_s, int64_t *lease, struct arena *arena)
 {
-    struct pb_lease_grant_request m = { .ttl = option_nonzero_or(t->o, "ttl", TTL_S) };
     struct pb_lease_grant_response r;
     struct buf request;
     struct span answer;
     buf_open(&request, &cli_heap);
-    t->asked_ms = loop_lasting_ms();
-    pb_lease_grant_request_encode(&m, &request);
+    pb_lease_grant_request_encode(&(struct pb_lease_grant_request){ .ttl = *ttl_s }, &request);
     int status = client_call(c, "/etcdserverpb.Lease/LeaseGrant", &request, &answer);
     buf_close(&request);
     if (status != EXIT_DONE)
         return status;
-    if (pb_lease_grant_response_decode(answer, t->arena, &r) != ERR_OK)
+    if (pb_lease_grant_response_decode(answer, arena, &r) != ERR_OK)
         return cli_report_malformed_response();
-    t->lease = r.id;
-    t->ttl_s = r.ttl;
+    *lease = r.id;
+    *ttl_s = r.ttl;
     return EXIT_DONE;
 }
 
-/* What hangs on the lease goes with it. */
-static int revoke_lease(const struct turn *t)
+int lock_revoke_lease(const struct options *o, int64_t lease, struct arena *arena)
 {
-    struct pb_lease_revoke_request m = { .id = t->lease };
     struct buf request;
     struct span answer;
     buf_open(&request, &cli_heap);
-    pb_lease_revoke_request_encode(&m, &request);
-    int status = grpc_once(t->o, "/etcdserverpb.Lease/LeaseRevoke", &request, t->arena, &answer);
+    pb_lease_revoke_request_encode(&(struct pb_lease_revoke_request){ .id = lease }, &request);
+    int status = grpc_once(o, "/etcdserverpb.Lease/LeaseRevoke", &request, arena, &answer);
     buf_close(&request);
     return status;
 }
 
-/* ---- the keeper ---- */
-
-/* Makes the renewing process exit when the lease can expire, even if it is blocked then. */
-static bool exit_at_expiry(const struct lease_renewal *renewal, int64_t ttl_s)
+int lock_read_key(struct client *c, struct span key, struct arena *arena,
+                  struct pb_range_response *out)
 {
-    (void)ttl_s;
-    process_end_at(renewal->expires_ms);
-    return true;
-}
-
-static int keep(void *context)
-{
-    const struct turn *t = context;
-    struct lease_renewal renewal = { t->o, t->lease, t->asked_ms + t->ttl_s * 1000,
-                                     exit_at_expiry };
-    process_end_at(renewal.expires_ms);
-    return lease_renewal_run(&renewal);
+    struct buf request;
+    struct span answer;
+    buf_open(&request, &cli_heap);
+    pb_range_request_encode(&(struct pb_range_request){ .key = key }, &request);
+    int status = client_call(c, "/etcdserverpb.KV/Range", &request, &answer);
+    buf_close(&request);
+    if (status == EXIT_DONE &&
+        (pb_range_response_decode(arena_copy(arena, answer), arena, out) != ERR_OK || !out->header))
+        return cli_report_malformed_response();
+    return status;
 }
 
 /* ---- one's turn ---- */
@@ -83,10 +66,25 @@ static int give_up(struct turn *t, int status)
     if (t->keeper > 0)
         process_end(t->keeper);
     if (t->lease)
-        revoked = revoke_lease(t);
+        revoked = lock_revoke_lease(t->o, t->lease, t->arena);
     t->keeper = 0;
     t->lease = 0;
     return status == EXIT_DONE ? revoked : status;
+}
+
+/* Only a --timeout on the command line limits the wait. That of a context or of CONFMAN_TIMEOUT is
+ * meant for all commands. */
+static int await_turn(const struct turn *t, struct client *c, struct span *answer)
+{
+    if (!t->o->timeout_typed)
+        return client_next(c, true, answer);
+    client_expect(c, ERR_TIMEOUT);
+    int status = client_next(c, false, answer);
+    return client_expect(c, ERR_OK)
+               ? cli_error(EXIT_REFUSED,
+                           "%s was not free within --timeout; leave that option out to wait longer",
+                           t->o->args[0])
+               : status;
 }
 
 /* Grants a lease, starts renewing it, and waits for the response, which is put in the arena. */
@@ -97,29 +95,23 @@ static int wait_at_one_member(struct turn *t, const char *path, struct buf *requ
     struct client *c = client_open(t->o);
     if (!c)
         return EXIT_UNREACHABLE;
-    int status = grant(c, t);
-    if (status == EXIT_DONE && process_fork(keep, t, &t->keeper) != ERR_OK)
-        status = cli_error(EXIT_REFUSED, "no process can be started");
+    t->ttl_s = option_nonzero_or(t->o, "ttl", TTL_S);
+    t->asked_ms = loop_lasting_ms();
+    int status = lock_grant_lease(c, &t->ttl_s, &t->lease, t->arena);
+    if (status == EXIT_DONE)
+        status = turn_start_keeper(t);
     if (status == EXIT_DONE) {
         fill(t, request);
         status = client_ask(c, path, request);
     }
     if (status == EXIT_DONE)
-        status = client_next(c, true, answer);
+        status = await_turn(t, c, answer);
     if (status == EXIT_DONE && !answer->data)
         status = cli_report_malformed_response();
     if (status == EXIT_DONE)
         *answer = arena_copy(t->arena, *answer);
     client_close(c);
     return status;
-}
-
-static int report_lost_lease(struct turn *t)
-{
-    unsigned long long lease = (unsigned long long)t->lease;
-    t->lease = 0;
-    return cli_error(EXIT_REFUSED, "the lease %llx is lost, so the lock or leadership has ended",
-                     lease);
 }
 
 static bool stop_renewing(const struct lease_renewal *renewal, int64_t ttl_s)
@@ -138,47 +130,32 @@ static int confirm_lease(struct turn *t)
                                      .expires_ms = loop_lasting_ms() + t->ttl_s * 1000,
                                      .on_renewed = stop_renewing };
     int status = lease_renewal_run(&renewal);
-    return status == EXIT_REFUSED ? report_lost_lease(t) : status;
+    return status == EXIT_REFUSED ? turn_report_loss(t) : status;
 }
 
 /* Queues again if the member fails during the wait. Each attempt has its own lease, because the
- * failed member may still delete the key of the old one. */
+ * failed member may still delete the key of the old one. Gives up after an outage of one TTL. */
 static int take_turn(struct turn *t, const char *path, struct buf *request, struct span *answer,
                      void (*fill)(const struct turn *t, struct buf *request))
 {
+    int64_t until_ms = 0;
     int status;
-    while ((status = wait_at_one_member(t, path, request, answer, fill)) == EXIT_UNREACHABLE &&
-           t->lease) {
-        nanosleep(&(struct timespec){ 1, 0 }, NULL);
-        if (give_up(t, EXIT_DONE) == EXIT_UNREACHABLE)
+    while ((status = wait_at_one_member(t, path, request, answer, fill)) == EXIT_UNREACHABLE) {
+        if (t->lease && (!until_ms || !t->o->timeout_typed))
+            until_ms =
+                loop_lasting_ms() + (t->o->timeout_typed ? t->o->timeout_ms : t->ttl_s * 1000);
+        if (loop_lasting_ms() >= until_ms)
             break;
+        int64_t lease = t->lease;
+        bool muted = cli_mute_errors(true);
+        do {
+            nanosleep(&(struct timespec){ 1, 0 }, NULL);
+            t->lease = lease;
+        } while (give_up(t, EXIT_DONE) == EXIT_UNREACHABLE && loop_lasting_ms() < until_ms);
+        cli_mute_errors(muted);
         buf_reset(request);
     }
     return status == EXIT_DONE ? confirm_lease(t) : status;
-}
-
-/* Until the command has ended, we are interrupted, or the lease is lost. */
-static int hold(struct turn *t)
-{
-    int command = 0, how = 0, id, status = EXIT_DONE;
-    process_catch_stop();
-    if (t->o->command && process_run(t->o->command, &command) != ERR_OK)
-        return cli_error(EXIT_REFUSED, "%s: no process can be started", t->o->command[0]);
-    while ((id = process_wait(&how)) >= 0) {
-        if (id == t->keeper) {
-            t->keeper = 0;
-            status = report_lost_lease(t);
-        } else if (id == command && id) {
-            return status == EXIT_DONE ? how : status;
-        } else if (id) {
-            continue; /* the renewing process of an earlier attempt */
-        }
-        if (!command)
-            return status;
-        /* A shell does not pass the signal on, so its children would continue without the lock. */
-        process_send_signal_to_tree(command, SIGTERM);
-    }
-    return status;
 }
 
 /* value NULL: there is none. */
@@ -209,21 +186,39 @@ static void fill_lock(const struct turn *t, struct buf *request)
     pb_lock_request_encode(&m, request);
 }
 
+static int check_period(const struct options *o)
+{
+    if (!o->command)
+        return cli_error(EXIT_USAGE, "lock: --once-per needs a command after --");
+    if (option_number(o, "once-per") < 1 || option_number(o, "once-per") > PERIOD_MAX_S)
+        return cli_error(EXIT_USAGE, "lock: --once-per must be between 1 second and 366 days");
+    return EXIT_DONE;
+}
+
 static int run_lock(const struct options *o, struct arena *arena)
 {
     struct turn t = { .o = o, .arena = arena };
     struct pb_lock_response r;
     struct buf request;
     struct span answer;
+    int64_t claim = 0;
+    int status;
+    if (option_given(o, "once-per") &&
+        ((status = check_period(o)) != EXIT_DONE ||
+         (status = lock_claim_period(o, arena, &claim)) != EXIT_DONE || !claim))
+        return status;
     buf_open(&request, &cli_heap);
-    int status = take_turn(&t, "/v3lockpb.Lock/Lock", &request, &answer, fill_lock);
+    status = take_turn(&t, "/v3lockpb.Lock/Lock", &request, &answer, fill_lock);
     buf_close(&request);
     if (status == EXIT_DONE && pb_lock_response_decode(answer, arena, &r) != ERR_OK)
         status = cli_report_malformed_response();
     if (status == EXIT_DONE) {
         if (!o->command)
             print_turn(o, r.key, NULL);
-        status = hold(&t);
+        t.key = r.key;
+        status = turn_hold(&t);
+    } else if (claim) {
+        (void)lock_revoke_lease(o, claim, arena);
     }
     return give_up(&t, status);
 }
@@ -253,7 +248,8 @@ static int stand(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE) {
         struct span value = span_text(o->args[1]);
         print_turn(o, r.leader->key, &value);
-        status = hold(&t);
+        t.key = r.leader->key;
+        status = turn_hold(&t);
     }
     return give_up(&t, status);
 }
@@ -333,8 +329,15 @@ static const struct cli_option opt_ttl = {
     .text = "how long the lock or leadership is kept after this client disappears (default: 60s)"
 };
 
+static const struct cli_option opt_once_per = {
+    "once-per", OPTION_SECONDS, "DURATION",
+    .text =
+        "skip COMMAND, and exit with 0, if any host has already started it in this period. Give "
+        "the interval of the job's schedule"
+};
+
 static const struct cli_verb lock_verbs[] = {
-    { "NAME [-- COMMAND...]", VERB_WRITES, run_lock, .options = { &opt_ttl } },
+    { "NAME [-- COMMAND...]", VERB_WRITES, run_lock, .options = { &opt_ttl, &opt_once_per } },
     { 0 },
 };
 
@@ -342,10 +345,11 @@ const struct cli_command lock_command = {
     .name = "lock",
     .group = GROUP_KEYS,
     .summary = "hold a lock while a command runs",
-    .text = "acquire the lock and hold it while COMMAND runs, or until interrupted. Prints the "
-            "lock's key, and exits with COMMAND's status. If the holder disappears, the lock is "
-            "released after --ttl",
-    .example = "confman lock nightly -- ./backup.sh",
+    .text =
+        "wait for the lock, and hold it while COMMAND runs. Exits with COMMAND's status. Without "
+        "COMMAND, print the lock's key and hold it until interrupted. --timeout limits the "
+        "wait. If the lock is lost, COMMAND gets SIGTERM, and SIGKILL after at most 5 seconds",
+    .example = "confman lock nightly --once-per 1d -- ./backup.sh",
     .verbs = lock_verbs,
 };
 
@@ -361,7 +365,8 @@ const struct cli_command elect_command = {
     .group = GROUP_KEYS,
     .summary = "stand for election",
     .text = "campaign in an election and stay leader until interrupted; prints the key and value "
-            "when elected. Without VALUE, print the current leader and each change of leader",
+            "when elected. --timeout limits the wait. Without VALUE, print the current leader and "
+            "each change of leader",
     .example = "confman elect scheduler host-7",
     .verbs = elect_verbs,
 };
