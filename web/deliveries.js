@@ -1,13 +1,12 @@
-// Who runs what: subscribed clients, and the revision that each says it runs.
+// Who runs what: subscribed clients, and the values that the server says each runs.
 import { h, button, count, debounced, plural, since } from "./dom.js";
-import { environments, reachedBy } from "./environments.js";
+import { environments } from "./environments.js";
 import { get, peek, queryOf } from "./http.js";
 import {
   banner,
   bar,
   card,
   chip,
-  cut,
   empty,
   failure,
   group,
@@ -25,7 +24,6 @@ import {
   update,
 } from "./parts.js";
 import { grantedPrefixes, mayAll } from "./rights.js";
-import { urlOf } from "./store.js";
 import { previewOf } from "./value.js";
 import { address } from "./view.js";
 
@@ -45,7 +43,6 @@ const KINDS = [
   ["flags", "Flags by prefix"],
 ];
 
-const total = (counts) => Object.keys(STATES).reduce((n, x) => n + (counts[x] ?? 0), 0);
 const unanswered = (page) =>
   page.members
     .filter((m) => !m.answered)
@@ -61,47 +58,37 @@ const scopeOf = (s) =>
       ? `flags ${s.flags}…`
       : "all flags");
 
-// The server answers who hears of a key. Of those, clients of an environment that overrides it do
-// not use it, and a client that is behind with other keys may run the newest value of this one.
-async function narrow(page, { key, flags, environment }) {
-  const all = page.clients.flatMap((c) => c.subscriptions),
-    asked = new Map();
-  const reached = all.some((s) => s.environment !== environment)
-    ? await reachedBy(key ? "config" : "flag", key || flags, environment)
-    : [environment];
-  function revisionAt(s, revision) {
-    const url = urlOf("config", key, s.environment, { revision });
-    if (!asked.has(url))
-      asked.set(
-        url,
-        // A value with references can change while its revision stays the same.
-        peek(url).then((x) => x && !JSON.stringify(x.value).includes("${") && x.revision),
-      );
-    return asked.get(url);
-  }
-  function tally(step) {
-    for (const c of page.clients.filter((x) => x.connected))
-      page.counts[Object.keys(STATES).find((x) => c.subscriptions.some((s) => s.state === x))] +=
-        step;
-  }
-  tally(-1);
-  for (const s of all.filter((x) => key && x.revision && /behind|failed|restart/.test(x.state))) {
-    if (s.old_secret) continue;
-    const [then, now] = await Promise.all([revisionAt(s, s.revision), revisionAt(s)]);
-    if (now && then === now)
-      Object.assign(s, { state: "running", error: undefined, restart: undefined });
-  }
-  for (const c of page.clients)
-    c.subscriptions = c.subscriptions.filter((s) => reached.includes(s.environment));
-  page.clients = page.clients.filter((c) => c.subscriptions.length);
-  tally(1);
-  return page;
-}
-
-/** The clients that use one config or flag, or null if that cannot be read. */
+/**
+ * The clients that use one config or flag, or null if that cannot be read.
+ * @param {{key?: string, flags?: string, environment: string}} about
+ */
 export async function clientsOf(about) {
   const page = await peek(`/v1/deliveries?${queryOf({ ...about, limit: 1000 })}`);
-  return page && narrow(page, about);
+  if (!page) return null;
+  for (const c of page.clients) c.subscriptions = c.subscriptions.filter((s) => !s.overridden);
+  return { ...page, clients: page.clients.filter((c) => c.subscriptions.length) };
+}
+
+/**
+ * Says in one sentence whether the connected clients of one config or flag are up to date.
+ * @param {any[]} clients @param {any} page
+ */
+function verdictOn(clients, page) {
+  /** @type {(test: (s: any) => boolean) => number} */
+  const having = (test) => clients.filter((c) => c.subscriptions.some(test)).length;
+  const { behind, failed, needs_restart } = page.counts;
+  const undone = having((s) => s.values?.[0].runs?.rolled_back),
+    old = having((s) => s.revision && !(s.values?.[0].current ?? s.state === "running")),
+    staged = having((s) => s.values?.[0].runs?.rollout),
+    silent = having((s) => !s.revision);
+  if (undone)
+    return stated("bad", `${plural(undone, "still runs", "still run")} a rolled-back value.`);
+  if (old) return stated("warn", `${plural(old, "still runs", "still run")} an old value.`);
+  if (page.next_page_token && behind + failed + needs_restart)
+    return stated("warn", "Some have not applied their latest changes.");
+  if (staged) return stated("hold", `${plural(staged, "runs", "run")} the value of a rollout.`);
+  if (silent) return stated("idle", `${plural(silent, "has", "have")} not reported a version.`);
+  return page.complete && stated("good", "All run the newest version.");
 }
 
 /** "Read by" in a drawer, kept up to date until stop. about: {key or flags, environment}. */
@@ -111,10 +98,9 @@ export function readBy(view, about) {
     const page = await clientsOf(about);
     if (!page) return;
 
-    const { behind, failed, silent, needs_restart = 0 } = page.counts,
-      n = total(page.counts),
-      old = behind + failed + needs_restart;
-    const names = [...new Set(page.clients.filter((c) => c.connected).map((c) => c.client))];
+    const clients = page.clients.filter((c) => c.connected),
+      n = clients.length,
+      names = [...new Set(clients.map((c) => c.client))];
     const href = address("deliveries", {
       kind: about.key ? "key" : "flags",
       find: about.key || about.flags,
@@ -130,14 +116,11 @@ export function readBy(view, about) {
                 "p",
                 {},
                 `${names.slice(0, NAMED_MAX).join(", ")}` +
-                  `${names.length > NAMED_MAX ? " and others" : ""}: ${plural(n, "instance")}. `,
+                  `${names.length > NAMED_MAX ? " and others" : ""}: ` +
+                  `${page.next_page_token ? "at least " : ""}${plural(n, "instance")}. `,
                 link("See which", href),
               ),
-              old
-                ? stated("warn", `${plural(old, "still runs", "still run")} an old value.`)
-                : silent
-                  ? stated("idle", `${plural(silent, "has", "have")} not reported a version.`)
-                  : stated("good", "All run the newest version."),
+              verdictOn(clients, page),
             ]
           : hint("No named client subscribes to it."),
         !page.complete && hint(`${unanswered(page)} did not answer; its clients are not counted.`),
@@ -147,47 +130,50 @@ export function readBy(view, about) {
   return { node, stop };
 }
 
-// What a subscription runs: the value of one config, or the values that it has not taken yet.
-function runs(s, found) {
-  const shown = (v) => (v ? previewOf(v) : "nothing");
-  if (found?.type)
-    return h(
+/** @param {any} served a config as a client gets it; undefined if it is unknown or hidden */
+function shown(served) {
+  if (!served) return "unknown";
+  if (served.absent) return "nothing";
+  return "preview" in served ? `${served.preview}…` : previewOf(served);
+}
+
+/** @param {any} served */
+function origin(served) {
+  if (!served?.rollout) return served?.version && chip(`version ${served.version}`);
+  const text = `rollout ${served.rollout}${served.rolled_back ? ", rolled back" : ""}`;
+  return link(text, address("rollouts", { id: served.rollout }));
+}
+
+/**
+ * What a subscription runs: one config's value, or those that are old or come from a rollout.
+ * @param {any} s @param {boolean} one
+ */
+function runs(s, one) {
+  if (!s.values?.length && !s.old_secret)
+    return s.revision ? hint(`revision ${count(s.revision)}`) : "–";
+  /** @param {any} v */
+  const described = (v) =>
+    h(
       "span",
-      { class: "with runs" },
-      cut(shown(found), "mono"),
-      chip(`version ${found.version}`),
+      {},
+      !one && link(v.key, address("configs", { key: v.key, environment: s.environment })),
+      one
+        ? h("span", { class: "mono" }, shown(v.runs))
+        : ` is ${v.current ? "" : "still "}${shown(v.runs)}`,
+      v.wanted && hint(`, not ${shown(v.wanted)}`),
+      (one || v.runs?.rollout) && [" ", origin(v.runs)],
     );
-  if (!found?.items.length)
-    return s.revision
-      ? hint(`revision ${count(s.revision)}`, found?.items && ", same stored values as now")
-      : "–";
   return h(
     "div",
     { class: "group runs" },
-    found.items
-      .slice(0, NAMED_MAX)
-      .map((x) =>
-        h(
-          "span",
-          {},
-          link(x.key, address("configs", { key: x.key, environment: s.environment })),
-          ` is still ${shown(x.from)}`,
-          hint(`, not ${shown(x.to)}`),
-        ),
-      ),
-    found.items.length > NAMED_MAX && hint(`and ${count(found.items.length - NAMED_MAX)} more`),
-  );
-}
-function runsUrl({ revision, environment, prefix, own = false, ...s }, key = s.key) {
-  if (key) return urlOf("config", key, environment, { revision, own });
-  return (
-    prefix !== undefined &&
-    s.state !== "running" &&
-    `/v1/diff?${new URLSearchParams({ prefix, environment, own, from: revision })}`
+    s.old_secret && "An old version of a secret",
+    s.values?.map(described),
+    s.more_values && hint(`and ${count(s.more_values)} more`),
   );
 }
 
-function row(c, s, found) {
+/** @param {any} c @param {any} s @param {boolean} one */
+function row(c, s, one) {
   const [tone, text] = (c.connected && STATES[s.state]) || ["idle", "Gone"],
     time = c.connected ? s.revision_since || c.connected_at : c.gone_at;
   return [
@@ -198,14 +184,7 @@ function row(c, s, found) {
     ),
     stated(tone, [text, s.error || restartReason(s.restart)].filter(Boolean).join(": ")),
     h("span", {}, scopeOf(s), hint(` in ${s.environment}`)),
-    s.old_secret
-      ? h(
-          "div",
-          { class: "group runs" },
-          "An old version of a secret",
-          found?.items?.length > 0 && runs(s, found),
-        )
-      : runs(s, found),
+    runs(s, one),
     hint(since(time, "")),
   ];
 }
@@ -264,22 +243,13 @@ export async function deliveries(view) {
     }
     return page;
   }
-  async function rowsOf(page, wanted) {
-    const { key } = about(),
-      values = new Map(),
-      rank = ([c, s]) => (c.connected ? Object.keys(STATES).indexOf(s.state) : 9);
-    const pairs = page.clients
+  function rowsOf(page, wanted) {
+    const rank = ([c, s]) => (c.connected ? Object.keys(STATES).indexOf(s.state) : 9);
+    return page.clients
       .flatMap((c) => c.subscriptions.map((s) => [c, s]))
-      .filter(([, s]) => !wanted || s.state === wanted);
-    return Promise.all(
-      pairs
-        .sort((a, b) => rank(a) - rank(b))
-        .map(async ([c, s]) => {
-          const url = s.revision && runsUrl(s, key);
-          if (url && !values.has(url)) values.set(url, peek(url));
-          return row(c, s, await values.get(url));
-        }),
-    );
+      .filter(([, s]) => !wanted || s.state === wanted)
+      .sort((a, b) => rank(a) - rank(b))
+      .map(([c, s]) => row(c, s, Boolean(about().key || s.key)));
   }
   function nobody(complete) {
     if (!complete) return empty("No clients on the members that answered", "");
@@ -299,13 +269,11 @@ export async function deliveries(view) {
   }
   async function read() {
     const mine = ++asked,
-      wanted = view.get("state"),
-      { key, environment } = about();
+      wanted = view.get("state");
     try {
       const whole = await readPages(""),
         page = wanted && whole.next_page_token ? await readPages(wanted) : whole;
-      if (key && environment) await narrow(whole, about());
-      const rows = await rowsOf(page, wanted),
+      const rows = rowsOf(page, wanted),
         { counts } = whole;
       if (mine !== asked) return;
       const choices = Object.entries(STATES)

@@ -132,6 +132,7 @@ function discounted(d, r) {
       "it now reaches other guarded values, " +
       "or a value that it refers to or inherits has changed since"
     );
+  if (r.not_counted) return r.not_counted;
   if (d.approvals.given.includes(r.by)) return "";
   return authors(d).includes(r.by)
     ? "authors cannot approve their own draft"
@@ -147,10 +148,18 @@ function standing(d, renew, mustRoll) {
     return banner(
       "hold",
       "It is being rolled out.",
-      link("See the rollout", `#/rollouts?id=${parseInt(d.why.split(" ")[1])}`),
+      link("See the rollout", `#/rollouts?id=${d.rollout}`),
     );
   if (d.state === "published")
     return banner("good", `Published by ${d.state_by} at ${clock(d.state_at)}.`);
+  if (d.rolled_back) {
+    const { by, gate } = d.rolled_back;
+    const who = by ? ` by ${by}` : gate ? ` by the gate “${gate}”` : "";
+    return banner("bad", `Rolled back${who}. ${sentence(d.why.replace(`${gate}: `, ""))}`, [
+      d.rollout && link("See the rollout", `#/rollouts?id=${d.rollout}`),
+      renew,
+    ]);
+  }
   if (d.state === "rejected") return banner("idle", `Rejected by ${d.state_by}.`, renew);
   if (d.conflicts?.length)
     return banner(

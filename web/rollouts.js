@@ -320,14 +320,29 @@ const events = (r) =>
     ),
   );
 
-/** @param {import("./view.js").View} view */
-async function clientsCard(view) {
-  const page = Number(view.get("clients"));
+/**
+ * After a rollback, says whether clients still run its values.
+ * @param {Rollout} r
+ */
+function stillRunning({ still_running: clients }) {
+  if (!clients) return null;
+  return [
+    clients.total > 0 &&
+      banner("bad", `${plural(clients.total, "client still runs", "clients still run")} its values.`),
+    clients.silent_member
+      ? banner("warn", `${clients.silent_member} did not answer; its clients are not listed.`)
+      : !clients.total && hint("No client reports that it still runs its values."),
+  ];
+}
+
+/** @param {import("./view.js").View} view @param {string} title */
+async function clientsCard(view, title) {
+  const page = Number(view.get("clients")) || 1;
   const query = queryOf({ limit: CLIENTS_PAGE, offset: (page - 1) * CLIENTS_PAGE });
   /** @type {{items: any[], total: number}} */
   const { items, total } = await get(`/v1/rollouts/${Number(view.get("id"))}/clients?${query}`);
   return card(
-    "Clients",
+    title,
     table(
       "Clients of the rollout",
       ["Client", "Instance", "Zone", "Value", "State"],
@@ -401,6 +416,7 @@ async function detail(view, again) {
     [
       banner(STATES[r.state][0], [h("b", {}, `${standing(r)}. `), whyOf(r)]),
       r.stopped_here && banner("bad", "This region has gone back to the old values."),
+      stillRunning(r),
       waves(r),
     ],
     h(
@@ -410,7 +426,8 @@ async function detail(view, again) {
         "div",
         { class: "stack" },
         isActive(r) && gates(r, send),
-        isActive(r) && view.get("clients") ? await clientsCard(view) : null,
+        isActive(r) && view.get("clients") ? await clientsCard(view, "Clients") : null,
+        r.still_running?.total ? await clientsCard(view, "Still running its values") : null,
         changes(r),
       ),
       h(

@@ -27,6 +27,8 @@ int cli_submit_change(const struct options *o, struct buf *path, struct span bod
  * for `way`. Returns false if the verb has no such option. */
 bool cli_print_working_command(const struct options *o, const char *way);
 void cli_remember_arguments(char *const *argv);
+/* Returns the index of the typed word that an option's value comes from, or -1. */
+int cli_argument_position(const char *value);
 /* Returns the option that guards demand of `draft publish`, after a space, or "". */
 const char *cli_publish_option(const json_t *draft);
 /* Prints a new rollout, and with --wait follows it as cli_wait_for_rollout does. */

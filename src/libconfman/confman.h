@@ -560,6 +560,9 @@ CONFMAN_API enum confman_code confman_report_restart(struct confman_copy *copy, 
  * yet.
  * CONFMAN_MISUSE: no copy, or called in on_change. */
 CONFMAN_API enum confman_code confman_goodbye(struct confman_copy *copy, int64_t timeout_ms);
+/* Like confman_goodbye, for a job that has finished its work with success. Rollouts never hold its
+ * exit against the new values, however early it comes. */
+CONFMAN_API enum confman_code confman_finish(struct confman_copy *copy, int64_t timeout_ms);
 /* With follow_secrets: 0 to 999, the part of its own time window, in thousandths, that the program
  * should wait before it restarts with a new secret. Servers space these numbers evenly over the
  * instances of an application. */

@@ -464,6 +464,7 @@ struct confman_copy {
     bool needs_restart;        /* `failed` and `problem` describe a needed restart, not an error */
     bool report_due, reported; /* to be said; the program has reported since the last change */
     enum { GOODBYE_NONE, GOODBYE_DUE, GOODBYE_SENT, GOODBYE_ANSWERED } goodbye;
+    bool done; /* the goodbye is that of confman_finish */
     /* the client's thread's: */
     struct alloc alloc;
     enum { COPY_LOAD, COPY_LOADING, COPY_FOLLOW } phase;

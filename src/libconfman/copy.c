@@ -634,7 +634,7 @@ enum confman_code confman_report_restart(struct confman_copy *copy, int64_t revi
     return what ? report_from_caller(copy, revision, what, true) : CONFMAN_MISUSE;
 }
 
-enum confman_code confman_goodbye(struct confman_copy *copy, int64_t timeout_ms)
+static enum confman_code say_goodbye(struct confman_copy *copy, bool done, int64_t timeout_ms)
 {
     if (!copy || !client_enter(copy->client, NULL))
         return CONFMAN_MISUSE;
@@ -642,6 +642,7 @@ enum confman_code confman_goodbye(struct confman_copy *copy, int64_t timeout_ms)
     int64_t until_us = loop_clock_us() + (timeout_ms > 0 ? timeout_ms : 0) * 1000;
     bool in_time = timeout_ms > 0;
     monitor_enter(c->monitor);
+    copy->done |= done;
     if (copy->goodbye == GOODBYE_NONE)
         copy->goodbye = GOODBYE_DUE;
     if (!c->broken)
@@ -651,6 +652,16 @@ enum confman_code confman_goodbye(struct confman_copy *copy, int64_t timeout_ms)
     bool answered = copy->goodbye == GOODBYE_ANSWERED;
     monitor_leave(c->monitor);
     return answered ? CONFMAN_OK : CONFMAN_UNAVAILABLE;
+}
+
+enum confman_code confman_goodbye(struct confman_copy *copy, int64_t timeout_ms)
+{
+    return say_goodbye(copy, false, timeout_ms);
+}
+
+enum confman_code confman_finish(struct confman_copy *copy, int64_t timeout_ms)
+{
+    return say_goodbye(copy, true, timeout_ms);
 }
 
 int confman_copy_fd(struct confman_copy *copy)

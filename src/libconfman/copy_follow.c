@@ -236,8 +236,10 @@ static void send_goodbye(struct confman_copy *copy)
     struct confman *c = copy->client;
     monitor_enter(c->monitor);
     bool due = copy->goodbye == GOODBYE_DUE;
+    struct span message =
+        copy->done ? SPAN("{\"type\":\"leave\",\"done\":true}") : SPAN("{\"type\":\"leave\"}");
     monitor_leave(c->monitor);
-    if (!due || !send_message(c, copy->id, SPAN("{\"type\":\"leave\"}"), on_goodbye_answered))
+    if (!due || !send_message(c, copy->id, message, on_goodbye_answered))
         return;
     monitor_enter(c->monitor);
     copy->goodbye = GOODBYE_SENT;

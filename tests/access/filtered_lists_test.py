@@ -115,7 +115,7 @@ class FilteredLists(unittest.TestCase):
             self.assertEqual(done.stderr.count("permitted to read"), 1)
 
     def test_commands_that_need_the_whole_list_are_refused(self):
-        for words in (("run", "--environment", "prod", "--", "echo", "started"),
+        for words in (("run", "--prefix", "", "--environment", "prod", "--", "echo", "started"),
                       ("export", "--environment", "prod"),
                       ("diff", "--prefix", "--environment=prod", "--to-environment=child")):
             done = self.command(*words)
@@ -336,7 +336,7 @@ class LargeLists(unittest.TestCase):
 
         put_nine([0] * 30000)
         self.assertIn(b"big8", list_configs(b"", timeout=60))
-        for words in (("config", "list"), ("run", "--", "env")):
+        for words in (("config", "list"), ("run", "--prefix", "", "--", "env")):
             output = subprocess.check_output([confman_bin(), *words], timeout=60,
                                              env=dict(os.environ, CONFMAN_ENDPOINT=node.endpoint))
             self.assertIn(b"big8", output.lower())

@@ -62,9 +62,9 @@ class CliTest(ServerTest):
         self.refused("config", "set", "a", "12", "--type", "wrong", status=1,
                      text="/type: must be string")
         self.refused("export", "--format", "xml", status=1, text="confman: format must be")
-        self.refused("run", "--", "/nowhere/program", status=127,
+        self.refused("run", "--prefix=a/", "--", "/nowhere/program", status=127,
                      text="confman: /nowhere/program: No such file")
-        self.refused("run", "--", "/tmp", status=126, text="confman: /tmp: ")
+        self.refused("run", "--prefix=a/", "--", "/tmp", status=126, text="confman: /tmp: ")
 
     def test_numbers_as_they_were_written(self):
         """More digits than a double or 64 bits have."""

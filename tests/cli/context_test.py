@@ -278,7 +278,7 @@ class TwoServers(Home):
 
         end_login()
         self.assertEqual(self.who(), "root")
-        for line in "put k v", "get k --stream", "hash", "approle list", "run -- true":
+        for line in "put k v", "get k --stream", "hash", "approle list", "run --prefix a/ -- true":
             self.cli(*line.split())
         end_login("--user", "ann:pw")
         self.assertIn("session has ended", self.cli("put", "k", "v", status=1))
@@ -344,8 +344,8 @@ class TwoServers(Home):
 
     def test_run_completion_and_mirror(self):
         self.cli("login", "--user", "root:pw", "--context", "plain")
-        self.assertEqual(self.cli("run", "--", "printenv", "WHERE"), "secure\n")
-        self.assertEqual(self.cli("run", "--context", "plain", "--", "printenv", "WHERE"),
+        self.assertEqual(self.cli("run", "--prefix=", "--", "printenv", "WHERE"), "secure\n")
+        self.assertEqual(self.cli("run", "--prefix=", "--context", "plain", "--", "printenv", "WHERE"),
                          "plain\n")
         self.assertEqual(self.cli("__complete", "config", "get", "--context=plain", "wh"),
                          "where\n")

@@ -255,8 +255,8 @@ class UrlCredentialsTest(unittest.TestCase):
                              ("sink", "run", "s", "--to", "x" + url)]
             for words in commands:
                 self.assertNotEqual(self.cli(*words).returncode, 0, words)
-        self.assertNotEqual(self.cli("run", "--service", "web", "--port", "1", "--check",
-                                     self.with_user, "--", "true").returncode, 0)
+        self.assertNotEqual(self.cli("run", "--prefix=a/", "--service", "web", "--port", "1",
+                                     "--check", self.with_user, "--", "true").returncode, 0)
 
     def test_refused_parameters(self):
         for words in (["--oidc-audience", "a", "--oidc-issuer"], ["--seal-transit-address"],

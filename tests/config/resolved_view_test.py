@@ -516,7 +516,7 @@ class UnresolvedReferenceTest(Rest):
                 with self.subTest(application):
                     self.check_spring(application)
                     self.check_list(application, value)
-                    self.check_run(application, value)
+                    self.check_run(application)
                     with self.assertRaises(grpc.RpcError) as refused:
                         configs.List(prefix=application + "/", resolve=True)
                     self.assertIn(application + "/broken", refused.exception.details())
@@ -544,10 +544,9 @@ class UnresolvedReferenceTest(Rest):
         return subprocess.run(self.run_command(application, *words), capture_output=True,
                               text=True, timeout=60, check=False)
 
-    def check_run(self, application, value):
+    def check_run(self, application):
         done = self.run_once(application, "--", "printenv", "BROKEN")
-        expected = (0, value + "\n") if application in WITHOUT_SECRET else (1, "")
-        self.assertEqual((done.returncode, done.stdout), expected, done.stderr)
+        self.assertEqual((done.returncode, done.stdout), (1, ""), done.stderr)
         self.assertIn(application + "/broken", done.stderr)
 
     def test_run_ignores_a_broken_config_that_is_left_out(self):
@@ -562,7 +561,7 @@ class UnresolvedReferenceTest(Rest):
             try:
                 self.assertEqual(run.stdout.readline(), "first\n")
                 self.store("live/key", BROKEN["no-secret"])
-                self.assertIn("live/key refers to a secret", run.stderr.readline())
+                self.assertIn("live/key cannot be resolved", run.stderr.readline())
                 self.store("live/key", "${secret:secret/team/db#password}")
                 self.assertEqual(run.stdout.readline(), "hunter2\n")
             finally:
@@ -577,7 +576,7 @@ class UnresolvedReferenceTest(Rest):
             try:
                 self.assertEqual(run.stdout.readline(), "hunter2\n")
                 self.etcdctl("del", "confman/config/default/link")
-                self.assertIn("linked/key may refer to a secret", run.stderr.readline())
+                self.assertIn("linked/key cannot be resolved", run.stderr.readline())
                 self.store("link", "repaired")
                 self.assertEqual(run.stdout.readline(), "repaired\n")
             finally:
@@ -591,7 +590,6 @@ class UnresolvedReferenceTest(Rest):
 
             for line in ("config set lib/key ${secret:secret/team/db#password}",
                          "config set app/key ${lib/key}",
-                         "put confman/config/default/app/dir ${HOME}/cache",
                          "role grant app app/ --environment default --verbs read",
                          "user add app:app-password", "user grant-role app app",
                          "user add root:root-password", "user grant-role root root",
@@ -599,10 +597,8 @@ class UnresolvedReferenceTest(Rest):
                 confman(line).check_returncode()
             done = confman("run --user app:app-password --prefix app/ -- printenv KEY")
             self.assertEqual((done.returncode, done.stdout), (1, ""), done.stderr)
-            self.assertIn("app/key may refer to a secret", done.stderr)
-            done = confman("run --user app:app-password --prefix app/ --map app/key= "
-                           "-- printenv DIR")
-            self.assertEqual((done.returncode, done.stdout), (0, "${HOME}/cache\n"), done.stderr)
+            self.assertIn("app/key cannot be resolved", done.stderr)
+
 
     def test_a_list_resolves_more_references_than_one_config_may_have(self):
         values = {"c%03d" % i: "${many-base}" * 3 for i in range(400)}

@@ -141,7 +141,7 @@ class RunSafetyTest(SecretsCase):
         finally:
             self.node.start()
         message = next(line for line in process.stderr if "cannot be resolved" in line)
-        self.assertIn("password may refer to a secret", message)
+        self.assertIn("password cannot be resolved", message)
         self.call("PUT", "/v1/config/link", {"value": "repaired"})
         self.await_line("start app - repaired")
         self.assertNotIn("start app - ${link}", read_lines(self.log))
@@ -178,7 +178,7 @@ class RunSafetyTest(SecretsCase):
         self.config("host", "new")
         wait_until(lambda: len(read_lines(self.log)) == 3, 60, "the next command")
         self.assertEqual(read_lines(self.log)[1:], ["reload slow", "reload new"])
-        self.await_states(("running", False))
+        self.await_states(("needs_restart", False))  # The program still has the old variable.
 
     def test_an_unrelated_change_leaves_it_running(self):
         self.config("host", "old")
@@ -198,9 +198,9 @@ class RunSafetyTest(SecretsCase):
                 (("--file", file + pipe), 2, "name a regular file"),
                 (("--cache-file", pipe), 0, "nothing is cached"),
                 (("--file", file + path, "--cache-file", path), 2, "is also the --cache-file"),
-                (("--file", file + path, "--file", file + path + "2"), 0, "file2 has no effect"),
-                (("--map", file + "A", "--map", file + "B"), 0, "=B has no effect"),
-                (("--file", file + path, "--file", "b=" + path), 0, "is named twice"),
+                (("--file", file + path, "--file", file + path + "2"), 2, "the same config"),
+                (("--map", file + "A", "--map", file + "B"), 2, "the same config"),
+                (("--file", file + path, "--file", "b=" + path), 2, "is named twice"),
                 (("--on-change", "exec:true", "--reload-timeout", "0"), 2, "between 1 second"),
                 (("--reload-timeout", "1"), 2, "needs --on-change exec")):
             result = self.once(*options)
@@ -242,13 +242,6 @@ class RunSafetyTest(SecretsCase):
         os.symlink(disk, link)
         self.assertEqual((self.once(*options, offline=True)[0], os.listdir(disk)), (2, []))
 
-    def test_unknown_environment(self):
-        self.call("PUT", "/v1/environments/empty", {"parent": "default"})
-        self.call("PUT", "/v1/config/elsewhere?environment=implicit", {"value": 1})
-        self.assertIn('there is no environment "prd"', self.once("--environment", "prd")[2])
-        for name in "empty", "implicit", "default":
-            self.assertEqual(self.once("--environment", name), (0, "- -", ""))
-
     def test_a_probe_reads_the_whole_response(self):
         with socket.create_server(("127.0.0.1", 0)) as listener:
             listener.settimeout(60)
@@ -262,8 +255,8 @@ class RunSafetyTest(SecretsCase):
                 self.assertEqual(probe.recv(1), b"")  # raises if the connection was reset
 
     def test_options_that_would_do_nothing(self):
-        for options in (("--spread", "1s"), ("--follow-secrets", "--on-change", "none"),
-                        ("--follow-secrets", "--spread", "169h"), ("--cache-key-file", self.log),
+        for options in (("--follow-secrets", "--on-change", "none"),
+                        ("--spread", "169h"), ("--cache-key-file", self.log),
                         ("--cache-file", self.log, "--cache-key-file", self.log)):
             self.assertEqual(self.once(*options)[:2], (2, ""), options)
 
@@ -479,8 +472,8 @@ class RunCheckIpv6Test(ServerTest):
     """`confman run --check` with an IPv6 address."""
 
     def command(self, check, *program):
-        return [confman_bin(), "run", "--endpoint", self.node.endpoint, "--service", "a", "--port",
-                str(free_port()), "--check", check, "--", *program]
+        return [confman_bin(), "run", "--endpoint", self.node.endpoint, "--prefix=a/", "--service", "a",
+                "--port", str(free_port()), "--check", check, "--", *program]
 
     def test_the_port_is_optional(self):
         # The length of the path is checked after the address, and ends the command before a probe.
@@ -511,8 +504,8 @@ class RunWarningsTest(DiscoveryTest):
 
     def run_command(self, *args):
         process = self.enterContext(subprocess.Popen(
-            [confman_bin(), "run", "--endpoint", self.node.endpoint, *args, "--", "sleep", "60"],
-            stderr=subprocess.PIPE, text=True))
+            [confman_bin(), "run", "--endpoint", self.node.endpoint, "--prefix", "", *args, "--",
+             "sleep", "60"], stderr=subprocess.PIPE, text=True))
         self.addCleanup(process.terminate)
         return process.stderr
 

@@ -260,9 +260,9 @@ class SecretTest(unittest.TestCase):
         path = "/dev/shm/confman-run-test-%d" % os.getpid()
         self.addCleanup(os.remove, path)
         out = subprocess.run(
-            [confman_bin(), "run", "--cache-file", cache, "--secret", "db/main#password=PASSWORD",
-             "--secret", "db/main#user=" + path, "--", "sh", "-c",
-             'echo "$PASSWORD $(cat %s)"; stat -c %%a %s' % (path, path)],
+            [confman_bin(), "run", "--prefix", "app/", "--cache-file", cache,
+             "--secret", "db/main#password=PASSWORD", "--secret", "db/main#user=" + path,
+             "--", "sh", "-c", 'echo "$PASSWORD $(cat %s)"; stat -c %%a %s' % (path, path)],
             env=env, check=True, stdout=subprocess.PIPE, timeout=30).stdout
         self.assertEqual(out, b"hunter2 app\n600\n")
         for name in os.listdir(node.folder):
@@ -275,7 +275,8 @@ class SecretTest(unittest.TestCase):
             subprocess.run([confman_bin(), "config", "set", key, value], env=env, check=True,
                            stdout=subprocess.DEVNULL)
             file = os.path.join("/var/tmp", "confman-run-test-%d" % os.getpid())
-            done = subprocess.run([confman_bin(), "run", "--file", "%s=%s" % (key, file), "--",
+            done = subprocess.run([confman_bin(), "run", "--prefix=", "--file",
+                                   "%s=%s" % (key, file), "--",
                                    "true"], env=env, stderr=subprocess.PIPE, timeout=30)
             there = os.path.exists(file)
             if there:
@@ -283,7 +284,8 @@ class SecretTest(unittest.TestCase):
             self.assertEqual((done.returncode, there), (0, True) if value == "nothing"
                              else (2, False), done.stderr)
         missing = subprocess.run(
-            [confman_bin(), "run", "--secret", "db/main#nothing=X", "--", "true"], env=env,
+            [confman_bin(), "run", "--prefix", "none/", "--secret", "db/main#nothing=X", "--",
+             "true"], env=env,
             stderr=subprocess.PIPE, timeout=30)
         self.assertEqual(missing.returncode, 1)
         self.assertIn(b"no such member", missing.stderr)

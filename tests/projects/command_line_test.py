@@ -244,7 +244,7 @@ class ShortNames(CliTest):
         down = "--timeout 200ms --endpoint 127.0.0.1:%d" % free_port()
         self.assertEqual(self.type("staging", line % down, project=""), "4 fast t\n")
         self.type("staging", "run %s -- true" % down, 3, project="")
-        self.assertIn("give --project and -e", self.type("ci", "run -- true", 1, project=""))
+        self.assertIn("give --project and -e", self.type("ci", "run -- true", 2, project=""))
 
     def test_a_key_makes_the_prefix_of_run_a_short_name(self):
         self.type("developer", "config set db/host h -e staging")
@@ -260,16 +260,11 @@ class ShortNames(CliTest):
                       self.type("staging", "run --prefix db/ --project '' -- true", 1, project=""))
 
     def test_an_account_that_only_looks_like_a_key(self):
-        self.type("root", "config set plain 1", project="")
         self.type("root", "service-account set old--job --roles root")
         key = self.type("root", "service-account key add old--job").strip()
         line = "run --cache-file c %s -- sh -c 'echo $PLAIN; until [ -s c ]; do sleep 0.1; done'"
         down = "--timeout 200ms --endpoint 127.0.0.1:%d" % free_port()
-        # With -e default, the file is like that of an earlier release.
-        for options in ("-e default", down, "", down):
-            self.assertEqual(self.type(key, line % options, project=""), "1\n", options)
         self.type("root", "config set job/plain 2", project="")
-        os.remove(os.path.join(self.node.folder, "c"))
         for options in "", down:
             self.assertEqual(self.type(key, line % ("-e default --prefix job/ " + options),
                                        project=""), "2\n")

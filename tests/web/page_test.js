@@ -18,6 +18,7 @@ const tests = {
   ...require("./vault_test.js"),
   ...require("./sinks_test.js"),
   ...require("./rollouts_test.js"),
+  ...require("./deliveries_test.js"),
   ...require("./mesh_test.js"),
   ...require("./services_test.js"),
   ...require("./search_test.js"),

@@ -225,7 +225,7 @@ static int check_resolved(const struct confman_config *k, struct rendered_output
         return cli_error(EXIT_REFUSED, "run: %s refers to a secret and cannot be resolved: %s",
                          k->key, k->unresolved);
     return cli_error(EXIT_REFUSED,
-                     "run: %s cannot be resolved: %s; correct that, write $${ for a literal ${, or "
+                     "run: %s cannot be resolved: %s; correct that, or "
                      "leave the config out with --map %s=",
                      k->key, k->unresolved, k->key);
 }

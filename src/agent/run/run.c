@@ -664,8 +664,8 @@ static void finish(struct running *r)
             return;
         }
     } else {
-        r->leaving = r->leaving || (!status && !r->ending); /* the normal end of a job */
-        if (!status && !r->ending && !r->unproven)
+        r->done = !status && !r->ending;
+        if (r->done && !r->unproven)
             save_cache(r);
     }
     r->child = 0;
@@ -783,7 +783,7 @@ static int prepare_first_values(struct running *r)
 int running_write_once(struct running *r)
 {
     int status = prepare_first_values(r);
-    r->leaving = status == EXIT_DONE && !r->offline;
+    r->done = status == EXIT_DONE;
     if (status == EXIT_DONE) {
         tell(r, NULL);
         save_cache(r);

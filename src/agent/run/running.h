@@ -26,6 +26,7 @@ struct running {
     bool starting;  /* the reload command is verifying the values of the start */
     bool unusable;  /* the latest revision could not be rendered, or was refused */
     bool leaving;   /* an orderly shutdown was announced */
+    bool done;      /* the program has exited by itself, with status 0 */
     bool stopping;  /* asked to end so that it can be started again */
     bool ending;    /* asked to end for good */
     bool exited;    /* the program has exited, but processes that it started may remain */

@@ -176,7 +176,9 @@ int run_run(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = option_flag(o, "once") ? running_write_once(&r) : running_supervise(&r);
     process_group_close(&r.group);
-    if (r.leaving)
+    if (r.done && !r.offline)
+        (void)!confman_finish(r.copy, GOODBYE_MS);
+    else if (r.leaving)
         (void)!confman_goodbye(r.copy, GOODBYE_MS);
     rendered_close(&r.now);
     rendered_close(&r.good);

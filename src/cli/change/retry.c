@@ -14,6 +14,16 @@ void cli_remember_arguments(char *const *argv)
     typed = argv;
 }
 
+int cli_argument_position(const char *value)
+{
+    for (int i = 0; typed && typed[i]; i++) {
+        const char *equals = strchr(typed[i], '=');
+        if (value == typed[i] || (equals && value == equals + 1))
+            return i;
+    }
+    return -1;
+}
+
 static void append_word(struct buf *b, struct span word)
 {
     static const char plain[] = "_-+=.,:/@%";

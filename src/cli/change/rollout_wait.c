@@ -88,6 +88,20 @@ void cli_print_rollout_changes(const json_t *r)
     }
 }
 
+static void print_canaries(const json_t *r, long long units)
+{
+    const json_t *all = json_object_get(r, "canaries");
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        const json_t *c = json_array_get(all, i);
+        printf("%s%s", i ? ", " : "canaries: ", cell(c, "client"));
+        printf(" (%s)", cell(c, *cell(c, "host") ? "host" : "instance"));
+    }
+    if (units > (long long)json_array_size(all))
+        printf(", and %lld more", units - (long long)json_array_size(all));
+    if (json_array_size(all))
+        putchar('\n');
+}
+
 void cli_print_rollout_waves(const json_t *r)
 {
     const json_t *waves = json_object_get(r, "waves"), *clients = json_object_get(r, "clients");
@@ -106,6 +120,8 @@ void cli_print_rollout_waves(const json_t *r)
         else
             puts(cli_rollout_words(r, cell(w, "name")));
     }
+    if (json_object_get(r, "canaries") && jsonr_get_integer(r, "wave") <= 1)
+        print_canaries(r, jsonr_get_integer(json_array_get(waves, 0), "units"));
     for (size_t i = 0; i < json_array_size(json_object_get(r, "regions")); i++) {
         const json_t *g = json_array_get(json_object_get(r, "regions"), i);
         printf("in region %s, %lld of %lld %s have it, %lld run it\n", cell(g, "name"),

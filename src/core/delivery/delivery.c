@@ -268,8 +268,8 @@ struct delivery_client *delivery_hello(struct delivery_table *t, struct span cli
     drop_subs(t, c);
     name(t, c, labels);
     c->owner = owner;
-    c->left = false;
-    c->since_ms = now_ms;
+    c->left = c->done = false;
+    c->since_ms = c->began_ms = now_ms;
     return c;
 }
 
@@ -284,10 +284,11 @@ void delivery_gone(struct delivery_table *t, struct delivery_client *c, int64_t 
     t->gone_last = &c->gone_next;
 }
 
-void delivery_leave(struct delivery_table *t, struct delivery_client *c, int64_t now_ms)
+void delivery_leave(struct delivery_table *t, struct delivery_client *c, bool done, int64_t now_ms)
 {
     delivery_gone(t, c, now_ms);
     c->left = true;
+    c->done = done;
 }
 
 void delivery_sweep(struct delivery_table *t, int64_t now_ms)
@@ -515,12 +516,15 @@ bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *curso
                                                    .first = s == c->subs,
                                                    .connected = c->owner != NULL,
                                                    .left = c->left,
+                                                   .done = c->done,
+                                                   .began_ms = c->began_ms,
                                                    .acks = s->acks,
                                                    .resolves = s->resolves,
                                                    .since_ms = c->since_ms,
                                                    .poll_due_ms = poll_due_ms(s),
                                                    .scope = s->scope,
                                                    .reads = s->reads,
+                                                   .due = due_of(s),
                                                    .revision = s->revision,
                                                    .failed = s->restart ? 0 : s->failed,
                                                    .restart = s->restart ? text : SPAN_NONE,

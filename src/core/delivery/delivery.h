@@ -109,8 +109,9 @@ struct delivery_client *delivery_hello(struct delivery_table *t, struct span cli
                                        void *owner, int64_t now_ms, void **before);
 /* Its connection has ended: the entry stays for a while, and c and its subs are not to be used. */
 void delivery_gone(struct delivery_table *t, struct delivery_client *c, int64_t now_ms);
-/* Like delivery_gone, for a client that has announced an orderly shutdown. */
-void delivery_leave(struct delivery_table *t, struct delivery_client *c, int64_t now_ms);
+/* Like delivery_gone, for a client that has announced an orderly shutdown. `done`: it has
+ * finished its work. */
+void delivery_leave(struct delivery_table *t, struct delivery_client *c, bool done, int64_t now_ms);
 void delivery_sweep(struct delivery_table *t, int64_t now_ms); /* forgets who is gone too long */
 
 struct delivery_sub *delivery_subscribe(struct delivery_table *t, struct delivery_client *c,
@@ -169,13 +170,15 @@ bool delivery_runs_old_secret(const struct delivery_sub *sub);
 
 struct delivery_row { /* one subscription */
     struct span client, instance, user, waves, error;
-    bool first;                 /* of its client */
-    bool connected, left, acks; /* see delivery_leave and delivery_expect_acks */
-    bool resolves;              /* see delivery_reads and delivery_resolves */
-    int64_t since_ms;           /* when the connection began or ended */
+    bool first;                       /* of its client */
+    bool connected, left, done, acks; /* see delivery_leave and delivery_expect_acks */
+    bool resolves;                    /* see delivery_reads and delivery_resolves */
+    int64_t since_ms;                 /* when the connection began or ended */
+    int64_t began_ms;                 /* when it began */
     /* For a client that polls regularly: the time by which it should have polled again; else 0. */
     int64_t poll_due_ms;
     const struct delivery_scope *scope, *reads; /* reads: NULL, all of the scope */
+    int64_t due;                                /* see delivery_wanted_revision */
     int64_t revision, failed;                   /* as acknowledged; 0: none */
     /* See delivery_needs_restart. With these, `error` is empty and `failed` is 0. */
     struct span restart;
@@ -212,6 +215,7 @@ struct delivery_query {
     /* True if the page may have the state DELIVERY_NEEDS_RESTART; otherwise such a client is
      * behind. Members below cluster version 32 reject such a query. */
     bool with_restarts;
+    bool with_waves;     /* True if entries have `waves`, which needs FEATURE_0_5. */
     uint64_t after_user; /* with_users: delivery_user_rank of the previous page's last client */
     uint32_t limit;      /* clients: 1 to DELIVERY_PAGE_MAX */
     /* If not empty, only subscriptions to keys that this user may read are listed and counted.
@@ -234,6 +238,7 @@ struct delivery_item { /* one subscription */
 
 struct delivery_entry { /* one client */
     struct span client, instance, user, labels;
+    struct span waves; /* see delivery_waves */
     bool connected;
     int64_t since_ms; /* of the connection, or of its end */
     struct delivery_item *items;

@@ -26,8 +26,8 @@ struct delivery_client {
     struct span client, instance, user, labels;
     struct delivery_memory memory, waves;
     void *owner; /* NULL: gone */
-    int64_t since_ms;
-    bool left; /* it is gone after an orderly shutdown */
+    int64_t since_ms, began_ms;
+    bool left, done; /* see delivery_leave */
     struct delivery_sub *subs;
     struct delivery_client *gone_next, **gone_before;
 };

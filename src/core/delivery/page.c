@@ -4,8 +4,14 @@
 #include "core/delivery/delivery_int.h"
 
 /* The bytes of both kinds begin with it; another build may have another. PAGE_RESTARTS is a flag
- * in a page's format: the page has a count for DELIVERY_NEEDS_RESTART. */
-enum { QUERY_FORMAT = 1, PAGE_FORMAT = 2, PAGE_FORMAT_USERS = 3, PAGE_RESTARTS = 4 };
+ * in a page's format: the page has a count for DELIVERY_NEEDS_RESTART. PAGE_WAVES is another. */
+enum {
+    QUERY_FORMAT = 1,
+    PAGE_FORMAT = 2,
+    PAGE_FORMAT_USERS = 3,
+    PAGE_RESTARTS = 4,
+    PAGE_WAVES = 8
+};
 
 enum query_flag {
     HAS_ENVIRONMENT = 1,
@@ -16,7 +22,8 @@ enum query_flag {
     IS_SUMMARY = 32,
     WITH_USERS = 64,
     WITH_RESTARTS = 128,
-    QUERY_FLAGS = 255
+    WITH_WAVES = 256,
+    QUERY_FLAGS = 511
 };
 
 enum item_flag { ITEM_OWN = 1, ITEM_OLD_SECRET = 2, ITEM_RESTART = 4 };
@@ -50,7 +57,8 @@ void delivery_query_write(const struct delivery_query *q, struct buf *out)
     int flags = (q->has_environment ? HAS_ENVIRONMENT : 0) | (q->has_text ? HAS_TEXT : 0) |
                 (q->has_client ? HAS_CLIENT : 0) | (q->has_state ? HAS_STATE : 0) |
                 (q->has_after ? HAS_AFTER : 0) | (q->summary ? IS_SUMMARY : 0) |
-                (q->with_users ? WITH_USERS : 0) | (q->with_restarts ? WITH_RESTARTS : 0);
+                (q->with_users ? WITH_USERS : 0) | (q->with_restarts ? WITH_RESTARTS : 0) |
+                (q->with_waves ? WITH_WAVES : 0);
     buf_u8(out, QUERY_FORMAT);
     buf_varint(out, (uint64_t)flags);
     buf_u8(out, q->kind);
@@ -78,6 +86,7 @@ enum err delivery_query_read(struct span bytes, struct delivery_query *out)
                                     .has_after = flags & HAS_AFTER,
                                     .with_users = flags & WITH_USERS,
                                     .with_restarts = flags & WITH_RESTARTS,
+                                    .with_waves = flags & WITH_WAVES,
                                     .summary = flags & IS_SUMMARY };
     out->kind = (uint8_t)take_number(&r, DELIVERY_KINDS - 1);
     out->state = (uint8_t)take_number(&r, DELIVERY_STATES - 1);
@@ -208,6 +217,8 @@ static void write_entry(const struct delivery_client *c, const struct delivery_q
     if (q->with_users)
         buf_sized(out, c->user);
     buf_sized(out, c->labels);
+    if (q->with_waves)
+        buf_sized(out, span_of(c->waves.data, c->waves.size));
     buf_u8(out, c->owner != NULL);
     buf_varint(out, (uint64_t)c->since_ms);
     for (const struct delivery_sub *s = c->subs; s; s = s->next)
@@ -290,7 +301,7 @@ void delivery_page_write(const struct delivery_table *t, const struct delivery_q
     struct walk w = { .q = q, .out = out, .start = out->len };
     CHECK(q->limit > 0 && q->limit <= DELIVERY_PAGE_MAX);
     buf_u8(out, (q->with_users ? PAGE_FORMAT_USERS : PAGE_FORMAT) |
-                    (q->with_restarts ? PAGE_RESTARTS : 0));
+                    (q->with_restarts ? PAGE_RESTARTS : 0) | (q->with_waves ? PAGE_WAVES : 0));
     tree_walk(&t->clients, visit, &w);
     buf_u8(out, 0);
     buf_u8(out, w.more);
@@ -319,7 +330,7 @@ static void read_item(struct reader *r, struct delivery_item *i)
     i->error = take_text(r, DELIVERY_ERROR_MAX);
 }
 
-static void read_entry(struct reader *r, bool with_user, struct arena *arena,
+static void read_entry(struct reader *r, bool with_user, bool with_waves, struct arena *arena,
                        struct delivery_entry *e)
 {
     enum { ITEM_MIN = 10 };
@@ -328,6 +339,8 @@ static void read_entry(struct reader *r, bool with_user, struct arena *arena,
     if (with_user)
         e->user = take_text(r, DELIVERY_USER_MAX);
     e->labels = take_text(r, DELIVERY_LABELS_MAX);
+    if (with_waves)
+        e->waves = take_text(r, SIZE_MAX);
     e->connected = take_number(r, 1);
     e->since_ms = (int64_t)take_number(r, INT64_MAX);
     uint64_t n = take_number(r, r->rest.len / ITEM_MIN);
@@ -341,7 +354,8 @@ enum err delivery_page_read(struct span bytes, struct arena *arena, struct deliv
     struct reader r = { bytes, false };
     uint64_t format = take_number(&r, 127);
     int states = format & PAGE_RESTARTS ? DELIVERY_STATES : DELIVERY_NEEDS_RESTART;
-    format &= ~(uint64_t)PAGE_RESTARTS;
+    bool with_waves = format & PAGE_WAVES;
+    format &= ~(uint64_t)(PAGE_RESTARTS | PAGE_WAVES);
     *out = (struct delivery_page){ .n = 0 };
     if (r.bad || (format != PAGE_FORMAT && format != PAGE_FORMAT_USERS))
         return ERR_CORRUPT;
@@ -349,7 +363,7 @@ enum err delivery_page_read(struct span bytes, struct arena *arena, struct deliv
     while (!r.bad && take_number(&r, 1)) {
         if (out->n == DELIVERY_PAGE_MAX)
             return ERR_CORRUPT;
-        read_entry(&r, format == PAGE_FORMAT_USERS, arena, &out->entries[out->n++]);
+        read_entry(&r, format == PAGE_FORMAT_USERS, with_waves, arena, &out->entries[out->n++]);
     }
     out->more = take_number(&r, 1);
     for (int i = 0; i < states; i++)

@@ -65,6 +65,8 @@ void rollout_encode_client_status(const struct rollout_client *c, struct buf *ou
     }
     if (c->flags & ROLLOUT_HAS_ENVIRONMENT)
         buf_varint(out, c->environment);
+    if (c->flags & ROLLOUT_HAS_LIFETIME)
+        buf_whole(out, c->lifetime_ms);
 }
 
 bool rollout_census_add_encoded_clients(struct rollout_census *c, struct span bytes,
@@ -89,8 +91,10 @@ bool rollout_census_add_encoded_clients(struct rollout_census *c, struct span by
         x->critical_ms = (int64_t)(decoder_read_varint(&t) & INT64_MAX);
         x->process = x->flags & ROLLOUT_HAS_PROCESS ? (uint32_t)decoder_read_varint(&t) : 0;
         x->gone_ms =
-            x->flags & ROLLOUT_HAS_PROCESS ? (int64_t)(decoder_read_varint(&t) & INT64_MAX) : 0;
+            x->flags & ROLLOUT_HAS_PROCESS ? (int64_t)(decoder_read_varint(&t) & INT64_MAX / 2) : 0;
         x->environment = x->flags & ROLLOUT_HAS_ENVIRONMENT ? (uint32_t)decoder_read_varint(&t) : 0;
+        x->lifetime_ms =
+            x->flags & ROLLOUT_HAS_LIFETIME ? (int64_t)(decoder_read_varint(&t) & INT64_MAX) : 0;
         split_error(x);
         c->n += !t.bad;
     }
@@ -157,6 +161,7 @@ void rollout_census_sort_and_dedup(struct rollout_census *c, struct arena *arena
     c->n = 0;
     for (size_t i = 0; i < c->n_all; i++) {
         other[i] = c->clients[i];
+        other[i].application = rollout_application_id(other[i].client);
         if (!(other[i].flags & ROLLOUT_UNCOUNTED))
             c->clients[c->n++] = other[i];
     }
@@ -173,11 +178,11 @@ bool rollout_next_client_group(const struct rollout_state *s, const struct rollo
                                size_t *cursor, struct rollout_client_group *out)
 {
     *out = (struct rollout_client_group){ .first = NULL };
-    for (; *cursor < c->n; ++*cursor) {
-        const struct rollout_client *x = &c->clients[*cursor];
+    for (; *cursor < (c->part ? c->n_part : c->n); ++*cursor) {
+        const struct rollout_client *x = c->part ? c->part[*cursor].item : &c->clients[*cursor];
         if (out->first && x->place.bucket != out->place.bucket)
             break;
-        if (!rollout_client_takes_part_in_waves(x) || (c->only && x->environment != c->only))
+        if (!rollout_client_takes_part_in_waves(x))
             continue;
         bool in = rollout_first_wave_for_client(s, x->place) > 0;
         out->first = out->first ? out->first : x;
@@ -303,6 +308,7 @@ struct rollout_counts rollout_count_client_groups_by_status(const struct rollout
     rollout_count_suspects(s, c, &k);
     if (!k.suspects) /* Every process that has ended has a successor. */
         k.intact = k.newest;
+    k.intact += rollout_count_passed_units(&s->roster);
     k.wave_untried = is_untried(s, c, &k);
     return k;
 }
@@ -316,17 +322,39 @@ static void add_to_tally(struct rollout_client_group_counts *t,
     t->failed += u->failed != NULL;
 }
 
-void rollout_count_client_groups_per_wave(
-    const struct rollout_plan *p, const struct rollout_state *s, const struct rollout_census *c,
-    struct rollout_client_group_counts out[ROLLOUT_ALL_WAVES_MAX])
+/* Returns the state once `n_waves` waves have reached all their clients. */
+static struct rollout_state forecast(const struct rollout_plan *p, const struct rollout_state *s,
+                                     const struct rollout_census *c, size_t n_waves,
+                                     struct arena *arena)
 {
     struct rollout_state end = *s;
-    struct rollout_client_group u;
-    memset(out, 0, ROLLOUT_ALL_WAVES_MAX * sizeof(*out));
     if (end.n_waves)
         end.bounds[end.n_waves - 1] = end.final_goal ? end.final_goal : end.goal;
-    for (; end.n_waves < p->n_waves; end.n_waves++)
-        end.bounds[end.n_waves] = rollout_select_next_wave_clients(p, &end, c);
+    for (; end.n_waves < n_waves; end.n_waves++)
+        end.bounds[end.n_waves] = rollout_select_next_wave_clients(p, &end, c, arena);
+    return end;
+}
+
+size_t rollout_list_canaries(const struct rollout_plan *p, const struct rollout_state *s,
+                             const struct rollout_census *c, struct arena *arena,
+                             const struct rollout_client **out, size_t max)
+{
+    struct rollout_state end = forecast(p, s, c, p->n_waves > 0, arena);
+    struct rollout_client_group u;
+    size_t n = 0;
+    for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);)
+        if (rollout_first_wave_for_client(&end, u.place) == 1 && n++ < max)
+            out[n - 1] = u.first;
+    return n;
+}
+
+void rollout_count_client_groups_per_wave(
+    const struct rollout_plan *p, const struct rollout_state *s, const struct rollout_census *c,
+    struct arena *arena, struct rollout_client_group_counts out[ROLLOUT_ALL_WAVES_MAX])
+{
+    struct rollout_state end = forecast(p, s, c, p->n_waves, arena);
+    struct rollout_client_group u;
+    memset(out, 0, ROLLOUT_ALL_WAVES_MAX * sizeof(*out));
     for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);) {
         size_t wave = rollout_first_wave_for_client(&end, u.place);
         if (wave)

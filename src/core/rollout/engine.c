@@ -197,7 +197,7 @@ static bool fill_wave(struct step_context *x)
 
 static void set_goal(struct step_context *x, int64_t goal)
 {
-    int64_t stop = rollout_find_pause_bucket(&x->r->plan, x->s, x->f->census);
+    int64_t stop = rollout_find_pause_bucket(&x->r->plan, x->s, x->f->census, x->arena);
     x->s->goal = stop < goal ? stop : goal;
     x->s->final_goal = stop < goal ? goal : 0;
 }
@@ -252,7 +252,7 @@ static bool open_wave(struct step_context *x)
     struct rollout_state *s = x->s;
     CHECK(s->n_waves < p->n_waves);
     const struct rollout_wave *w = &p->waves[s->n_waves];
-    int64_t goal = rollout_select_next_wave_clients(p, s, x->f->census);
+    int64_t goal = rollout_select_next_wave_clients(p, s, x->f->census, x->arena);
     for (size_t i = 0; i < x->f->n_regions && !goal; i++)
         goal = adopt_wave(x, &x->f->regions[i]);
     if (!goal && !s->skip)
@@ -278,7 +278,7 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
     struct rollout_census intact = rollout_trial_intact_clients(x->s, x->f->census, x->arena);
     *grown = *x->s;
     grown->n_waves--;
-    grown->goal = rollout_select_next_wave_clients(&x->r->plan, grown, &intact);
+    grown->goal = rollout_select_next_wave_clients(&x->r->plan, grown, &intact, x->arena);
     /* Always raise the wave's hash threshold (`bound`) by at least 1, even if it already covers the
      * added clients. Timers, guards and other regions watch the threshold to detect that the wave
      * has gained clients. */
@@ -332,7 +332,7 @@ static bool refill_wave(struct step_context *x)
         return rollout_put_on_hold_for_gate(
             s, "wave", arena_copy(x->arena, span_text(clients->why)), x->f->wall_ms);
     }
-    s->roster.trial.refills++;
+    rollout_trial_note_refill(s, x->arena);
     s->selection = limit_refill(x, grown);
     set_goal(x, grown.goal);
     return fill_wave(x);
@@ -459,7 +459,9 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
         &r->plan, next, inputs, rollout_census_interval_ms(leader, inputs->now_ms), arena);
     struct rollout_counts k = rollout_count_client_groups_by_status(next, inputs->census);
     struct step_context x = { r, leader, inputs, arena, next, &k };
-    rollout_evaluate_local_gates(r, leader, inputs, &k);
+    if (rollout_wave_lacks_canary(&r->plan, next, inputs->census, arena))
+        k.intact = 0; /* The units of one application do not vouch for another. */
+    rollout_evaluate_local_gates(r, next, leader, inputs, &k);
     rebake_after_restarts(&x);
     struct span gate = SPAN_NONE;
     const char *why = rollback_reason(&x, &gate);

@@ -60,6 +60,15 @@ static bool has_excess_disconnects(const struct rollout *r, const struct rollout
            (k->a_lost && k->away + k->failed + k->looping > r->plan.errors_max);
 }
 
+/* True if other units have vanished too, as in a scale-down, and the wave's share could be chance.
+ * The rollout is then held, but not rolled back. */
+static bool may_be_scale_down(const struct rollout_state *s, const struct rollout_counts *k)
+{
+    return k->others_away && s->units && s->others &&
+           rollout_chance_of(k->away, k->away + k->others_away,
+                             (double)s->units / (double)s->others) >= 0.01;
+}
+
 /* Describes a client's error. The user name comes first, because it is the only authenticated part
  * and long texts are truncated. */
 static struct rollout_gate_result client_error_result(const struct rollout_client *c)
@@ -120,11 +129,12 @@ static struct rollout_gate_result evaluate_acknowledgements(const struct rollout
 /* Too many suspects hold the rollout at once, but roll it back only after away_s. In that time, a
  * deployment starts their successors, or reaches the units outside the wave. */
 static struct rollout_gate_result evaluate_suspects(const struct rollout *r,
+                                                    const struct rollout_state *counted,
                                                     struct rollout_leader_state *m,
                                                     const struct rollout_inputs *f,
                                                     const struct rollout_counts *k)
 {
-    struct rollout_gate_result a = rollout_trial_judge(&r->plan, k);
+    struct rollout_gate_result a = rollout_trial_judge(&r->plan, counted, f->census, k);
     bool doubt = !f->census->silent.len && a.verdict != ROLLOUT_GOOD;
     if (duration_true_ms(&m->doubt_ms, doubt, f->now_ms) < r->plan.away_s * 1000)
         a.verdict = doubt ? ROLLOUT_HOLDS : ROLLOUT_GOOD;
@@ -156,8 +166,10 @@ static struct rollout_gate_result evaluate_clients(const struct rollout *r,
         return rollout_make_gate_result(ROLLOUT_HOLDS, "member %.*s does not report its clients",
                                         SPAN_ARG(silent));
     if (losing >= 0 || (away >= 0 && (away < limit_ms || !k->in)))
-        return disconnected_result(losing >= limit_ms ? ROLLOUT_BREAKS : ROLLOUT_PENDING, &r->state,
-                                   k);
+        return disconnected_result(losing >= limit_ms && !may_be_scale_down(&r->state, k)
+                                       ? ROLLOUT_BREAKS
+                                       : ROLLOUT_PENDING,
+                                   &r->state, k);
     if (empty >= 0 && empty < limit_ms && empty < ROLLOUT_RECONNECT_MS)
         return with_note(rollout_make_gate_result(ROLLOUT_PENDING,
                                                   "waiting for a unit of this wave to come back"),
@@ -207,12 +219,13 @@ static struct rollout_gate_result evaluate_approvals(const struct rollout *r, in
         "wave %zu has %zu of %lld approvals", s->n_waves + 1, s->n_approvals, (long long)persons);
 }
 
-void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *leader,
+void rollout_evaluate_local_gates(const struct rollout *r, const struct rollout_state *counted,
+                                  struct rollout_leader_state *leader,
                                   const struct rollout_inputs *inputs,
                                   const struct rollout_counts *counts)
 {
     struct rollout_gate_result *clients = &leader->gates[ROLLOUT_CLIENTS];
-    struct rollout_gate_result exits = evaluate_suspects(r, leader, inputs, counts);
+    struct rollout_gate_result exits = evaluate_suspects(r, counted, leader, inputs, counts);
     *clients = evaluate_clients(r, leader, inputs, counts, exits.why);
     rollout_update_worst_gate_result(clients, exits);
     rollout_update_worst_gate_result(

@@ -266,12 +266,16 @@ static bool read_changes(const struct jdoc *list, struct arena *arena, struct ro
     return true;
 }
 
-static void read_environments(const struct jdoc *list, struct arena *arena, struct rollout_plan *p)
+static size_t read_names(const struct jdoc *o, const char *field, struct arena *arena,
+                         struct span **out)
 {
-    p->environments = ARENA_ARRAY(arena, struct span, list->n + 1);
+    const struct jdoc *list = rollout_get_json_list_field(o, field);
+    size_t n = 0;
+    *out = ARENA_ARRAY(arena, struct span, list->n + 1);
     for (uint32_t i = 0; i < list->n; i++)
         if (list->items[i].type == JDOC_STRING)
-            p->environments[p->n_environments++] = list->items[i].text;
+            (*out)[n++] = list->items[i].text;
+    return n;
 }
 
 bool rollout_plan_decode(struct span text, struct arena *arena, struct rollout_plan *out)
@@ -289,7 +293,8 @@ bool rollout_plan_decode(struct span text, struct arena *arena, struct rollout_p
     out->guarded = jdoc_get_bool(o, "guarded");
     out->confirmed = jdoc_get_bool(o, "confirmed");
     out->forced = jdoc_get_bool(o, "forced");
-    read_environments(rollout_get_json_list_field(o, "environments"), arena, out);
+    out->n_environments = read_names(o, "environments", arena, &out->environments);
+    out->n_key_holders = read_names(o, "key_holders", arena, &out->key_holders);
     return !r.why && out->seed.len <= KEY_MAX &&
            read_changes(rollout_get_json_list_field(o, "changes"), arena, out);
 }
@@ -345,6 +350,8 @@ void rollout_settings_write_json(struct jsonw *w, const struct rollout_plan *p)
     jsonw_put_text_if_set(w, "hours", p->hours);
     rollout_write_json_field_if_true(w, "beside", p->beside);
     rollout_write_json_field_if_true(w, "guarded", p->guarded);
+    if (p->n_key_holders)
+        jsonw_put_texts(w, "key_holders", p->key_holders, p->n_key_holders);
 }
 
 struct span rollout_plan_encode(const struct rollout_plan *p, struct arena *arena)

@@ -120,7 +120,7 @@ static struct rollout_gate_result judge_region(const struct rollout *r,
                                                const struct rollout_counts *k, bool alone)
 {
     struct rollout_gate_result *clients = &leader->gates[ROLLOUT_CLIENTS];
-    rollout_evaluate_local_gates(r, leader, inputs, k);
+    rollout_evaluate_local_gates(r, &r->state, leader, inputs, k);
     /* Only the home region can replace a canary, so nothing here would try the values again. */
     if (alone && k->suspects && !k->intact && clients->verdict == ROLLOUT_GOOD)
         clients->verdict = ROLLOUT_HOLDS;
@@ -178,8 +178,8 @@ struct span rollout_build_region_report(const struct rollout *shared,
     jsonw_put_number_if_set(&w, "units_then", s->units);
     jsonw_put_number_if_set(&w, "others_then", s->others);
     if (s->n_waves < r->plan.n_waves)
-        jsonw_put_number_if_set(&w, "next_goal",
-                                rollout_select_next_wave_clients(&r->plan, s, inputs->census));
+        jsonw_put_number_if_set(
+            &w, "next_goal", rollout_select_next_wave_clients(&r->plan, s, inputs->census, arena));
     if (s->selection.limited >> s->n_waves & 1) {
         rollout_encode_client_selection_json(&w, &s->selection);
         jsonw_put_number_if_set(&w, "next_canary", find_canary(s, inputs->census));

@@ -17,7 +17,7 @@
  * instances of one application on one host. Its bucket is a hash of its labels. Each started wave
  * has a hash threshold, called its bound. A group has the new values if it matches a started wave
  * and its bucket is below that wave's bound. struct rollout_selection further restricts a wave
- * that has a planned size.
+ * that has a planned size. That size applies to each application separately.
  *
  * Invariants: bounds never decrease; a rollout is in effect only while all its keys still have the
  * values that the plan was made for; a group gets all configs of a rollout or none.
@@ -28,6 +28,7 @@
 #include "base/buf.h"
 #include "base/format.h"
 #include "base/map.h"
+#include "base/sort.h"
 #include "core/keys/keys.h"
 #include "core/kv/kv.h"
 #include "wire/jdoc/jdoc.h"
@@ -70,6 +71,8 @@ enum {
     /* A crash loop is this many restarts, each within ROLLOUT_CRASH_LOOP_MS of the previous one. */
     ROLLOUT_CRASH_LOOP_RESTARTS = 3,
     ROLLOUT_CRASH_LOOP_MS = 10 * 60 * 1000,
+    /* Processes that live longer than this show no habit of ending (habit.c). */
+    ROLLOUT_HABIT_MS = 3600 * 1000,
     /* A rollout that is held or paused for this long is reported as overdue. */
     ROLLOUT_OVERDUE_MS = 24 * 3600 * 1000,
     /* A rollout held or paused this long is rolled back. */
@@ -151,6 +154,9 @@ struct rollout_plan {
      * then apply to each environment separately. */
     struct span *environments;
     size_t n_environments;
+    /* The users who had seen a key of the service account that started the rollout. */
+    struct span *key_holders;
+    size_t n_key_holders;
     /* `confirmed` is true if the caller confirmed a mass deletion. `forced` is true if the caller
      * allowed deleting keys that are still referenced. */
     bool confirmed, forced;
@@ -214,9 +220,12 @@ enum rollout_process_flag {
     ROLLOUT_WAS_CRITICAL = 4,     /* the process had critical health when it was last connected */
     ROLLOUT_WAS_DISCONNECTED = 8, /* the process is disconnected, and that was already counted */
     /* The remaining flags are set only from cluster version MACHINE_LEVEL_0_4 on. */
-    ROLLOUT_ON_TRIAL = 16,      /* the current wave gave it the new values (trial.c) */
-    ROLLOUT_RESTART_ASKED = 32, /* it must restart to apply the new values */
-    ROLLOUT_LACKS_BOOT_ID = 64, /* like the clients of 0.2, which cannot announce a shutdown */
+    ROLLOUT_ON_TRIAL = 16,        /* the current wave gave it the new values (trial.c) */
+    ROLLOUT_RESTART_ASKED = 32,   /* it must restart to apply the new values */
+    ROLLOUT_LACKS_BOOT_ID = 64,   /* like the clients of 0.2, which cannot announce a shutdown */
+    ROLLOUT_ENDED_NORMALLY = 128, /* as a job or a recycled worker does (habit.c) */
+    /* In the current wave, it has run the new values to a normal end, or replaced one that did. */
+    ROLLOUT_PASSED = 256,
 };
 /* A client process that has the rollout's new values. After a restart, the new process takes over
  * the entry. */
@@ -229,18 +238,27 @@ struct rollout_process {
 /* True if the process shut down soon after it got the new values, and has not started again. */
 static inline bool rollout_process_ended_early(const struct rollout_process *p)
 {
-    return p->left_ms &&
-           (p->flags & (ROLLOUT_ON_TRIAL | ROLLOUT_RESTART_ASKED)) == ROLLOUT_ON_TRIAL;
+    return p->left_ms && (p->flags & (ROLLOUT_ON_TRIAL | ROLLOUT_RESTART_ASKED |
+                                      ROLLOUT_ENDED_NORMALLY)) == ROLLOUT_ON_TRIAL;
 }
-/* What the exits in the current wave are compared with (trial.c). */
+/* What the exits of one application's processes are compared with. */
+struct rollout_application {
+    uint32_t id;        /* see rollout_application_id */
+    uint32_t processes; /* how many the current wave would have if none had ended */
+    uint32_t refills;   /* how often the wave has lost one of its units and got another */
+    /* The units outside the wave, which either have the old values or have passed an earlier wave,
+     * and how many of them have shut down since the wave began. */
+    uint32_t others, others_ended;
+    /* How long its processes usually live before they lose their connection [0], or announce their
+     * exit [1]. It is 0 if they usually do not. */
+    uint32_t habit_ms[2];
+};
+/* The trial of the current wave (trial.c). */
 struct rollout_trial {
     int64_t began_ms;
-    uint32_t wave;      /* counted from 1; 0 if there is no trial */
-    uint32_t processes; /* how many the wave would have if none had ended */
-    uint32_t refills;   /* how often the wave has lost all its units and got others */
-    /* The units outside the wave, which either have the old values or have passed an earlier wave,
-     * and how many of them have shut down since `began_ms`. */
-    uint32_t others, others_ended;
+    uint32_t wave;                            /* counted from 1; 0 if there is no trial */
+    struct rollout_application *applications; /* those of the roster, ordered by ID */
+    size_t n;
 };
 /* The roster: the client processes that have the rollout's new values, ordered by hash bucket. It
  * is used to detect restarts and disconnections (roster.c). */
@@ -544,6 +562,8 @@ enum rollout_client_flag {
      * MACHINE_LEVEL_WAVE_LIMITS on. */
     ROLLOUT_UNCOUNTED = 1 << 27,
     ROLLOUT_NEEDS_RESTART = 1 << 28, /* the client cannot apply the new values while it runs */
+    ROLLOUT_HAS_LIFETIME = 1 << 29,  /* it is gone; sent only with FEATURE_0_5 */
+    ROLLOUT_SUCCEEDED = 1 << 30,     /* it has left because its work is done */
 };
 struct rollout_client {
     struct span client, instance, host, error;
@@ -554,7 +574,9 @@ struct rollout_client {
     int64_t critical_ms; /* how long the client's health check has been critical */
     /* identifies the client's process: a hash of its user, name, instance and boot_id label */
     uint32_t process;
-    int64_t gone_ms; /* how long ago the client's connection ended */
+    int64_t gone_ms;      /* how long ago the client's connection ended */
+    int64_t lifetime_ms;  /* how long it had lasted */
+    uint32_t application; /* of `client`; it is set by rollout_census_sort_and_dedup */
     /* A hash of the name of the environment that the client reads. It is 0 if and only if the
      * client lacks the flag ROLLOUT_HAS_ENVIRONMENT. */
     uint32_t environment;
@@ -575,7 +597,9 @@ struct rollout_census {
     struct rollout_client *clients;
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
-    uint32_t only;      /* if not 0, only clients with this environment hash are counted */
+    /* If set, client groups are made only of these n_part clients, which are in the same order. */
+    const struct sort_entry *part;
+    size_t n_part;
     /* True if the cluster version supports rollout_selection.limits, which keeps a small wave from
      * reaching many clients that are not in the census. */
     bool limits;
@@ -604,15 +628,13 @@ struct rollout_counts {
      * `polling` counts the groups with the new values, and `others_polling` the rest. */
     int64_t polling, others_polling;
     int64_t newest; /* client groups in the current wave */
-    int64_t intact; /* those of them in which no process is suspect */
+    int64_t intact; /* those of them in which no process is suspect, and those that have passed */
     /* Counts of client groups (clients that get new values together). `looping` counts those in a
      * crash loop, and `unregistered` those that were healthy but have left the service registry. */
     int64_t looping, unregistered;
-    /* The client groups on trial, and those of them that have ended without a successor. */
-    int64_t tried, suspects;
-    struct rollout_trial trial;
+    int64_t suspects;      /* client groups on trial that have ended without a successor */
     int64_t needs_restart; /* client groups that wait for somebody to restart them */
-    const struct rollout_process *a_looping, *a_lost, *a_unregistered, *a_suspect, *a_restarting;
+    const struct rollout_process *a_looping, *a_lost, *a_unregistered, *a_restarting;
     /* Three counts of individual clients: `unnamed` ones belong to no client group, `registered`
      * ones are in the service registry, and `health_unknown` ones have no known health. */
     int64_t unnamed, registered, health_unknown;
@@ -634,16 +656,21 @@ struct rollout_client_group_counts {
 };
 void rollout_count_client_groups_per_wave(
     const struct rollout_plan *p, const struct rollout_state *s, const struct rollout_census *c,
-    struct rollout_client_group_counts out[ROLLOUT_ALL_WAVES_MAX]);
+    struct arena *arena, struct rollout_client_group_counts out[ROLLOUT_ALL_WAVES_MAX]);
+/* Stores a client of each group that the first wave has, or would have if it began now. Returns the
+ * number of groups, which can exceed `max`. */
+size_t rollout_list_canaries(const struct rollout_plan *p, const struct rollout_state *s,
+                             const struct rollout_census *c, struct arena *arena,
+                             const struct rollout_client **out, size_t max);
 /* Counts the client groups in each zone, and stores the counts in `out`, smallest zone first.
  * Returns the number of zones, or max + 1 if there are more than `max`. */
 size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
                                             const struct rollout_census *c,
                                             struct rollout_client_group_counts *out, size_t max);
-/* True if the first wave is too large: in some guarded environment, it selects more client groups
- * than a 50% wave would. The check applies only to a wave whose size is given as a count. It is
+/* True if the first wave is too large: for some application in a guarded environment, it selects more client groups than a 50% wave would. The check applies only to a wave whose size is given as a count. It is
  * skipped if the wave has a label filter or uses "each". */
-bool rollout_first_wave_exceeds_half(const struct rollout_plan *p, const struct rollout_census *c);
+bool rollout_first_wave_exceeds_half(const struct rollout_plan *p, const struct rollout_census *c,
+                                     struct arena *arena);
 struct rollout_regions {
     const struct span *names; /* the local region first */
     size_t n;

@@ -12,11 +12,13 @@ static void step(struct rollout *r, struct span clients, struct arena *arena)
     struct rollout_census census = { 0 };
     struct rollout_leader_state memory = { 0 };
     struct rollout_client_group_counts tallies[ROLLOUT_ALL_WAVES_MAX];
-    struct rollout_inputs facts = { .census = &census, .now_ms = 1, .wall_ms = 1, .tracks = true };
+    struct rollout_inputs facts = {
+        .census = &census, .now_ms = 1, .wall_ms = 1, .tracks = true, .trials = true
+    };
     struct rollout_state next;
     rollout_census_add_encoded_clients(&census, clients, arena);
     rollout_census_sort_and_dedup(&census, arena);
-    rollout_count_client_groups_per_wave(&r->plan, &r->state, &census, tallies);
+    rollout_count_client_groups_per_wave(&r->plan, &r->state, &census, arena, tallies);
     for (int i = 0; i < 8 && r->state.phase < ROLLOUT_DONE; i++, facts.now_ms += 400000)
         if (rollout_compute_next_state(r, &memory, &facts, arena, &next))
             CHECK(rollout_state_decode(rollout_state_encode(&next, arena), arena, &r->state));

@@ -78,24 +78,59 @@ int64_t rollout_count_lost_clients(const struct rollout_tracked_processes *r,
                                    int64_t *unsure);
 /* True if a process of this client group has ended early. Its other processes may run on. */
 bool rollout_group_has_early_exit(const struct rollout_tracked_processes *r, uint32_t bucket);
-/* Sets the counts `tried`, `suspects` and `trial`, and their examples. */
-void rollout_count_suspects(const struct rollout_state *s, const struct rollout_census *c,
-                            struct rollout_counts *counts);
+/* Returns the latest record of a process, or NULL if it is connected or unknown. */
+const struct rollout_client *rollout_find_ended_process(const struct rollout_census *c,
+                                                        uint32_t bucket, uint32_t process);
+/* True if the process has shut down, or is certain to have disappeared. */
+bool rollout_process_has_ended(const struct rollout_process *p, const struct rollout_census *c);
+
+/* ---- habit.c ---- */
+
+/* Sets the habits that the census shows and `t` lacks. Returns true if there were any. */
+bool rollout_learn_habits(struct rollout_trial *t, const struct rollout_census *census,
+                          struct arena *arena);
+/* True if the exit of `c` says nothing against the new values. */
+bool rollout_exit_is_normal(const struct rollout_trial *t, const struct rollout_client *c);
 
 /* ---- trial.c ---- */
 
+/* Identifies an application by its name, or by the name of one of its tracked processes. */
+uint32_t rollout_application_id(struct span name);
+struct rollout_application *rollout_find_application(const struct rollout_trial *t, uint32_t id);
 /* These two functions read and write the field "trial" of the roster. */
-struct rollout_trial rollout_trial_read(const struct jdoc *roster);
+struct rollout_trial rollout_trial_read(const struct jdoc *roster, struct arena *arena);
 void rollout_trial_write(struct jsonw *w, const struct rollout_trial *t);
-/* Counts `processes`, `others` and `others_ended` as the census shows them now. */
-struct rollout_trial rollout_trial_measure(const struct rollout_state *s,
-                                           const struct rollout_census *c, int64_t wall_ms);
+/* The next four functions change s->roster.trial, whose list must be writable and have room for
+ * ROLLOUT_ROSTER_MAX applications. Those with a result return true if they have changed it. */
+void rollout_trial_begin(struct rollout_state *s, int64_t began_ms);
+bool rollout_trial_add_applications(struct rollout_state *s, const struct rollout_census *c);
+/* Counts the wave's processes and the other units again, after the wave has grown. */
+void rollout_trial_recount(struct rollout_state *s, const struct rollout_census *c);
+bool rollout_trial_count_others_ended(struct rollout_state *s, const struct rollout_census *c,
+                                      int64_t wall_ms);
+/* Notes that the wave gets other units in place of those that have left. */
+void rollout_trial_note_refill(struct rollout_state *s, struct arena *arena);
+/* Sets the counts `suspects` and `a_restarting`. */
+void rollout_count_suspects(const struct rollout_state *s, const struct rollout_census *c,
+                            struct rollout_counts *counts);
+/* Counts the client groups that have passed the current wave and are not running now. */
+int64_t rollout_count_passed_units(const struct rollout_tracked_processes *r);
+/* True if `p` has passed the current wave, and no other ended process of its application has. */
+bool rollout_is_only_to_pass(const struct rollout_tracked_processes *r,
+                             const struct rollout_process *p);
+/* True if a process of the application has left the current wave, and none has passed it. */
+bool rollout_application_has_left(const struct rollout_tracked_processes *r, uint32_t id);
+/* Returns the probability that at least `hits` of `draws` exits fall on the wave by chance, if each
+ * does so with the odds `odds`. */
+double rollout_chance_of(int64_t hits, int64_t draws, double odds);
 /* Returns the census without the client groups in which a process has ended early. */
 struct rollout_census rollout_trial_intact_clients(const struct rollout_state *s,
                                                    const struct rollout_census *c,
                                                    struct arena *arena);
 /* Judges the suspects. Even a good result describes them, if there are any. */
 struct rollout_gate_result rollout_trial_judge(const struct rollout_plan *p,
+                                               const struct rollout_state *s,
+                                               const struct rollout_census *c,
                                                const struct rollout_counts *k);
 
 /* ---- selection.c ---- */
@@ -116,7 +151,11 @@ void rollout_encode_client_selection_json(struct jsonw *w, const struct rollout_
  * is below a threshold. Returns the threshold that includes all chosen clients, or 0 if no client
  * matches the wave. */
 int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct rollout_state *s,
-                                         const struct rollout_census *c);
+                                         const struct rollout_census *c, struct arena *arena);
+/* True if an application has lost its units of the current wave, and another of its units can take
+ * their place. */
+bool rollout_wave_lacks_canary(const struct rollout_plan *p, const struct rollout_state *s,
+                               const struct rollout_census *c, struct arena *arena);
 /* Returns the client hash at which the current wave must pause for observation, or
  * ROLLOUT_BOUND_ALL for no pause.
  *
@@ -124,7 +163,7 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
  * environment had no clients during the 10% wave, but has some now. The 50% wave then pauses once
  * it has reached 10% of that environment's clients. */
 int64_t rollout_find_pause_bucket(const struct rollout_plan *p, const struct rollout_state *s,
-                                  const struct rollout_census *c);
+                                  const struct rollout_census *c, struct arena *arena);
 /* Limits the current wave so that it does not restart too many instances of one application at
  * once. A wave reaches the clients whose label hash is below a threshold; this returns the highest
  * safe threshold. */
@@ -133,8 +172,10 @@ int64_t rollout_cap_wave_restarts(const struct rollout_plan *p, const struct rol
 
 /* ---- gates.c ---- */
 
-/* Evaluates the gates that need no remote call: clients, health and approvals. */
-void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *leader,
+/* Evaluates the gates that need no remote call: clients, health and approvals. `counted` is the
+ * state with the updated roster, from which `counts` were made. */
+void rollout_evaluate_local_gates(const struct rollout *r, const struct rollout_state *counted,
+                                  struct rollout_leader_state *leader,
                                   const struct rollout_inputs *inputs,
                                   const struct rollout_counts *counts);
 

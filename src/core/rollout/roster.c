@@ -50,7 +50,7 @@ struct rollout_tracked_processes rollout_read_tracked_processes_json(const struc
         .partial = jdoc_get_bool(o, "partial"),
         .populated = jdoc_get_bool(o, "populated"),
         .vacated = jdoc_get_bool(o, "vacated"),
-        .trial = rollout_trial_read(o),
+        .trial = rollout_trial_read(o, arena),
     };
     if (!list->n || list->n > ROLLOUT_ROSTER_MAX)
         return r;
@@ -133,6 +133,19 @@ static struct sighting find_in_census(const struct rollout_census *c,
     return s;
 }
 
+const struct rollout_client *rollout_find_ended_process(const struct rollout_census *c,
+                                                        uint32_t bucket, uint32_t process)
+{
+    struct sighting s =
+        find_in_census(c, &(struct rollout_process){ .bucket = bucket, .id = process });
+    return s.connected ? NULL : s.gone;
+}
+
+bool rollout_process_has_ended(const struct rollout_process *p, const struct rollout_census *c)
+{
+    return p->left_ms || !(p->flags & ROLLOUT_LACKS_BOOT_ID || find_in_census(c, p).connected);
+}
+
 /* Returns the index of the first process whose label hash is at least `bucket`. The list is sorted
  * by that hash, so this finds where a client group's processes start. */
 static size_t first_of_unit(const struct rollout_tracked_processes *r, uint32_t bucket)
@@ -209,6 +222,12 @@ static struct update begin_update(struct rollout_state *s, const struct rollout_
     if (s->roster.n)
         memcpy(items, s->roster.items, s->roster.n * sizeof(*items));
     s->roster.items = items;
+    struct rollout_trial *t = &s->roster.trial;
+    struct rollout_application *applications =
+        ARENA_ARRAY(arena, struct rollout_application, ROLLOUT_ROSTER_MAX);
+    if (t->n)
+        memcpy(applications, t->applications, t->n * sizeof(*applications));
+    t->applications = applications;
     return (struct update){ &s->roster, items, s, f, arena, false, true };
 }
 
@@ -228,19 +247,45 @@ static bool was_meant_to_end(const struct rollout_process *p)
            (!p->left_ms && (p->flags & (job | ROLLOUT_WAS_HEALTHY)) == job);
 }
 
-static void count_restart(struct update *u, struct rollout_process *p)
+/* Returns true if `c`, the last record of `p`, shows a normal exit. */
+static bool note_exit(struct update *u, struct rollout_process *p, const struct rollout_client *c)
 {
+    if (p->flags & ROLLOUT_WAS_CRITICAL || !rollout_exit_is_normal(&u->roster->trial, c)) {
+        p->flags &= ~(uint32_t)ROLLOUT_PASSED;
+        return false;
+    }
+    p->flags |= ROLLOUT_ENDED_NORMALLY | (c->flags & ROLLOUT_ACKED ? ROLLOUT_PASSED : 0U);
+    return true;
+}
+
+/* Some exits of an application with a habit are early by chance, and would never let a wave end. */
+static bool exit_restarts_bake(const struct update *u, const struct rollout_process *p,
+                               bool announced)
+{
+    const struct rollout_application *a =
+        rollout_find_application(&u->roster->trial, rollout_application_id(p->name));
+    return !a || !a->habit_ms[announced];
+}
+
+/* The process `successor` takes over the entry. */
+static void count_restart(struct update *u, struct rollout_process *p, uint32_t successor)
+{
+    const struct rollout_client *last = rollout_find_ended_process(u->f->census, p->bucket, p->id);
+    bool normal = last ? note_exit(u, p, last) : p->flags & ROLLOUT_ENDED_NORMALLY;
+    bool announced = p->left_ms || (last && last->flags & ROLLOUT_LEFT);
     bool recent = u->f->wall_ms - p->restarted_ms < ROLLOUT_CRASH_LOOP_MS;
     bool meant = was_meant_to_end(p);
     if (p->flags & ROLLOUT_RESTART_ASKED) {
         u->roster->rebakes++;
         p->restarted_ms = u->f->wall_ms;
     }
+    p->id = successor;
     p->left_ms = 0;
     p->flags &= ROLLOUT_WAS_HEALTHY | ROLLOUT_ON_TRIAL | ROLLOUT_LACKS_BOOT_ID |
-                (meant ? ROLLOUT_JOINED_LATER : 0U);
+                (meant || normal ? ROLLOUT_JOINED_LATER : 0U) | (normal ? ROLLOUT_PASSED : 0U);
+    p->streak = normal ? 0 : p->streak;
     u->changed = true;
-    if (meant)
+    if (meant || normal)
         return;
     p->streak = recent ? p->streak + 1 : 1;
     p->restarts++;
@@ -249,7 +294,8 @@ static void count_restart(struct update *u, struct rollout_process *p)
     /* Start the wave's observation period over, unless the process is in a crash loop. The plan may
      * tolerate a few failing clients (errors_max), and their endless restarts must not keep the
      * wave from finishing. */
-    u->roster->rebakes += p->streak <= ROLLOUT_CRASH_LOOP_RESTARTS;
+    u->roster->rebakes +=
+        p->streak <= ROLLOUT_CRASH_LOOP_RESTARTS && exit_restarts_bake(u, p, announced);
 }
 
 static void note_restart_request(const struct update *u, struct rollout_process *p,
@@ -266,11 +312,11 @@ static void on_connected(struct update *u, struct rollout_process *p,
 {
     /* Without a boot_id label, a new process can have the identity of the one that shut down. */
     if (p->left_ms && !(c->flags & ROLLOUT_HAS_BOOT_ID))
-        count_restart(u, p);
+        count_restart(u, p, p->id);
     p->left_ms = 0;
     note_restart_request(u, p, c);
-    p->flags &=
-        ~(uint32_t)(ROLLOUT_WAS_DISCONNECTED | ROLLOUT_WAS_CRITICAL | ROLLOUT_LACKS_BOOT_ID);
+    p->flags &= ~(uint32_t)(ROLLOUT_WAS_DISCONNECTED | ROLLOUT_WAS_CRITICAL |
+                            ROLLOUT_LACKS_BOOT_ID | ROLLOUT_ENDED_NORMALLY);
     p->flags |= u->f->trials && !(c->flags & ROLLOUT_HAS_BOOT_ID) ? ROLLOUT_LACKS_BOOT_ID : 0U;
     p->flags |= c->flags & ROLLOUT_HEALTHY ? ROLLOUT_WAS_HEALTHY : 0U;
     p->flags |= c->flags & ROLLOUT_CRITICAL ? ROLLOUT_WAS_CRITICAL : 0U;
@@ -287,12 +333,16 @@ static void on_gone(struct update *u, struct rollout_process *p, const struct ro
     if (p->left_ms)
         return;
     note_restart_request(u, p, c);
-    if (c->flags & ROLLOUT_LEFT && !(p->flags & ROLLOUT_WAS_CRITICAL)) {
+    if (note_exit(u, p, c)) {
+        p->left_ms = u->f->wall_ms;
+        p->flags &= ~(uint32_t)ROLLOUT_WAS_DISCONNECTED;
+        u->roster->vacated |= !(p->flags & ROLLOUT_PASSED);
+    } else if (c->flags & ROLLOUT_LEFT && !(p->flags & ROLLOUT_WAS_CRITICAL)) {
         p->left_ms = u->f->wall_ms;
         p->flags &= ~(uint32_t)(ROLLOUT_WAS_DISCONNECTED | (u->soon ? 0 : ROLLOUT_ON_TRIAL));
         u->roster->vacated = true;
         /* A successor on another host must also show that it can run for a whole bake time. */
-        u->roster->rebakes += (p->flags & ROLLOUT_ON_TRIAL) != 0;
+        u->roster->rebakes += p->flags & ROLLOUT_ON_TRIAL && exit_restarts_bake(u, p, true);
     } else if (!(p->flags & ROLLOUT_WAS_DISCONNECTED) && !u->f->census->silent.len &&
                c->gone_ms >= DISCONNECTED_MS && c->gone_ms < elapsed_ms + 2 * DISCONNECTED_MS) {
         p->flags |= ROLLOUT_WAS_DISCONNECTED;
@@ -312,8 +362,7 @@ static void merge_with_successor(struct update *u, size_t at)
         if (!(u->items[i].flags & ROLLOUT_JOINED_LATER) ||
             !find_in_census(u->f->census, &u->items[i]).connected)
             continue;
-        p->id = u->items[i].id;
-        count_restart(u, p);
+        count_restart(u, p, u->items[i].id);
         remove_at(u, i);
         return;
     }
@@ -363,8 +412,7 @@ static void on_unknown(struct update *u, const struct rollout_client *c, bool an
         undecided = u->f->census->silent.len && !s.gone && !p->left_ms;
         if (undecided)
             continue; /* `p` may still be connected to a member that did not report its clients */
-        p->id = c->process;
-        count_restart(u, p);
+        count_restart(u, p, c->process);
         on_connected(u, p, c);
         return;
     }
@@ -394,8 +442,7 @@ static bool succeed_ended_process(struct update *u, const struct rollout_client 
         struct sighting s = find_in_census(u->f->census, p);
         if (s.connected || (s.gone && s.gone->gone_ms <= c->gone_ms))
             continue;
-        p->id = c->process;
-        count_restart(u, p);
+        count_restart(u, p, c->process);
         return true;
     }
     return false;
@@ -439,19 +486,6 @@ static int64_t last_applied_ms(const struct rollout_tracked_processes *r, int64_
     return last;
 }
 
-/* The count is stored because a member that restarts forgets the clients that have left. */
-static void count_others_ended(struct update *u)
-{
-    struct rollout_trial *t = &u->roster->trial;
-    if (!t->wave || !u->soon)
-        return;
-    uint32_t ended = rollout_trial_measure(u->state, u->f->census, u->f->wall_ms).others_ended;
-    if (ended > t->others_ended) {
-        t->others_ended = ended;
-        u->changed = true;
-    }
-}
-
 bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct rollout_state *s,
                                       const struct rollout_inputs *inputs, int64_t elapsed_ms,
                                       struct arena *arena)
@@ -466,7 +500,9 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
     size_t absent = 0;
     u.soon = inputs->wall_ms - last_applied_ms(u.roster, inputs->wall_ms) <
              plan->bake_s * 1000 + ROLLOUT_CRASH_LOOP_MS;
-    count_others_ended(&u);
+    u.changed |= rollout_trial_add_applications(s, inputs->census);
+    u.changed |= rollout_learn_habits(&u.roster->trial, inputs->census, arena);
+    u.changed |= u.soon && rollout_trial_count_others_ended(s, inputs->census, inputs->wall_ms);
     count_short_lived(&u, elapsed_ms);
     for (size_t i = u.roster->n; i-- > 0;) {
         struct rollout_process *p = &u.items[i], before = *p;
@@ -482,7 +518,7 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
         if (for_good)
             p->flags &= ~(uint32_t)ROLLOUT_RESTART_ASKED;
         u.changed = u.changed || p->flags != before.flags || p->left_ms != before.left_ms;
-        if (for_good && !(p->flags & ROLLOUT_ON_TRIAL))
+        if (for_good && !(p->flags & ROLLOUT_ON_TRIAL) && !rollout_is_only_to_pass(u.roster, p))
             remove_at(&u, i);
         else if (p->flags & ROLLOUT_WAS_DISCONNECTED)
             merge_with_successor(&u, i);
@@ -514,29 +550,9 @@ static void add_newest(struct update *u, int64_t grown_ms)
             rollout_find_tracked_process(u->roster, c))
             continue;
         bool ended = c->flags & ROLLOUT_LEFT && c->gone_ms < u->f->wall_ms - grown_ms;
-        if (is_tracked(u, c) || (ended && trial_flags(u, c))) {
+        if (is_tracked(u, c) || (ended && trial_flags(u, c)))
             add(u, c, trial_flags(u, c));
-            u->roster->trial.processes += ended;
-        }
     }
-}
-
-/* Begins the trial of a new wave, or updates it for a wave that has grown. */
-static void update_trial(struct update *u, int64_t grown_ms)
-{
-    struct rollout_trial *t = &u->roster->trial;
-    if (t->wave != u->state->n_waves) {
-        *t = (struct rollout_trial){ .began_ms = grown_ms, .wave = (uint32_t)u->state->n_waves };
-        for (size_t i = 0; i < u->roster->n; i++)
-            u->items[i].flags &= ~(uint32_t)ROLLOUT_ON_TRIAL;
-    }
-    struct rollout_trial now = rollout_trial_measure(u->state, u->f->census, u->f->wall_ms);
-    /* The units that have ended since the wave began still belong to the comparison. */
-    bool shrunk = t->refills && t->others > now.others + now.processes;
-    t->others = shrunk ? t->others - now.processes : now.others;
-    t->processes = now.processes;
-    for (size_t i = 0; i < u->roster->n; i++)
-        t->processes += u->items[i].left_ms && u->items[i].flags & ROLLOUT_ON_TRIAL;
 }
 
 /* Rebuilds the list of tracked processes after more clients have been given the new values. If not
@@ -548,8 +564,11 @@ void rollout_start_tracking_processes(struct rollout_state *s, const struct roll
                                       int64_t grown_ms, struct arena *arena)
 {
     struct update u = begin_update(s, inputs, arena);
-    if (inputs->trials && s->n_waves)
-        update_trial(&u, grown_ms);
+    if (inputs->trials && s->n_waves && u.roster->trial.wave != s->n_waves) {
+        rollout_trial_begin(s, grown_ms);
+        for (size_t i = 0; i < u.roster->n; i++)
+            u.items[i].flags &= ~(uint32_t)(ROLLOUT_ON_TRIAL | ROLLOUT_PASSED);
+    }
     for (size_t i = u.roster->n; i-- > 0;) {
         struct rollout_process *p = &u.items[i];
         bool clean = !p->restarts && !p->disconnects && !(p->flags & ROLLOUT_ON_TRIAL);
@@ -567,6 +586,9 @@ void rollout_start_tracking_processes(struct rollout_state *s, const struct roll
         if (is_tracked(&u, c) && !rollout_find_tracked_process(u.roster, c))
             add(&u, c, 0);
     }
+    rollout_trial_recount(s, inputs->census);
+    rollout_trial_add_applications(s, inputs->census);
+    rollout_learn_habits(&u.roster->trial, inputs->census, arena);
 }
 
 /* ---- counting ---- */
@@ -615,35 +637,4 @@ int64_t rollout_count_lost_clients(const struct rollout_tracked_processes *r,
             count_unit_once(&counts->unregistered, &counts->a_unregistered, p);
     }
     return lost;
-}
-
-void rollout_count_suspects(const struct rollout_state *s, const struct rollout_census *c,
-                            struct rollout_counts *counts)
-{
-    const struct rollout_tracked_processes *r = &s->roster;
-    const struct rollout_process *a_tried = NULL;
-    int64_t missing = r->trial.processes;
-    counts->trial = r->trial;
-    for (size_t i = 0; i < r->n; i++) {
-        const struct rollout_process *p = &r->items[i];
-        bool ended =
-            p->left_ms || !(p->flags & ROLLOUT_LACKS_BOOT_ID || find_in_census(c, p).connected);
-        /* A process that came later and has ended too cancels out a running one. Otherwise a
-         * supervisor that starts each successor on another host would hide all crashes. */
-        missing += ended && p->flags & ROLLOUT_JOINED_LATER;
-        if (!(p->flags & ROLLOUT_ON_TRIAL))
-            continue;
-        count_unit_once(&counts->tried, &a_tried, p);
-        if (ended && p->flags & ROLLOUT_RESTART_ASKED)
-            counts->a_restarting = p;
-        else if (ended)
-            count_unit_once(&counts->suspects, &counts->a_suspect, p);
-    }
-    if (!counts->suspects && !counts->a_restarting)
-        return;
-    missing -= rollout_trial_measure(s, c, 0).processes;
-    if (missing < counts->suspects)
-        counts->suspects = missing > 0 ? missing : 0;
-    if (missing <= 0)
-        counts->a_restarting = NULL;
 }

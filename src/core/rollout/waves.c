@@ -3,6 +3,8 @@
  * A wave of 10% gets 10% of the actual client groups. Taking 10% of the hash range would be too
  * imprecise: with ten groups, that range would contain no group about a third of the time.
  *
+ * A wave's size applies to each application separately, so the first wave has a canary of each.
+ *
  * Under a required rollout, only clients of the guarded environments and their descendants count as
  * units. Other clients join by hash and can cause a rollback, but are never the canary, and no wave
  * waits for them. If a wave selects by label and matches nothing in a guarded environment, a later
@@ -64,46 +66,82 @@ static int64_t bound_for_units(const struct rollout_plan *p, const struct rollou
     return goal;
 }
 
-/* ---- guarded environments ---- */
+/* ---- applications and guarded environments ---- */
 
-/* A wave's planned size applies to each environment separately. But all environments share one
- * range of client hashes, which selects the wave's clients. That range is chosen so that no
- * environment exceeds the planned size. Some environments may therefore get fewer clients than
- * planned, and catch up gradually in later waves. */
+/* A wave's planned size applies separately to each part of the census: an application in a guarded
+ * environment. But all parts share one range of client hashes. That range is chosen so that no part
+ * exceeds the planned size, and the others get further groups one by one. */
 
-/* Advances the client list's filter (c->only) to the next environment. Returns false after the last
- * one. */
-static bool next_environment(struct rollout_census *c)
+static bool groups_by(const struct rollout_plan *p, const char *label)
 {
-    uint32_t next = 0;
-    for (size_t i = 0; i < c->n; i++) {
-        uint32_t e = c->clients[i].environment;
-        if (e > c->only && (!next || e < next))
-            next = e;
-    }
-    c->only = next;
-    return next != 0;
+    for (size_t i = 0; i < p->n_by; i++)
+        if (span_is(p->by[i], label))
+            return true;
+    return false;
 }
 
-bool rollout_first_wave_exceeds_half(const struct rollout_plan *p, const struct rollout_census *c)
+struct parts {
+    const struct rollout_census *whole;
+    struct sort_entry *clients; /* ordered by part */
+    size_t n;
+};
+
+static struct parts split(const struct rollout_census *c, bool by_application, struct arena *arena)
+{
+    struct parts all = { c, ARENA_ARRAY(arena, struct sort_entry, c->n + c->n / 2 + 1), 0 };
+    for (size_t i = 0; i < c->n; i++) {
+        const struct rollout_client *x = &c->clients[i];
+        if (rollout_client_takes_part_in_waves(x))
+            all.clients[all.n++] = (struct sort_entry){
+                (uint64_t)x->environment << 32 | (by_application ? x->application : 0), x
+            };
+    }
+    sort_by_rank(all.clients, all.n, NULL, all.clients + all.n);
+    return all;
+}
+
+/* If the plan does not group by client, a group can have several applications. */
+static struct parts split_for_sizes(const struct rollout_plan *p, const struct rollout_census *c,
+                                    struct arena *arena)
+{
+    return split(c, groups_by(p, "client"), arena);
+}
+
+/* Makes *one, which starts as zero, the next part. Returns false after the last one. */
+static bool next_part(const struct parts *all, struct rollout_census *one)
+{
+    const struct sort_entry *first = one->part ? one->part + one->n_part : all->clients;
+    *one = *all->whole;
+    one->part = first;
+    while (first + one->n_part < all->clients + all->n && first[one->n_part].rank == first->rank)
+        one->n_part++;
+    return one->n_part > 0;
+}
+
+bool rollout_first_wave_exceeds_half(const struct rollout_plan *p, const struct rollout_census *c,
+                                     struct arena *arena)
 {
     const struct rollout_wave *w = p->waves;
     if (!p->n_waves || w->count <= 1 || w->where || w->each.len ||
         !rollout_plan_has_change_of_kind(p, false))
         return false;
-    int64_t fewest = count_matching_units(c, 0);
-    for (struct rollout_census one = *c; next_environment(&one);) {
+    struct parts all = split_for_sizes(p, c, arena);
+    int64_t most = 0;
+    for (struct rollout_census one = { 0 }; next_part(&all, &one);) {
         int64_t units = count_matching_units(&one, 0);
-        fewest = units && units < fewest ? units : fewest;
+        if (units > 1 && w->count > (units + 1) / 2)
+            return true;
+        most = units > most ? units : most;
     }
-    return w->count > (fewest + 1) / 2;
+    return most <= 1;
 }
 
 static int64_t lowest_bound(const struct rollout_plan *p, const struct rollout_state *s,
-                            const struct rollout_census *c)
+                            const struct rollout_census *c, struct arena *arena)
 {
+    struct parts environments = split(c, false, arena);
     int64_t lowest = 0;
-    for (struct rollout_census one = *c; next_environment(&one);) {
+    for (struct rollout_census one = { 0 }; next_part(&environments, &one);) {
         int64_t bound = bound_for_units(p, s, &one);
         if (bound && (!lowest || bound < lowest))
             lowest = bound;
@@ -156,55 +194,81 @@ static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
 
 /* Selects the client groups for the next wave, in two steps:
  * 1. Select all matching groups whose hash is below `limit`. The limit is lowered first if it would
- *    select more than the wave's planned size in some environment.
- * 2. In each environment that is still below the planned size, add groups one by one.
+ *    select more than the wave's planned size in one of the parts `capped`.
+ * 2. In each of the parts `filled` that is still below the planned size, add groups one by one.
  *
  * Returns false if the groups of step 2 do not fit in the list s->selection.picks. */
 static bool select_units(const struct rollout_wave *w, struct rollout_state *s,
-                         const struct rollout_census *c, int64_t limit)
+                         const struct parts *capped, const struct parts *filled, int64_t limit)
 {
-    struct rollout_census one = *c;
     bool fits = true;
-    next_environment(&one);
-    do {
+    for (struct rollout_census one = { 0 }; next_part(capped, &one);) {
         int64_t own = limit_for_units(w, s, &one);
         limit = own < limit ? own : limit;
-    } while (next_environment(&one));
+    }
     s->selection.limited |= UINT64_C(1) << s->n_waves;
     if (limit > s->selection.limits[s->n_waves])
         s->selection.limits[s->n_waves] = limit;
-    next_environment(&one);
-    do {
+    for (struct rollout_census one = { 0 }; next_part(filled, &one);)
         fits = pick_units(w, s, &one) && fits;
-    } while (next_environment(&one));
     return fits;
 }
 
 int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct rollout_state *s,
-                                         const struct rollout_census *c)
+                                         const struct rollout_census *c, struct arena *arena)
 {
     const struct rollout_wave *w = &p->waves[s->n_waves];
     struct rollout_selection *x = &s->selection;
     if (!c->limits || w->flags || rollout_wave_targets_all_clients(w) || (!w->count && !w->share) ||
         !count_matching_units(c, s->n_waves))
-        return lowest_bound(p, s, c);
+        return lowest_bound(p, s, c, arena);
     /* Clients whose hash is below s->bounds[wave] already have the new values. The wave's hash
      * limit must start at that number, so that none of these clients goes back to the old
      * values. */
     if (!(x->limited >> s->n_waves & 1))
         x->limits[s->n_waves] = s->bounds[s->n_waves];
     size_t n_picks = x->n_picks;
-    if (!select_units(w, s, c, ROLLOUT_BOUND_ALL * w->share / ROLLOUT_SHARE_SCALE) && w->count) {
-        /* The wave has too many client groups to list individually. Remove the groups that were
-         * just listed, and cover them with a wider hash range instead. */
+    int64_t share = ROLLOUT_BOUND_ALL * w->share / ROLLOUT_SHARE_SCALE;
+    struct parts all = split_for_sizes(p, c, arena);
+    if (!select_units(w, s, &all, &all, share)) {
+        /* The wave has too many client groups to list individually, so a wider hash range covers
+         * them. A percentage is then exact only for all applications together. */
+        struct parts capped = w->count ? all : split(c, false, arena);
         x->n_picks = n_picks;
-        select_units(w, s, c, ROLLOUT_BOUND_ALL);
+        select_units(w, s, &capped, &all, w->count ? ROLLOUT_BOUND_ALL : share);
     }
     int64_t bound = x->limits[s->n_waves];
     for (size_t i = 0; i < x->n_picks; i++)
         if (x->picks[i].wave == s->n_waves && x->picks[i].bucket >= bound)
             bound = (int64_t)x->picks[i].bucket + 1;
     return bound;
+}
+
+static bool lacks_canary(const struct rollout_state *s, const struct rollout_census *one)
+{
+    struct rollout_client_group u;
+    const struct rollout_client *spare = NULL;
+    for (size_t at = 0; rollout_next_client_group(s, one, &at, &u);) {
+        if (!(u.place.waves >> (s->n_waves - 1) & 1) || !u.speaks ||
+            rollout_group_has_early_exit(&s->roster, u.place.bucket))
+            continue;
+        if (u.in || rollout_wave_includes_client(s, s->n_waves - 1, u.place))
+            return false;
+        spare = u.first;
+    }
+    return spare && rollout_application_has_left(&s->roster, spare->application);
+}
+
+bool rollout_wave_lacks_canary(const struct rollout_plan *p, const struct rollout_state *s,
+                               const struct rollout_census *c, struct arena *arena)
+{
+    if (!s->n_waves || !s->roster.vacated || s->selection.n_picks == ROLLOUT_PICKS_MAX)
+        return false;
+    struct parts all = split_for_sizes(p, c, arena);
+    for (struct rollout_census one = { 0 }; next_part(&all, &one);)
+        if (lacks_canary(s, &one))
+            return true;
+    return false;
 }
 
 /* A wave reaches the client groups whose hash is below a threshold. Returns the threshold at which
@@ -242,10 +306,11 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
 }
 
 int64_t rollout_find_pause_bucket(const struct rollout_plan *p, const struct rollout_state *s,
-                                  const struct rollout_census *c)
+                                  const struct rollout_census *c, struct arena *arena)
 {
+    struct parts environments = split(c, false, arena);
     int64_t lowest = ROLLOUT_BOUND_ALL;
-    for (struct rollout_census one = *c; next_environment(&one);)
+    for (struct rollout_census one = { 0 }; next_part(&environments, &one) && one.part->rank;)
         for (size_t i = 0; i + 1 < s->n_waves; i++) {
             const struct rollout_wave *w = &p->waves[i];
             int64_t want = planned_units(w, count_matching_units(&one, i));
@@ -364,6 +429,20 @@ static void add_zones(struct wave_builder *x, struct rollout_wave w)
     }
 }
 
+static int64_t count_units_of_largest_part(const struct wave_builder *x)
+{
+    struct parts all = split_for_sizes(x->requested, x->census, x->arena);
+    struct rollout_client_group u;
+    int64_t most = 0;
+    for (struct rollout_census one = { 0 }; next_part(&all, &one);) {
+        int64_t units = 0;
+        for (size_t at = 0; rollout_next_client_group(&not_begun, &one, &at, &u);)
+            units++;
+        most = units > most ? units : most;
+    }
+    return most;
+}
+
 /* Adds the default waves, omitting those that would add no clients. */
 static void add_defaults(struct wave_builder *x, int64_t units)
 {
@@ -419,14 +498,6 @@ static bool may_match_elsewhere(const struct wave_builder *x, const struct rollo
     const struct jdoc *want = jdoc_get(w->where, "region");
     for (size_t i = 1; i < x->regions.n; i++)
         if (!want || rollout_label_matches(want, x->regions.names[i]))
-            return true;
-    return false;
-}
-
-static bool groups_by(const struct rollout_plan *p, const char *label)
-{
-    for (size_t i = 0; i < p->n_by; i++)
-        if (span_is(p->by[i], label))
             return true;
     return false;
 }
@@ -492,7 +563,7 @@ static const char *add_for_configs(struct wave_builder *x)
         return no_clients_message(x, k.unnamed);
     find_zones(x);
     if (!x->requested->n_waves)
-        add_defaults(x, federated ? INT64_MAX : k.units);
+        add_defaults(x, federated ? INT64_MAX : count_units_of_largest_part(x));
     for (size_t i = 0; i < x->requested->n_waves; i++) {
         const struct rollout_wave *w = &x->requested->waves[i];
         if (w->each.len && !x->n_zones)

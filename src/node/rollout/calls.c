@@ -13,7 +13,8 @@ struct request_state {
     struct call *call;
     struct rollout_rest_request *req;
     struct client_census *census;
-    bool admitted; /* the request is listed in rollouts.calls */
+    bool after_rollback; /* the census lists who still runs the values */
+    bool admitted;       /* the request is listed in rollouts.calls */
     /* The remaining fields are used only to start a rollout. */
     struct span requested_plan; /* the requested plan, encoded without key versions */
     /* The plan that will be stored: the requested one, with its waves resolved against the clients
@@ -94,13 +95,18 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
     struct call *call = a->call;
     struct rollout_live_status live = { .status = status };
     struct http_answer out;
-    if (a->census && r->state.phase < ROLLOUT_DONE) {
+    if (a->census && a->after_rollback) {
+        live.census = client_census_get_clients(a->census);
+    } else if (a->census && r->state.phase < ROLLOUT_DONE) {
         live.census = client_census_get_clients(a->census);
         live.report = client_census_get_gate_status_json(a->census);
         live.n_regions =
             rollout_load_region_reports(call->node, r->id, &call->arena, &live.regions);
     }
-    if (a->req->what == ROLLOUTS_CLIENTS)
+    if (a->req->what == ROLLOUTS_CLIENTS && r->state.phase == ROLLOUT_UNDONE &&
+        !machine_supports(&call->node->machine, FEATURE_0_5))
+        http_build_error(ERR_LEVEL, NULL, &call->arena, &out);
+    else if (a->req->what == ROLLOUTS_CLIENTS)
         rest_respond_with_rollout_clients(call->rest, r, live.census ? live.census : &empty_census,
                                           &call->arena, &out);
     else
@@ -327,10 +333,11 @@ static void fix_waves(void *context)
         return;
     }
     if (a->req->start.needs_small_first_wave &&
-        rollout_first_wave_exceeds_half(&a->resolved_plan, client_census_get_clients(a->census))) {
+        rollout_first_wave_exceeds_half(&a->resolved_plan, client_census_get_clients(a->census),
+                                        &call->arena)) {
         reject(a, ERR_GUARD_ROLLOUT,
                "a guard requires a rollout in stages, but the first wave's count is over 50% of "
-               "the guarded environment's clients in this region: use a smaller count or a "
+               "an application's hosts in this region: use a smaller count or a "
                "percentage");
         return;
     }
@@ -395,12 +402,18 @@ static void show_rollout(struct request_state *a)
     if (!r)
         return;
     enum err e = rollout_check_read_permission(r, a->call->rest->world, &a->call->arena);
-    if (e != ERR_OK)
+    /* After a direct write, the members know of the rollback only once it is stored. */
+    bool undone = r->state.phase == ROLLOUT_UNDONE && !r->overtaken.len &&
+                  machine_supports(&a->call->node->machine, FEATURE_0_5);
+    if (e != ERR_OK) {
         reject(a, e, NULL);
-    else if (!a->census && r->state.phase < ROLLOUT_DONE)
+    } else if (undone ? !a->after_rollback : !a->census && r->state.phase < ROLLOUT_DONE) {
+        a->after_rollback = undone;
+        client_census_close(&a->census);
         a->census = client_census_open(a->call->node, r->id, r->text, resume, a);
-    else
+    } else {
         respond_rollout(a, r, 200);
+    }
 }
 
 /* ---- dispatch ---- */

@@ -16,15 +16,17 @@ struct client_scan {
     struct rollout_plan plan;
     const struct rollout *rollout; /* NULL if this member has not seen the rollout start */
     struct span state_key, region;
-    /* Two caches. `states` maps a revision to the rollout's state at that revision. `scopes`
+    /* Caches. `states` and `sets` map a revision to the rollout's state and the active rollouts. `scopes`
      * records whether the rollout affects a subscription, and is looked up by the subscription's
      * keys and user. */
-    struct map states, scopes;
+    struct map states, sets, scopes;
     struct reference_filter filter;
     struct buf *out;
     int64_t now_ms;
-    bool tracks; /* the cluster version supports tracking individual client processes */
-    bool polls;  /* the table of polling clients is being visited */
+    bool tracks;    /* the cluster version supports tracking individual client processes */
+    bool lifetimes; /* it supports ROLLOUT_HAS_LIFETIME */
+    bool undone;    /* the rollout was rolled back, and ROLLOUT_DELIVERED marks who still runs it */
+    bool polls;     /* the table of polling clients is being visited */
     /* State of the client whose subscriptions are being visited. */
     struct rollout_client client;
     bool concerned, speaks, behind, of_flags;
@@ -203,9 +205,17 @@ static bool is_recent_departure(const struct client_scan *x)
     return (c->flags & ROLLOUT_IS_UNIT) && c->flags & (ROLLOUT_LEFT | ROLLOUT_DELIVERED);
 }
 
+/* True if the client's exit can show that its application has a habit of ending. */
+static bool shows_habit(const struct client_scan *x)
+{
+    const struct rollout_client *c = &x->client;
+    const uint32_t needed = ROLLOUT_IS_UNIT | ROLLOUT_HAS_LIFETIME | ROLLOUT_HAS_BOOT_ID;
+    return x->rollout && (c->flags & (needed | ROLLOUT_IS_SILENT)) == needed &&
+           c->lifetime_ms < ROLLOUT_HABIT_MS && c->gone_ms < ROLLOUT_HABIT_MS;
+}
+
 /* Encodes the current client for the rollout's list of clients. A disconnected client is included
- * only if it reported an error, its health is critical, or it left recently
- * (is_recent_departure). */
+ * only if it reported an error, its health is critical, or its exit matters. */
 static void finish_client(struct client_scan *x)
 {
     struct rollout_client *c = &x->client;
@@ -213,6 +223,11 @@ static void finish_client(struct client_scan *x)
         return;
     x->concerned = false;
     bool gone = c->flags & ROLLOUT_IS_GONE;
+    if (x->undone) {
+        if (!gone || c->flags & ROLLOUT_DELIVERED)
+            rollout_encode_client_status(c, x->out);
+        return;
+    }
     bool acked = x->speaks && c->flags & ROLLOUT_DELIVERED && !x->behind;
     if (gone ? acked : x->tracks || c->flags & ROLLOUT_DELIVERED)
         evaluate_health(x);
@@ -227,7 +242,8 @@ static void finish_client(struct client_scan *x)
         c->flags |= ROLLOUT_IS_SILENT;
     else if (acked)
         c->flags |= ROLLOUT_ACKED;
-    if (!gone || c->flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL) || is_recent_departure(x))
+    if (!gone || c->flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL) || is_recent_departure(x) ||
+        shows_habit(x))
         rollout_encode_client_status(c, x->out);
 }
 
@@ -244,6 +260,11 @@ static void identify_process(struct client_scan *x, const struct delivery_row *r
         c->flags |= ROLLOUT_LEFT_LATELY;
     if (c->flags & ROLLOUT_IS_GONE && x->now_ms > row->since_ms)
         c->gone_ms = x->now_ms - row->since_ms;
+    c->flags |= row->done ? ROLLOUT_SUCCEEDED : 0U;
+    if (c->flags & ROLLOUT_IS_GONE && x->lifetimes && row->since_ms >= row->began_ms) {
+        c->flags |= ROLLOUT_HAS_LIFETIME;
+        c->lifetime_ms = row->since_ms - row->began_ms;
+    }
 }
 
 /* True if the rollout's current wave waits for this subscription to acknowledge the new values. It
@@ -271,10 +292,12 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
         .host = rollout_get_label(row->waves, SPAN("host")),
         .zone = rollout_get_label(row->waves, rollout_plan_zone_label_name(&x->plan)),
         .place = rollout_compute_client_bucket(&x->plan, row->waves, x->region),
-        .flags = (row->connected || x->polls ? 0U : ROLLOUT_IS_GONE) |
-                 (restarts ? ROLLOUT_RESTARTS : 0U) |
-                 (rollout_accepts_reports_from(&x->plan, row->user) ? 0U : ROLLOUT_UNCOUNTED) |
-                 (x->plan.n_environments ? ROLLOUT_UNGUARDED : 0U),
+        .flags =
+            (row->connected || x->polls ? 0U : ROLLOUT_IS_GONE) |
+            (restarts ? ROLLOUT_RESTARTS : 0U) |
+            (x->undone || rollout_accepts_reports_from(&x->plan, row->user) ? 0U
+                                                                            : ROLLOUT_UNCOUNTED) |
+            (x->plan.n_environments ? ROLLOUT_UNGUARDED : 0U),
     };
     if (x->tracks)
         identify_process(x, row);
@@ -312,8 +335,46 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
  * labels can be validated (from cluster version MACHINE_LEVEL_WAVE_LIMITS on). */
 static bool is_listed(const struct client_scan *x, struct span user)
 {
-    return rollout_accepts_reports_from(&x->plan, user) ||
+    return x->undone || rollout_accepts_reports_from(&x->plan, user) ||
            (!x->rollout && x->node->machine.level >= MACHINE_LEVEL_WAVE_LIMITS);
+}
+
+/* True if the last revision that the client has applied gave it the values of the rollout, which
+ * has been rolled back since. A direct write takes them away before the final state is written. */
+static bool still_runs(struct client_scan *x, const struct delivery_row *row, bool flags)
+{
+    const struct rollout *r = x->rollout;
+    if (row->left || row->revision >= r->state_revision || !had_new_values(x, flags, row->revision))
+        return false;
+    if (row->revision < kv_compact_revision(x->kv))
+        return row->revision < row->due;
+    const struct rollout_set *then = map_get(&x->sets, (uint64_t)row->revision);
+    if (!then) {
+        then = rollouts_active_at_revision(config_get_rollout_index(x->node), x->kv, row->revision,
+                                           &x->arena);
+        map_set(&x->sets, (uint64_t)row->revision, (void *)(uintptr_t)then);
+    }
+    r = rollout_find_active_by_id(then, r->id);
+    return r && !r->overtaken.len && !r->stopped;
+}
+
+static void visit_after_rollback(struct client_scan *x, const struct delivery_row *row, bool flags)
+{
+    struct rollout_client *c = &x->client;
+    if (!still_runs(x, row, flags))
+        return;
+    c->flags |= ROLLOUT_DELIVERED | (row->restart_revision ? ROLLOUT_NEEDS_RESTART : 0U);
+    if (row->error.len) {
+        c->flags |= ROLLOUT_FAILED;
+        c->error = tagged_error(x, row);
+    }
+}
+
+/* The revisions decide where they can, because the members' clocks may differ. */
+static bool ended_before_start(const struct client_scan *x, const struct delivery_row *row)
+{
+    return x->client.flags & ROLLOUT_IS_GONE && row->since_ms < x->rollout->started_ms &&
+           row->revision < x->rollout->plan_revision && row->failed < x->rollout->plan_revision;
 }
 
 static void visit(void *context, const struct delivery_row *row)
@@ -332,7 +393,11 @@ static void visit(void *context, const struct delivery_row *row)
     x->speaks = x->speaks || speaks;
     if (!flags && note_environment(x, row->scope) && row->waves.len)
         c->flags |= ROLLOUT_IS_UNIT;
-    if (!had_new_values(x, flags, INT64_MAX))
+    if (x->undone) {
+        visit_after_rollback(x, row, flags);
+        return;
+    }
+    if (!had_new_values(x, flags, INT64_MAX) || ended_before_start(x, row))
         return;
     c->flags |= ROLLOUT_DELIVERED;
     if (x->polls &&
@@ -357,15 +422,26 @@ static void open_filter(struct client_scan *x, size_t n_changes)
             reference_filter_add_config(&x->filter, x->plan.changes[i].key);
 }
 
+/* Returns the rollout if it is active, or if it was rolled back. */
+static const struct rollout *find_rollout(struct node *n, int64_t id, struct arena *arena)
+{
+    const struct rollout *r =
+        rollout_find_active_by_id(rollout_get_active_rollouts(config_get_rollout_index(n)), id);
+    if (r || !id)
+        return r;
+    r = rollout_load(n->machine.kv, id, 0, arena);
+    return r && r->state.phase == ROLLOUT_UNDONE ? r : NULL;
+}
+
 void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id, struct span plan,
                                              struct buf *cursor, struct buf *out)
 {
-    const struct rollout_set *set = rollout_get_active_rollouts(config_get_rollout_index(n));
     struct client_scan x = {
         .node = n, .kv = n->machine.kv, .region = regions_local_name(n->machine.regions), .out = out
     };
     x.now_ms = loop_wall_ms(n->loop);
     x.tracks = n->machine.level >= MACHINE_LEVEL_ROSTER;
+    x.lifetimes = machine_supports(&n->machine, FEATURE_0_5);
     /* The scan covers two tables of clients: first the subscribers, then the polling clients. The
      * cursor's first byte says which table it is in. */
     x.polls = cursor->len && cursor->data[0];
@@ -374,8 +450,10 @@ void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id,
         at = (struct delivery_cursor){ SPAN_NONE, SPAN_NONE };
     arena_open(&x.arena, &n->alloc);
     map_open(&x.states, &n->alloc);
+    map_open(&x.sets, &n->alloc);
     map_open(&x.scopes, &n->alloc);
-    x.rollout = rollout_find_active_by_id(set, rollout_id);
+    x.rollout = find_rollout(n, rollout_id, &x.arena);
+    x.undone = x.rollout && x.rollout->state.phase == ROLLOUT_UNDONE;
     x.state_key = rollout_build_store_key(KEYS_ROLLOUT_STATE, rollout_id, "", &x.arena);
     bool valid = rollout_plan_decode(x.rollout ? x.rollout->text : plan, &x.arena, &x.plan);
     open_filter(&x, valid ? x.plan.n_changes : 0);
@@ -396,6 +474,7 @@ void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id,
     }
     reference_filter_close(&x.filter);
     map_close(&x.scopes);
+    map_close(&x.sets);
     map_close(&x.states);
     arena_close(&x.arena);
 }

@@ -96,7 +96,9 @@ static void respond(struct gathering *g)
         for (size_t k = 0; k < page.entries[i].n; k++)
             hide_unreadable_error(g, &page.entries[i].items[k]);
     page.filtered = call->rest->deliveries->reader.len > 0;
-    rest_respond_deliveries(&page, g->members, g->n, kv_revision(n->machine.kv), &call->arena, &a);
+    call_prepare_rest(call);
+    rest_respond_deliveries(call->rest, &page, g->members, g->n, n->machine.kv,
+                            config_get_rollout_index(n), &call->arena, &a);
     call_detach_request_without_response(&g->request);
     call_answer_http(call, &a);
 }
@@ -180,6 +182,7 @@ static void run(struct call_request *request)
     struct delivery_query *q = call->rest->deliveries;
     q->with_users = n->machine.level >= MACHINE_LEVEL_OWNERS;
     q->with_restarts = n->machine.level >= MACHINE_LEVEL_0_4 || q->state == DELIVERY_NEEDS_RESTART;
+    q->with_waves = machine_supports(&n->machine, FEATURE_0_5);
     buf_open(&own, &n->alloc);
     write_own_page(n, *q, &own);
     for (size_t i = 0; i < replica_members(n)->n; i++) {

@@ -617,11 +617,12 @@ static void acknowledge(struct push_stream *s, const struct push_message *m)
 }
 
 /* The record is closed at once, so that it keeps its subscriptions while the client ends them. */
-static void leave(struct push_stream *s)
+static void leave(struct push_stream *s, bool done)
 {
     struct node *n = s->call->node;
     if (s->client)
-        delivery_leave(n->state.streams->subscriptions->table, s->client, loop_wall_ms(n->loop));
+        delivery_leave(n->state.streams->subscriptions->table, s->client, done,
+                       loop_wall_ms(n->loop));
     s->client = NULL;
     s->left = true;
     for (struct subscription *u = s->first; u; u = u->sibling)
@@ -659,7 +660,7 @@ void push_handle_message(struct push_stream *s, const struct push_message *m)
         acknowledge(s, m);
         return;
     case PUSH_LEAVE:
-        leave(s);
+        leave(s, m->done);
         return;
     case PUSH_PING:
         push_send_notice(s, PUSH_PONG, m->has_id ? &m->id : NULL, kv_revision(n->machine.kv));

@@ -357,6 +357,23 @@ static void only_pollers(void)
     start("");
 }
 
+/* The query keeps the first wave open for several lifetimes. */
+static void with_a_history(void)
+{
+    world_run(world_us + 30 * SECOND);
+    held_canary();
+    world_run(world_us + 30 * SECOND);
+    query_answer = good_query;
+}
+
+static void without_a_history(void)
+{
+    faults = false;
+    held_canary();
+    world_run(world_us + 10 * SECOND);
+    query_answer = good_query;
+}
+
 static struct story {
     const char *name;
     void (*play)(void);
@@ -387,6 +404,9 @@ static struct story {
     { "a program is lost at the end", lost_in_last_wave, RUNS_IT, "disconnected", 0, 0 },
     { "programs only poll", only_pollers, POLLS, NULL, 0, 0 },
     { "crashes run shutdown hooks", crash_under_each_leader, CRASHES_IN_ORDER, "ended soon", 1, 0 },
+    { "workers are recycled", with_a_history, RECYCLES, NULL, 0, 0 },
+    { "recycled workers crash", with_a_history, RECYCLES_AND_LOOPS, "crash loop", 1, 0 },
+    { "jobs finish", without_a_history, FINISHES, NULL, 0, 0 },
 };
 enum { STORIES = sizeof(stories) / sizeof(*stories) };
 
@@ -405,7 +425,7 @@ static void begin(const struct story *s)
     for (int i = 0; i < MEMBERS; i++)
         revive(&hosts[i], 0);
     observer_begin(0);
-    UNTIL(leader() && leader()->node->machine.level >= MACHINE_LEVEL_0_4);
+    UNTIL(leader() && leader()->node->machine.level >= MACHINE_LEVEL_0_5);
     ask("POST /v1/txn", NULL, CHANGES("old"));
     observer_begin(number_at(request.answer, "revision"));
     programs_begin(observed.revision, s->reaction);

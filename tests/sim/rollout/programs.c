@@ -101,6 +101,35 @@ static bool is_subscribed(const struct program *p)
     return p->line.open && p->line.upgraded && world_us - p->heard_us > 100 * MS;
 }
 
+static void reboot_later(void *context, uint64_t unused)
+{
+    CHECK(!unused);
+    if (running)
+        program_reboot(context);
+}
+
+/* A worker is replaced after some seconds, or sooner if the new values crash it. A job is short,
+ * and says that it has succeeded. */
+static void end_if_due(struct program *p)
+{
+    bool crashes = reaction == RECYCLES_AND_LOOPS && p->has[0];
+    int64_t life_us = crashes || reaction == FINISHES ? SECOND : 5 * SECOND;
+    if (reaction < RECYCLES || !is_subscribed(p) || world_us - p->began_us < life_us)
+        return;
+    cable_say(&p->line,
+              reaction == FINISHES ? "{\"type\":\"leave\",\"done\":true}" : "{\"type\":\"leave\"}");
+    world_call(world_us + 50 * MS, reboot_later, p, 0);
+}
+
+/* The first of two labels with the same name counts. */
+static const char *labels_of(const struct program *p)
+{
+    if (reaction < RECYCLES)
+        return arena_format(&memory, "%s; boot_id=%d", p->who, p->boots);
+    return arena_format(&memory, "shop; instance=%d.%d; boot_id=%d%s", (int)(p - programs),
+                        p->boots, p->boots, strchr(p->who, ';'));
+}
+
 static void tick(void *context, uint64_t count)
 {
     struct program *p = context;
@@ -109,15 +138,15 @@ static void tick(void *context, uint64_t count)
     if (world_us - p->heard_us > 8 * SECOND || !world_below(200) || world_us < p->away_until_us)
         cable_close(&p->line);
     if (!p->line.open && world_us >= p->away_until_us) {
-        p->heard_us = world_us;
-        cable_open(&p->line, &hosts[world_below(MEMBERS)], "GET /v1/subscribe",
-                   arena_format(&memory, "%s; boot_id=%d", p->who, p->boots), NULL);
+        p->heard_us = p->began_us = world_us;
+        cable_open(&p->line, &hosts[world_below(MEMBERS)], "GET /v1/subscribe", labels_of(p), NULL);
     }
     if (reaction == CRASHES_IN_ORDER && p->ran && is_subscribed(p)) {
         cable_say(&p->line, "{\"type\":\"leave\"}"); /* as a shutdown hook does */
         p->dead = true;
         return;
     }
+    end_if_due(p);
     if (reaction == LOOPS && p->has[0] && count % 5 == 0)
         program_reboot(p);
     if (count % 10 == 0)

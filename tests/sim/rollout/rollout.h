@@ -30,7 +30,18 @@ int64_t number_at(const struct jdoc *o, const char *name);
 
 /* ---- programs.c ---- */
 
-enum reaction { RUNS_IT, REPORTS_ERROR, CRASHES, CRASHES_IN_ORDER, RESTARTS, LOOPS, POLLS };
+enum reaction {
+    RUNS_IT,
+    REPORTS_ERROR,
+    CRASHES,
+    CRASHES_IN_ORDER,
+    RESTARTS,
+    LOOPS,
+    POLLS,
+    RECYCLES,
+    RECYCLES_AND_LOOPS,
+    FINISHES
+};
 struct program {
     struct cable line;
     const char *who;
@@ -39,6 +50,7 @@ struct program {
     int64_t heard_us;      /* from its member */
     int64_t down_until_us; /* it restarts */
     int64_t away_until_us;
+    int64_t began_us; /* of its connection */
     bool has[KEYS], fails, dead;
     bool ran; /* it has acknowledged the new values */
 };

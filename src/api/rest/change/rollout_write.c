@@ -3,7 +3,7 @@
 #include "api/rest/change/rollout.h"
 #include "core/rollout/client_error.h"
 
-enum { ZONES_LISTED_MAX = 64 };
+enum { ZONES_LISTED_MAX = 64, CLIENTS_NAMED_MAX = 100 };
 
 /* ---- one rollout ---- */
 
@@ -126,7 +126,7 @@ static void waves_write(struct jsonw *w, const struct rollout *r, const struct r
 {
     struct rollout_client_group_counts tallies[ROLLOUT_ALL_WAVES_MAX];
     if (c)
-        rollout_count_client_groups_per_wave(&r->plan, &r->state, c, tallies);
+        rollout_count_client_groups_per_wave(&r->plan, &r->state, c, arena, tallies);
     jsonw_put_array(w, "waves");
     for (size_t i = 0; i < r->plan.n_waves; i++) {
         jsonw_object(w);
@@ -137,6 +137,91 @@ static void waves_write(struct jsonw *w, const struct rollout *r, const struct r
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
+}
+
+static void name_write(struct jsonw *w, const struct rollout_client *c)
+{
+    jsonw_put_text_if_set(w, "client", c->client);
+    jsonw_put_text_if_set(w, "instance", c->instance);
+    jsonw_put_text_if_set(w, "host", c->host);
+    jsonw_put_text_if_set(w, "zone", c->zone);
+}
+
+static void canaries_write(struct jsonw *w, const struct rollout *r, const struct rollout_census *c,
+                           struct arena *arena)
+{
+    const struct rollout_client *all[CLIENTS_NAMED_MAX];
+    size_t n = rollout_list_canaries(&r->plan, &r->state, c, arena, all, CLIENTS_NAMED_MAX);
+    jsonw_put_array(w, "canaries");
+    for (size_t i = 0; i < n && i < CLIENTS_NAMED_MAX; i++) {
+        jsonw_object(w);
+        name_write(w, all[i]);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
+static const char *client_state(uint32_t flags)
+{
+    if (flags & ROLLOUT_FAILED)
+        return "failed";
+    if (flags & ROLLOUT_CRITICAL)
+        return "critical";
+    if (flags & ROLLOUT_IS_GONE)
+        return flags & ROLLOUT_LEFT ? "left" : "gone";
+    if (!(flags & ROLLOUT_DELIVERED))
+        return "waiting";
+    if (flags & ROLLOUT_NEEDS_RESTART)
+        return "needs_restart";
+    if (flags & ROLLOUT_IS_SILENT)
+        return "silent";
+    return flags & ROLLOUT_ACKED ? "running" : "behind";
+}
+
+/* After a rollback, only the clients that still run the new values are listed. Otherwise, only the
+ * processes that had ended before the start are left out. */
+static bool is_listed(const struct rollout *r, const struct rollout_client *c, int64_t now_ms)
+{
+    return c->flags & ROLLOUT_DELIVERED ||
+           (r->state.phase != ROLLOUT_UNDONE &&
+            (!(c->flags & ROLLOUT_IS_GONE) || c->gone_ms < now_ms - r->started_ms));
+}
+
+static void client_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
+                         const struct rollout_client *c, struct arena *arena)
+{
+    jsonw_object(w);
+    name_write(w, c);
+    jsonw_put_string(w, "has", c->flags & ROLLOUT_DELIVERED ? "new" : "old");
+    jsonw_put_string(w, "state", client_state(c->flags));
+    rollout_write_redacted_reason(w, call, "error", c->error, arena);
+    jsonw_put_text_if_set(w, "reporter", c->user);
+    jsonw_put_number_if_set(w, "wave", (int64_t)rollout_first_wave_for_client(&r->state, c->place));
+    jsonw_put_bool(w, "connected", !(c->flags & (ROLLOUT_IS_GONE | ROLLOUT_POLLS)));
+    if (c->flags & ROLLOUT_POLLS)
+        jsonw_put_bool(w, "polls", true);
+    const struct rollout_process *p = rollout_find_tracked_process(&r->state.roster, c);
+    jsonw_put_number_if_set(w, "restarts", p ? p->restarts : 0);
+    jsonw_put_number_if_set(w, "disconnects", p ? p->disconnects : 0);
+    jsonw_object_end(w);
+}
+
+/* Writes a page of the clients as fields of an open object. */
+static void client_page_write(struct jsonw *w, const struct rest_call *call,
+                              const struct rollout *r, const struct rollout_census *census,
+                              int64_t offset, int64_t limit, struct arena *arena)
+{
+    int64_t total = 0;
+    jsonw_put_array(w, "items");
+    for (size_t i = 0; i < census->n; i++)
+        if (is_listed(r, &census->clients[i], call->now_ms) && total++ >= offset &&
+            total - offset <= limit)
+            client_write(w, call, r, &census->clients[i], arena);
+    jsonw_array_end(w);
+    if (offset < total - limit)
+        jsonw_put_number(w, "next_offset", offset + limit);
+    jsonw_put_number(w, "total", total);
+    jsonw_put_text_if_set(w, "silent_member", census->silent);
 }
 
 static void clients_write(struct jsonw *w, const struct rollout *r, const struct rollout_census *c)
@@ -276,9 +361,16 @@ void rest_respond_with_rollout(const struct rest_call *call, const struct rollou
     if (set)
         change_write_notes(w, set, change_set_warning(set, arena));
     changes_write(w, call, r, kv, arena);
-    waves_write(w, r, live->census, arena);
-    if (live->census)
+    bool undone = r->state.phase == ROLLOUT_UNDONE;
+    waves_write(w, r, undone ? NULL : live->census, arena);
+    if (live->census && undone) {
+        jsonw_put_object(w, "still_running");
+        client_page_write(w, call, r, live->census, 0, CLIENTS_NAMED_MAX, arena);
+        jsonw_object_end(w);
+    } else if (live->census) {
         clients_write(w, r, live->census);
+        canaries_write(w, r, live->census, arena);
+    }
     if (live->n_regions)
         regions_write(w, live);
     roster_write(w, &r->state.roster);
@@ -327,56 +419,12 @@ void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv
     http_finish_json_response(w, 200, arena, out);
 }
 
-static const char *client_state(uint32_t flags)
-{
-    if (flags & ROLLOUT_FAILED)
-        return "failed";
-    if (flags & ROLLOUT_CRITICAL)
-        return "critical";
-    if (flags & ROLLOUT_IS_GONE)
-        return flags & ROLLOUT_LEFT ? "left" : "gone";
-    if (!(flags & ROLLOUT_DELIVERED))
-        return "waiting";
-    if (flags & ROLLOUT_NEEDS_RESTART)
-        return "needs_restart";
-    if (flags & ROLLOUT_IS_SILENT)
-        return "silent";
-    return flags & ROLLOUT_ACKED ? "running" : "behind";
-}
-
 void rest_respond_with_rollout_clients(const struct rest_call *call, const struct rollout *r,
                                        const struct rollout_census *census, struct arena *arena,
                                        struct http_answer *out)
 {
     const struct rollout_rest_request *request = call->rollout;
     struct jsonw *w = http_begin_json_response(arena);
-    jsonw_put_array(w, "items");
-    for (int64_t i = request->offset;
-         i < (int64_t)census->n && i < request->offset + request->limit; i++) {
-        const struct rollout_client *c = &census->clients[i];
-        size_t wave = rollout_first_wave_for_client(&r->state, c->place);
-        jsonw_object(w);
-        jsonw_put_text_if_set(w, "client", c->client);
-        jsonw_put_text_if_set(w, "instance", c->instance);
-        jsonw_put_text_if_set(w, "host", c->host);
-        jsonw_put_text_if_set(w, "zone", c->zone);
-        jsonw_put_string(w, "has", c->flags & ROLLOUT_DELIVERED ? "new" : "old");
-        jsonw_put_string(w, "state", client_state(c->flags));
-        rollout_write_redacted_reason(w, call, "error", c->error, arena);
-        jsonw_put_text_if_set(w, "reporter", c->user);
-        jsonw_put_number_if_set(w, "wave", (int64_t)wave);
-        jsonw_put_bool(w, "connected", !(c->flags & (ROLLOUT_IS_GONE | ROLLOUT_POLLS)));
-        if (c->flags & ROLLOUT_POLLS)
-            jsonw_put_bool(w, "polls", true);
-        const struct rollout_process *p = rollout_find_tracked_process(&r->state.roster, c);
-        jsonw_put_number_if_set(w, "restarts", p ? p->restarts : 0);
-        jsonw_put_number_if_set(w, "disconnects", p ? p->disconnects : 0);
-        jsonw_object_end(w);
-    }
-    jsonw_array_end(w);
-    if (request->offset < (int64_t)census->n - request->limit)
-        jsonw_put_number(w, "next_offset", request->offset + request->limit);
-    jsonw_put_number(w, "total", (int64_t)census->n);
-    jsonw_put_text_if_set(w, "silent_member", census->silent);
+    client_page_write(w, call, r, census, request->offset, request->limit, arena);
     http_finish_json_response(w, 200, arena, out);
 }

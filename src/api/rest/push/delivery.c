@@ -1,6 +1,7 @@
 /* /v1/subscribe by its query (server-sent events), and /v1/deliveries: who runs what. */
 #include "api/rest/rest_int.h"
 #include "api/rest/push/push.h"
+#include "api/rest/push/runs.h"
 #include "api/rest/push/watch.h"
 #include "base/check.h"
 
@@ -317,7 +318,8 @@ enum err rest_parse_deliveries_request(const struct http_request *http, struct a
 
 /* ---- the answer ---- */
 
-static void item_of(struct jsonw *w, const struct delivery_item *i)
+static void item_of(struct jsonw *w, const struct delivery_entry *e, const struct delivery_item *i,
+                    struct runs *runs)
 {
     static const char *const kinds[DELIVERY_KINDS] = {
         [DELIVERY_KEY] = "key", [DELIVERY_PREFIX] = "prefix", [DELIVERY_FLAGS] = "flags"
@@ -337,10 +339,11 @@ static void item_of(struct jsonw *w, const struct delivery_item *i)
         jsonw_put_number(w, i->restart ? "restart_revision" : "failed_revision", i->failed);
         jsonw_put_text(w, i->restart ? "restart" : "error", i->error);
     }
+    runs_write(runs, w, e, i);
     jsonw_object_end(w);
 }
 
-static void entry_write(struct jsonw *w, const struct delivery_entry *e)
+static void entry_write(struct jsonw *w, const struct delivery_entry *e, struct runs *runs)
 {
     jsonw_object(w);
     jsonw_put_text(w, "client", e->client);
@@ -353,7 +356,7 @@ static void entry_write(struct jsonw *w, const struct delivery_entry *e)
     jsonw_put_time(w, e->connected ? "connected_at" : "gone_at", e->since_ms);
     jsonw_put_array(w, "subscriptions");
     for (size_t i = 0; i < e->n; i++)
-        item_of(w, &e->items[i]);
+        item_of(w, e, &e->items[i], runs);
     jsonw_array_end(w);
     jsonw_object_end(w);
 }
@@ -395,18 +398,26 @@ void push_encode_deliveries(const struct delivery_page *page,
     buf_u8(out, '}');
 }
 
-void rest_respond_deliveries(const struct delivery_page *page,
-                             const struct rest_delivery_member *members, size_t n, int64_t revision,
+void rest_respond_deliveries(const struct rest_call *call, const struct delivery_page *page,
+                             const struct rest_delivery_member *members, size_t n,
+                             const struct kv *kv, const struct rollout_index *rollouts,
                              struct arena *arena, struct http_answer *out)
 {
+    struct runs runs = { .kv = kv,
+                         .rollouts = rollouts,
+                         .caller = call->world,
+                         .query = call->deliveries,
+                         .arena = arena };
     struct jsonw *w = http_begin_json_response(arena);
+    runs_open(&runs);
     jsonw_put_array(w, "clients");
     for (size_t i = 0; i < page->n; i++)
-        entry_write(w, &page->entries[i]);
+        entry_write(w, &page->entries[i], &runs);
     jsonw_array_end(w);
+    runs_close(&runs);
     counts_write(w, page);
     members_write(w, members, n);
-    jsonw_put_number(w, "revision", revision);
+    jsonw_put_number(w, "revision", kv_revision(kv));
     jsonw_put_bool_if_set(w, "filtered", page->filtered);
     if (page->more && page->n)
         jsonw_put_text(w, "next_page_token", make_token(&page->entries[page->n - 1], arena));

@@ -198,6 +198,7 @@ static enum err take_member(struct reading *r, const char *name, const json_t *v
                 : strcmp(name, "resolve") == 0 ? &m->resolve
                 : strcmp(name, "waves") == 0   ? &m->waves
                 : strcmp(name, "fresh") == 0   ? &m->fresh
+                : strcmp(name, "done") == 0    ? &m->done
                                                : NULL;
     if (yes) {
         *yes = json_is_true(value);

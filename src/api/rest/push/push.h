@@ -57,6 +57,7 @@ struct push_message {
      * the application really reads configs. */
     bool has_reads;
     struct span reads;
+    bool done;    /* true if a client leaves because it has finished its work */
     bool resolve; /* true if the client wants configs with their references resolved */
     bool secrets; /* true if the client wants to be notified of changed secrets */
     /* The entries of the field "uses_secrets", as length-prefixed "NAMESPACE/PATH" strings. */
@@ -242,9 +243,11 @@ struct rest_delivery_member {
     struct span name;
     bool answered;
 };
-/* Responds to /v1/deliveries, which lists the revision that each client runs. */
-void rest_respond_deliveries(const struct delivery_page *page,
-                             const struct rest_delivery_member *members, size_t n, int64_t revision,
+/* Responds to /v1/deliveries, which lists the revision and the values that each client runs. */
+struct rollout_index;
+void rest_respond_deliveries(const struct rest_call *call, const struct delivery_page *page,
+                             const struct rest_delivery_member *members, size_t n,
+                             const struct kv *kv, const struct rollout_index *rollouts,
                              struct arena *arena, struct http_answer *out);
 /* Appends the body of a "deliveries" message, which follows push_begin_message. */
 void push_encode_deliveries(const struct delivery_page *page,

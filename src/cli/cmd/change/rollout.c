@@ -55,6 +55,33 @@ static void print_unstable(const json_t *o)
     }
 }
 
+static void print_silent_member(const json_t *clients)
+{
+    if (*cell(clients, "silent_member"))
+        cli_error(EXIT_DONE, "member %s does not answer: its clients are not listed",
+                  cell(clients, "silent_member"));
+}
+
+static void print_still_running(const json_t *clients)
+{
+    const json_t *items = json_object_get(clients, "items");
+    long long total = jsonr_get_integer(clients, "total");
+    if (total)
+        printf("still running the values that were rolled back: %lld\n", total);
+    else if (clients && !*cell(clients, "silent_member"))
+        puts("no client reports that it still runs the values");
+    for (size_t i = 0; i < json_array_size(items); i++) {
+        const json_t *c = json_array_get(items, i);
+        printf("  %s", cell(c, "client"));
+        printf(" (%s): ", cell(c, "instance"));
+        printf("%s", cell(c, "state"));
+        printf("%s%s\n", *cell(c, "error") ? ": " : "", cell(c, "error"));
+    }
+    if (total > (long long)json_array_size(items))
+        puts("  confman rollout clients lists all");
+    print_silent_member(clients);
+}
+
 static void print_status(const json_t *r)
 {
     const json_t *gates = json_object_get(r, "gates"), *log = json_object_get(r, "log");
@@ -66,6 +93,7 @@ static void print_status(const json_t *r)
     if (has_state(r, "done") || has_state(r, "undone")) {
         for (size_t i = 0; i < json_array_size(log); i++)
             cli_print_rollout_event(r, json_array_get(log, i));
+        print_still_running(json_object_get(r, "still_running"));
         return;
     }
     cli_print_rollout_waves(r);
@@ -125,6 +153,7 @@ static void print_clients(const json_t *answer)
     if (jsonr_get_integer(answer, "total") > (long long)json_array_size(items))
         printf("and %lld more\n",
                jsonr_get_integer(answer, "total") - (long long)json_array_size(items));
+    print_silent_member(answer);
 }
 
 /* ---- requests ---- */
@@ -230,16 +259,21 @@ static const struct cli_option opt_bake = { "bake", OPTION_SECONDS, "DURATION",
                                             .text = "how long each wave must stay healthy "
                                                     "(default: 5m)" };
 static const struct cli_option opt_query = {
-    "query", OPTION_TEXT, "PROMQL",
-    .text = "a Prometheus query to use as a gate; $in and $out match the hosts with and without "
+    "query", OPTION_LIST, "PROMQL",
+    .text = "a Prometheus query to use as a gate, followed by its --min or --max; $in and $out "
+            "match the hosts with and without "
             "the new value"
 };
-static const struct cli_option opt_min = { "min", OPTION_TEXT, "NUMBER",
-                                           .text = "roll back when the result of --query is "
-                                                   "below this number" };
-static const struct cli_option opt_max = { "max", OPTION_TEXT, "NUMBER",
-                                           .text = "roll back when the result of --query is "
-                                                   "above this number" };
+static const struct cli_option opt_min = {
+    "min", OPTION_LIST, "NUMBER",
+    .text = "roll back when the result of the preceding --query is "
+            "below this number"
+};
+static const struct cli_option opt_max = {
+    "max", OPTION_LIST, "NUMBER",
+    .text = "roll back when the result of the preceding --query is "
+            "above this number"
+};
 static const struct cli_option opt_hook = {
     "hook", OPTION_LIST, "NAME",
     .text = "a webhook to use as a gate; NAME must be in the server's --rollout-hooks"
@@ -313,7 +347,9 @@ static const struct cli_verb rollout_verbs[] = {
       .text = "show a rollout's waves and gates; without ID, list the active rollouts",
       .options = { &opt_limit, &opt_wait }, .ignores = "environment dry-run" },
     { "clients ID", VERB_READS, .method = "GET", .path = "/v1/rollouts/#1/clients?limit|1000",
-      .print = print_clients, .text = "list which client has which value",
+      .print = print_clients,
+      .text =
+          "list which client has which value; after a rollback, those that still run the new one",
       .options = { &opt_limit }, .ignores = "environment dry-run" },
     { "pause ID [WHY]", VERB_WRITES, .method = "POST", .path = "/v1/rollouts/#1:pause",
       .body = "{why=$2|}", .print = print_step,
@@ -342,7 +378,8 @@ const struct cli_command rollout_command = {
     .name = "rollout",
     .group = GROUP_CONFIGS,
     .summary = "change configs and flags in waves, behind gates",
-    .text = "change a config or flag in waves, starting with one client; gates monitor each wave, "
+    .text = "change a config or flag in waves, starting with one host of each application; gates "
+            "monitor each wave, "
             "and a failed gate rolls the change back",
     .example = "confman rollout start app/timeout 60 --environment prod --wait",
     .verbs = rollout_verbs,

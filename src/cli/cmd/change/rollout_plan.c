@@ -1,5 +1,6 @@
 /* Translates the arguments and options of `confman rollout start` into the request body. */
 #include <string.h>
+#include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/change/rollout.h"
 #include "cli/door.h"
@@ -69,15 +70,37 @@ static int waves_put(struct jsonw *w, const char *list, struct arena *arena)
 
 /* ---- health gates and the other options of the rollout's plan ---- */
 
+/* Returns the index of the last --query before this option's value, or else 0. */
+static int query_before(const struct option_list *queries, const char *value)
+{
+    int i = queries->n - 1;
+    while (i > 0 && cli_argument_position(queries->items[i]) > cli_argument_position(value))
+        i--;
+    return i;
+}
+
+/* Returns how many bounds of this name the query has, or -1 if one is not a number. */
+static int bound_put(struct jsonw *w, const struct options *o, const char *name, int query,
+                     struct arena *arena)
+{
+    const struct option_list *bounds = option_list(o, name);
+    int n = 0;
+    for (int i = 0; i < bounds->n && n >= 0; i++)
+        if (query_before(option_list(o, "query"), bounds->items[i]) == query)
+            n = number_put(w, name, bounds->items[i], arena) ? n + 1 : -1;
+    return n;
+}
+
 static int gates_put(struct jsonw *w, const struct options *o, struct arena *arena)
 {
-    bool good = !option_text(o, "query") == (!option_text(o, "min") && !option_text(o, "max"));
+    const struct option_list *queries = option_list(o, "query");
+    bool good = queries->n || (!option_given(o, "min") && !option_given(o, "max"));
     jsonw_put_array(w, "gates");
-    if (option_text(o, "query")) {
+    for (int i = 0; i < queries->n; i++) {
         jsonw_object(w);
-        jsonw_put_string_if_set(w, "query", option_text(o, "query"));
-        good = good && number_put(w, "min", option_text(o, "min"), arena) &&
-               number_put(w, "max", option_text(o, "max"), arena);
+        jsonw_put_string(w, "query", queries->items[i]);
+        int min = bound_put(w, o, "min", i, arena), max = bound_put(w, o, "max", i, arena);
+        good = good && (min == 0 || min == 1) && (max == 0 || max == 1) && min + max > 0;
         jsonw_object_end(w);
     }
     for (int i = 0; i < option_list(o, "hook")->n; i++) {
@@ -92,7 +115,8 @@ static int gates_put(struct jsonw *w, const struct options *o, struct arena *are
     }
     jsonw_array_end(w);
     return good ? EXIT_DONE
-                : cli_error(EXIT_USAGE, "rollout start: --query requires --max or --min, which are "
+                : cli_error(EXIT_USAGE, "rollout start: each --query requires one --max or --min "
+                                        "after it, or both; they are "
                                         "numbers such as 0.01");
 }
 
@@ -124,6 +148,12 @@ int rollout_build_start_request(const struct options *o, struct arena *arena, st
     if (option_number(o, "draft") && option_text(o, "environment"))
         return cli_error(EXIT_USAGE, "rollout start: a draft names its own environments; "
                                      "leave out --environment");
+    if (option_number(o, "draft") && (option_given(o, "type") || option_flag(o, "flag")))
+        return cli_error(EXIT_USAGE,
+                         "rollout start: a draft has its own values; leave out --type and --flag");
+    if (option_flag(o, "flag") && strcmp(option_text_or(o, "type", "json"), "json") != 0)
+        return cli_error(EXIT_USAGE,
+                         "rollout start: a flag's definition is JSON; leave out --type");
     jsonw_object(&w);
     jsonw_put_number_if_set(&w, "draft", option_number(o, "draft"));
     put_if_given(&w, "errors_max", o, "errors-max");

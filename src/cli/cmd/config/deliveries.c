@@ -1,5 +1,6 @@
 /* `confman deliveries`: who runs which revision, over the REST door. */
 #include <string.h>
+#include "base/text.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
@@ -24,8 +25,48 @@ static const struct column columns[] = {
     { "SINCE", " %-25s", .field = "revision_since", .kind = COLUMN_TIME, .otherwise = "-" },
     { "SUBSCRIPTION", .pipe = " %s" },
     { "ERROR", "  (%s)", .optional = true },
+    { "RUNS", "  %s", .optional = true },
     { 0 },
 };
+
+static void add_value(struct buf *b, const json_t *served)
+{
+    enum { SHOWN_MAX = 40 };
+    const json_t *value = json_object_get(served, "value");
+    size_t start = b->len;
+    if (value)
+        jsonr_write_lossless(value, b);
+    else
+        buf_text(b, !served                            ? "?"
+                    : jsonr_get_bool(served, "absent") ? "(none)"
+                                                       : jsonr_get_string(served, "preview"));
+    if (b->len - start > SHOWN_MAX || json_object_get(served, "preview")) {
+        b->len = start + utf8_truncate(span_from(buf_all(b), start), SHOWN_MAX).len;
+        buf_text(b, "...");
+    }
+    if (json_object_get(served, "rollout"))
+        buf_format(b, " of %srollout %lld",
+                   jsonr_get_bool(served, "rolled_back") ? "rolled-back " : "",
+                   jsonr_get_integer(served, "rollout"));
+}
+
+/* As in "shop/workers=16 of rolled-back rollout 22, not 12". */
+static void add_values(struct buf *b, const json_t *s)
+{
+    const json_t *v;
+    size_t i;
+    json_array_foreach(json_object_get(s, "values"), i, v)
+    {
+        buf_format(b, "%s%s=", i ? "; " : "", text_of(v, "key"));
+        add_value(b, json_object_get(v, "runs"));
+        if (json_object_get(v, "wanted")) {
+            buf_text(b, ", not ");
+            add_value(b, json_object_get(v, "wanted"));
+        }
+    }
+    if (jsonr_get_integer(s, "more_values"))
+        buf_format(b, "; and %lld more", jsonr_get_integer(s, "more_values"));
+}
 
 static void add_subscription(struct table *t, const json_t *client, const json_t *s)
 {
@@ -48,6 +89,9 @@ static void add_subscription(struct table *t, const json_t *client, const json_t
                        text_of(s, "restart"));
     else if (jsonr_get_bool(s, "old_secret"))
         table_add_cell(t, "runs an old version of a secret");
+    else
+        table_add_cell(t, "%s", "");
+    add_values(table_add_cell_buffer(t), s);
     table_end_row(t, s);
 }
 
@@ -151,10 +195,12 @@ static const struct cli_verb deliveries_verbs[] = {
 const struct cli_command deliveries_command = {
     .name = "deliveries",
     .group = GROUP_CONFIGS,
-    .summary = "see which clients run which revision",
-    .text = "show which revision each subscribed client (/v1/subscribe) runs, and which changes "
-            "the client rejected or cannot apply without a restart. The list includes the clients "
-            "of all members",
+    .summary = "see which clients run which values",
+    .text =
+        "show which revision each subscribed client (/v1/subscribe) runs, and which changes "
+        "the client rejected or cannot apply without a restart. With KEY, show the value that it "
+        "runs; otherwise the values that are out of date or come from a rollout. The list "
+        "includes the clients of all members",
     .example = "confman deliveries --prefix billing/ --environment prod --state failed",
     .verbs = deliveries_verbs,
 };

@@ -5,14 +5,15 @@
 #include "core/config/change/rollout.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "core/config/change/draft_approvals.h"
+#include "core/config/change/draft_conflicts.h"
 #include "core/config/guard/impact.h"
 #include "core/config/project.h"
-#include "core/config/reference_filter.h"
 #include "core/config/change/share.h"
 #include "core/flagset/flagset.h"
 
 _Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
-enum { PRUNE_MAX = 32, REFERRERS_SCAN_MAX = 10000 };
+enum { PRUNE_MAX = 32 };
 /* Before a rollout starts, its flags and the shared rules are compiled in each environment, to
  * check that they are valid there. This limits the total bytes compiled. */
 enum { MIX_CHECK_BYTES_MAX = 8 << 20 };
@@ -140,6 +141,14 @@ bool rollout_may_write_directly(const struct rollout *r, struct span key,
                            : !config_user_is_ci_of(callbacks, SPAN_NONE, key);
 }
 
+static bool holds_starters_key(const struct rollout *r, struct span user,
+                               const struct config_callbacks *callbacks, const struct kv *kv,
+                               struct arena *arena)
+{
+    struct auth_names recorded = { r->plan.key_holders, r->plan.n_key_holders };
+    return draft_user_holds_key_of_rollout(callbacks, kv, r, recorded, user, arena);
+}
+
 const struct rollout *rollout_drop_unauthorized_approvals(const struct rollout *r,
                                                           const struct config_callbacks *callbacks,
                                                           const struct kv *kv, struct arena *arena)
@@ -153,7 +162,9 @@ const struct rollout *rollout_drop_unauthorized_approvals(const struct rollout *
     copy->state.n_approvals = 0;
     for (size_t i = 0; i < r->state.n_approvals; i++) {
         struct span by = r->state.approvals[i]; /* empty if authentication was disabled */
-        if (!by.len || draft_authorize_review_of_all_keys(&demands.keys, by) == ERR_OK)
+        if (!by.len || (draft_authorize_review_of_all_keys(&demands.keys, by) == ERR_OK &&
+                        !draft_wave_approval_has_ended(callbacks, kv, r, by, arena) &&
+                        !holds_starters_key(r, by, callbacks, kv, arena)))
             copy->state.approvals[copy->state.n_approvals++] = by;
     }
     return copy;
@@ -193,6 +204,12 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
             detail);
     if (demands.over && (verb == ROLLOUT_APPROVE || verb == ROLLOUT_NEXT))
         return ERR_REFERENCE_LIMIT;
+    if (verb == ROLLOUT_APPROVE &&
+        holds_starters_key(r, draft_caller(callbacks), callbacks, kv, arena))
+        return explain_denial(ERR_PERMISSION_DENIED,
+                              "permission denied: whoever created or rotated the key that started "
+                              "a rollout cannot approve it; ask another approver",
+                              detail);
     if (verb == ROLLOUT_APPROVE)
         return explain_denial(draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE),
                               "permission denied: approving a wave needs the verb approve on the "
@@ -648,6 +665,10 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
     struct rollout *r = &s->rollout;
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + c->n_ops + 3);
     size_t n = c->n_ops;
+    struct auth_names holders = { NULL, 0 };
+    draft_add_key_holders(c, kv, draft_caller(c->world), arena, &holders);
+    r->plan.key_holders = holders.items;
+    r->plan.n_key_holders = holders.n;
     r->text = rollout_plan_encode(&r->plan, arena);
     if (r->text.len > ROLLOUT_PLAN_BYTES_MAX)
         return "the plan has more than 64 KiB";
@@ -833,7 +854,7 @@ static void add_state_ops(struct change_set *c, const struct rollout *r,
                                                     .number = r->state_revision };
     if (next->phase >= ROLLOUT_DONE) {
         c->ops[c->n_ops++] = delete_op(r->id, "/mix/", "/mix0", arena);
-        draft_mark_rollout_ended(c, kv, r, next->phase == ROLLOUT_DONE, next->why, arena);
+        draft_end_rollout(c, kv, r, next, arena);
     }
 }
 
@@ -901,100 +922,4 @@ bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *are
     }
     *out = (struct kv_txn){ .success = ops, .n_success = n };
     return n > 0;
-}
-
-/* ---- which readers a rollout affects ---- */
-
-static bool reads_directly(const struct rollout_change *c, const struct rollout_reader *reader,
-                           const struct kv *kv, struct arena *arena)
-{
-    struct span environment, name;
-    rollout_parse_key_environment_and_name(c->key, &environment, &name);
-    if (c->flag != reader->flags ||
-        !(reader->exact ? span_equal(name, reader->text) : span_starts(name, reader->text)))
-        return false;
-    for (size_t i = 0; i < reader->n_levels; i++) {
-        if (span_equal(reader->levels[i], environment))
-            return true;
-        if (kv_get(kv,
-                   flag_build_store_key(c->flag ? KEYS_FLAG : KEYS_CONFIG, reader->levels[i], name,
-                                        arena),
-                   0))
-            return false;
-    }
-    return false;
-}
-
-/* True if the config `v` refers, directly or indirectly, to a key that the rollout changes. The
- * cost of the search is added to *work, which is shared by all configs of one environment. Once
- * *work exceeds its limit, this always returns true, which is the safe answer. */
-static bool refers_to_plan(const struct rollout_plan *p, const struct kv_version *v,
-                           const struct rollout_reader *reader, const struct kv *kv,
-                           struct arena *arena, size_t *work)
-{
-    enum { WORK_BYTES_MAX = 64 << 20 };
-    struct config_callbacks unrestricted = { .links = reader->filter->links };
-    struct read_set seen = { .arena = arena };
-    struct resolve_context r = { .world = &unrestricted, .kv = kv, .arena = arena, .seen = &seen };
-    struct span value;
-    bool does = resolve(&r, kv_key(v), reader->levels[0], kv_value(v), v->type, &value) ==
-                ERR_REFERENCE_LIMIT;
-    reader->filter->references += r.n;
-    *work += resolve_reset_limits(&r);
-    does = does || seen.over || *work > WORK_BYTES_MAX;
-    if (does || reference_filter_should_build(reader->filter))
-        reference_filter_build(reader->filter);
-    for (size_t i = 0; i < seen.n && !does; i++)
-        does = rollout_plan_find_change(p, seen.items[i].key) != NULL;
-    return does;
-}
-
-static bool environment_refers_to_plan(const struct rollout_plan *p,
-                                       const struct rollout_reader *reader, size_t level,
-                                       const struct kv *kv, struct arena *arena)
-{
-    struct kv_range range = { .key = config_build_store_key(arena, reader->levels[level],
-                                                            reader->text),
-                              .limit = REFERRERS_SCAN_MAX };
-    struct kv_range_result found;
-    struct arena scratch;
-    size_t work = 0;
-    range.range_end = kv_prefix_end(range.key, arena);
-    CHECK(kv_range(kv, &range, arena, &found) == ERR_OK);
-    /* If there are too many configs to search, assume that one of them refers to a key of the
-     * rollout. That is the safe answer. */
-    bool does = found.more && !reader->exact && !reader->flags;
-    arena_open(&scratch, arena->alloc);
-    bool filtered = reader->filter->built;
-    if (!reference_filter_may_match(reader->filter, reader->levels, reader->n_levels, found.n))
-        found.n = 0;
-    for (size_t i = 0; i < found.n && !does && filtered == reader->filter->built; i++) {
-        struct rollout_change own = { .key = kv_key(found.items[i]) };
-        does = resolve_has_references(kv_value(found.items[i])) &&
-               reference_filter_may_match_config(reader->filter, own.key) &&
-               reads_directly(&own, reader, kv, &scratch) &&
-               refers_to_plan(p, found.items[i], reader, kv, &scratch, &work);
-        arena_reset(&scratch);
-    }
-    arena_close(&scratch);
-    return does;
-}
-
-bool rollout_affects_client(const struct rollout_plan *p, const struct rollout_reader *reader,
-                            const struct kv *kv, struct arena *arena)
-{
-    bool does = false;
-    for (size_t i = 0; i < p->n_changes && !does; i++)
-        does = reads_directly(&p->changes[i], reader, kv, arena);
-    for (size_t i = 0; i < reader->n_levels && reader->resolves && !does; i++) {
-        bool filtered = reader->filter->built;
-        does = environment_refers_to_plan(p, reader, i, kv, arena);
-        /* If the search above has built the reference filter, it stopped early at that point. Run
-         * it again with the filter. Start over instead of continuing, so that the search's limits
-         * are the same for this reader as for the readers that are examined after the filter was
-         * built. */
-        if (filtered != reader->filter->built)
-            does = environment_refers_to_plan(p, reader, i, kv, arena);
-    }
-    return does;
 }
