@@ -13,7 +13,7 @@
 # make sim         whole clusters in a false world for SECONDS=60; SEED=7 replays one, step by step
 # make mutants     puts known bugs into the code, one at a time: a simulator or a test has to find each; T=name
 # make race        unit tests and the black-box suite under ThreadSanitizer
-# make compat      each release's suite and clients against this tree; R=0.2, P=clients, T=name select
+# make compat      each release's data, a rolling upgrade, the last release's examples; P=manual T=name select
 # make compare AGAINST=COMMIT   every route and verb must behave as in that commit or binary; T=vault selects
 # make page        the page at /ui/ in Chromium: main paths, accessibility; PICTURES=DIR saves screenshots
 # make conformance the black-box suite, and those of packaged clients, on Debian's etcd and ./confman
@@ -158,10 +158,6 @@ LIBRARY  = build/lib/libconfman.so.$(SOVERSION) build/lib/libconfman.a
 # tests/client/driver.c with the library of any mode in it: for sanitizers.
 $O/tests/client/driver.o: CFLAGS += -Isrc/libconfman -Wno-conversion
 $O/driver: $(LIB_SRC) $O/tests/client/driver.o ; $(LINK) $(LIB_USES)
-# A release's driver, compiled with that release's header, with today's library in it.
-$O/releases/%/driver: $(LIB_SRC) build/releases/%/build/old/tests/client/driver.o
-	@mkdir -p $(@D)
-	$(LINK) $(LIB_USES)
 libconfman: ; +@$(MAKE) --no-print-directory $(JOBS) MODE=lib $(LIBRARY)
 # nodelete: a name lookup can outlive its client, so dlclose must not unmap the code.
 build/lib/libconfman.so.$(SOVERSION): $(LIB_SRC)
@@ -290,7 +286,7 @@ arm64:
 	+@tests/run.sh qemu
 compat:
 	@tools/deps.sh check
-	@tests/run.sh compat $(if $(R),--release '$(R)') $(if $(P),--part '$(P)') -k '$(T)'
+	+@COMPAT_PARTS='$(P)' COMPAT_TESTS='$(T)' tests/run.sh compat
 compare:
 	@tools/deps.sh check
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=quick build/quick/confman

@@ -1,8 +1,7 @@
 #!/bin/sh
-# Runs one stage of tests for the Makefile: run.sh test|check|heavy|cover|conformance|qemu. Each
-# step leaves its log in build/STAGE, and the last line is "N passed, N failed, N skipped".
+# Runs one stage of tests for the Makefile: run.sh test|check|compat|heavy|cover|conformance|qemu.
+# Each step leaves its log in build/STAGE, and the last line is "N passed, N failed, N skipped".
 # run.sh totals FOLDER... prints that line for stages that have run.
-# run.sh compat OPTION... passes the options to tests/compat/run.py.
 # shellcheck disable=SC2086 # $make, $pytest and $serial are commands with their options
 set -u
 cd "$(dirname "$0")/.." || exit 1
@@ -121,10 +120,16 @@ analyses() {
     step lint tools/lint.sh --quick
 }
 
-# The releases are built from the history, which a shallow clone or a tarball lacks.
+# compat PART [OPTION...]: a part of tests/compat/run.py, with options for pytest.
+compat() {
+    in_memory step "$1" env CONFMAN_BIN=build/quick/confman tests/py tests/compat/run.py "$@"
+}
+
+# The last release is built from the history, which a shallow clone or a tarball lacks.
 check_last_release() {
     if [ "$(git rev-parse --is-shallow-repository 2>/dev/null)" = false ]; then
-        step compat env CONFMAN_BIN=build/quick/confman tests/py tests/compat/run.py --quick -n 2
+        compat upgrade -k one_at_a_time
+        compat manual_old_cli -k test_page
     else
         echo "compat is SKIPPED: it needs a clone with the full history"
         echo 0 0 1 >>"$logs/counts"
@@ -152,12 +157,20 @@ stage_check() {
     } &
     step browser env CONFMAN_BIN=build/quick/confman tests/py -m pytest -q tests/web
     wait "$builds"
-    in_memory check_last_release &
+    check_last_release &
     step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest -n 2 tests/cluster/scenarios_test.py \
         tests/delivery/client_test.py
     in_memory step races tests/sanitized.sh tsan $pytest -n 2 -m races
     in_memory step sdk tests/sdk/run.sh
     wait
+}
+
+# COMPAT_PARTS selects parts, and COMPAT_TESTS tests as pytest -k does.
+stage_compat() {
+    step build $make MODE=quick build/quick/confman || return
+    for part in ${COMPAT_PARTS:-data upgrade manual manual_old_cli sdks}; do
+        compat "$part" -k "${COMPAT_TESTS:-}" && grep '^| ' "$logs/$part.log"
+    done
 }
 
 stage_heavy() {
@@ -222,11 +235,7 @@ totals)
     shift
     totals "$@"
     ;;
-compat)
-    shift
-    in_memory tests/py tests/compat/run.py "$@"
-    ;;
-test | check | heavy | cover | conformance | qemu)
+test | check | compat | heavy | cover | conformance | qemu)
     logs=build/$stage
     rm -rf "$logs"
     mkdir -p "$logs"
@@ -236,7 +245,7 @@ test | check | heavy | cover | conformance | qemu)
     totals "$logs"
     ;;
 *)
-    echo "usage: tests/run.sh test|check|heavy|cover|conformance|qemu|compat|totals" >&2
+    echo "usage: tests/run.sh test|check|compat|heavy|cover|conformance|qemu|totals" >&2
     exit 2
     ;;
 esac

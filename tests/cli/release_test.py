@@ -1,5 +1,5 @@
-"""The table of releases, the tools that use it, and how `make compat` applies its list of
-differences."""
+"""The table of releases agrees with the manual, the packages and the server, and the tools that use
+it work without tags or history."""
 import pathlib
 import re
 import shutil
@@ -7,19 +7,9 @@ import subprocess
 
 import pytest
 
-from compat.run import PARTS, judge, read_differences
 from lib.node import ROOT, Node, confman_bin, target, wait_until
 from lib.release import TABLE
 from lib.web import curl
-
-OUTCOMES = {"0.2/suite/a_test.py::A::test_listed": {"outcome": "failed"},
-            "0.3/suite/a_test.py::A::test_listed": {"outcome": "failed"},
-            "0.2/suite/a_test.py::A::test_fixed": {"outcome": "passed"}}
-PATTERNS = ["0.2/*::test_listed", "*::test_fixed", "*::test_not_run", "~*::test_fixed"]
-
-
-# The table of releases agrees with the manual, the packages and the server, and the tools that use
-# it work without tags or history.
 
 
 def read(path, folder=ROOT):
@@ -93,19 +83,3 @@ def test_lint_checks_a_tree_without_history(tmp_path):
         done = run(tmp_path, "tools/lint.sh", "--quick")
         assert done.returncode == status, done.stdout
     assert "In new.sh" in done.stdout and "moved.sh is gone" in done.stdout
-
-
-# How `make compat` applies its list of differences.
-
-
-def test_an_unlisted_failure_and_a_needless_line_are_reported():
-    unlisted = ["0.3/suite/a_test.py::A::test_listed"]
-    assert judge(OUTCOMES, PATTERNS, True) == (unlisted, ["*::test_fixed", "*::test_not_run"])
-    assert judge(OUTCOMES, PATTERNS, False) == (unlisted, ["*::test_fixed"])
-
-
-def test_each_line_names_a_part_and_a_test():
-    patterns = read_differences()
-    assert patterns
-    for pattern in patterns:
-        assert re.fullmatch(rf"[^/]+/(\*|{'|'.join(PARTS)})/\w+\.py::\S*test_\w\S*", pattern)
