@@ -1,4 +1,4 @@
-"""Sets a server's wall clock ahead with libfaketime."""
+"""Moves a server's wall clock with libfaketime."""
 import contextlib
 import glob
 import os
@@ -9,12 +9,12 @@ from unittest import mock
 
 @contextlib.contextmanager
 def fake_clock(folder: Path) -> Iterator[Callable[[int], None]]:
-    """Yields a function that sets the clock ahead by a number of days, for all processes that
+    """Yields a function that moves the clock by a number of days, for all processes that
     start inside the `with` block. The clock's file is kept in `folder`."""
     library, = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
 
     def set_clock(days: int) -> None:
-        (folder / "new").write_text("+%dd" % days)
+        (folder / "new").write_text("%+dd" % days)
         (folder / "new").rename(folder / "clock")
 
     set_clock(0)
