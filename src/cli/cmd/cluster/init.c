@@ -228,6 +228,21 @@ static int enable_authentication(struct init *x)
     return status;
 }
 
+/* Creates the account that --dns-user names by default. It has no key, so nobody can log in. */
+static int create_dns_user(struct init *x)
+{
+    json_t *role = NULL, *account = NULL;
+    int status =
+        request(x, "PUT", "/v1/roles/dns",
+                SPAN("{\"grants\":[{\"services\":\"default\",\"verbs\":[\"read\"]}]}"), &role);
+    if (status == EXIT_DONE)
+        status =
+            request(x, "PUT", "/v1/service-accounts/dns", SPAN("{\"roles\":[\"dns\"]}"), &account);
+    json_decref(role);
+    json_decref(account);
+    return status;
+}
+
 static int create_cluster(struct init *x)
 {
     json_t *ca = NULL;
@@ -239,6 +254,8 @@ static int create_cluster(struct init *x)
         status = await(x, has_certificate, "the member's certificate was not written");
     if (status == EXIT_DONE)
         status = request(x, "POST", "/v1/cluster/tokens", x->token_request, &x->token);
+    if (status == EXIT_DONE)
+        status = create_dns_user(x);
     return status == EXIT_DONE ? enable_authentication(x) : status;
 }
 
