@@ -18,6 +18,7 @@
 #include "node/offline/etcd_dir.h"
 #include "node/offline/snapshot.h"
 #include "node/params/slog.h"
+#include "wire/json/json.h"
 
 /* This marker file is created by a start with --force-new-cluster, and removed by the next start
  * without the flag. */
@@ -338,6 +339,7 @@ bool data_dir_force_or_convert(const struct params *p)
     /* Keep only the first address, because a member has a single peer address. */
     t->params.advertise_peer[strcspn(p->advertise_peer, ",")] = 0;
     alloc_heap(&t->heap);
+    jsonr_use(&t->heap); /* applying a region's commands reads JSON */
     arena_open(&t->arena, &t->heap);
     machine_open(&t->m, &t->heap);
     snprintf(t->next, sizeof(t->next), "%.480s/" RESTORE_REPLACEMENT, p->data_dir);
@@ -357,6 +359,7 @@ bool data_dir_force_or_convert(const struct params *p)
     machine_close(&t->m);
     VEC_CLOSE(&t->entries, &t->heap);
     arena_close(&t->arena);
+    jsonr_use(NULL);
     mem_free(&heap, t, sizeof(*t));
     return e == ERR_OK;
 }
