@@ -216,7 +216,7 @@ class Recipes(unittest.TestCase):
         page = "services/discovery"
         self.follow(page, "role grant")
         as_web = "CONFMAN_TOKEN=%s " % self.key_for("web")
-        self.assertIn("without --prefix", self.one.run(as_web + "confman run -- true", 1).stderr)
+        self.assertIn("give --prefix", self.one.run(as_web + "confman run -- true", 2).stderr)
         with background(self.one, as_web + self.block(page, "confman run")):
             until(self.one, "confman service list web | grep passing")
             # The machine's own name resolves to 127.0.1.1, which must not be published.

@@ -137,7 +137,7 @@ class Sessions(unittest.TestCase):
         path = os.path.join(self.all.folder, "session")
         with open(path, "w") as f:
             f.write(token)
-        return subprocess.run([confman_bin(), "run", "--endpoint", self.ap.door.endpoint,
+        return subprocess.run([confman_bin(), "run", "--prefix=", "--endpoint", self.ap.door.endpoint,
                                "--session", path, "--timeout", "3", "--", "printenv", "K"],
                               capture_output=True, text=True, timeout=PATIENCE).stdout
 

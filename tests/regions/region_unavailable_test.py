@@ -218,7 +218,7 @@ class Leaving(unittest.TestCase):
         eu, us = both.join()
         log = pathlib.Path(both.folder, "run.log")
         process = self.enterContext(subprocess.Popen(
-            [confman_bin(), "run", "--endpoint", us.door.endpoint, "--", "sh", "-c",
+            [confman_bin(), "run", "--endpoint", us.door.endpoint, "--prefix=", "--", "sh", "-c",
              "echo running >&2; exec sleep 600"], stderr=self.enterContext(log.open("w"))))
         self.addCleanup(process.terminate)
         eventually(lambda: "running" in log.read_text())
