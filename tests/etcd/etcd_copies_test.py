@@ -270,7 +270,7 @@ class MirrorTarget(CommandTest):
         self.cli("put", "m/1", "edited")
         self.cli("del", "m/2")
         self.cli("put", "m/mine", "x")
-        self.assertRegex(self.mirror(status=1).stderr, "3 keys differ, such as m/1;.*--overwrite")
+        self.assertRegex(self.mirror(status=1).stderr, "2 of the source.*m/1;.*--overwrite")
         self.cli("put", "a/3", "source", node=self.source)
         self.assertIn("deleted 1 key of the target, such as m/mine, and replaced the value of 1",
                       self.mirror("--overwrite").stdout)

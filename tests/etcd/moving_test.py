@@ -355,6 +355,21 @@ class MovingTest(unittest.TestCase):
         self.assertIn("anew", self.caught_up(etcd, node))   # etcd tells no deletion from there on
         self.assertEqual(self.values(node), self.values(etcd))
 
+    def test_a_restarted_mirror_keeps_what_clients_have_changed(self):
+        source, target = self.node().start(), self.node().start()
+        for key in ("a", "b"):
+            ctl(source.endpoint, "put", key, "old")
+        self.caught_up(source, target)
+        for edit in (("put", "a", "newer"), ("del", "a")):
+            ctl(target.endpoint, *edit)
+            ctl(source.endpoint, "put", "a", "late")
+            before = self.values(target)
+            done = self.mirror(source, target)
+            self.assertEqual(done.returncode, 1)
+            self.assertIn("1 of the source's keys at the target, such as a", done.stderr)
+            self.assertEqual(self.values(target), before)
+            self.caught_up(source, target, "--overwrite")
+
     def test_mirror_of_a_prefix(self):
         one, other = self.node().start(), self.node().start()
         many = ["put a/%03d %d" % (i, i) for i in range(450)]    # more than a page
