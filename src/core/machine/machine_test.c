@@ -557,8 +557,8 @@ static unsigned legacy_writes(const uint8_t *levels, size_t n_levels)
         ok = ok && raise_level(&b, levels[i]) == ERR_OK;
     ok = ok && put(&b, "after", "v", 0) == ERR_OK;
     ok = ok && load_pieces(&c.m, &all, ends, save_all(&b, &all, ends, 12)) == ERR_OK;
-    unsigned legacy =
-        machine_is_legacy(&c.m, 2) * 1u + machine_is_legacy(&c.m, 3) * 2u + c.m.began_at_0_4 * 4u;
+    unsigned legacy = machine_is_legacy(&c.m, 2) * 1u + machine_is_legacy(&c.m, 3) * 2u +
+                      (c.m.first_level != 0) * 4u;
     buf_close(&all);
     return bench_close(&b) && bench_close(&c) && ok ? legacy : ~0u;
 }
