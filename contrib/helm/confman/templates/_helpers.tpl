@@ -67,7 +67,6 @@ backup-dir: /var/lib/confman/backups
 {{- if (.Values.consul).enabled }}{{ $_ := set $all "listen-consul" "0.0.0.0:8500" }}{{ end }}
 {{- if (.Values.dns).enabled }}
 {{- $_ := set $all "listen-dns" "0.0.0.0:8600" }}
-{{- $_ := set $all "dns-user" "service:dns" }}
 {{- end }}
 {{- range $key, $value := .Values.settings }}{{ $_ := set $all $key $value }}{{ end }}
 {{- toYaml $all }}
