@@ -203,6 +203,12 @@ static void write_unknown_accounts(struct database_call *c, struct jsonw *w)
     map_close(&known);
 }
 
+static int64_t version_of(struct node *n, struct span name)
+{
+    const struct kv_version *v = secrets_store_get(n, database_record_key(name, &n->turn));
+    return v ? kv_version(v) : 0;
+}
+
 static enum err answer_database(struct database_call *c, const struct database_record *d)
 {
     struct node *n = c->node;
@@ -222,6 +228,7 @@ static enum err answer_database(struct database_call *c, const struct database_r
                                       "trying; see confman rotation list");
     struct jsonw *w = http_begin_json_response(c->arena);
     rest_write_database(d, database_is_paused(n, d), w);
+    jsonw_put_number(w, "version", version_of(n, d->name));
     if (c->asked->verb == DATABASE_ASK_RESUME)
         write_unknown_accounts(c, w);
     return finish(c, w);
@@ -237,6 +244,7 @@ static enum err list_databases(struct database_call *c)
         if (database_record_read(kv_value(found.items[i]), &d)) {
             jsonw_object(w);
             rest_write_database(&d, database_is_paused(c->node, &d), w);
+            jsonw_put_number(w, "version", version_of(c->node, d.name));
             jsonw_object_end(w);
         }
     jsonw_array_end(w);
@@ -455,6 +463,10 @@ static void run(struct call_request *request)
         e = ERR_LEVEL;
     else if (q->verb == DATABASE_ASK_DELETE && c->written)
         e = answer_deleted(c);
+    else if (q->has_version && !c->written && q->version != version_of(c->node, q->database.name))
+        e = FAIL(
+            c, ERR_PRECONDITION,
+            "the database has changed since you read it; read it again, then repeat the write");
     else
         e = q->of_rotation ? run_rotation(c) : run_database(c);
     if (e != ERR_OK)
