@@ -278,7 +278,6 @@ const char *region_explain_absent_key(const struct regions *r, struct span key,
 
 /* What the regions do about a home region that is cut off from the majority. */
 enum region_failover_mode {
-    REGION_FAILOVER_UNSET,
     REGION_FAILOVER_UNFENCED = 1, /* it keeps writing */
     REGION_FAILOVER_MANUAL,       /* it stops writing, and an operator moves the home */
     REGION_FAILOVER_AUTOMATIC,    /* it stops writing, and another region takes over */
