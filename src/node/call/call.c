@@ -513,7 +513,7 @@ void call_end(struct call *call, enum err e)
         int code = e == ERR_OK ? 0 : etcd_status(e, &text);
         if (e != ERR_OK && call_flagd(call))
             text = flagd_error_text(e);
-        const char *why = e == ERR_PERMISSION_DENIED ? call_explain_denial(call) : NULL;
+        const char *why = e == ERR_PERMISSION_DENIED ? call_explain_denial(call) : call->refusal;
         call_count_refusal(call, e);
         if (e != ERR_OK)
             call_audit_refusal(call, e);
@@ -521,7 +521,7 @@ void call_end(struct call *call, enum err e)
     } else if (call->begun && rest_is_event_stream(call->rest)) {
         call_end_text_stream(call);
     } else {
-        call_refuse_http(call, e, NULL);
+        call_refuse_http(call, e, call->refusal);
     }
 }
 

@@ -116,6 +116,7 @@ struct call {
     int64_t began_ms;            /* start time of a gRPC call, for metrics */
     struct loop_timer deadline;  /* fires at the gRPC client's timeout */
     const struct cors *cors;     /* in the arena; NULL if the responses need no CORS headers */
+    const char *refusal;         /* in the arena: why a raw write is refused, or NULL */
     struct caller caller;
     struct slow_trace slow;
     struct span request_id; /* In the arena. Read it with call_request_id. */

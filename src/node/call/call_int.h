@@ -507,6 +507,7 @@ bool call_plan_rest(struct call *call);
 void call_submit_rest_write(struct call *call);
 /* Two of the functions of struct config_callbacks. Their context is the call. */
 enum err call_permits(void *context, struct request *r) MUST_CHECK;
+struct config_callbacks call_raw_validation_callbacks(struct call *call);
 bool call_has_provider(void *context, struct span name);
 
 /* ---- retry.c ---- */

@@ -113,6 +113,19 @@ static uint64_t list_state(void *context)
     return known ? config_compute_cache_key_for_list_etag(call->node, r.author) : 0;
 }
 
+struct config_callbacks call_raw_validation_callbacks(struct call *call)
+{
+    bool checks = auth_enabled(call->node->machine.auth);
+    struct config_callbacks world = { .permits = checks ? call_permits : NULL,
+                                      .permits_user = permits_user,
+                                      .peek_secret = peek_secret,
+                                      .registered = is_registered,
+                                      .provides = call_has_provider,
+                                      .context = call };
+    config_fill_validation_context(call->node, &world);
+    return world;
+}
+
 void call_prepare_rest(struct call *call)
 {
     struct config_callbacks *world = ARENA_NEW(&call->arena, struct config_callbacks);
