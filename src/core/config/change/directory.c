@@ -180,6 +180,7 @@ static void write_conflicts(struct jsonw *w, const struct change *x, const struc
     jsonw_put_text(w, "object", span_from(x->key, KEYS_RESERVED.len));
     jsonw_put_string(w, "reason", reason);
     jsonw_put_string(w, "detail", detail);
+    jsonw_put_bool(w, "needs_force", true);
     jsonw_object_end(w);
 }
 
