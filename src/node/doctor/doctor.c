@@ -312,6 +312,8 @@ static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena 
     c->guards_hidden = !may_read(s, KEYS_GUARD);
     if (!c->sinks_hidden)
         c->sinks = doctor_list_sinks(n, arena, &c->n_sinks);
+    if (!c->guards_hidden)
+        c->idle_rule = config_find_idle_rule(n->machine.kv, arena);
 }
 
 /* The rotation of a secret is shown to its readers, and any other to root. */

@@ -136,8 +136,9 @@ struct doctor_cluster {
     /* True if the caller is not allowed to read the sinks or the guards, respectively. */
     bool sinks_hidden, guards_hidden;
     const struct doctor_sink *sinks;
-    /* names of the guards that raw key-value writes can bypass, because "refuse_raw" is not set */
     const struct span *open_guards;
+    size_t n_open_guards;
+    const char *idle_rule; /* a guard or schema that covers nothing, or NULL */
     const struct doctor_region *regions;
     const struct doctor_rotation *rotations; /* those with a problem that the caller may read */
     /* An ended Vault lease whose database account cannot be dropped; `id` is NULL if none. */
@@ -156,7 +157,7 @@ struct doctor_cluster {
     size_t n_sole_prefixes;
     /* The region alarms that any member has reported. */
     const struct peer_region_alarm *region_alarms;
-    size_t n_sinks, n_open_guards, n_regions, n_region_alarms, n_rotations;
+    size_t n_sinks, n_regions, n_region_alarms, n_rotations;
 };
 
 struct doctor_finding {

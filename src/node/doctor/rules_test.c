@@ -85,16 +85,13 @@ static bool says(const char *text)
 
 TEST(doctor_advice_is_no_problem)
 {
-    struct span guard = SPAN("shop/");
     reset();
     EXPECT(says(HEALTHY) && says(WRITABLE) && says("\"findings\":[],\"not_checked\":[]"));
     c.auth_enabled = a->facts.compacts = z->facts.compacts = false;
     a->facts.backup_interval_s = b->facts.backup_interval_s = z->facts.backup_interval_s = 0;
-    c.open_guards = &guard;
-    c.n_open_guards = 1;
     c.version = 11;
     EXPECT(says(HEALTHY) && says("Authentication is off") && says("compaction is off on a, z"));
-    EXPECT(says("backups are off on a, b, z") && says("shop/") && says("cluster version is 11"));
+    EXPECT(says("backups are off on a, b, z") && says("cluster version is 11"));
 }
 
 TEST(doctor_advises_how_to_replace_a_lost_member)
