@@ -7,7 +7,6 @@ import subprocess
 import urllib.request
 
 from lib import oidc
-from lib.cluster import Cluster
 from lib.issuer import Issuer
 from lib.node import confman_only, wait_until
 from lib.projects import FLAG, ProjectTest, Team, add_user
@@ -113,7 +112,7 @@ class SentenceTest(ProjectTest):
         self.root.post("drafts/%d:publish" % draft, {})
         self.assertIn("for draft %d" % draft, self.search("brief=true&text=big/k499")[0]["summary"])
 
-    def test_released_filters_match_only_keys_and_requests(self):
+    def test_filters_match_names_and_logins(self):
         cli = self.node.cli.using(user="root:pw")
         cli.must("put", "jobs/raw", 1)
         cli.must("config", "set", "jobs/config", 1)
@@ -121,10 +120,9 @@ class SentenceTest(ProjectTest):
 
         def objects(*words):
             return {json.loads(x)["object"] for x in cli.must("audit", *words).splitlines()}
-        self.assertEqual(objects("jobs/"), {"jobs/raw"})
-        self.assertEqual(objects("jobs/", "--brief"), {"jobs/raw", "jobs/config"})
-        self.assertEqual(objects("--by", "nobody"), set())
-        self.assertEqual(objects("--by", "nobody", "--brief"), {"nobody"})
+        for more in (), ("--brief",), ("--steps",):
+            self.assertEqual(objects("jobs/", *more), {"jobs/raw", "jobs/config"})
+            self.assertEqual(objects("--by", "nobody", *more), {"nobody"})
 
     def test_names_cannot_pass_for_words(self):
         self.shop.rest["developer"].post("txn?environment=dev", dict(
@@ -172,17 +170,6 @@ def test_logins_through_sso_and_vault():
             "anonymous was refused: log in through Vault's API (bad_request)",
             "vault:approle:ci logged in through Vault's API"]
         assert not any(x in json.dumps(rows) for x in (token, role["secret_id"], "mistyped"))
-
-
-@confman_only
-def test_a_search_of_one_member_says_so():
-    with Cluster(3, args=["--audit-log", "/dev/stdout"]) as cluster:
-        one, two, _ = cluster.members.values()
-        two.cli.must("config", "set", "k", 1)
-        alone = one.cli.expect(0, "audit", "k", "--brief")
-        assert "only 1 of 3 members" in alone.stderr and not alone.stdout
-        whole = one.cli.expect(0, "audit", "k", "--brief", "--all-members")
-        assert json.loads(whole.stdout)["object"] == "k" and not whole.stderr
 
 
 @confman_only

@@ -379,9 +379,10 @@ def test_get_then_put(call, route):
     api = call("GET", "openapi.json")
     response = api["paths"][route]["get"]["responses"]["200"]["content"]["application/json"]
     optional = declared_fields(api, response["schema"]) - NOT_READ_ONLY
-    # The second and third bodies have an outdated version, which must not act as a condition.
+    # The second and third bodies have an outdated version, which is a condition only for a secret.
     for body in read, read, dict(dict.fromkeys(optional, True), **read):
-        call("PUT", path, body)
+        current = {"version": call("GET", path)["version"]} if "secrets" in route else {}
+        call("PUT", path, {**body, **current})
         again = call("GET", path)
         assert [again[name] for name in writable] == [read[name] for name in writable]
     call("PUT", path, dict(read, colour="red"), status=(400,))
@@ -404,7 +405,7 @@ def test_a_body_that_would_do_harm_is_refused(call):
         path = create(call, route)
         refusal = call("PUT", path.split("?")[0], call("GET", path), status=(400,))
         assert "select the one to change" in refusal["detail"]
-        call("PUT", path, dict(ROUTES[route][1], version=1), status=(400,))
+        call("PUT", path, dict(ROUTES[route][1], version=9), status=(400, 412))
     call("PUT", "secrets/plain", {"data": {"word": "hidden"}})
     call("PUT", "config/ref", {"value": "${secret:secret/plain#word}"})
     refusal = call("PUT", "config/ref", call("GET", "config/ref?resolve=true"), status=(400,))

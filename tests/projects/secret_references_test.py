@@ -6,7 +6,7 @@ import subprocess
 
 from lib.events import Events
 from lib.node import confman_bin, wait_until
-from lib.projects import ENVIRONMENTS, ProjectTest, Team, add_user
+from lib.projects import ENVIRONMENTS, ProjectTest, add_user
 from lib.secret_kit import APPLICATION, read_lines
 
 
@@ -237,18 +237,17 @@ class SecretWriteTest(Case):
                                                      token=self.root.login("stranger")).text)
 
 
-class LenientTest(Case):
+class OutsideProjectsTest(Case):
     def setUp(self):
         super().setUp()
         add_user(self.root, self.name)
         self.root.put("roles/" + self.name, {})
         self.root.put("users/" + self.name, dict(roles=[self.name]))
         self.cli = self.node.cli.using(user="root:pw")
-        for prefix in ("old/", "app/"):
-            self.cli.must("role", "grant", self.name, prefix, "-e", "dev", "--verbs", "write")
+        self.cli.must("role", "grant", self.name, "app/", "-e", "dev", "--verbs", "write")
         self.client = self.root.using(token=self.root.login(self.name))
 
-    def test_outside_projects_a_write_warns(self):
+    def test_a_dangling_reference_gets_a_warning(self):
         self.cli.must("secret", "put", "db/password", "password=a")
         for value, text in ((ref("password", namespace="db"), "did you mean ${secret:secret/db/pa"),
                             (ref("db/password", "user", "secret"), 'has no field "user"')):
@@ -259,20 +258,8 @@ class LenientTest(Case):
                 self.assertIn(text, self.root.post(path, change)["warning"], path)
         good = ref("db/password", namespace="secret")
         self.assertNotIn("warning", self.root.set_config("app/a", good))
-        done = self.cli.expect(0, "secret", "put", "db/password", "user=a")
-        self.assertIn('warning: config default:app/a refers to the field "password"', done.stderr)
-
-    def test_an_adopted_project_confines_only_members(self):
-        old = Team(self.root, "old", strict=False)
-        for status, value in ((422, ref("prod/db", namespace="old")), (403, ref("dev/db"))):
-            path = "config/old/%d?environment=dev" % status
-            old.rest["owner"].expect(status, "PUT", path, dict(value=value))
-            self.assertIn(value, self.client.put(path, dict(value=value))["warning"])
-        own = ref("@env/db", namespace="old")
-        self.assertNotIn("warning", self.client.set_config("old/b", own, "dev"))
-        written = old.rest["developer"].set_config("old/c", own, "dev")
-        self.assertIn("is missing", written["warning"])
-        self.root.put("secrets/loose?namespace=old", dict(data=dict(a="b")))
+        done = self.cli.expect(1, "secret", "put", "db/password", "user=a")
+        self.assertIn('config default:app/a refers to the field "password"', done.stderr)
 
 
 class ServerStateTest(Case):

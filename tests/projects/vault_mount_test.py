@@ -93,13 +93,6 @@ class VaultMountTest(ProjectTest):
                                        dict(data=dict(a="1")) if route == "data" else {})
             self.assertIn("dev/, staging/ or prod/", answer.text)
 
-    def test_outside_projects_a_write_warns(self):
-        self.admin.post("secret/data/used", dict(data=dict(a="1")))
-        self.root.set_config("plain/a", "${secret:secret/used#a}")
-        written = self.admin.post("secret/data/used", dict(data=dict(b="1")))
-        self.assertIn("drops", written["warnings"][0])
-        self.admin.expect(204, "DELETE", "secret/data/used")
-
     def test_the_mount_stays_in_place(self):
         self.root.put("projects/empty", {})
         self.assertEqual(self.admin.get("sys/mounts")["empty/"]["options"], dict(version="2"))

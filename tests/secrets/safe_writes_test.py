@@ -163,6 +163,12 @@ def test_a_field_is_never_the_name_of_a_file(node: Node, ns: str) -> None:
     assert node.rest.get("secrets/file?namespace=" + ns)["data"] == {"key": "@text"}
 
 
+def test_a_spring_import_refuses_a_kubernetes_secret(node: Node, tmp_path: Path) -> None:
+    (tmp_path / "leak.yml").write_text("apiVersion: v1\nkind: Secret\ndata:\n  password: eA==\n")
+    assert "Kubernetes Secret" in node.cli.expect(1, "import", "spring", tmp_path).stderr
+    assert node.rest.get("config?prefix=leak/")["items"] == []
+
+
 @pytest.mark.parametrize("mount", ["approle", "apps"])
 def test_moving_an_auth_method_ends_its_tokens(mount: str) -> None:
     with contextlib.closing(Confman()) as root:

@@ -72,7 +72,7 @@ class SecretTest(unittest.TestCase):
         self.rest.expect(200, "POST", "secrets/d?action=undelete&versions=1", {})
         self.rest.expect(200, "GET", "secrets/d")
         self.rest.expect(200, "POST", "secrets/d?action=destroy&versions=1", {})
-        self.rest.expect(200, "POST", "secrets/d?action=undelete&versions=1", {})
+        self.rest.expect(404, "POST", "secrets/d?action=undelete&versions=1", {})
         self.rest.expect(404, "GET", "secrets/d")
         self.rest.expect(200, "DELETE", "secrets/d?all=true")
         self.rest.expect(404, "GET", "secrets/d?metadata=true")

@@ -205,11 +205,11 @@ class RetentionTest(unittest.TestCase):
         self.write("large", 2, 19, "x" * 60000)
         self.assertEqual(self.kept("large"), list(range(3, 20)))
 
-    def test_the_native_api_follows_vault_for_imported_secrets_only(self):
+    def test_the_native_api_follows_vault(self):
         versions = {str(i): dict(data=dict(a=i)) for i in (1, 2, 3)}
         self.root.write("sys/import/secret", secrets=dict(
             imported=dict(max_versions=2, current_version=3, versions=versions)))
         self.write("native", 2, 3)
-        for path, kept in (("imported", [1, 2, 3, 4]), ("native", [3, 4])):
+        for path in "imported", "native":
             self.root.native("PUT", "secrets/" + path, data=dict(a=4))
-            self.assertEqual(self.kept(path), kept)
+            self.assertEqual(self.kept(path), [1, 2, 3, 4])

@@ -622,6 +622,7 @@ class ImportTest(Case):
         target.write(path, policy="# here")
         target.write("sys/policy/blind", policy="""
             path "sys/*" { capabilities = ["read"] }
+            path "sys/import-records" { capabilities = ["read", "update", "sudo"] }
             path "sys/policies/*" { capabilities = ["create", "update", "sudo"] }""")
         token = target.login("token/create", policies=["blind"]).token
         done = subprocess.run(
@@ -640,7 +641,9 @@ class ImportTest(Case):
         self.addCleanup(target.close)
         for source.ttl, more, kept, conflicts in (
                 (600, ["--dry-run"], 768 * 3600, []), (600, [], 600, []), (0, [], 600, []),
-                (900, [], 600, [tune]), (900, ["--overwrite"], 900, [])):
+                (800, [], 800, []), (900, [], 700, [tune]), (900, ["--overwrite"], 900, [])):
+            if conflicts:
+                target.write(tune, max_lease_ttl=kept)
             done = subprocess.run(
                 [confman_bin(), "secret", "import", "--from-vault", source.url, "--endpoint",
                  target.node.endpoint, "--user", "root:pw", "--output", "json", *more],
@@ -675,8 +678,9 @@ class ImportTest(Case):
         self.assertIn(f"Updated {path}, which still had confman's default values.", printed)
         self.assertIn("policies: 0 created, 0 updated", run())
         source.write(path, policy="# second")
-        self.assertIn(path + ": it differs in confman", run())
-        self.assertEqual(target.read(path)["policy"], "# first")
+        target.write(path, policy="# here")
+        self.assertIn(path + ": it was changed in confman", run())
+        self.assertEqual(target.read(path)["policy"], "# here")
 
     def test_repeated_import(self):
         """From another confman, which speaks Vault's API."""

@@ -116,11 +116,14 @@ class VaultAuditTest(unittest.TestCase):
 
     def test_sealing_and_unsealing(self) -> None:
         self.root.write("sys/seal")
-        self.nobody.write("sys/unseal")
+        self.nobody.ask("PUT", "sys/unseal", {})
+        self.root.write("sys/unseal")
         self.root.native("POST", "seal/seal")
         self.root.native("POST", "seal/unseal")
         self.assertEqual(self.new_records("door", "user", "request", "result"),
-                         [("vault", "root", "seal", "ok"), ("vault", "", "unseal", "ok"),
+                         [("vault", "root", "seal", "ok"),
+                          ("vault", "", "unseal", "permission_denied"),
+                          ("vault", "root", "unseal", "ok"),
                           ("rest", "root", "seal", "ok"), ("rest", "root", "unseal", "ok")])
         status = Client(self.root.node.port).ask(
             "POST", "seal/export", {}, {"Authorization": "Bearer " + self.root.token})[0]

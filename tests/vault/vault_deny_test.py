@@ -117,13 +117,18 @@ class DenyTest(unittest.TestCase):
         self.assertEqual([over_rest(t) for t in tokens], [200, 200])
         self.root.write("sys/policy/bob", policy=rule(HIDDEN, "deny"))
         for token in tokens:
-            self.assertEqual(over_rest(token), 401)
+            self.assertEqual((over_rest(token), over_rest(token, "secrets/app/open")), (403, 200))
             self.assertEqual((token.status(OPEN), token.status(HIDDEN)), (200, 403))
         self.root.write("sys/policy/bob", policy=rule(OPEN, "read"))
         self.assertEqual([over_rest(t) for t in tokens], [200, 200])
 
-    def test_a_new_deny_ends_a_watch_before_its_next_event(self) -> None:
-        token = self.user("wanda").token
+    def test_the_deny_of_a_lost_role_ends_a_watch_before_its_next_event(self) -> None:
+        self.root.write("sys/policy/lost", policy="# no rules yet")
+        self.root.native("PUT", "roles/lost", grants=[])
+        self.user("wanda")
+        self.root.native("PUT", "users/wanda", roles=["wanda", "lost"])
+        token = self.nobody.login("userpass/login/wanda", password="pw").token
+        self.root.native("PUT", "users/wanda", roles=["wanda"])
         self.root.native("PUT", "roles/wanda",
                          grants=[dict(environment="default", prefix="", verbs=["read"])])
         request = urllib.request.Request(self.root.node.url + "/v1/watch?prefix=w/",
@@ -133,7 +138,7 @@ class DenyTest(unittest.TestCase):
         ticket = self.root.node.url + flags["eventStreams"][0]["endpoint"]["requestUri"]
         urllib.request.urlopen(ticket, timeout=60).close()
         with urllib.request.urlopen(request, timeout=60) as watch:
-            self.root.write("sys/policy/wanda", policy=rule(HIDDEN, "deny"))
+            self.root.write("sys/policy/lost", policy=rule(HIDDEN, "deny"))
             self.root.native("PUT", "config/w/late", value=1)
             events = watch.read()
         self.assertIn(b"denied", events)
@@ -144,13 +149,13 @@ class DenyTest(unittest.TestCase):
     def test_a_policy_binds_a_role_in_any_letter_case(self):
         parent = self.user("Shop")
         tokens = (parent, parent.login("token/create"))
-        answer = self.root.ask("POST", "sys/policy/Shop", dict(policy=rule(HIDDEN, "deny")))[1]
-        self.assertIn('the role "Shop"', answer["warnings"][0])
+        self.root.write("sys/policy/Shop", policy=rule(HIDDEN, "deny"))
         for _ in "written", "deleted":
             for token in tokens:
                 self.assertEqual((token.status(OPEN), token.status(HIDDEN)), (200, 403))
                 self.assertEqual(Client(self.root.node.port).ask(
-                    "GET", "me", None, {"Authorization": "Bearer " + token.token})[0], 401)
+                    "GET", "secrets/app/hidden", None,
+                    {"Authorization": "Bearer " + token.token})[0], 403)
             self.assertFalse(self.root.native(
                 "GET", "can-i?user=Shop&verb=read&kind=vault&resource=" + HIDDEN)["allowed"])
             self.root.ask("DELETE", "sys/policy/Shop")
@@ -318,7 +323,7 @@ class DenyTest(unittest.TestCase):
         self.root.must("DELETE", "sys/policy/dan")
         self.assertEqual((user.status(OPEN), user.status(HIDDEN)), (200, 403))
         self.assertEqual(Client(self.root.node.port).ask(
-            "GET", "secrets/app/hidden", None, {"Authorization": "Bearer " + user.token})[0], 401)
+            "GET", "secrets/app/hidden", None, {"Authorization": "Bearer " + user.token})[0], 403)
 
     def test_a_deleted_policy_keeps_narrowing_others(self):
         def allowed():
@@ -343,9 +348,11 @@ class DenyTest(unittest.TestCase):
     def test_a_deny_that_cannot_bind_gets_a_warning(self):
         self.role("staff")
         body = dict(policy=rule(HIDDEN, "deny"))
-        self.assertIn("Vault's API only",
-                      self.root.ask("PUT", "sys/policy/staff", body)[1]["warnings"][0])
-        self.assertEqual(self.root.ask("PUT", "sys/policy/no-role", body), (204, {}))
+        self.assertEqual(self.root.ask("PUT", "sys/policy/staff", body), (204, {}))
+        self.addCleanup(self.root.write, "sys/policy/default",
+                        policy=self.root.read("sys/policies/acl/default")["policy"])
+        self.assertIn("does not bind confman users",
+                      self.root.ask("PUT", "sys/policy/default", body)[1]["warnings"][0])
 
 
 @confman_only

@@ -272,11 +272,10 @@ bool import_sync(struct import *im, const char *kind, const char *path, json_t *
         import_record(im, path, here);
         return true;
     }
-    bool is_first = !json_object_get(im->records, path);
     if (!import_may_replace(im, path, here, untouched) ||
         !store(im, kind, path, json_incref(there), !here))
         return false;
-    if (untouched && here && is_first)
+    if (untouched && here)
         json_array_append_new(im->replaced_defaults, json_string_nocheck(path));
     json_t *stored = import_read_copy(im, path);
     import_record(im, path, stored);

@@ -31,7 +31,9 @@ TEST(secret_versions_are_kept_up_to_a_bound)
                                 .delete_after_ms = 5,
                                 .custom = SPAN("{\"a\":\"b\"}") };
     secret_change(&s, &fewer, 20);
-    EXPECT(s.n == 2 && s.versions[0].number == 12 && s.check_required && s.updated_ms == 20);
+    EXPECT(s.n == SECRET_VERSIONS_DEFAULT && s.check_required && s.updated_ms == 20);
+    add(&s, 21);
+    EXPECT(s.n == 2 && s.versions[0].number == 13);
     alloc_heap(&heap);
     buf_open(&b, &heap);
     secret_write(&s, &b);
@@ -160,7 +162,9 @@ TEST(secret_settings_of_a_namespace_hold_where_the_secret_says_nothing)
     s = (struct secret){ 0 };
     EXPECT(secret_check(&s, &all, &a) == ERR_SECRET_VERSION);
     EXPECT(secret_deleted_then(&s, &all, 5) == 1005 && !secret_deleted_then(&s, &none, 5));
-    s.delete_after_ms = 50; /* its own counts before the namespace's */
+    s.delete_after_ms = 5000; /* The shorter lifetime applies. */
+    EXPECT(secret_deleted_then(&s, &all, 5) == 1005 && secret_deleted_then(&s, &none, 5) == 5005);
+    s.delete_after_ms = 50;
     EXPECT(secret_deleted_then(&s, &all, 5) == 55 && secret_deleted_then(&s, &none, 5) == 55);
     s.delete_after_ms = 0;
     for (int64_t i = 1; i <= 4; i++) {
