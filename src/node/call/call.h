@@ -210,11 +210,12 @@ void call_prepare_rest(struct call *call);
 bool call_validate_write(struct call *call);
 /* Validates a raw write, which changes store keys directly as an etcd Put does, before it is
  * proposed. It checks what the state machine cannot: access to the server's own records,
- * prerequisites of flags, and guards (ERR_GUARD_RAW). A refusal is written to the audit log.
+ * guards (ERR_GUARD_RAW), and the rules for configs and flags. A refusal is written to the audit
+ * log. *r is replaced if the write must keep a config's type.
  *
  * If a concurrent write could invalidate these checks, `*fence` is set to extra compares that must
  * be proposed with the write. They are valid for this event loop iteration. */
-enum err call_check_raw_write(struct call *call, const struct request *r,
+enum err call_check_raw_write(struct call *call, const struct request **r,
                               const struct request_fence **fence) MUST_CHECK;
 /* Marks a call that may stay open indefinitely, so that it is ended when the node stops. */
 void call_mark_long_lived(struct call *call);

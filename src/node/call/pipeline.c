@@ -421,7 +421,7 @@ static enum err propose(struct call *call, const struct request *r)
     struct node *n = call->node;
     struct request reserved, shared, fenced;
     const struct request_fence *fence = NULL;
-    enum err refusal = r->plain ? call_check_raw_write(call, r, &fence) : ERR_OK;
+    enum err refusal = r->plain ? call_check_raw_write(call, &r, &fence) : ERR_OK;
     if (refusal != ERR_OK)
         return refusal;
     if (takes_over_sink(call, r)) {

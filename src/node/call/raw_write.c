@@ -1,4 +1,4 @@
-/* Checks raw writes, whose keys the client chose, against the guards. A concurrent write can make
+/* Checks raw writes, whose keys the client chose, like other writes. A concurrent write can make
  * that check outdated. The write's fence then fails, and the pipeline runs the write again. */
 #include "base/hash.h"
 #include "core/config/prerequisites.h"
@@ -75,48 +75,41 @@ static enum err adopt(struct call *call, const struct request *r, bool overrides
     return ERR_OK;
 }
 
-static const struct request_fence *copy_fence(struct request_fence fence, struct arena *arena)
-{
-    struct request_fence *copy = ARENA_NEW(arena, struct request_fence);
-    struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, fence.condition.n_compares);
-    for (size_t i = 0; i < fence.condition.n_compares; i++) {
-        all[i] = fence.condition.compares[i];
-        all[i].key = arena_copy(arena, all[i].key);
-        all[i].range_end = arena_copy(arena, all[i].range_end);
-    }
-    *copy = fence;
-    copy->condition.compares = all;
-    return copy;
-}
-
-static enum err check_raw_guards(struct call *call, const struct request *r,
-                                 const struct request_fence **out)
+/* Everything that the write is proposed with is allocated for this loop iteration. */
+static enum err check_configs(struct call *call, const struct request **r,
+                              const struct request_fence **out)
 {
     struct node *n = call->node;
-    struct arena scratch;
-    struct request_fence fence = { 0 };
-    if (!raw_write_touches_configs(n->machine.kv, r))
+    if (!raw_write_touches_configs(n->machine.kv, *r))
         return ERR_OK;
-    struct config_callbacks world = { .permits =
-                                          auth_enabled(n->machine.auth) ? call_permits : NULL,
-                                      .provides = call_has_provider,
-                                      .context = call };
-    config_fill_validation_context(n, &world);
-    arena_open(&scratch, &n->alloc);
-    enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
-    if (guards_must_check_raw_kv_write(world.links, n->machine.kv, r))
-        verdict = guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
-    flag_txn_pin_inheritance(&world, n->machine.kv, r, &fence, &scratch);
-    if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)
-        *out = copy_fence(fence, &n->turn);
-    arena_close(&scratch);
+    /* A caller who cannot write the key anyway learns nothing about its rules. */
+    enum err e = call_reauthorize_kv_request(call, *r);
+    if (e != ERR_OK)
+        return e;
+    struct config_callbacks world = call_raw_validation_callbacks(call);
+    struct request_fence *fence = ARENA_NEW(&n->turn, struct request_fence);
+    const struct request *given = *r;
+    const char *detail = NULL;
+    enum guard_raw_verdict verdict =
+        guards_must_check_raw_kv_write(world.links, n->machine.kv, given)
+            ? guard_check_raw_write(&world, n->machine.kv, given, fence, &n->turn)
+            : GUARD_RAW_ALLOWED;
+    n->metrics.guard_raw_refused += verdict == GUARD_RAW_REFUSED && !call->waiter.dry_run;
+    if (verdict == GUARD_RAW_REFUSED)
+        return ERR_GUARD_RAW;
     bool overrides = verdict == GUARD_RAW_OVERRIDDEN;
-    if (verdict != GUARD_RAW_REFUSED)
-        return *out || overrides || raw_write_of(call) ? adopt(call, r, overrides) : ERR_OK;
-    /* A caller who cannot write the key anyway learns nothing about guards. */
-    enum err e = call_reauthorize_kv_request(call, r);
-    n->metrics.guard_raw_refused += e == ERR_OK && !call->waiter.dry_run;
-    return e == ERR_OK ? ERR_GUARD_RAW : e;
+    flag_txn_pin_inheritance(&world, n->machine.kv, given, fence, &n->turn);
+    /* Members of release 0.4 accept any value, so the refusals begin when all have left. */
+    if (machine_supports(&n->machine, FEATURE_0_5))
+        e = config_validate_raw_write(&world, n->machine.kv, overrides, r, fence, &n->turn,
+                                      &detail);
+    if (e != ERR_OK) {
+        call->refusal = arena_text(&call->arena, span_text(detail));
+        return e;
+    }
+    *out =
+        fence->condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE ? fence : NULL;
+    return adopt(call, given, overrides);
 }
 
 static enum err authorize_raw_write(struct call *call, const struct request *r)
@@ -128,7 +121,8 @@ static enum err authorize_raw_write(struct call *call, const struct request *r)
                                       .permits = call_permits,
                                       .context = call };
     enum err e = machine_authorize_raw_request(&n->machine, r);
-    if (e == ERR_OK)
+    /* From version 33, validation checks the references. */
+    if (e == ERR_OK && !machine_supports(&n->machine, FEATURE_0_5))
         e = secret_refs_authorize_raw(&world, r, &n->alloc);
     return e == ERR_OK ? flag_authorize_raw_write(&world, n->machine.kv, r, &n->alloc) : e;
 }
@@ -142,15 +136,15 @@ static enum err check_referenced_secrets(struct node *n, const struct request *r
     return secret_refs_check_raw(&world, n->machine.kv, r, &n->turn);
 }
 
-enum err call_check_raw_write(struct call *call, const struct request *r,
+enum err call_check_raw_write(struct call *call, const struct request **r,
                               const struct request_fence **fence)
 {
-    enum err e = authorize_raw_write(call, r);
+    enum err e = authorize_raw_write(call, *r);
     if (e == ERR_OK)
-        e = check_referenced_secrets(call->node, r);
+        e = check_referenced_secrets(call->node, *r);
     if (e == ERR_OK)
-        e = check_raw_guards(call, r, fence);
+        e = check_configs(call, r, fence);
     if (e != ERR_OK)
-        audit_log_request_outcome(call, r, e);
+        audit_log_request_outcome(call, *r, e);
     return e;
 }
