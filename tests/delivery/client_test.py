@@ -649,6 +649,15 @@ class MeshTest(unittest.TestCase):
             d.ask("done", 1, 1)
         self.reach(d, "1")
 
+    def test_with_authentication_a_caller_needs_a_list(self):
+        self.api.post("/v1/mesh/init", domain="a.test")
+        self.api.enable_auth()
+        d = self.open(DRIVER_MESH="1", CONFMAN_TOKEN=self.api.token)
+        web = "spiffe://a.test/ns/default/svc/web"
+        d.until("CONFMAN_DENIED", "may", web, "GET", "/")
+        self.api.configure("callers", "pay", allow=[{"from": ["web"]}])
+        d.until("CONFMAN_OK", "may", web, "GET", "/")
+
     def test_identity_and_callers(self):
         d, web = self.open(DRIVER_MESH="1"), "spiffe://a.test/ns/default/svc/web"
         self.reach(d, "1", "2")
