@@ -18,7 +18,7 @@ const STARTS = [
 ];
 /** @type {Record<string, string>} */
 const COMMANDS = {
-  "confman run": `confman run --endpoint ${location.origin} -- ./your-program`,
+  "confman run": `confman run --endpoint ${location.origin} --prefix app/ -- ./your-program`,
   curl: `curl ${location.origin}/v1/config`,
   OpenFeature: `curl -X POST ${location.origin}/ofrep/v1/evaluate/flags`,
   etcdctl: `etcdctl --endpoints ${location.origin} get --prefix confman/config/`,
