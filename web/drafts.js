@@ -155,7 +155,8 @@ function standing(d, renew, mustRoll) {
   if (d.rolled_back) {
     const { by, gate } = d.rolled_back;
     const who = by ? ` by ${by}` : gate ? ` by the gate “${gate}”` : "";
-    return banner("bad", `Rolled back${who}. ${sentence(d.why.replace(`${gate}: `, ""))}`, [
+    const why = d.why ? ` ${sentence(d.why.replace(`${gate}: `, ""))}` : "";
+    return banner("bad", `Rolled back${who}.${why}`, [
       d.rollout && link("See the rollout", `#/rollouts?id=${d.rollout}`),
       renew,
     ]);
@@ -211,7 +212,8 @@ async function publishedItems(d) {
   return items.every(Boolean) ? items : [];
 }
 
-function stateChip({ state, approvals: a, conflicts }) {
+function stateChip({ state, approvals: a, conflicts, rolled_back: rolledBack }) {
+  if (rolledBack && state === "rejected") return chip("rolled back", "bad");
   if (state === "open" && (conflicts?.length || a?.blocked)) return chip("blocked", "bad");
   const approved = state === "open" && a?.given.length >= Math.max(1, a?.needed);
   return approved ? chip("approved", "good") : chip(state, TONES[state]);
