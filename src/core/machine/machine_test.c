@@ -427,10 +427,14 @@ TEST(machine_checkpoint_must_be_whole)
     struct span head = span_of(all.data, ends[0]);
     EXPECT(machine_load_check(head) == ERR_OK);
     EXPECT(machine_load_check(span_of(all.data, ends[0] - 1)) == ERR_CORRUPT);
-    EXPECT(machine_load_check(span_of(all.data, ends[0] + 1)) == ERR_CORRUPT);
+    EXPECT(machine_load_check(span_of(all.data, ends[0] + 2)) == ERR_CORRUPT);
     EXPECT(machine_load_check(SPAN_NONE) == ERR_CORRUPT);
     EXPECT(machine_load_check(span_of(all.data + ends[0], ends[1] - ends[0])) == ERR_CORRUPT);
-    all.data[1] = 12; /* the format's number: none has it yet */
+    for (unsigned origin = 0; origin < 4; origin++) { /* only an import marks a head of format 6 */
+        all.data[ends[0]] = (uint8_t)origin;
+        EXPECT((machine_load_check(span_of(all.data, ends[0] + 1)) == ERR_OK) == (origin == 2));
+    }
+    all.data[1] = 13; /* the format's number: none has it yet */
     EXPECT(machine_load_check(head) == ERR_FORMAT);
     EXPECT(try_load(&all, ends, n) == ERR_FORMAT);
     buf_close(&all);
@@ -532,7 +536,7 @@ TEST(machine_level_only_rises)
     EXPECT(raise_level(&b, MACHINE_LEVEL_TOLD) == ERR_OK && b.m.level == MACHINE_LEVEL);
     buf_reset(&all);
     save_all(&b, &all, ends, 9);
-    uint8_t *level = &all.data[ends[0] - 10];
+    uint8_t *level = &all.data[ends[0] - 11];
     struct span head = span_of(all.data, ends[0]);
     EXPECT(all.data[1] == 12 && *level == MACHINE_LEVEL && machine_load_check(head) == ERR_OK);
     *level = MACHINE_LEVEL + 1;
@@ -613,7 +617,7 @@ TEST(machine_compaction_keeps_history)
     EXPECT(compact(&b, 11, 3, 10) == ERR_OK);
     EXPECT(history(&b, config) == 3 && history(&b, secret) == 1 && history(&b, older) == 2);
     size_t n = save_all(&b, &all, ends, 10);
-    EXPECT(all.data[1] == 11 && load_pieces(&c.m, &all, ends, n) == ERR_OK &&
+    EXPECT(all.data[1] == 12 && load_pieces(&c.m, &all, ends, n) == ERR_OK &&
            kv_is_retention_enabled(c.m.kv));
     EXPECT(history(&c, config) == 3 && kv_oldest_retained_revision(c.m.kv) == 3);
     /* The bytes say it all: whoever forwards them, nothing is lost. */
@@ -640,11 +644,11 @@ TEST(machine_checkpoints_of_older_formats)
     size_t n = save_all(&b, &all, ends, 9);
     uint8_t newest = all.data[1];
     EXPECT(newest == 7);
-    for (uint8_t format = 0; format <= newest + 5; format++) {
+    for (uint8_t format = 0; format <= newest + 6; format++) {
         machine_reset(&b.m);
         enum err err = load_as_before(&b, &all, ends, n, format);
         if (format == 0 || format > newest) { /* 8, 9: its store would say it */
-            EXPECT(err == (format <= 11 ? ERR_CORRUPT : ERR_FORMAT));
+            EXPECT(err == (format <= 12 ? ERR_CORRUPT : ERR_FORMAT));
             continue;
         }
         EXPECT(err == ERR_OK && b.m.applied_index == 5 && lease_keys(&b, 5) == 1);
