@@ -63,7 +63,9 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
               ("region restore-all", "force"), ("ca rotate", "ca-cert"), ("ca rotate", "ca-key"),
               ("apply", "plan"), ("plan", "out"), ("export", "dir"), ("export", "kinds"),
               ("region restore-all", "reason"), ("region discard-all", "reason"),
-              ("seal unseal", "share-file")}
+              ("seal unseal", "share-file"), ("seal unseal", "seal-key"),
+              # These two name the default.
+              ("audit", "all-members"), ("audit", "brief")}
 # One function reads these for all imports of other systems, and `import spring` shows their effect.
 LIKE_SPRING = {"replace", "partial", "change-log", "confirm", "force", "now"}
 
