@@ -437,7 +437,8 @@ class HelmTest(Deployment):
 
     def test_a_sealed_member_stops_a_rolling_update(self) -> None:
         """The controller goes on only while the updated pods pass their readiness probe."""
-        installed = self.helm("settings.listen=0.0.0.0:2379\\,127.0.0.1:2390", values={"replicas": 3})
+        installed = self.helm("settings.listen=0.0.0.0:2379\\,127.0.0.1:2390",
+                              values={"replicas": 3})
         self.assertEqual(installed.returncode, 0, installed.stderr)
         members = [self.start("confman-%d" % i) for i in range(3)]
         self.wait_ready(*members)

@@ -1,4 +1,4 @@
-"""The settings that `confman join` copies, and the probe that stops a restart at a sealed member."""
+"""The settings that `confman join` copies, and the probe that fails at a sealed member."""
 import json
 import pathlib
 

@@ -137,8 +137,9 @@ class Sessions(unittest.TestCase):
         path = os.path.join(self.all.folder, "session")
         with open(path, "w") as f:
             f.write(token)
-        return subprocess.run([confman_bin(), "run", "--prefix=", "--endpoint", self.ap.door.endpoint,
-                               "--session", path, "--timeout", "3", "--", "printenv", "K"],
+        return subprocess.run([confman_bin(), "run", "--endpoint", self.ap.door.endpoint,
+                               "--session", path, "--timeout", "3", "--prefix=", "--",
+                               "printenv", "K"],
                               capture_output=True, text=True, timeout=PATIENCE).stdout
 
     def post_subscription(self, token):

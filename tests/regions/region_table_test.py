@@ -100,7 +100,7 @@ class Table(unittest.TestCase):
 
         def rule() -> tuple[str, list[str]]:
             self.all.settle()
-            eventually(lambda: prefix(us, "people/")["writable"] or prefix(eu, "people/")["writable"])
+            eventually(lambda: any(prefix(r, "people/")["writable"] for r in (us, eu)))
             return prefix(eu, "people/")["policy"], prefix(eu, "people/")["regions"]
         eu.cli("region", "share", "people/", "replicated", "eu", "us")
         eu.cli("put", "people/ann", "Oslo")

@@ -3,7 +3,8 @@
  * Its keys count from 0, as big-endian u64. Item 0 has a format (u8), the cluster's ID and the
  * number of versions in the bucket "key" (u64 each). The other items are the pieces of a
  * checkpoint, without the values that the bucket "key" has. Each is a sized text, followed by any
- * number of: a version's revision and sub (varints), which stand for its value, and a sized text. */
+ * number of: a version's revision and sub (varints), which stand for its value, and a sized
+ * text. */
 #include <stdlib.h>
 #include "base/vec.h"
 #include "link/etcdfile/etcdfile_int.h"

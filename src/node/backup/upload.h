@@ -40,5 +40,5 @@ enum err backup_upload_find_newest(struct backup_upload *u, int64_t *out) MUST_C
 enum err backup_upload_send(struct backup_upload *u,
                             const struct storage_source *source) MUST_CHECK;
 /* Deletes this cluster's backups in the bucket that are `keep` intervals older than u->name, so
- * that uploads on request push no scheduled one out. The newest `keep` stay however old they are. */
+ * that uploads on request push no scheduled one out. The newest `keep` always stay. */
 enum err backup_upload_prune(struct backup_upload *u, size_t keep, int64_t interval_s) MUST_CHECK;

@@ -1,4 +1,4 @@
-/* Collects the status data (facts) that this member reports to `confman doctor`, logs warnings about
+/* Collects the status data (facts) that this member reports to `confman doctor`, warns about
  * certificates that are about to expire, and finds out whether all members are sealed. */
 #include "node/doctor/facts.h"
 #include "base/time.h"

@@ -25,7 +25,7 @@ struct facts_history {
 /* Samples the counters, and logs certificates that are about to expire. Call it every second. */
 void doctor_sample_metrics_and_check_certs(struct node *n, struct facts_history *h);
 /* While this member is sealed, asks the others whether they are too, and sets
- * n->state.defers_to_unsealed. Call it every second, and doctor_note_seal with each member's facts. */
+ * n->state.defers_to_unsealed. Call it every second, and doctor_note_seal for each answer. */
 void doctor_compare_seals(struct node *n, struct facts_history *h);
 void doctor_note_seal(struct facts_history *h, uint64_t member, bool sealed);
 void doctor_collect_facts(struct node *n, const struct facts_history *h, struct peer_facts *out,

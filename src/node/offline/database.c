@@ -93,8 +93,8 @@ static enum err load_all(struct etcdfile *f)
     return e == ERR_END ? ERR_OK : e;
 }
 
-/* The warning omits smaller effects. Finished drafts count as expired, and a critical instance stays
- * registered until it is written again. Keys that regions shared may get other version numbers. */
+/* The warning omits smaller effects. Finished drafts count as expired, and a critical instance
+ * stays registered until it is written again. Shared keys may get other version numbers. */
 static void warn_of_omitted_data(const char *path)
 {
     fprintf(

@@ -64,7 +64,7 @@ static bool read_record(const char *path, struct location *out)
     return true;
 }
 
-/* The time of birth is preferred, because some file systems number their inodes anew at each mount. */
+/* The time of birth is preferred, because some file systems renumber inodes at each mount. */
 static bool is_same(const struct location *a, const struct location *b)
 {
     return (a->born_ns && b->born_ns ? a->born_ns == b->born_ns : a->inode == b->inode) &&

@@ -159,6 +159,20 @@ static bool parse_bump(const char *text, int64_t *out)
     return *text >= '0' && *text <= '9' && !*end && errno == 0;
 }
 
+/* Returns what is wrong with the two options, or NULL. `bump` is NULL if it was not given. */
+static const char *set_bump(struct restore_options *out, const char *bump, bool has_mark, bool mark)
+{
+    out->has_bump = bump || !mark;
+    out->marks = has_mark && mark;
+    if (bump && !parse_bump(bump, &out->bump))
+        return "--bump-revision must be a number: the revisions to add to the restored store";
+    /* With a bump but no compaction, watchers would silently miss events. */
+    if (bump && has_mark && (out->bump > 0) != mark)
+        return "--bump-revision and --mark-compacted disagree: a restore compacts exactly if it "
+               "skips revisions. Leave out --mark-compacted";
+    return NULL;
+}
+
 enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *out, char *why)
 {
     bool mark = true, has_mark = false, bad = false;
@@ -184,14 +198,8 @@ enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *
     *argc = n;
     if (bad)
         wrong = "--copy, --dry-run, --mark-compacted and --skip-hash-check are true or false";
-    else if (bump && !parse_bump(bump, &out->bump))
-        wrong = "--bump-revision must be a number: the revisions to add to the restored store";
-    /* With a bump but no compaction, watchers would silently miss events. */
-    else if (bump && has_mark && (out->bump > 0) != mark)
-        wrong = "--bump-revision and --mark-compacted disagree: a restore compacts exactly if it "
-                "skips revisions. Leave out --mark-compacted";
-    out->has_bump = bump || !mark;
-    out->marks = has_mark && mark;
+    if (!wrong)
+        wrong = set_bump(out, bump, has_mark, mark);
     snprintf(why, STORAGE_WHY_MAX, "%s", wrong ? wrong : "");
     return wrong ? ERR_BAD_REQUEST : ERR_OK;
 }
@@ -233,9 +241,9 @@ static void derive_token(struct params *p, const struct machine *m, uint64_t clu
 }
 
 /* Returns a multiple of RESTORE_BUMP that depends only on --initial-cluster-token, so that all
- * members get the same. Nothing records how far an earlier restore of the same backup has come. With
- * another token, the two almost always count in ranges that are far apart. A client of the earlier
- * one then finds its revision compacted or in the future, and is told to read again either way. */
+ * members get the same. Nothing records how far an earlier restore of the same backup has come.
+ * With another token, the two almost always count in ranges that are far apart. A client of the
+ * earlier one then finds its revision compacted or in the future, and must read again. */
 static int64_t choose_bump(const char *token)
 {
     enum { RANGES = 1000 }; /* keeps revisions exact in JavaScript through 9,000 restores */

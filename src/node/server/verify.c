@@ -136,7 +136,7 @@ struct command {
     struct backup_input input;
 };
 
-/* Collects the settings that open a backup, and also removes them from the arguments unless `keep`. */
+/* Collects the settings that open a backup, and removes them from the arguments unless `keep`. */
 static void find_seal_settings(struct command *c, int *argc, char **argv, bool keep)
 {
     int kept = 0;

@@ -283,7 +283,7 @@ static void list_changed_regions(const struct options *o, const json_t *status, 
     }
 }
 
-/* Neither change can be undone: a copy is deleted, or data leaves the regions that it was kept in. */
+/* Neither change can be undone: a copy is deleted, or data leaves the regions that kept it. */
 static bool deletes_or_spreads_copies(const struct options *o)
 {
     struct buf path, names;
