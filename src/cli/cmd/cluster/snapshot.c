@@ -227,6 +227,7 @@ static int save_as(const struct options *o, const char *path)
 static int read_source_options(int argc, char **argv, struct options *o)
 {
     const char *user = getenv("CONFMAN_USER"), *token = getenv("CONFMAN_TOKEN");
+    const char *file = getenv("CONFMAN_TOKEN_FILE");
     int status = options_parse(&status_command, argc, argv, o);
     if (status != EXIT_DONE)
         return status;
@@ -237,7 +238,9 @@ static int read_source_options(int argc, char **argv, struct options *o)
         o->user = user && user[0] ? user : NULL;
         o->token = token && token[0] ? token : NULL;
     }
-    return endpoints_validate(o->endpoint, "--from-endpoint");
+    if (!o->user && !o->token && file && file[0])
+        status = credentials_use_token_file(o, file);
+    return status == EXIT_DONE ? endpoints_validate(o->endpoint, "--from-endpoint") : status;
 }
 
 int cli_etcd_snapshot(int argc, char **argv, const char *path)
