@@ -17,8 +17,8 @@ struct params {
 #undef PARAM_FIELD_TEXT
 #undef PARAM_FIELD_NUMBER
 #undef PARAM_FIELD_FLAG
-    /* No setting, but found at the start: data_dir was copied or moved, and nobody has confirmed the
-     * move. The member must not act on other systems, which may still belong to the original. */
+    /* No setting, but found at the start: data_dir was copied or moved, and nobody has confirmed
+     * it. The member must not act on other systems, which may still belong to the original. */
     bool data_dir_is_copied;
     /* Settings that were accepted but are probably mistakes. The caller reports them. */
     char warnings[PARAM_WARNINGS_MAX][PARAM_WHY_MAX];
