@@ -172,7 +172,9 @@ class RotationTest(RotationCase):
         read = self.node.rest.must("GET", "/v1/databases/main")
         changed = dict(read, allow={"shop": [self.a]})
         self.node.rest.must("PUT", "/v1/databases/main", changed)
-        self.assertEqual(self.node.rest.must("GET", "/v1/databases/main"), changed)
+        self.node.rest.expect(412, "PUT", "/v1/databases/main", read)
+        self.assertEqual(self.node.rest.must("GET", "/v1/databases/main"),
+                         {**changed, "version": read["version"] + 1})
 
     def test_the_account_in_use_must_be_known(self):
         self.node.rest.must("PUT", "/v1/secrets/db", dict(data=dict(DB_USER=self.a, DB_PW="first")))

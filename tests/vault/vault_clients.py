@@ -3,6 +3,7 @@
 tools/clients.sh installs the vault program.
 """
 import base64
+import itertools
 import json
 import os
 import random
@@ -12,6 +13,7 @@ import threading
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 
 from lib.issuer import Issuer
 from lib.node import confman_bin, free_port, wait_until
@@ -234,6 +236,42 @@ class AgreementTest(Case):
                         ("sys/policy/o%s", dict(policy="#")), ("sys/mounts/%s", dict(type="kv")),
                         ("auth/userpass/users/%s", dict(password="p"))) * 2])
 
+    def test_versions_and_lifetimes(self) -> None:
+        def outcome(server: Client, name: str, mount: int, own: int) -> tuple[list[str], int]:
+            server.write("secret/config", max_versions=mount, delete_version_after=f"{mount}h")
+            server.write("secret/metadata/" + name, max_versions=own,
+                         delete_version_after=f"{own}h")
+            for _ in range(12):
+                if isinstance(server, Confman):
+                    server.native("PUT", "secrets/" + name, data={"a": "b"})
+                else:
+                    server.write("secret/data/" + name, data={"a": "b"})
+            versions = server.read("secret/metadata/" + name)["versions"]
+            created, ends = (versions["12"][x + "_time"][:19] for x in ("created", "deletion"))
+            lifetime = datetime.fromisoformat(ends or created) - datetime.fromisoformat(created)
+            return sorted(versions), int(lifetime.total_seconds())
+
+        for mount, own in itertools.product((0, 3, 11), (0, 2, 5, 12)):
+            self.assertEqual(*(outcome(s, f"s{mount}-{own}", mount, own) for s in self.servers))
+
+    def test_tokens_after_a_move(self) -> None:
+        def outcome(server: Client) -> list[object]:
+            server.write("sys/auth/apps", type="approle")
+            server.write("sys/policy/p", policy='path "auth/token/*" { capabilities = ["update"] }')
+            login = server.approle("ci", "apps", token_policies="p")
+            parent = Client(server.port).login("apps/login", **login)
+            tokens = [parent, parent.login("token/create"), parent.login("token/create-orphan")]
+            accessor = server.read("sys/auth/apps")["accessor"]
+            move = server.write("sys/remount", **{"from": "auth/apps", "to": "auth/moved"})
+            wait_until(lambda: "success" in str(server.read(
+                "sys/remount/status/" + move["migration_id"])), SECONDS, "the move ends")
+            wait_until(lambda: parent.status("auth/token/lookup-self") == 403, 20, "the token ends")
+            tokens.append(Client(server.port).login("moved/login", **login))
+            return [*(t.status("auth/token/lookup-self") for t in tokens),
+                    server.read("sys/auth/moved")["accessor"] == accessor]
+
+        self.assertEqual(*map(outcome, self.servers))
+
     def share_key(self, maker, taker, name, settings):
         more = dict(context=b64("c")) if settings.get("derived") else {}
         key = maker.write("transit/keys/" + name, exportable=True, allow_plaintext_backup=True,
@@ -314,6 +352,28 @@ class ImportTest(Case):
             else:
                 good = status == 404 and i not in come and isinstance(server, Confman)
             reads.append((good, time.monotonic() - start))
+
+    def test_a_repeated_import_follows_vault(self) -> None:
+        theirs, ours = self.start(Vault), self.start(Confman)
+        self.fill(theirs)
+        theirs.approle("app", policies="app")
+        left = set(self.run_import(theirs, ours)["left_behind"])
+        theirs.write("transit/keys/moves/rotate")
+        theirs.write("sys/policy/app", policy=POLICY.replace(', "patch"', ""))
+        theirs.write("auth/approle/role/app", token_ttl=77)
+        theirs.write("secret/config", max_versions=7)
+        sealed = theirs.write("transit/encrypt/moves", plaintext=b64("m"))["ciphertext"]
+        for updated in 4, 0:
+            done = self.run_import(theirs, ours)
+            self.assertEqual(set(done["left_behind"]), left)
+            self.assertEqual(sum(n["updated"] for n in done["imported"].values()), updated, done)
+        self.assertEqual(ours.write("transit/decrypt/moves", ciphertext=sealed)["plaintext"],
+                         b64("m"))
+        ours.write("transit/keys/moves/config", min_decryption_version=2, deletion_allowed=True)
+        self.assertIn("transit/keys/moves", self.run_import(theirs, ours)["left_behind"])
+        ours.must("DELETE", "transit/keys/moves")
+        self.assertIn("transit/keys/moves", self.run_import(theirs, ours)["left_behind"])
+        self.assertEqual(ours.status("transit/keys/moves"), 404)
 
     def test_import_under_readers(self):
         theirs, ours = self.start(Vault), self.start(Confman)

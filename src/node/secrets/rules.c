@@ -1,5 +1,5 @@
-/* Refuses the writes of secrets that would break a config, have no effect, or put a project's secret
- * outside the folders of its environments. */
+/* Refuses the writes of secrets that would break a config, have no effect, or put a project's
+ * secret outside the folders of its environments. */
 #include "api/rest/secret/secret.h"
 #include "base/text.h"
 #include "core/config/secret_refs.h"

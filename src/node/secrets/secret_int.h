@@ -30,7 +30,7 @@ struct seal {
     uint8_t lost_shares[SECRET_SHARES_MAX][SECRET_SHARE_BYTES]; /* of a seal that lost a conflict */
     size_t n_lost_shares;
     /* An operator has sealed this member. It stays so until root or a holder of the key unseals it.
-     * `verifier` is the hash of the proof for the key that it had, and `sealed_id` that key's ID. */
+     * `verifier` is the hash of the proof for the key that it had, whose ID is `sealed_id`. */
     bool by_hand;
     uint8_t verifier[CIPHER_HASH], sealed_id[CIPHER_ID];
     bool look;               /* the seal must be rechecked even though no write was applied */

@@ -131,6 +131,23 @@ static void write_secret(struct vault_work *w, struct imported_secret *im, const
     vault_txn_put(w, mark, span_text(fingerprint(w, &im->secret, true)));
 }
 
+static size_t sealed_bytes(const struct imported_secret *im)
+{
+    size_t bytes = 0;
+    for (size_t i = 0; i < im->secret.n; i++)
+        bytes += im->data[i].len + SECRET_BOX_MORE;
+    return bytes;
+}
+
+static bool breaks_reference(struct vault_work *w, struct imported_secret *im)
+{
+    const struct secret_version *newest = secret_find(&im->secret, 0);
+    bool is_live = newest && !secret_deleted(newest, vault_now_ms(w));
+    return secrets_data_breaks_reference(w->node, im->request.name_space, im->request.path,
+                                         is_live ? im->data[newest - im->secret.versions]
+                                                 : SPAN_NONE);
+}
+
 /* Returns "created", "updated", "unchanged", or the reason why the secret cannot be imported. */
 static const char *import_one(struct vault_work *w, const struct vault_mount *m, const char *path,
                               json_t *given)
@@ -142,10 +159,7 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
                *why = read_secret(w, given, &im);
     const struct kv_version *stored = vault_store_get(w, key), *marked = vault_store_get(w, mark);
     struct secret here;
-    size_t bytes = 0;
-    for (size_t i = 0; i < im.secret.n; i++)
-        bytes += im.data[i].len + SECRET_BOX_MORE;
-    if (why || bytes > SECRET_RECORD_MAX)
+    if (why || sealed_bytes(&im) > SECRET_RECORD_MAX)
         return why ? why : "its versions have more than 1 MiB together";
     bool readable = stored && secret_read(kv_value(stored), &here) == ERR_OK;
     if (!im.secret.created_ms && im.secret.n == 1) /* KV version 1 has no timestamps */
@@ -158,10 +172,7 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
     bool untouched = readable && marked && span_is(kv_value(marked), fingerprint(w, &here, true));
     if ((stored || marked) && !untouched && !jsonr_get_bool(w->in, "overwrite"))
         return "it was written or removed in confman; --overwrite replaces it";
-    const struct secret_version *newest = secret_find(&im.secret, 0);
-    bool is_live = newest && !secret_deleted(newest, vault_now_ms(w));
-    if (secrets_data_breaks_reference(w->node, im.request.name_space, im.request.path,
-                                      is_live ? im.data[newest - im.secret.versions] : SPAN_NONE))
+    if (breaks_reference(w, &im))
         return "a config refers to it, or to a field that Vault's copy lacks; change the config";
     if (!jsonr_get_bool(w->in, "dry_run"))
         write_secret(w, &im, key, mark);

@@ -685,7 +685,7 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
         return vault_check_err(w, ERR_PERMISSION_DENIED);
     if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
-    if (is_kv(m) && !check_secrets_are_unused(w, prefix))
+    if (!check_secrets_are_unused(w, prefix))
         return false;
     vault_record_disabled_mount(w, m);
     vault_txn_require_unchanged(w, MOUNT_TABLE_VERSION);

@@ -150,6 +150,7 @@ static int run_unseal(const struct options *o, struct arena *arena)
     struct options caller = *o;
     struct cli_request r;
     json_t *done = NULL;
+    caller.basic_fallback = true; /* Root can then unseal a member that has no quorum. */
     int status = request_open(o, arena, &r);
     if (status == EXIT_DONE && option_text(o, "seal-key")) {
         caller.token = "";
