@@ -328,7 +328,10 @@ function stillRunning({ still_running: clients }) {
   if (!clients) return null;
   return [
     clients.total > 0 &&
-      banner("bad", `${plural(clients.total, "client still runs", "clients still run")} its values.`),
+      banner(
+        "bad",
+        `${plural(clients.total, "client still runs", "clients still run")} its values.`,
+      ),
     clients.silent_member
       ? banner("warn", `${clients.silent_member} did not answer; its clients are not listed.`)
       : !clients.total && hint("No client reports that it still runs its values."),

@@ -206,9 +206,9 @@ struct confman_list {
 };
 CONFMAN_FREE void confman_list_free(struct confman_list *list);
 
-/* environment NULL is CONFMAN_ENVIRONMENT, or that of a project's key, or else "default". Reads are repeated at another
- * server when one fails. A config that the environment does not have is its parent's.
- * CONFMAN_NOT_FOUND. */
+/* environment NULL is CONFMAN_ENVIRONMENT, or that of a project's key, or else "default". Reads are
+ * repeated at another server when one fails. A config that the environment does not have is its
+ * parent's. CONFMAN_NOT_FOUND. */
 CONFMAN_API enum confman_code confman_get(struct confman *c, const char *environment,
                                           const char *key, struct confman_config **out,
                                           struct confman_error *error);

@@ -345,8 +345,8 @@ class TwoServers(Home):
     def test_run_completion_and_mirror(self):
         self.cli("login", "--user", "root:pw", "--context", "plain")
         self.assertEqual(self.cli("run", "--prefix=", "--", "printenv", "WHERE"), "secure\n")
-        self.assertEqual(self.cli("run", "--prefix=", "--context", "plain", "--", "printenv", "WHERE"),
-                         "plain\n")
+        self.assertEqual(self.cli("run", "--prefix=", "--context", "plain", "--", "printenv",
+                                  "WHERE"), "plain\n")
         self.assertEqual(self.cli("__complete", "config", "get", "--context=plain", "wh"),
                          "where\n")
         mirror = ("--source-prefix", "plain/", "--until-caught-up")

@@ -134,7 +134,8 @@ class RunDefaultsTest(SecretsCase):
         for path in plain, secret:
             path.touch()
             path.chmod(0o644)
-        options = ("--file", f"{self.id_}/host={plain}", "--secret", f"{self.id_}#password={secret}")
+        options = ("--file", f"{self.id_}/host={plain}",
+                   "--secret", f"{self.id_}#password={secret}")
         self.write_once(*options)
         self.assertEqual([(p.read_text(), p.stat().st_mode & 0o777) for p in (plain, secret)],
                          [("a", 0o644), ("old", 0o640)])

@@ -472,8 +472,8 @@ class RunCheckIpv6Test(ServerTest):
     """`confman run --check` with an IPv6 address."""
 
     def command(self, check, *program):
-        return [confman_bin(), "run", "--endpoint", self.node.endpoint, "--prefix=a/", "--service", "a",
-                "--port", str(free_port()), "--check", check, "--", *program]
+        return [confman_bin(), "run", "--endpoint", self.node.endpoint, "--prefix=a/",
+                "--service", "a", "--port", str(free_port()), "--check", check, "--", *program]
 
     def test_the_port_is_optional(self):
         # The length of the path is checked after the address, and ends the command before a probe.

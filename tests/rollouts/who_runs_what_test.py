@@ -132,7 +132,8 @@ def test_a_client_that_is_behind_shows_what_it_lacks(shop: Shop) -> None:
     shop.hosts["h0"].acks = False
     shop.rest.delete("config/app/gone?environment=prod")
     for name in "inherited", "y", "z":
-        revision = shop.rest.put(f"config/app/{name}?environment=default", dict(value=1))["revision"]
+        path = f"config/app/{name}?environment=default"
+        revision = shop.rest.put(path, dict(value=1))["revision"]
     for compacted in False, True:
         if compacted:
             shop.rest.post("/v3/kv/compaction", dict(revision=revision))

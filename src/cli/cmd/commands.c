@@ -215,7 +215,7 @@ static void apply_sdk_variables(struct options *o)
     }
 }
 
-/* Warns about variables that the SDKs read but this command ignores. The Consul API has no login. */
+/* Warns about the SDKs' variables that this command ignores. The Consul API has no login. */
 static void warn_of_sdk_variables(const struct options *o)
 {
     const char *environment = getenv("CONFMAN_ENVIRONMENT"), *user = getenv("CONFMAN_USER");

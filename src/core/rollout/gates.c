@@ -78,10 +78,11 @@ static struct rollout_gate_result client_error_result(const struct rollout_clien
                                     c->user.len ? ", " : "", CLIENT_ARGS(c), SPAN_ARG(c->error));
 }
 
-static struct rollout_gate_result disconnected_result(enum rollout_verdict verdict,
-                                                      const struct rollout_state *s,
+static struct rollout_gate_result disconnected_result(bool overdue, const struct rollout_state *s,
                                                       const struct rollout_counts *k)
 {
+    enum rollout_verdict verdict =
+        overdue && !may_be_scale_down(s, k) ? ROLLOUT_BREAKS : ROLLOUT_PENDING;
     return rollout_make_gate_result(
         verdict, "%lld of %lld units with the new values have disconnected%s%.*s",
         (long long)k->away, (long long)(s->units > k->away ? s->units : k->away),
@@ -166,10 +167,7 @@ static struct rollout_gate_result evaluate_clients(const struct rollout *r,
         return rollout_make_gate_result(ROLLOUT_HOLDS, "member %.*s does not report its clients",
                                         SPAN_ARG(silent));
     if (losing >= 0 || (away >= 0 && (away < limit_ms || !k->in)))
-        return disconnected_result(losing >= limit_ms && !may_be_scale_down(&r->state, k)
-                                       ? ROLLOUT_BREAKS
-                                       : ROLLOUT_PENDING,
-                                   &r->state, k);
+        return disconnected_result(losing >= limit_ms, &r->state, k);
     if (empty >= 0 && empty < limit_ms && empty < ROLLOUT_RECONNECT_MS)
         return with_note(rollout_make_gate_result(ROLLOUT_PENDING,
                                                   "waiting for a unit of this wave to come back"),

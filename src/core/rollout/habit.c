@@ -2,9 +2,9 @@
  *
  * A recycled worker or a short job ends again and again, as a program in a crash loop does. The
  * difference is that it also did so with the old values. So the members report how long the
- * processes with the old values have lived. If the application has replaced its processes twice over
- * within an hour, the lower quartile of those lifetimes is its habit. An exit is then normal unless
- * it comes much earlier.
+ * processes with the old values have lived. If the application has replaced its processes twice
+ * over within an hour, the lower quartile of those lifetimes is its habit. An exit is then normal
+ * unless it comes much earlier.
  *
  * A deployment or a scale-down makes no habit, because none of the processes that it ends has
  * replaced another. Announced exits and lost connections have separate habits, so recycling

@@ -667,8 +667,9 @@ size_t rollout_list_canaries(const struct rollout_plan *p, const struct rollout_
 size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
                                             const struct rollout_census *c,
                                             struct rollout_client_group_counts *out, size_t max);
-/* True if the first wave is too large: for some application in a guarded environment, it selects more client groups than a 50% wave would. The check applies only to a wave whose size is given as a count. It is
- * skipped if the wave has a label filter or uses "each". */
+/* True if the first wave is too large: for some application in a guarded environment, it selects
+ * more client groups than a 50% wave would. The check applies only to a wave whose size is given as
+ * a count. It is skipped if the wave has a label filter or uses "each". */
 bool rollout_first_wave_exceeds_half(const struct rollout_plan *p, const struct rollout_census *c,
                                      struct arena *arena);
 struct rollout_regions {

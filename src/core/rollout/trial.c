@@ -8,10 +8,10 @@
  * Each application is judged by itself, so that the others cannot hide its crashes, and all are
  * judged together. Exits that are normal for an application are not suspect (habit.c).
  *
- * One suspect is tolerated, plus errors_max. If it was the application's only unit in the wave, another replaces it
- * after ten seconds. With the default waves, a value that crashes the application thus reaches at
- * most two units. If the comparison with the other units leaves doubt, the rollout is held until an
- * operator advances or aborts it. */
+ * One suspect is tolerated, plus errors_max. If it was the application's only unit in the wave,
+ * another replaces it after ten seconds. With the default waves, a value that crashes the
+ * application thus reaches at most two units. If the comparison with the other units leaves doubt,
+ * the rollout is held until an operator advances or aborts it. */
 #include "base/crc.h"
 #include "core/rollout/rollout_int.h"
 

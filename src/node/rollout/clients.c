@@ -16,9 +16,9 @@ struct client_scan {
     struct rollout_plan plan;
     const struct rollout *rollout; /* NULL if this member has not seen the rollout start */
     struct span state_key, region;
-    /* Caches. `states` and `sets` map a revision to the rollout's state and the active rollouts. `scopes`
-     * records whether the rollout affects a subscription, and is looked up by the subscription's
-     * keys and user. */
+    /* Caches. `states` and `sets` map a revision to the rollout's state and the active rollouts.
+     * `scopes` records whether the rollout affects a subscription, and is looked up by the
+     * subscription's keys and user. */
     struct map states, sets, scopes;
     struct reference_filter filter;
     struct buf *out;
@@ -214,8 +214,13 @@ static bool shows_habit(const struct client_scan *x)
            c->lifetime_ms < ROLLOUT_HABIT_MS && c->gone_ms < ROLLOUT_HABIT_MS;
 }
 
-/* Encodes the current client for the rollout's list of clients. A disconnected client is included
- * only if it reported an error, its health is critical, or its exit matters. */
+static bool matters_when_gone(const struct client_scan *x)
+{
+    return x->client.flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL) || is_recent_departure(x) ||
+           shows_habit(x);
+}
+
+/* Encodes the current client for the rollout's list of clients. */
 static void finish_client(struct client_scan *x)
 {
     struct rollout_client *c = &x->client;
@@ -242,8 +247,7 @@ static void finish_client(struct client_scan *x)
         c->flags |= ROLLOUT_IS_SILENT;
     else if (acked)
         c->flags |= ROLLOUT_ACKED;
-    if (!gone || c->flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL) || is_recent_departure(x) ||
-        shows_habit(x))
+    if (!gone || matters_when_gone(x))
         rollout_encode_client_status(c, x->out);
 }
 
@@ -377,6 +381,23 @@ static bool ended_before_start(const struct client_scan *x, const struct deliver
            row->revision < x->rollout->plan_revision && row->failed < x->rollout->plan_revision;
 }
 
+static void visit_delivered(struct client_scan *x, const struct delivery_row *row, bool flags,
+                            bool speaks)
+{
+    struct rollout_client *c = &x->client;
+    c->flags |= ROLLOUT_DELIVERED;
+    if (x->polls &&
+        (had_new_values(x, false, row->revision) || had_new_values(x, false, row->failed)))
+        c->flags |= ROLLOUT_HAS_READ;
+    x->behind = x->behind || (speaks && !had_new_values(x, flags, row->revision));
+    if (speaks && had_new_values(x, flags, row->restart_revision))
+        c->flags |= ROLLOUT_NEEDS_RESTART;
+    if (row->error.len && had_new_values(x, flags, row->failed)) {
+        c->flags |= ROLLOUT_FAILED;
+        c->error = tagged_error(x, row);
+    }
+}
+
 static void visit(void *context, const struct delivery_row *row)
 {
     struct client_scan *x = context;
@@ -393,23 +414,10 @@ static void visit(void *context, const struct delivery_row *row)
     x->speaks = x->speaks || speaks;
     if (!flags && note_environment(x, row->scope) && row->waves.len)
         c->flags |= ROLLOUT_IS_UNIT;
-    if (x->undone) {
+    if (x->undone)
         visit_after_rollback(x, row, flags);
-        return;
-    }
-    if (!had_new_values(x, flags, INT64_MAX) || ended_before_start(x, row))
-        return;
-    c->flags |= ROLLOUT_DELIVERED;
-    if (x->polls &&
-        (had_new_values(x, false, row->revision) || had_new_values(x, false, row->failed)))
-        c->flags |= ROLLOUT_HAS_READ;
-    x->behind = x->behind || (speaks && !had_new_values(x, flags, row->revision));
-    if (speaks && had_new_values(x, flags, row->restart_revision))
-        c->flags |= ROLLOUT_NEEDS_RESTART;
-    if (row->error.len && had_new_values(x, flags, row->failed)) {
-        c->flags |= ROLLOUT_FAILED;
-        c->error = tagged_error(x, row);
-    }
+    else if (had_new_values(x, flags, INT64_MAX) && !ended_before_start(x, row))
+        visit_delivered(x, row, flags, speaks);
 }
 
 static void open_filter(struct client_scan *x, size_t n_changes)

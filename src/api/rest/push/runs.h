@@ -18,6 +18,6 @@ struct runs {
 
 void runs_open(struct runs *r); /* after the public fields are set */
 void runs_close(struct runs *r);
-/* Writes the fields "overridden", "values" and "more_values" of a subscription, where they apply. */
+/* Writes the fields "overridden", "values" and "more_values" of a subscription, if they apply. */
 void runs_write(struct runs *r, struct jsonw *w, const struct delivery_entry *client,
                 const struct delivery_item *subscription);
