@@ -2,9 +2,11 @@
 #include "cli/document.h"
 #include <string.h>
 #include <unistd.h>
+#include "base/text.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "wire/dotenv/dotenv.h"
 
 static const char *shown_name(const char *path)
 {
@@ -105,13 +107,31 @@ int cli_read_document(const struct options *o, int at, struct buf *json)
     return cli_read_file_and_convert_to_json(strcmp(word, "-") == 0 ? input_path(o) : word, json);
 }
 
+/* Other tools read a file for "@NAME". Values such as "@daily" are ordinary text. */
+static bool means_file(const char *word)
+{
+    enum docfile_format format;
+    return word[0] == '@' && word[1] &&
+           (strchr("./~", word[1]) || docfile_format_of_path(word + 1, &format) ||
+            access(word + 1, F_OK) == 0);
+}
+
 int cli_read_value(const struct options *o, const char *word, struct buf *value)
 {
     if (strcmp(word, "-") == 0)
         return door_file(input_path(o), value);
-    if (word[0] == '@' && strcmp(o->of->name, "secret") != 0 && access(word + 1, F_OK) == 0)
-        cli_error(EXIT_DONE,
-                  "warning: the value is the text with the @; to read a file, use --file");
+    if (means_file(word))
+        return cli_error(EXIT_USAGE, "a value that starts with @ reads no file; use --file FILE, "
+                                     "or for such a text, - and standard input");
     buf_text(value, word);
     return EXIT_DONE;
+}
+
+void cli_warn_of_unportable_variables(struct span file)
+{
+    while (file.len) {
+        struct span line = span_cut(&file, '\n');
+        if (span_starts(line, SPAN(DOTENV_UNPORTABLE)))
+            cli_error(EXIT_DONE, "warning: %.*s", SPAN_ARG(span_from(line, strlen("# "))));
+    }
 }

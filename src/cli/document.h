@@ -18,3 +18,5 @@ extern const struct cli_option opt_file;
 int cli_read_document(const struct options *o, int at, struct buf *json);
 /* Appends `word`, or for "-" all bytes of the input. */
 int cli_read_value(const struct options *o, const char *word, struct buf *value);
+/* Repeats on standard error the comments that dotenv_write has put into this part of a file. */
+void cli_warn_of_unportable_variables(struct span file);

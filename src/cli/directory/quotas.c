@@ -26,7 +26,11 @@ static struct usage find_growth(struct plan_step step, struct span prefix, struc
         const struct planned_change *c = step.changes[i];
         const char *root = c->kind->stored ? c->kind->stored : DIRECTORY_CONFIG_KEYS;
         struct span key = ARENA_JOIN(arena, span_text(root), c->name);
-        if (!span_starts(key, prefix))
+        struct span environment,
+            name = directory_split_env_and_name(c->kind, c->name, &environment);
+        bool by_name =
+            (c->kind == KIND(CONFIG) || c->kind == KIND(FLAG)) && span_starts(name, prefix);
+        if (!by_name && !span_starts(key, prefix))
             continue;
         u.keys += !c->before - !c->after;
         u.bytes += stored_bytes(c->after, key, arena) - stored_bytes(c->before, key, arena);

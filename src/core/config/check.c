@@ -236,7 +236,7 @@ static void add_guard_error(struct validator *c, const struct guard_iterator *w,
         why = arena_format(c->scratch, "%s; Spring Cloud Config clients %s", why,
                            v->environment->levels[IMPACT_BEFORE] > 1
                                ? "also get the inherited JSON fields that an override lacks"
-                               : "also get the configs of default while it is not declared");
+                               : "also get the configs of default");
     f.message =
         v->direct ? arena_copy(c->arena, span_text(why))
                   : arena_format_span(c->arena, "it changes what environment %.*s reads, where %s",
@@ -799,12 +799,6 @@ static void check_variants(struct validator *c, const struct kv_put *put)
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 
-/* A draft may propose any schema, because its publisher is checked instead. */
-static bool restricts_schemas(const struct validator *c)
-{
-    return !c->consent->as_draft;
-}
-
 /* Validates one operation of the transaction. Sets *configs to true if the key is of a kind that
  * guards can protect: a config, a flag, shared flag rules or an environment's record. Returns false
  * if validation should stop. */
@@ -815,7 +809,9 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     if (op->type != KV_OP_PUT && !deletes)
         return true;
     struct config_error f;
-    if (restricts_schemas(c) && guard_forbids_schema_change(c->callbacks, c->kv, key, c->arena, &f))
+    /* A draft may propose any schema, because its publisher is checked instead. */
+    if (!c->consent->as_draft &&
+        guard_forbids_schema_change(c->callbacks, c->kv, key, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
     check_active_rollout(c, op, key);
     /* Run check_variants only if check_prerequisites has passed. An error from check_variants

@@ -525,7 +525,7 @@ const char *change_set_warning(const struct change_set *c, struct arena *arena);
  * does not fit that type, or NULL. */
 const char *config_keep_type(const struct config_callbacks *world, const struct kv *kv,
                              struct change *x, struct arena *arena);
-/* The same for a raw put, whose bytes must stay as they are. */
+/* The same for a raw put, which may write anything over a config of the type bytes. */
 const char *config_keep_type_of_raw_put(const struct config_callbacks *world, const struct kv *kv,
                                         struct kv_put *put, struct arena *arena);
 /* The values of "kind" that change the service registry; change_item_is_service_registry_write

@@ -31,8 +31,6 @@ bool schema_is_foreign_to(const struct kv *kv, struct span schema, struct span c
  *
  * A caller who has no access to the key learns nothing about the project from these checks. */
 
-#define strict_project_of project_of
-
 /* Returns why the config or flag with this store key cannot be changed in its environment, or NULL.
  * `named` is false if the request has left the environment to the server. */
 const char *project_environment_error(const struct config_callbacks *world, const struct kv *kv,

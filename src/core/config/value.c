@@ -114,14 +114,6 @@ static bool is_word(struct span text, const char *word)
     return same;
 }
 
-static bool text_fits(struct span text, uint8_t type, struct arena *arena)
-{
-    struct jdoc *v;
-    struct jdoc_fault fault;
-    return type != KV_BYTES && jdoc_read(text, arena, &v, &fault) == ERR_OK &&
-           (type == KV_JSON || type == default_types[v->type]);
-}
-
 static const char *config_label(struct span key, struct arena *arena)
 {
     enum { SHOWN_MAX = 120 };
@@ -135,7 +127,7 @@ static const char *type_error(struct span key, uint8_t before, uint8_t after, st
 {
     return arena_format(arena,
                         "%s has the type %s, which the new value does not fit; correct the value, "
-                        "or change the type with confman config set --type %s, or with --force",
+                        "or change the type with --force or confman config set --type %s",
                         config_label(key, arena), type_names[before], type_names[after]);
 }
 
@@ -146,14 +138,21 @@ static const struct kv_version *effective_config(const struct kv *kv, struct spa
     return own ? own : inherited_config(kv, key, arena);
 }
 
-/* Gives a string the type if it fits. */
+/* Gives a string the type if it fits. Typed values are stored as compact JSON, because responses
+ * and event streams include them as they are. */
 static bool convert_text(struct change *x, uint8_t type, struct arena *arena)
 {
-    bool yes = is_word(x->value, "true"), no = is_word(x->value, "false");
-    if (type == KV_BOOLEAN && (yes || no))
-        x->value = yes ? SPAN("true") : SPAN("false");
-    else if (!text_fits(x->value, type, arena))
+    struct jdoc *v;
+    struct jdoc_fault fault;
+    const char *field, *why;
+    struct span text = x->value;
+    if (type == KV_BOOLEAN && (is_word(text, "true") || is_word(text, "false")))
+        text = is_word(text, "true") ? SPAN("true") : SPAN("false");
+    if (type == KV_BYTES || jdoc_read(text, arena, &v, &fault) != ERR_OK ||
+        (type != KV_JSON && type != default_types[v->type]))
         return false;
+    struct jdoc json = { .type = JDOC_STRING, .text = SPAN("json") };
+    CHECK(config_value_from_json(v, &json, arena, &x->value, &x->type, &field, &why));
     x->type = type;
     return true;
 }
@@ -178,13 +177,14 @@ const char *config_keep_type_of_raw_put(const struct config_callbacks *world, co
                                         struct kv_put *put, struct arena *arena)
 {
     const struct kv_version *now = effective_config(kv, put->key, arena);
-    if (!now || now->type == KV_BYTES || put->type != KV_BYTES || put->ignore_value ||
-        !config_caller_may_read(world, kv_key(now)))
+    if (!now || now->type == KV_BYTES || put->type != KV_BYTES)
         return NULL;
-    if (now->type == KV_STRING ? !utf8_valid(put->value) : !text_fits(put->value, now->type, arena))
-        return type_error(put->key, now->type, shown_type(put->value, KV_BYTES), arena);
-    put->type = now->type;
-    return NULL;
+    struct change x = { .key = put->key, .value = put->value };
+    x.type = shown_type(put->value, KV_BYTES);
+    const char *refusal = config_keep_type(world, kv, &x, arena);
+    put->value = x.value;
+    put->type = x.type;
+    return refusal;
 }
 
 /* ---- writing ---- */

@@ -53,10 +53,7 @@ struct project {
     struct project_names environments, review, services;
     /* The environment whose instances register in the service namespace "default". */
     struct span service_environment;
-    bool strict;       /* always true */
     int64_t approvals; /* that a change in a reviewed environment needs */
-    /* If false, the mistakes that a project refuses only get a warning, as outside projects. A
-     * project that adopts existing data starts so, because its clients may rely on that. */
 };
 
 /* Returns why no project can have this name, or NULL. */

@@ -143,7 +143,6 @@ static const char *parse_stored_fields(const struct jdoc *object, struct arena *
         return "approvals must be a number from 1 to 10";
     if (home && home->type != JDOC_STRING)
         return "service_environment must be the name of an environment";
-    p->strict = true;
     p->service_environment = home ? home->text : p->service_environment;
     return NULL;
 }

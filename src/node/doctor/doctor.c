@@ -305,6 +305,16 @@ static bool may_read(struct survey *s, enum keys_prefix_id prefix)
         call_acl_resource_for_prefix(CALL_READ, keys_prefix(prefix), &s->request.call->arena));
 }
 
+static const char *find_idle_quota(const struct limit_table *limits, struct arena *arena)
+{
+    for (size_t i = 0; i < limit_prefixes(limits); i++) {
+        struct span name = limit_at(limits, i)->rule.name;
+        if (name.len && name.data[name.len - 1] == '*')
+            return arena_format(arena, "quota \"%.*s\"", SPAN_ARG(name));
+    }
+    return NULL;
+}
+
 static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena *arena)
 {
     struct doctor_cluster *c = &s->cluster;
@@ -314,6 +324,9 @@ static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena 
         c->sinks = doctor_list_sinks(n, arena, &c->n_sinks);
     if (!c->guards_hidden)
         c->idle_rule = config_find_idle_rule(n->machine.kv, arena);
+    struct call_resource root = { .verb = CALL_ADMIN };
+    if (!c->idle_rule && call_may_access_list_item(&s->request, root))
+        c->idle_rule = find_idle_quota(n->machine.limit, arena);
 }
 
 /* The rotation of a secret is shown to its readers, and any other to root. */

@@ -64,7 +64,7 @@ static void check_raw(struct can_i_evaluation *x, struct request r, struct arena
         guarded ? guard_check_raw_write(&user, kv, &r, NULL, scratch) : GUARD_RAW_ALLOWED;
     if (verdict != GUARD_RAW_REFUSED) {
         if (guarded && puts_below(&r, KEYS_ENV))
-            add_note(x, ", unless a new parent changes a value whose guard has refuse_raw");
+            add_note(x, ", unless a new parent changes a value whose guard refuses raw writes");
         if (span_is(x->query->verb, "override") || verdict == GUARD_RAW_OVERRIDDEN)
             add_note(x, verdict == GUARD_RAW_OVERRIDDEN
                             ? ", and the user may override the guards that refuse raw writes"
@@ -73,7 +73,7 @@ static void check_raw(struct can_i_evaluation *x, struct request r, struct arena
     }
     struct span key = x->query->kind == CAN_I_KEY ? x->query->resource : x->action.key;
     bool named = guard_forbids_raw_write(x->caller, kv, key, scratch, &name);
-    refuse(x, ERR_GUARD_RAW, named ? &name : NULL, "it has refuse_raw");
+    refuse(x, ERR_GUARD_RAW, named ? &name : NULL, "the write is raw");
     if (!user.permits)
         x->result.remedy =
             "change the guard: nobody can override it while authentication is disabled";

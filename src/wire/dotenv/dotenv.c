@@ -371,9 +371,31 @@ static bool is_plain(struct span s)
     return true;
 }
 
+static bool has(struct span value, const char *text)
+{
+    return value.len && memmem(value.data, value.len, text, strlen(text));
+}
+
+/* The libraries change line ends, and python-dotenv expands ${NAME} in any quotes. Node's dotenv
+ * keeps every backslash that escapes something, and python-dotenv halves two in single quotes. */
+static bool is_portable(struct span value, bool double_quoted)
+{
+    if (has(value, "\r") || has(value, "${"))
+        return false;
+    return double_quoted
+               ? !has(value, "\"") && !has(value, "\\") && !has(value, "$") && !has(value, "`")
+               : !has(value, "\\\\");
+}
+
 void dotenv_write(struct buf *out, struct span name, struct span value)
 {
-    bool quote = value.len && memchr(value.data, '\'', value.len);
+    /* The libraries take a final backslash for an escape of the single quote, and read on. */
+    bool quote = has(value, "'") || (value.len && value.data[value.len - 1] == '\\');
+    if (!is_portable(value, quote)) {
+        buf_text(out, DOTENV_UNPORTABLE);
+        buf_span(out, name);
+        buf_u8(out, '\n');
+    }
     buf_span(out, name);
     buf_u8(out, '=');
     if (is_plain(value)) {

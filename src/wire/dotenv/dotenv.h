@@ -26,6 +26,9 @@ enum err dotenv_read(struct span text, struct buf *scratch,
                      void (*each)(void *context, struct span name, struct span value),
                      void *context, struct dotenv_error *error) MUST_CHECK;
 
-/* Appends a line that sh reads as this very value, and so do dotenv libraries; without quotes,
- * which docker --env-file takes for the value's, where none are needed. No NUL. */
+#define DOTENV_UNPORTABLE "# dotenv libraries, unlike shells, may misread the value of "
+
+/* Appends a line that sh reads as this very value, which has no NUL. It has quotes only if needed,
+ * because docker --env-file keeps them. If no spelling gives the same value in python-dotenv and
+ * Node's dotenv too, a comment of DOTENV_UNPORTABLE and the name comes first. */
 void dotenv_write(struct buf *out, struct span name, struct span value);

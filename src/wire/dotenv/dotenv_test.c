@@ -90,7 +90,9 @@ TEST(dotenv_writes_for_sh)
 {
     EXPECT(written("", "A=\n") && written("http://x:80/a", "A=http://x:80/a\n"));
     EXPECT(written("`rm` $(x) \"\\\nb", "A='`rm` $(x) \"\\\nb'\n"));
-    EXPECT(written("it's $5 `x`", "A=\"it's \\$5 \\`x\\`\"\n"));
+    EXPECT(written("it's", "A=\"it's\"\n"));
+    EXPECT(written("it's $5 `x`", DOTENV_UNPORTABLE "A\nA=\"it's \\$5 \\`x\\`\"\n"));
+    EXPECT(written("C:\\", DOTENV_UNPORTABLE "A\nA=\"C:\\\\\"\n"));
 }
 
 TEST(dotenv_refusals)

@@ -127,7 +127,7 @@ static int one(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (text_of(item, "warning").len)
-        cli_error(EXIT_DONE, "warning: %s; if that is intended, give --type",
+        cli_error(EXIT_DONE, "warning: %s",
                   terminal_escape_single_line(arena_text(arena, text_of(item, "warning"))));
     if (o->json)
         write_bytes(text);
@@ -141,38 +141,6 @@ static int one(const struct options *o, struct arena *arena)
     else
         fputs("OK", stdout);
     putchar('\n');
-    return status;
-}
-
-/* What a shell gives is text: a string, unless it fits the number, boolean or JSON that the config
- * is now, as with an import. Otherwise *type stays NULL, so that the server
- * applies its rule for a string without a type. */
-static int choose_type(const struct options *o, const char *text, struct arena *arena,
-                       const char **type)
-{
-    struct options quiet = *o;
-    struct jdoc_fault fault;
-    struct jdoc *value;
-    struct buf path;
-    json_t *item;
-    if (jdoc_read(span_text(text), arena, &value, &fault) != ERR_OK)
-        return EXIT_DONE;
-    quiet.quiet = true;
-    buf_open(&path, arena->alloc);
-    path_of(&path, o, "config", o->args[1]);
-    int status = door_read_latest(&quiet, &path, &item);
-    struct span now = jsonr_get_text(item, "type");
-    long long http = jsonr_get_integer(item, "status");
-    if (span_is(now, "json") || (span_is(now, "number") && value->type == JDOC_NUMBER) ||
-        (span_is(now, "boolean") && value->type == JDOC_BOOL))
-        *type = arena_text(arena, now);
-    else if (http == 412 || http == 429 || http >= 500)
-        cli_error(status, "the type of config %s cannot be read: %s; try again, or give --type",
-                  o->args[1], terminal_escape_single_line(jsonr_get_string(item, "detail")));
-    else if (http) /* Other refusals are permanent; the write reports those that affect it. */
-        status = EXIT_DONE;
-    json_decref(item);
-    buf_close(&path);
     return status;
 }
 
@@ -206,8 +174,6 @@ int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bo
     int read = read_value(o, arena, &text);
     if (read == EXIT_DONE)
         read = cli_check_environment_typo(o);
-    if (read == EXIT_DONE && !type)
-        read = choose_type(o, text, arena, &type);
     if (read != EXIT_DONE)
         return read;
     bool quoted = !type || strcmp(type, "string") == 0 || strcmp(type, "bytes") == 0;
@@ -369,15 +335,12 @@ static int print_document(const struct options *o, struct client *c, const char 
 {
     struct span text;
     int status = client_http(c, "GET", path, SPAN_NONE, &text);
-    if (status == EXIT_REFUSED && client_http_status(c) == 404) /* the route never answers 404 */
-        return cli_error(EXIT_REFUSED,
-                         "config document: this server is too old to serve documents; upgrade "
-                         "it, or use confman export --inherited");
     if (status == EXIT_REFUSED && client_http_status(c) >= 300)
         return client_print_last_error_response(c);
     if (status != EXIT_DONE)
         return status;
     note_if_empty(o, status, span_is(text, "{}\n") ? 0 : text.len);
+    cli_warn_of_unportable_variables(text);
     return write_bytes(text) ? EXIT_DONE
                              : cli_error(EXIT_REFUSED, "standard output cannot be written");
 }
@@ -410,6 +373,9 @@ static const struct cli_option opt_type = {
         "the type of the value. By default, a new config is a string, and an existing one keeps "
         "its type. Write number, boolean and json values as JSON"
 };
+static const struct cli_option opt_retype = {
+    "force", OPTION_FLAG, .text = "make the config a string if the value does not fit its type"
+};
 static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",
                                                         .text = "list the versions at or before "
                                                                 "this revision" };
@@ -421,10 +387,10 @@ static const struct cli_verb config_verbs[] = {
       .path = "/v1/config/$1*?environment&own&revision", .text = "print a value",
       .options = { &opt_environment, &opt_own, &opt_revision } },
     { "set KEY VALUE", VERB_WRITES, run_write, .names = { NAMES_CONFIG, .arg = 1 }, .method = "PUT",
-      .path = "/v1/config/$1*?environment&change_log", .prepare = write_value,
+      .path = "/v1/config/$1*?environment&force&change_log", .prepare = write_value,
       .text = "write a value; if VALUE is -, read the value from standard input",
-      .options = { &opt_environment, &opt_type, &opt_file, &opt_change_log, &opt_now, &opt_draft,
-                   &opt_rollout, &opt_wait },
+      .options = { &opt_environment, &opt_type, &opt_retype, &opt_file, &opt_change_log, &opt_now,
+                   &opt_draft, &opt_rollout, &opt_wait },
       .would = "set config $1" },
     { "list [PREFIX]", VERB_READS, pages, .names = { NAMES_CONFIG, .arg = 1, .or_all = true },
       .text = "list configs, including inherited configs",

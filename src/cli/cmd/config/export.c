@@ -4,6 +4,7 @@
 #include "cli/cmd/cmd.h"
 #include "cli/directory/directory.h"
 #include "cli/door.h"
+#include "cli/document.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -12,6 +13,7 @@
 static int put_out(void *context, struct span s)
 {
     *(size_t *)context += s.len;
+    cli_warn_of_unportable_variables(s);
     return write_bytes(s) ? EXIT_DONE
                           : cli_error(EXIT_REFUSED, "standard output cannot be written");
 }

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
+#include "core/config/guard/links.h"
 #include "core/project/plan.h"
 
 /* ---- merged scan of two states ---- */
@@ -201,6 +202,34 @@ static void report_missing_version(struct change_set *c, const struct kv *kv, st
     change_set_add_error(c, ERR_COMPACTED, SPAN_NONE, detail);
 }
 
+static const char *rollback_command(struct span key, const struct kv_version *v,
+                                    struct arena *arena)
+{
+    enum reference_kind kind = LINK_CONFIG;
+    struct span environment = SPAN_NONE, name = key;
+    (void)link_parse_store_key(key, &kind, &environment, &name);
+    return arena_format(
+        arena, "confman %srollback v%lld %.*s -e %.*s", kind == LINK_FLAG ? "flag " : "",
+        (long long)kv_get_cumulative_version_number(v), SPAN_ARG(name), SPAN_ARG(environment));
+}
+
+/* `last` has the newest versions first, and last[same] has the current value. */
+static const char *explain_return(struct span key, const struct kv_version **last, size_t n,
+                                  size_t same, struct arena *arena)
+{
+    const char *text = arena_format(
+        arena,
+        "it has gone back to the value of version %lld, so the previous value may be a bad one",
+        (long long)kv_get_cumulative_version_number(last[same]));
+    if (!last[1]->tombstone)
+        text = arena_format(arena, "%s; to restore it anyway, run %s", text,
+                            rollback_command(key, last[1], arena));
+    if (same + 1 < n && !last[same + 1]->tombstone)
+        text = arena_format(arena, "%s; to go further back, run %s", text,
+                            rollback_command(key, last[same + 1], arena));
+    return text;
+}
+
 /* A rollback is stored as an ordinary write. So if the key has returned to an earlier value, the
  * previous one may be the mistake that was rolled back, and the caller must name a version. */
 static void find_previous_version(struct change_set *c, const struct kv *kv, struct arena *arena)
@@ -217,17 +246,8 @@ static void find_previous_version(struct change_set *c, const struct kv *kv, str
                              "it has no previous version in this environment; check the name "
                              "and the environment, or delete it to undo its creation");
     else if (same < n)
-        change_set_add_error(
-            c, ERR_ROLLED_BACK, SPAN_NONE,
-            arena_format(arena,
-                         "it has already gone back to the value of version %lld, so the previous "
-                         "value may be a bad one; choose a version from its history, and name it, "
-                         "as in rollback v%lld NAME",
-                         (long long)kv_get_cumulative_version_number(last[same]),
-                         (long long)kv_get_cumulative_version_number(
-                             same + 1 < n && !last[same + 1]->tombstone ? last[same + 1]
-                             : last[1]->tombstone                       ? last[same]
-                                                                        : last[1])));
+        change_set_add_error(c, ERR_ROLLED_BACK, SPAN_NONE,
+                             explain_return(c->keys[0], last, n, same, arena));
     else
         c->revision = last[1]->mod_revision;
 }

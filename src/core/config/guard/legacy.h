@@ -14,6 +14,3 @@
 void legacy_list_environments(const struct machine *machine, struct arena *arena, struct buf *out);
 /* `machine` may be NULL, and then no environment is legacy. */
 bool legacy_has_environment(const struct machine *machine, struct span name, struct arena *arena);
-
-/* Returns true if the guard, parsed from `stored`, keeps the rules of those releases. */
-struct guard;
