@@ -1,11 +1,11 @@
 // Environments: which there are, which are shown, and what each inherits from.
 // The list does not update by itself: a new environment appears when the view is opened again.
 import { h, complain, dialog, field, menu, note, orStay, plural } from "./dom.js";
-import { call, find, get, peek, queryOf, who } from "./http.js";
+import { call, find, get, queryOf, who } from "./http.js";
 import { checkbox, input, phone, redraw, rowButton, segments, select, table } from "./parts.js";
 import { isProduction, review } from "./publish.js";
 import { mayBelow } from "./rights.js";
-import { chainOf, urlOf } from "./store.js";
+import { chainOf } from "./store.js";
 
 const KEPT = "confman.environment"; // the one that was used last
 const DEFAULT = "default";
@@ -112,18 +112,6 @@ export function environmentPicker(view, names) {
     });
   });
   return menu(label, [...boxes, manageEntry()]);
-}
-
-/** An environment, and its heirs that have no value of their own for the key. */
-export async function reachedBy(kind, key, environment) {
-  const all = (await peek("/v1/environments"))?.items || [],
-    reached = [environment];
-  for (const name of reached) {
-    const children = all.filter((x) => x.parent === name && !reached.includes(x.name));
-    const own = await Promise.all(children.map((x) => peek(urlOf(kind, key, x.name))));
-    reached.push(...children.filter((_, i) => !own[i] || own[i].from).map((x) => x.name));
-  }
-  return reached;
 }
 
 export const manageEntry = () =>
