@@ -124,7 +124,9 @@ static void check_schema(struct can_i_evaluation *x, struct span key)
     if (!auth_enabled(x->node->machine.auth) ||
         !guard_forbids_schema_change(callbacks_of_user(x), x->node->machine.kv, key, x->arena, &f))
         return;
-    refuse(x, ERR_PERMISSION_DENIED, NULL, arena_text(x->arena, f.message));
+    x->result.allowed = false;
+    x->result.reason =
+        arena_format(x->arena, "%s, but %.*s", x->result.reason, SPAN_ARG(f.message));
     x->result.remedy = "as root, grant admin in that environment";
 }
 

@@ -260,11 +260,27 @@ struct raw_check {
     const char *detail;
 };
 
+static enum err check_record(struct raw_check *c, const struct kv_put *p)
+{
+    struct jdoc *fields;
+    struct jdoc_fault fault;
+    struct span name = span_from(p->key, keys_prefix(KEYS_ENV).len);
+    if (jdoc_read(p->value, c->arena, &fields, &fault) != ERR_OK)
+        fields = NULL;
+    const char *why = environment_name_is_valid(name)
+                          ? environment_update_record(fields, &(struct environment_record){ 0 })
+                          : ENVIRONMENT_RULE;
+    c->detail = why ? arena_format(c->arena, "the environment's record: %s", why) : NULL;
+    return why ? ERR_BAD_REQUEST : ERR_OK;
+}
+
 /* Checks what other APIs check when they parse a request, and gives a config its type. */
 static enum err check_put(struct raw_check *c, struct kv_put *p)
 {
     enum reference_kind kind;
     struct span environment, name;
+    if (!p->ignore_value && span_starts(p->key, keys_prefix(KEYS_ENV)))
+        return check_record(c, p);
     if (p->ignore_value || !link_parse_store_key(p->key, &kind, &environment, &name))
         return ERR_OK;
     c->detail = !environment_name_is_valid(environment) ? ENVIRONMENT_RULE
