@@ -14,7 +14,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from lib.node import Node, ServerTest, confman_bin, confman_only, target, wait_until
+from lib.node import Node, ServerTest, confman_bin, confman_only, free_port, target, wait_until
 from lib.web import curl
 
 
@@ -35,6 +35,18 @@ class TlsTest(ServerTest):
                 capture_output=True, text=True, timeout=60)
             self.assertEqual(done.returncode, 1)
             self.assertIn("certificate %s: %s" % (cert, why), done.stderr)
+
+    @confman_only
+    def test_no_certificate_is_trusted_without_a_ca_file(self):
+        for side in "", "peer-":
+            done = subprocess.run(
+                [confman_bin(), "server", "--data-dir", os.path.join(self.node.folder, side + "x"),
+                 "--listen", "127.0.0.1:0", "--listen-peers", "127.0.0.1:%d" % free_port(),
+                 f"--{side}cert-file", self.node.cert, f"--{side}key-file", self.node.key,
+                 f"--{side}client-cert-auth"],
+                capture_output=True, text=True, timeout=60, check=False)
+            self.assertNotEqual(done.returncode, 0)
+            self.assertIn(f"{side}client-cert-auth needs {side}trusted-ca-file", done.stderr)
 
     def test_alpn(self):
         for flag, version in (("--http1.1", "1.1"), ("--http2", "2")):

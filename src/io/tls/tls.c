@@ -26,7 +26,7 @@ struct tls *tls_open(struct tls_context *c, const char *host)
     CHECK(t->ssl && t->in && t->out);
     SSL_set_bio(t->ssl, t->in, t->out);
     if (!c->o.client) {
-        t->nameless = !c->o.ca_file && !c->o.ask;
+        t->nameless = !c->o.ca_file;
         if (c->mesh_roots)
             tls_request_mesh_client_cert(c, t->ssl);
         SSL_set_accept_state(t->ssl);

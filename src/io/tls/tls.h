@@ -27,7 +27,6 @@ struct tls_options {
     const char *ciphers;
     const char *version_min, *version_max; /* "TLS1.2", "TLS1.3"; "": 1.2, and the newest */
     bool client;
-    bool ask;               /* server: clients must show a certificate, also without ca_file */
     enum tls_name named_by; /* which of a certificate's names tls_peer_name tells */
     bool skip_verify;       /* client: trust anybody */
     bool any_protocol;      /* negotiates no protocol, so HTTP/2 is not used */

@@ -336,20 +336,19 @@ static void trust(SSL_CTX *ctx)
 
 static enum err load_trusted(SSL_CTX *ctx, const struct tls_options *o, char *why)
 {
-    bool server_asks = !o->client && (given(o->ca_file) || o->ask);
+    bool server_asks = !o->client && given(o->ca_file);
     if (given(o->ca_file) && SSL_CTX_load_verify_locations(ctx, o->ca_file, NULL) != 1)
         return tls_refuse("authorities", o->ca_file, why);
-    if ((o->client || server_asks) && !given(o->ca_file) &&
-        SSL_CTX_set_default_verify_paths(ctx) != 1)
+    /* A server never trusts the system's CAs, which would give anybody a certificate. */
+    if (o->client && !given(o->ca_file) && SSL_CTX_set_default_verify_paths(ctx) != 1)
         return tls_refuse("authorities", "of the system", why);
-    if (server_asks && given(o->ca_file)) {
+    if (server_asks) {
         STACK_OF(X509_NAME) *names = SSL_load_client_CA_file(o->ca_file);
         if (!names)
             return tls_refuse("authorities", o->ca_file, why);
         SSL_CTX_set_client_CA_list(ctx, names);
-    }
-    if (server_asks)
         SSL_CTX_set_verify(ctx, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, verify);
+    }
     if (o->client && !o->skip_verify)
         SSL_CTX_set_verify(ctx, SSL_VERIFY_PEER, verify);
     return ERR_OK;

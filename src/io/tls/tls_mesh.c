@@ -35,7 +35,7 @@ static int verify(X509_STORE_CTX *store, void *context)
     /* Skip OpenSSL's verification in two cases:
      * - The certificate claims a mesh identity. It is verified after the handshake instead.
      * - The listener has no client CA. An ordinary certificate then identifies no user. */
-    if (claims_mesh(X509_STORE_CTX_get0_cert(store)) || !(c->o.ca_file || c->o.ask))
+    if (claims_mesh(X509_STORE_CTX_get0_cert(store)) || !c->o.ca_file)
         return 1;
     return X509_verify_cert(store);
 }
@@ -45,8 +45,6 @@ static int verify(X509_STORE_CTX *store, void *context)
 void tls_request_mesh_client_cert(struct tls_context *c, SSL *ssl)
 {
     SSL_CTX_set_cert_verify_callback(c->ctx, verify, c);
-    if (c->o.ask && !c->o.ca_file)
-        return; /* The listener already asks clients for a certificate from any CA. */
     STACK_OF(X509_NAME) *names = SSL_dup_CA_list(c->mesh_roots);
     const STACK_OF(X509_NAME) *own = SSL_CTX_get_client_CA_list(c->ctx);
     for (int i = 0; i < sk_X509_NAME_num(own); i++)

@@ -166,7 +166,7 @@ static bool is_let_in(struct tls_options more)
 TEST(tls_rules_for_the_caller)
 {
     EXPECT(make_files());
-    EXPECT(is_let_in((struct tls_options){ .ask = true }));
+    EXPECT(is_let_in((struct tls_options){ 0 }));
     EXPECT(is_let_in((struct tls_options){ .allowed_hostname = "other,server.example" }));
     EXPECT(is_let_in((struct tls_options){ .allowed_hostname = "10.1.2.3" }));
     EXPECT(!is_let_in((struct tls_options){ .allowed_hostname = "10.1.2.4,example" }));

@@ -81,7 +81,7 @@ static enum err shake_hands(struct tls_context contexts[2], char *why)
 
 bool tls_test_handshake_with_cert(struct span member, struct span trusted, char *why)
 {
-    struct tls_context contexts[2] = { { .o.client = true }, { .o.ask = true } };
+    struct tls_context contexts[2] = { { .o.client = true }, { .o.client = false } };
     bool good = true;
     for (int i = 0; good && i < 2; i++) {
         SSL_CTX *ctx = contexts[i].ctx = tls_new_mutual_context(contexts[i].o.client);

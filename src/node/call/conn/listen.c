@@ -39,6 +39,9 @@ bool listen_open_tls(struct node *n)
         return asks ? slog_failure("TLS", "trusted-ca-file and client-cert-auth need cert-file and "
                                           "key-file")
                     : true;
+    if (p->client_cert_auth && !p->trusted_ca_file[0])
+        return slog_failure("TLS", "client-cert-auth needs trusted-ca-file: set it to the CA that "
+                                   "signs your clients' certificates");
     if (!asks && (p->client_crl_file[0] || p->client_cert_allowed_cn[0] ||
                   p->client_cert_allowed_hostname[0] || named_by != TLS_NAME_CN))
         return slog_failure("TLS",
@@ -53,7 +56,6 @@ bool listen_open_tls(struct node *n)
                              .ciphers = p->cipher_suites,
                              .version_min = p->tls_min_version,
                              .version_max = p->tls_max_version,
-                             .ask = p->client_cert_auth,
                              .named_by = named_by };
     return tls_context_open(&o, &n->state.serve->tls, why) == ERR_OK ? true
                                                                      : slog_failure("TLS", why);
@@ -121,7 +123,7 @@ static void advertise_default_url(struct node *n, const struct tcp_address *a,
 static bool check_public_listener(const struct node *n, const char *text, bool tls, bool *asks)
 {
     const struct params *p = &n->params;
-    bool certificates = p->trusted_ca_file[0] || p->client_cert_auth;
+    bool certificates = p->trusted_ca_file[0];
     /* A member that joins with a token gets the users only after it has started. Until then, *asks
      * makes the listener refuse requests. */
     bool users = replica_auth_was_enabled_at_startup(n) || p->initial_root_password_file[0] ||

@@ -110,6 +110,11 @@ static enum err check_tls(const struct params *a, char *why)
             "peer-trusted-ca-file and peer-client-cert-auth need peer-cert-file and "
             "peer-key-file",
             "");
+    if (a->peer_client_cert_auth && !a->peer_trusted_ca_file[0])
+        return config_error(why,
+                            "peer-client-cert-auth needs peer-trusted-ca-file: set it to the CA "
+                            "that signs your members' certificates",
+                            "");
     if (!a->peer_client_cert_file[0] != !a->peer_client_key_file[0])
         return config_error(why, "peer-client-cert-file and peer-client-key-file go together", "");
     return ERR_OK;
@@ -134,8 +139,7 @@ static enum err open_tls(struct peers *p, char *why)
                              .allowed_hostname = a->peer_cert_allowed_hostname,
                              .ciphers = a->cipher_suites,
                              .version_min = a->tls_min_version,
-                             .version_max = a->tls_max_version,
-                             .ask = a->peer_client_cert_auth };
+                             .version_max = a->tls_max_version };
     e = tls_context_open(&o, &p->server_tls, tls_why);
     o.client = true;
     o.skip_verify = a->peer_auto_tls && !a->peer_trusted_ca_file[0];
@@ -232,7 +236,7 @@ static enum err open_listener(struct peers *p, const char *text, char *why)
     struct peer_listener *d = &p->listeners[p->n_listeners];
     *d = (struct peer_listener){ .p = p,
                                  .tls = certificate_url_uses_tls(text, p->server_tls != NULL) };
-    bool asks = d->tls && (a->peer_trusted_ca_file[0] || a->peer_client_cert_auth);
+    bool asks = d->tls && a->peer_trusted_ca_file[0];
     if (p->n_listeners == PEER_LISTENERS_MAX - 1)
         return config_error(why, "listen-peers: too many addresses", text);
     if (tcp_parse(text, &at, NULL) != ERR_OK)
