@@ -337,8 +337,56 @@ class Disabled(People):
         self.cli("user", "disable", "ann", "--dry-run")
         self.assertNotIn("disabled", self.root("GET", "users/ann"))
         user = self.root("PUT", "users/new", {"roles": ["dev"], "disabled": True})
-        self.assertEqual(user, {"name": "new", "roles": ["dev"], "disabled": True})
+        self.assertEqual((user["roles"], user["disabled"]), (["dev"], True))
         self.assertEqual(self.root("PUT", "users/new", {"roles": ["dev"]}), user)
+
+
+@confman_only
+class Mappings(People):
+    def restart(self, rules: str, *more: str) -> None:
+        self.node.stop()
+        self.node.args[self.node.args.index("--oidc-map") + 1] = rules
+        self.node.args += more
+        self.node.start()
+
+    def own_roles(self, name: str) -> Any:
+        return self.root("GET", "users/oidc:" + name)["roles"]
+
+    def test_a_role_ends_with_its_mapping(self) -> None:
+        self.start()
+        self.assertEqual(self.roles(self.issuer.token(sub="bob", roles=["Admin"],
+                                                      groups=["g-dev"])), ["dev", "root"])
+        self.cli("user", "grant-role", "oidc:bob", "viewer@shop")
+        self.restart("groups=g-dev:dev")
+        wait_until(lambda: self.own_roles("bob") == ["dev", "viewer@shop"], 60, "root is revoked")
+        self.cli("user", "grant-role", "oidc:bob", "root")
+        self.restart("groups=g-ops:ops")
+        wait_until(lambda: self.own_roles("bob") == ["root", "viewer@shop"], 60, "dev is revoked")
+
+    @pytest.mark.check
+    def test_that_holds_when_the_history_no_longer_has_the_grant(self) -> None:
+        set_clock = self.enterContext(fake_clock(self.folder))
+        self.start("--oidc-role-ttl", "0")
+        self.roles(self.issuer.token(sub="bob", roles=["Admin"]))
+        self.restart("roles=Admin:root")
+        record = {"key": b64("confman/confirmed/roles/oidc:bob")}
+        rest = self.node.rest.using(user="root:root")
+        wait_until(lambda: rest.post("/v3/kv/range", record).get("kvs"), 60, "it is recorded")
+        set_clock(500)
+        self.cli("user", "add", "later:pw")
+        self.assertNotIn("oidc:bob", self.cli("user", "history"))
+        self.restart("groups=g-dev:dev")
+        wait_until(lambda: self.own_roles("bob") == [], 60, "root is revoked")
+
+    def test_a_deleted_user_stays_disabled(self) -> None:
+        self.start()
+        self.roles(self.issuer.token(sub="bob", groups=["g-dev"]))
+        self.cli("user", "delete", "oidc:bob")
+        later = int(time.time()) + 2
+        self.assertEqual(self.status(self.issuer.token(sub="bob", groups=["g-dev"], iat=later)), 401)
+        self.cli("user", "enable", "oidc:bob")
+        self.assertEqual(self.roles(self.issuer.token(sub="bob", groups=["g-dev"], iat=later, n=1)),
+                         ["dev"])
 
 
 @confman_only
@@ -377,6 +425,29 @@ class Expiry(People):
         wait_until(lambda: self.own_roles() == [], 120, "the mapped roles expire")
         self.assertEqual(self.approvals(draft), 0)
         self.assertEqual(self.root("GET", "users/oidc:cyd")["roles"], roles[1:])
+
+    @pytest.mark.check
+    def test_an_older_cluster_counts_the_week_from_its_upgrade(self) -> None:
+        set_clock = self.enterContext(fake_clock(self.folder))
+        self.node = start(self.issuer, "--hold-level", "31")
+        self.addCleanup(self.node.close)
+
+        def restart(day: int, *options: str) -> None:
+            self.node.stop()
+            set_clock(day)
+            self.node.args[self.node.args.index("--oidc-fetch-gap") + 2:] = options
+            self.node.start()
+
+        restart(0, "--hold-level", "32")
+        wait_until(lambda: self.root("GET", "cluster")["level"] == 32, 60, "version 32")
+        self.roles(self.issuer.token(sub="bob", groups=["g-dev"]))
+        restart(30)
+        wait_until(lambda: self.root("GET", "cluster")["migrated"], 120, "it has migrated")
+        restart(36)
+        self.roles(self.issuer.token(sub="cyd", groups=["g-dev"], exp=int(time.time()) + 40 * 86400))
+        self.assertEqual(self.own_roles(), ["dev"])
+        restart(38)
+        wait_until(lambda: self.own_roles() == [], 120, "the mapped roles expire")
 
     @pytest.mark.check
     def test_a_renewal_confirms_the_groups(self) -> None:

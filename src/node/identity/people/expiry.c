@@ -3,13 +3,10 @@
  * as just confirmed, because the record can arrive from another region after the roles. */
 #include "base/format.h"
 #include "base/number.h"
-#include "core/region/table/table.h"
 #include "core/txn/txn.h"
 #include "node/identity/people/people.h"
 
 #define DEFAULT_TTL_MS (7 * INT64_C(86400000))
-/* It tells the regions that join later that the cluster began with expiry. */
-#define ON_BY_DEFAULT "confman/confirmed/default"
 enum { INTERVAL_MAX_MS = 3600000, SCAN_MAX_MS = 60000, WRITES_PER_SCAN = 64 };
 
 static const char *const prefixes[ROLE_SOURCES] = { "confman/confirmed/map/",
@@ -18,10 +15,18 @@ static const char *const prefixes[ROLE_SOURCES] = { "confman/confirmed/map/",
 /* Returns 0 if roles do not expire. */
 static int64_t ttl_ms(const struct node *n)
 {
-    if (n->params.oidc_role_ttl >= 0)
-        return n->params.oidc_role_ttl * 1000;
-    return (n->machine.first_level && !n->machine.has_joined) || kv_get(n->machine.kv, SPAN(ON_BY_DEFAULT), 0) ? DEFAULT_TTL_MS
-                                                                                    : 0;
+    return n->params.oidc_role_ttl >= 0 ? n->params.oidc_role_ttl * 1000 : DEFAULT_TTL_MS;
+}
+
+/* Returns the time from which the TTL is counted at the earliest. Roles did not expire by default
+ * in a cluster from before release 0.4, so its old records say nothing about its users. */
+static int64_t counted_from_ms(const struct node *n)
+{
+    const struct machine *m = &n->machine;
+    const struct kv_version *upgrade = kv_get(m->kv, keys_prefix(KEYS_MIGRATED), 0);
+    if (n->params.oidc_role_ttl >= 0 || (m->first_level && !m->has_joined))
+        return 0;
+    return upgrade ? kv_updated_ms(upgrade) : loop_wall_ms(n->loop);
 }
 
 int64_t confirmation_interval_ms(const struct node *n)
@@ -41,8 +46,7 @@ struct confirmation confirmation_load(struct node *n, enum role_source source, s
     return c;
 }
 
-/* Deletes the key if `value` is NULL. A write that fails is repeated by the next token or scan. */
-static void write_key(struct node *n, struct span key, const char *value)
+void oidc_write_record(struct node *n, struct span key, const char *value)
 {
     struct txn t = { .arena = &n->turn };
     struct buf b;
@@ -66,12 +70,12 @@ void confirmation_renew(struct node *n, struct confirmation c, bool forced)
     bool recent =
         c.at_ms <= now_ms + OIDC_SKEW_S * 1000 && c.at_ms > now_ms - confirmation_interval_ms(n);
     if (n->machine.level >= MACHINE_LEVEL_0_4 && (forced || !recent))
-        write_key(n, c.key,
-                  arena_format(&n->turn, "%lld %lld %lld", (long long)now_ms, (long long)c.issued_s,
-                               (long long)c.until_s));
+        oidc_write_record(n, c.key,
+                          arena_format(&n->turn, "%lld %lld %lld", (long long)now_ms,
+                                       (long long)c.issued_s, (long long)c.until_s));
 }
 
-static bool is_in_map(const struct oidc *o, struct span role)
+bool oidc_map_has_role(const struct oidc *o, struct span role)
 {
     for (size_t i = 0; i < o->n_rules; i++)
         if (span_equal(o->rules[i].role, role))
@@ -87,8 +91,9 @@ struct auth_names oidc_mapped_roles(const struct oidc *o, enum role_source sourc
     if (auth_user_roles(o->node->machine.auth, user, arena, &roles) != ERR_OK)
         return (struct auth_names){ NULL, 0 };
     for (size_t i = 0; i < roles.n; i++)
-        if (is_in_map(o, roles.items[i]) ? source == FROM_MAP
-                                         : source == FROM_GROUPS && auth_is_group(roles.items[i]))
+        if (oidc_map_has_role(o, roles.items[i])
+                ? source == FROM_MAP
+                : source == FROM_GROUPS && auth_is_group(roles.items[i]))
             roles.items[kept++] = roles.items[i];
     roles.n = kept;
     return roles;
@@ -96,7 +101,7 @@ struct auth_names oidc_mapped_roles(const struct oidc *o, enum role_source sourc
 
 /* ---- the periodic scan ---- */
 
-static void revoke(struct node *n, struct span user, struct auth_names roles)
+void oidc_revoke_roles(struct node *n, struct span user, struct auth_names roles, const char *why)
 {
     struct auth_goal goal = {
         .user = user,
@@ -112,8 +117,8 @@ static void revoke(struct node *n, struct span user, struct auth_names roles)
         return;
     n->subsystems.hooks->audit_write(n, &r, "expiry");
     n->metrics.oidc_roles_expired += goal.n_roles_taken;
-    slog(SLOG_INFO, "revoking roles that the issuer has not confirmed for oidc-role-ttl", "user=%s",
-         slog_quote(arena_text(&n->turn, user)));
+    slog(SLOG_INFO, "revoking roles of single sign-on", "user=%s why=%s",
+         slog_quote(arena_text(&n->turn, user)), slog_quote(why));
 }
 
 /* Returns true if it has proposed a write. */
@@ -125,23 +130,24 @@ static bool scan_user(struct node *n, enum role_source source, struct span user,
     struct auth_names roles = oidc_mapped_roles(o, source, user, &n->turn);
     struct confirmation c = confirmation_load(n, source, user);
     /* The record can be one interval older than the last confirmation. */
-    bool expired = c.at_ms && c.at_ms <= loop_wall_ms(n->loop) - ttl - confirmation_interval_ms(n);
+    int64_t limit_ms = loop_wall_ms(n->loop) - ttl - confirmation_interval_ms(n);
+    bool expired = c.at_ms && c.at_ms <= limit_ms && counted_from_ms(n) <= limit_ms;
     if (roles.n && !c.at_ms)
         confirmation_renew(n, c, true);
     else if (roles.n && expired)
-        revoke(n, user, roles);
+        oidc_revoke_roles(n, user, roles, "the issuer has not confirmed them for oidc-role-ttl");
     else if (expired)
-        write_key(n, c.key, NULL);
+        oidc_write_record(n, c.key, NULL);
     else
         return false;
     return true;
 }
 
 /* Deletes the records of deleted users. A new user's record can arrive before the user. */
-static size_t scan_records(struct node *n, enum role_source source, size_t writes)
+static size_t scan_records(struct node *n, struct span prefix, size_t writes)
 {
     const struct kv *kv = n->machine.kv;
-    struct span prefix = span_text(prefixes[source]), end = kv_prefix_end(prefix, &n->turn);
+    struct span end = kv_prefix_end(prefix, &n->turn);
     struct kv_page page = { .next = prefix };
     while (!page.over && writes < WRITES_PER_SCAN &&
            kv_page(kv, page.next, end, kv_revision(kv), 1000, &n->turn, &page) == ERR_OK) {
@@ -150,7 +156,7 @@ static size_t scan_records(struct node *n, enum role_source source, size_t write
             if (auth_who(n->machine.auth, span_from(key, prefix.len)) ||
                 kv_updated_ms(page.items[i]) > loop_wall_ms(n->loop) - SCAN_MAX_MS)
                 continue;
-            write_key(n, key, NULL);
+            oidc_write_record(n, key, NULL);
             writes++;
         }
     }
@@ -163,21 +169,20 @@ void oidc_expire_roles(struct node *n)
     int64_t now_ms = loop_now_ms(n->loop);
     if ((!identity->oidc && !identity->issuers[1]) || now_ms < identity->expiry_scan_ms ||
         n->machine.level < MACHINE_LEVEL_0_4 || !cluster_can_serve_reads(n) ||
-        !replica_is_home_region_leader(n) || !replica_clock_is_trusted(n))
+        !replica_is_home_region_leader(n) || !replica_is_caught_up_leader(n))
         return;
-    if (n->machine.first_level && !n->machine.has_joined && regions_current_table(n->machine.regions) &&
-        !kv_get(n->machine.kv, SPAN(ON_BY_DEFAULT), 0))
-        write_key(n, SPAN(ON_BY_DEFAULT), "on");
     struct auth_names users;
-    size_t writes = 0;
     int64_t ttl = ttl_ms(n), interval_ms = confirmation_interval_ms(n);
     auth_users(n->machine.auth, &n->turn, &users);
-    for (enum role_source source = 0; source < ROLE_SOURCES; source++) {
+    size_t writes = oidc_follow_map(n, users, WRITES_PER_SCAN);
+    for (enum role_source source = 0; source < ROLE_SOURCES && replica_clock_is_trusted(n);
+         source++) {
         for (size_t i = 0; ttl && i < users.n && writes < WRITES_PER_SCAN; i++)
             writes += scan_user(n, source, users.items[i], ttl);
-        writes = scan_records(n, source, writes);
+        writes = scan_records(n, span_text(prefixes[source]), writes);
     }
-    if (writes == WRITES_PER_SCAN && interval_ms > 1000)
+    writes = scan_records(n, SPAN(MAPPED_ROLES), writes);
+    if ((writes || !replica_clock_is_trusted(n)) && interval_ms > 1000)
         interval_ms = 1000;
     identity->expiry_scan_ms = now_ms + (interval_ms < SCAN_MAX_MS ? interval_ms : SCAN_MAX_MS);
 }

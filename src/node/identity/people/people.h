@@ -48,4 +48,14 @@ int64_t confirmation_interval_ms(const struct node *n);
 /* Lists the user's own roles that come from the source. The names last until roles change. */
 struct auth_names oidc_mapped_roles(const struct oidc *o, enum role_source source, struct span user,
                                     struct arena *arena);
+bool oidc_map_has_role(const struct oidc *o, struct span role);
+/* Deletes the key if `value` is NULL. A write that fails is repeated by the next token or scan. */
+void oidc_write_record(struct node *n, struct span key, const char *value);
+void oidc_revoke_roles(struct node *n, struct span user, struct auth_names roles, const char *why);
 void oidc_expire_roles(struct node *n); /* Call it on every tick. */
+
+/* ---- mapping.c ---- */
+
+#define MAPPED_ROLES "confman/confirmed/roles/" /* then the user */
+/* Proposes the next revocations and records, and returns their number. */
+size_t oidc_follow_map(struct node *n, struct auth_names users, size_t writes_max);
