@@ -28,37 +28,26 @@ import {
   table,
 } from "./parts.js";
 import { mayAll } from "./rights.js";
-import { same } from "./value.js";
 
 const RIGHTS = { read: "read", write: "write", readwrite: "read, write" };
-const DRAFT_VERBS = ["write", "propose", "approve", "publish"];
 const PROGRAMS = "service:"; // users that stand for service accounts
 
 /** @param {{name: string}} x */
 const isGroup = (x) => x.name.startsWith("group:oidc"); // a group of single sign-on
 const textOf = (key) => (typeof key === "string" ? key : `base64 ${key.base64}`);
+
 /**
- * Checks whether a permission is part of a grant, and so needs no entry of its own.
+ * Whether a grant includes reading exactly the keys of this permission.
  * @type {(p: any, g: any) => boolean}
  */
-function isPartOf(p, g) {
+function isReadBy(p, g) {
   const scope = `${g.environment ?? g.namespace ?? g.services}/${g.prefix}`;
   const below = (roots, rest = scope) => roots.some((x) => p.prefix === `confman/${x}/${rest}`);
-  const reads = p.right === "read",
-    granted = reads || g.verbs.includes("write");
-  if (g.namespace !== undefined) return granted && below(["secret"]);
-  if (g.services !== undefined) return granted && below(["service", "health", "maintenance"]);
+  if (g.namespace !== undefined) return below(["secret"]);
+  if (g.services !== undefined) return below(["service", "health", "maintenance"]);
   const segments = p.key === `confman/flagset/${g.environment}` && p.range_end === undefined;
-  return (
-    (granted && below(["config", "flag", "log"])) ||
-    below(g.verbs) ||
-    (g.verbs.some((x) => DRAFT_VERBS.includes(x)) && below(["draft", "draft-due"], "")) ||
-    (reads && (segments || below(["env", "schema"], "")))
-  );
+  return segments || below(["config", "flag"]) || below(["env", "schema"], "");
 }
-
-/** @type {(role: any, p: any) => boolean} */
-const isGranted = (role, p) => role.grants.some((g) => isPartOf(p, g));
 
 function keysOf(p) {
   if (p.range_end === "\0") return p.key === "\0" ? "all keys" : `keys from ${textOf(p.key)} on`;
@@ -73,12 +62,6 @@ const placeOf = (g) =>
   (g.namespace ? `secret namespace “${g.namespace}”` : `service namespace “${g.services}”`);
 const grantText = (g) =>
   `${g.prefix ? `${g.prefix}…` : "everything"} in ` + `${placeOf(g)}: ${g.verbs.join(", ")}`;
-// One grant for each scope, with all its verbs.
-const merged = (grants) =>
-  [...Map.groupBy(grants, (g) => `${placeOf(g)}/${g.prefix}`).values()].map((all) => ({
-    ...all[0],
-    verbs: [...new Set(all.flatMap((g) => g.verbs))],
-  }));
 const chips = (all, none) => (all.length ? h("span", { class: "chips" }, all) : hint(none));
 
 /** @param {import("./view.js").View} view */
@@ -211,24 +194,14 @@ export function access(view) {
   }
   function rights(r) {
     const path = rolePath(r.name);
-    // The permissions on the page may be out of date.
-    async function requireUnchanged({ permissions }) {
-      if (same(permissions, (await get(path)).permissions)) return;
-      await read();
-      throw new Error(`Somebody changed ${r.name} meanwhile. Check its permissions and try again.`);
-    }
     // A grant may still need to read the same keys.
-    const removable = (role, p) =>
-      isGranted(role, { ...p, right: "read" }) ? { ...p, right: "write" } : p;
+    const removable = (p) =>
+      p.right === "readwrite" && r.grants.some((g) => isReadBy(p, g)) ? { ...p, right: "write" } : p;
     async function remove(revoke) {
-      const before = await get(path);
-      const { warning } = await revoke(before);
-      const after = await get(path);
-      async function restore() {
-        await requireUnchanged(after);
-        const lost = before.permissions.filter((p) => !after.permissions.some((x) => same(x, p)));
-        await update(path, { add_permissions: lost }).then(read);
-      }
+      const { grants, permissions } = await get(path);
+      const { warning, version } = await revoke();
+      // The version keeps this from undoing what somebody else has changed since.
+      const restore = () => call("PUT", path, { grants, permissions, version }).then(read);
       note(`The permission is removed from ${r.name}.`, ["Undo", restore]);
       if (warning) complain(new Error(sentence(warning)));
       read();
@@ -240,17 +213,12 @@ export function access(view) {
       ]);
     return chips(
       [
-        ...merged(r.grants).map((g) =>
-          right(grantText(g), () => call("POST", `${path}?action=revoke`, g)),
-        ),
-        ...r.permissions
-          .filter((p) => !isGranted(r, p))
-          .map((p) =>
-            right(`${keysOf(p)}: ${RIGHTS[p.right]}`, async (now) => {
-              if (!now.permissions.some((x) => same(x, p))) await requireUnchanged(r);
-              return update(path, { remove_permissions: [removable(now, p)] });
-            }),
+        ...r.grants.map((g) => right(grantText(g), () => call("POST", `${path}?action=revoke`, g))),
+        ...r.permissions.map((p) =>
+          right(`${keysOf(p)}: ${RIGHTS[p.right]}`, () =>
+            update(path, { remove_permissions: [removable(p)] }),
           ),
+        ),
       ],
       "No permissions",
     );
@@ -290,7 +258,13 @@ export function access(view) {
         rowButton("Password…", () => setPassword(u), `Password of ${u.name}`),
         u.name !== "root" && disableButton(u),
       ],
-      remove(`user ${u.name}`, "Their sessions end at once.", userPath(u.name)),
+      remove(
+        `user ${u.name}`,
+        /^oidc(-[^:]+)?:/.test(u.name)
+          ? "Their sessions and approvals end at once, and they cannot sign in again."
+          : "Their sessions and approvals end at once.",
+        userPath(u.name),
+      ),
     ],
   ];
   const roleRow = (r) => [

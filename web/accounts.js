@@ -133,7 +133,7 @@ export function accountsCard(changed) {
       submit: () => {
         const rotates = a.keys.length > 0 && grace.value !== "";
         return call("POST", pathOf(a.name, `action=${rotates ? "rotate" : "key"}`), {
-          ...(Number(ttl.value) ? { ttl_s: Number(ttl.value) } : {}),
+          ttl_s: Number(ttl.value),
           ...(rotates ? { grace_s: Number(grace.value) } : {}),
         });
       },

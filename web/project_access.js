@@ -106,14 +106,16 @@ export function membersCard(project, changed) {
 export function keysCard(project, changed) {
   const path = `${projectPath(project.name)}/keys`;
   /** @type {(of: {title: string, action: string}, body: any[], query: string,
-   *   fields: () => object) => Promise<void>} */
+   *   fields: () => object) => Promise<void>} An empty lifetime is the previous key's. */
   async function issue(of, body, query, fields) {
-    const ttl = durations(LASTS, "0");
+    const ttl = query
+      ? durations([["", "As long as the old key was"], ...LASTS], "")
+      : durations(LASTS, "0");
     const made = await dialog({
       ...of,
       body: [body, field("Valid for", ttl)],
       submit: () =>
-        call("POST", path + query, { ...fields(), ttl_s: Number(ttl.value) || undefined }),
+        call("POST", path + query, { ...fields(), ttl_s: ttl.value ? Number(ttl.value) : undefined }),
     });
     if (!made) return;
     changed();

@@ -48,7 +48,7 @@ const LENT = {
   put: [["put"]],
   delete: [["delete"]],
   propose: [["propose"], ["put"], ["delete"], ["approve"], ["publish"]],
-  approve: [["approve"], ["put", "delete"]],
+  approve: [["approve"]],
   publish: [["publish"], ["put", "delete"]],
 };
 const lent = (test, root, verb, environment, key) =>

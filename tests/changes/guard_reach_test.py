@@ -443,7 +443,8 @@ class ReachTest(CommandTest):
         draft = self.expect(200, "POST", "/v1/drafts", {"changes": [{"key": "n", "value": 2}]})
         for reviewer, status in (("bob", 409), ("pat", 200)):
             self.token = tokens[reviewer]
-            self.expect(200, "POST", f"/v1/drafts/{draft['id']}:approve", {})
+            self.expect(200 if status == 200 else 403, "POST", f"/v1/drafts/{draft['id']}:approve",
+                        {})
             self.token = tokens["ann"]
             self.expect(status, "POST", f"/v1/drafts/{draft['id']}:publish", {})
         put = raw("confman/config/default/n", value="Mw==")

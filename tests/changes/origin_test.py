@@ -40,7 +40,7 @@ class OriginTest(ProjectTest):
             self.root.put("guards/solo/", dict(approvals=1, author_may_approve=True))
             path = "drafts/%d" % self.root.post("drafts?environment=prod", dict(
                 changes=[dict(key=key, value=1)]))["id"]
-            self.root.post(path + ":approve", {})
+            self.root.expect(200 if counts else 403, "POST", path + ":approve", {})
             if not counts:
                 self.shop.rest["approver"].post(path + ":approve", {})
             self.root.post(path + ":publish", {})

@@ -46,7 +46,7 @@ static const struct shape {
     { ROUTE_PROJECT, NULL, "name version reviewed service_namespaces role environment members keys",
       "version", NULL, NULL, NULL },
     { ROUTE_DATABASE, NULL, "name driver paused", "driver", NULL, NULL, NULL },
-    { ROUTE_USER, NULL, "name no_password", "name", NULL, NULL, NULL },
+    { ROUTE_USER, NULL, "no_password created", "name", NULL, NULL, NULL },
     { ROUTE_QUOTA_PREFIX, NULL, "prefix keys bytes", "prefix", NULL, NULL, NULL },
     { ROUTE_QUOTA_USER, NULL, "user", "user", NULL, NULL, NULL },
 };

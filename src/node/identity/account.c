@@ -147,6 +147,21 @@ enum err account_authenticate(struct call *call, struct span token)
     return ERR_OK;
 }
 
+bool account_user_has_no_credential(struct node *n, struct span user)
+{
+    struct span prefix = SPAN(ACCOUNT_USER_PREFIX);
+    struct account a;
+    int64_t revision;
+    if (!span_starts(user, prefix) || n->params.client_cert_auth ||
+        credential_password_fingerprint(n, user) ||
+        account_load(n, span_from(user, prefix.len), &a, &revision) != ERR_OK)
+        return false;
+    for (size_t i = 0; i < a.n; i++)
+        if (!bearer_has_ended(a.keys[i].expires_ms, loop_wall_ms(n->loop)))
+            return false;
+    return true;
+}
+
 bool account_user_is_disabled(struct node *n, struct span user)
 {
     const struct span prefix = SPAN(ACCOUNT_USER_PREFIX), root = SPAN(ACCOUNT_ROOT);

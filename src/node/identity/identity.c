@@ -29,7 +29,7 @@ static bool open(struct node *n)
 static bool journal_covers_token_lifetime(const struct node *n)
 {
     const struct journal *j = n->machine.journal;
-    int64_t oldest_token_ms = loop_wall_ms(n->loop) - n->state.identity->logins.ttl_ms;
+    int64_t oldest_token_ms = loop_wall_ms(n->loop) - n->state.identity->logins.session_ms;
     for (size_t i = 0; i < journal_count(j); i++)
         if (journal_get_entry(j, i).at_ms - JOURNAL_DAYS_MAX * INT64_C(86400000) > oldest_token_ms)
             return false;
@@ -148,6 +148,24 @@ const struct subsystem identity_subsystem = { .name = "identity",
 int64_t login_token_ttl_ms(const struct node *n)
 {
     return n->state.identity->logins.ttl_ms;
+}
+
+int64_t login_lifetime_ms(const struct call *call)
+{
+    const struct logins *l = &call->node->state.identity->logins;
+    const struct caller *c = &call->caller;
+    if (!c->by_login)
+        return c->wants_session ? l->session_ms : l->ttl_ms;
+    /* Other systems can verify a signed token, and do not know when the issuer's session ends. */
+    int64_t left_ms = c->session_ms - loop_wall_ms(call->node->loop);
+    return !l->key || left_ms > l->session_ms ? l->session_ms
+           : left_ms > l->ttl_ms              ? left_ms
+                                              : l->ttl_ms;
+}
+
+int64_t login_session_record_end_ms(const struct node *n, int64_t ends_ms)
+{
+    return ends_ms + n->state.identity->logins.session_ms + OIDC_SKEW_S * 1000;
 }
 
 bool login_is_oidc_token(const struct node *n, struct span token)

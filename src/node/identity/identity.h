@@ -152,9 +152,10 @@ struct caller {
     bool exchanged;  /* authenticated by an OIDC code exchange, not by a header */
     /* The OIDC token was obtained by a login flow, rather than presented in the request. */
     bool by_login;
-    bool public_grant; /* The login's tokens were requested without the client secret. */
-    bool ticket;       /* authenticated by a signed URL parameter (ticket.h) */
-    bool informed;     /* the issuer's userinfo endpoint has been queried */
+    bool wants_session; /* The login is a person's, and lasts a working day. */
+    bool public_grant;  /* The login's tokens were requested without the client secret. */
+    bool ticket;        /* authenticated by a signed URL parameter (ticket.h) */
+    bool informed;      /* the issuer's userinfo endpoint has been queried */
     /* A credential may be checked several times, but each metric counts it once per call. */
     bool token_refusal_counted, key_refusal_counted, oidc_refusal_counted;
     bool long_lived; /* The call is a stream or a waiting request (call_expect_wait). */
@@ -290,7 +291,15 @@ enum err login_check_password(struct call *call, struct span user, struct span p
 int64_t login_token_expiry_ms(struct node *n, struct span said);
 /* True if an OIDC issuer is configured and the token looks like a JWT. */
 bool login_is_oidc_token(const struct node *n, struct span token);
-int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a login issues */
+int64_t login_token_ttl_ms(const struct node *n); /* of a program's token */
+/* Returns how long the token of the call's login lasts even if it is not used. */
+int64_t login_lifetime_ms(const struct call *call);
+/* Returns until when the end of a session of single sign-on must stay recorded, so that the record
+ * outlasts the session's token. */
+int64_t login_session_record_end_ms(const struct node *n, int64_t ends_ms);
+/* Revokes the session in the request's cookie, which a new login is about to replace. The browser
+ * could not sign out of it afterwards. */
+void login_end_replaced_session(struct call *call);
 
 /* ---- credential.c ---- */
 
@@ -384,6 +393,8 @@ struct account;
  * is no such account. */
 enum err account_load(struct node *n, struct span name, struct account *out,
                       int64_t *revision) MUST_CHECK;
+/* True for a service account whose keys have all ended, and that cannot log in otherwise. */
+bool account_user_has_no_credential(struct node *n, struct span user);
 /* Proposes to revoke the token from the time from_ms on, even if it is still in use then. The
  * record of the revocation is kept until expires_ms. Returns ERR_REVOKED_FULL if there are too many
  * such records. Otherwise the call later gets a reply or is ended with an error. */

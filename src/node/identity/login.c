@@ -484,6 +484,9 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
         !call_gateway(call); /* as in etcd, certificates do not count through the JSON gateway */
     if (!enabled && is_unary_etcd_call(call) && !look)
         return;
+    if (!call->method || strcmp(call->method->name, "Authenticate") == 0)
+        c->wants_session =
+            http_header_find(head, "x-confman-login", &said) && span_is(said, "session");
     if (!find_credential(call, head, &said, &c->basic)) {
         if (enabled && !url_ticket_authenticate(call, head) && !mesh_cert_is_valid(call))
             c->err = ERR_AUTH_TOKEN;
@@ -694,6 +697,17 @@ void login_set_identity(struct call *call, struct span name, bool granted)
     principal_unref(before);
 }
 
+/* Returns at least the idle time, because another member may have seen a later use. */
+static int64_t simple_token_left_ms(struct node *n, struct span letters)
+{
+    struct logins *l = &n->state.identity->logins;
+    int64_t now_ms = loop_now_ms(n->loop);
+    uint8_t hash[TOKEN_HASH];
+    token_hash(letters, hash);
+    const struct proof *p = token_cache_find(&l->simple, hash, now_ms);
+    return p && p->until_ms - now_ms > l->ttl_ms ? p->until_ms - now_ms : l->ttl_ms;
+}
+
 /* A signed token without an expiry is treated as expiring after REVOKED_LAST_MS (a year), since
  * users and roles will change sooner than that. */
 int64_t login_token_expiry_ms(struct node *n, struct span said)
@@ -703,7 +717,7 @@ int64_t login_token_expiry_ms(struct node *n, struct span said)
     uint64_t index;
     int64_t now = loop_wall_ms(n->loop);
     if (token_parse_simple(said, &letters, &index))
-        return now + n->state.identity->logins.ttl_ms;
+        return now + simple_token_left_ms(n, letters);
     if (span_starts(said, SPAN(BEARER_PREFIX)) || account_token_has_key_prefix(said) ||
         jwt_split(said, &n->turn, &parts) != ERR_OK)
         return 0;
@@ -793,6 +807,22 @@ bool login_revoke_callers_token(struct call *call)
     if (e != ERR_OK)
         call->caller.ops->end(call, e);
     return true;
+}
+
+void login_end_replaced_session(struct call *call)
+{
+    struct node *n = call->node;
+    struct span cookie, letters;
+    struct jwt_parts parts;
+    uint64_t index;
+    if (!login_find_cookie(&call->http, REST_SESSION_COOKIE "=", &cookie) ||
+        !gateway_same_place(&call->http, call->from->tls) || token_is_revoked(n, cookie))
+        return;
+    /* Anyone can make up a simple token, but only a user completes a login by password. */
+    bool genuine = call->caller.who || call->rest->access->verb == ACCESS_LOGIN;
+    if (token_parse_simple(cookie, &letters, &index) ? genuine
+                                                     : has_own_signature(n, cookie, &parts))
+        revoke_token_in_background(n, cookie, login_token_expiry_ms(n, cookie));
 }
 
 /* ---- waiting for tokens that this node has not applied yet ---- */
@@ -920,10 +950,10 @@ void login_tick(struct node *n)
 {
     struct logins *l = &n->state.identity->logins;
     int64_t now_ms = loop_now_ms(n->loop);
-    token_cache_remove_expired(&l->simple, now_ms);
-    token_cache_remove_expired(&l->seen, now_ms);
-    token_cache_remove_expired(&l->passwords, now_ms);
-    token_cache_remove_expired(&l->certificates, now_ms);
+    token_cache_remove_expired(&l->simple, now_ms, l->ttl_ms);
+    token_cache_remove_expired(&l->seen, now_ms, LOGIN_SEEN_MS);
+    token_cache_remove_expired(&l->passwords, now_ms, LOGIN_SEEN_MS);
+    token_cache_remove_expired(&l->certificates, now_ms, LOGIN_SEEN_MS);
     oidc_tick(n);
 }
 

@@ -45,7 +45,8 @@ struct logins {
     uint8_t salt[32];
     uint64_t generation; /* incremented on every auth change, to invalidate connection caches */
     struct key *key;     /* signing key; NULL for simple tokens */
-    int64_t ttl_ms;      /* token lifetime */
+    int64_t ttl_ms;      /* of a signed token; for a simple one, the time that it may be idle */
+    int64_t session_ms;  /* how long a person's login lasts at least; never below ttl_ms */
     int64_t looked_ms;   /* When the credentials of all open streams were last rechecked. */
     int64_t look_us; /* Earliest time at which the credentials of open streams may be rechecked. */
     bool look;       /* the credentials of open streams must be rechecked */

@@ -4,6 +4,15 @@
 #include "base/time.h"
 
 #define JWT_TTL_MAX_MS (366LL * 24 * 3600 * 1000)
+enum { ETCD_TOKEN_TTL_MS = 5 * 60 * 1000, WORKING_DAY_MS = 12 * 3600 * 1000 };
+
+/* A TTL that the operator has set applies to people too. */
+static void set_lifetimes(struct node *n, int64_t ttl_ms)
+{
+    struct logins *l = &n->state.identity->logins;
+    l->ttl_ms = ttl_ms ? ttl_ms : ETCD_TOKEN_TTL_MS;
+    l->session_ms = ttl_ms || n->params.auth_token_ttl_s ? l->ttl_ms : WORKING_DAY_MS;
+}
 
 struct jwt_options {
     const char *public_file, *private_file, *method;
@@ -27,7 +36,7 @@ static bool read_option(struct jwt_options *o, const char *name, const char *val
 /* Parses "jwt,pub-key=F,priv-key=F,sign-method=M,ttl=5m", as in etcd's --auth-token. */
 static bool open_jwt(struct node *n, char *list, char *why)
 {
-    struct jwt_options o = { "", "", "", 5 * 60 * 1000 };
+    struct jwt_options o = { "", "", "", 0 };
     char *rest = list;
     if (!list[0]) {
         snprintf(why, KEY_WHY_MAX,
@@ -47,7 +56,7 @@ static bool open_jwt(struct node *n, char *list, char *why)
             return false;
         }
     }
-    n->state.identity->logins.ttl_ms = o.ttl_ms;
+    set_lifetimes(n, o.ttl_ms);
     return key_open(o.method, o.public_file, o.private_file, &n->state.identity->logins.key, why) ==
            ERR_OK;
 }
@@ -61,7 +70,7 @@ bool login_open(struct node *n, char *why)
     token_cache_open(&l->passwords, &n->alloc, TOKENS_MAX);
     token_cache_open(&l->certificates, &n->alloc, TOKENS_MAX);
     password_revisions_open(&l->ages, &n->alloc);
-    l->ttl_ms = n->params.auth_token_ttl_s * 1000;
+    set_lifetimes(n, n->params.auth_token_ttl_s * 1000);
     login_open_workers(n);
     login_fill_random(l->salt, sizeof(l->salt));
     snprintf(text, sizeof(text), "%s", n->params.auth_token);

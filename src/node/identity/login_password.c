@@ -233,8 +233,9 @@ static void run_job(struct job *job)
         password_hash(password_of(l), l->cost, l->salt, l->hash);
         return;
     }
-    l->right = !needs_password_check(l) ||
-               (password_check(password_of(l), span_text(l->hash)) && !l->nobody);
+    /* etcd's API lets a user be added with an empty password. It proves nothing. */
+    l->right = !needs_password_check(l) || (password_check(password_of(l), span_text(l->hash)) &&
+                                            !l->nobody && l->password_len);
     if (l->right && l->key)
         sign(l);
 }
@@ -301,7 +302,7 @@ static void start_job(struct login *l)
     l->key = l->kind == LOGIN_AUTHENTICATE || l->kind == LOGIN_PROVEN
                  ? n->state.identity->logins.key
                  : NULL;
-    l->ttl_ms = n->state.identity->logins.ttl_ms;
+    l->ttl_ms = login_lifetime_ms(l->call);
     l->cluster = login_issuer_id(n);
     l->password_id = l->key ? credential_password_fingerprint(n, user_of(l)) : 0;
     l->err = ERR_OK;
@@ -520,7 +521,7 @@ static void propose_token(struct login *l)
                                   ? auth_password_fingerprint(m->auth, user_of(l))
                                   : l->revision;
     if (m->level >= MACHINE_LEVEL_TOKEN_TTL)
-        r.auth.token_ttl_ms = login_token_ttl_ms(l->node);
+        r.auth.token_ttl_ms = login_lifetime_ms(l->call);
     l->call->caller.ops->propose(l->call, &r); /* if the proposal fails, l has been freed */
 }
 

@@ -182,10 +182,12 @@ void oidc_start_browser_login(struct call *call)
         oidc_send_login_error(call, ERR_NOT_FOUND, "no issuer of logins is set: see oidc-issuer");
         return;
     }
-    if (f.login_url.len && !redirect_to_callback_host(call))
+    if (f.login_url.len && !redirect_to_callback_host(call)) {
+        login_end_replaced_session(call); /* The callback comes without the cookie. */
         redirect_to_issuer(call);
-    else if (!f.login_url.len && !oidc_wait_for_issuer_keys(call))
+    } else if (!f.login_url.len && !oidc_wait_for_issuer_keys(call)) {
         oidc_send_login_error(call, ERR_OIDC_AWAY, call->node->state.identity->oidc->why);
+    }
 }
 
 /* ---- the callback ---- */

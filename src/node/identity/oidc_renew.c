@@ -140,7 +140,7 @@ static void store_deadline(struct oidc_session *s)
         return;
     s->store_again_ms = loop_wall_ms(n->loop) + STORE_RETRY_MS;
     token_postpone_revocation(n, buf_all(&s->token), s->ends_ms,
-                              s->ends_ms + n->state.identity->logins.ttl_ms + OIDC_SKEW_S * 1000);
+                              login_session_record_end_ms(n, s->ends_ms));
 }
 
 /* Extends the session with the refreshed token. Returns false if the session can no longer be

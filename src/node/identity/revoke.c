@@ -102,6 +102,17 @@ static void put_expiry(struct txn *t, struct span key, int64_t expires_ms)
     txn_put(t, key, &b);
 }
 
+void revoke_token_in_background(struct node *n, struct span token, int64_t expires_ms)
+{
+    struct txn t = { .arena = &n->turn };
+    put_expiry(&t, key_of(n, token), expires_ms);
+    enum err e =
+        revocations_count(n) < BEARER_REVOKED_MAX ? replica_propose_txn(n, &t) : ERR_REVOKED_FULL;
+    if (e != ERR_OK)
+        slog(SLOG_WARN, "cannot end a session that a new login replaces", "error=%s",
+             slog_quote(err_text(e)));
+}
+
 /* ---- sessions that the OIDC issuer can revoke ---- */
 
 #define SESSIONS BEARER_REVOKED "session:"

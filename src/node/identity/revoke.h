@@ -65,3 +65,5 @@ bool revocation_is_in_effect(const struct node *n, const struct kv_version *v);
 /* Deletes expired records, and ends the sessions that a back-channel logout has missed. */
 void revocations_tick(struct node *n);
 size_t revocations_count(const struct node *n);
+/* Revokes the token without making a call wait for that. */
+void revoke_token_in_background(struct node *n, struct span token, int64_t expires_ms);

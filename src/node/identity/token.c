@@ -102,6 +102,8 @@ static void set_count(struct tokens *t, struct token_user *u, size_t count)
 
 /* ---- the table ---- */
 
+enum { SKIPS_MAX = 4096 }; /* long-lived entries that one search for expired ones passes */
+
 static uint64_t slot_of(const uint8_t hash[TOKEN_HASH])
 {
     uint64_t v;
@@ -126,33 +128,39 @@ void token_cache_close(struct tokens *t)
     map_close(&t->by_hash);
 }
 
+static void unlink_from(struct proof_list *list, struct proof *p, enum lru_kind k)
+{
+    if (p->older[k])
+        p->older[k]->newer[k] = p->newer[k];
+    else
+        list->oldest = p->newer[k];
+    if (p->newer[k])
+        p->newer[k]->older[k] = p->older[k];
+    else
+        list->newest = p->older[k];
+}
+
+static void append_to(struct proof_list *list, struct proof *p, enum lru_kind k)
+{
+    p->older[k] = list->newest;
+    p->newer[k] = NULL;
+    if (list->newest)
+        list->newest->newer[k] = p;
+    else
+        list->oldest = p;
+    list->newest = p;
+}
+
 static void unlink_proof(struct tokens *t, struct proof *p)
 {
-    for (int k = 0; k < LRU_KINDS; k++) {
-        struct proof_list *list = k == LRU_TABLE ? &t->lru : &p->user->lru;
-        if (p->older[k])
-            p->older[k]->newer[k] = p->newer[k];
-        else
-            list->oldest = p->newer[k];
-        if (p->newer[k])
-            p->newer[k]->older[k] = p->older[k];
-        else
-            list->newest = p->older[k];
-    }
+    unlink_from(&t->lru, p, LRU_TABLE);
+    unlink_from(&p->user->lru, p, LRU_USER);
 }
 
 static void link_newest(struct tokens *t, struct proof *p)
 {
-    for (int k = 0; k < LRU_KINDS; k++) {
-        struct proof_list *list = k == LRU_TABLE ? &t->lru : &p->user->lru;
-        p->older[k] = list->newest;
-        p->newer[k] = NULL;
-        if (list->newest)
-            list->newest->newer[k] = p;
-        else
-            list->oldest = p;
-        list->newest = p;
-    }
+    append_to(&t->lru, p, LRU_TABLE);
+    append_to(&p->user->lru, p, LRU_USER);
 }
 
 void token_cache_remove(struct tokens *t, struct proof *p)
@@ -216,10 +224,19 @@ void token_cache_clear(struct tokens *t)
         token_cache_remove(t, t->lru.oldest);
 }
 
-void token_cache_remove_expired(struct tokens *t, int64_t now_ms)
+void token_cache_remove_expired(struct tokens *t, int64_t now_ms, int64_t horizon_ms)
 {
-    while (t->lru.oldest && t->lru.oldest->until_ms <= now_ms)
-        token_cache_remove(t, t->lru.oldest);
+    size_t skips = t->n < SKIPS_MAX ? t->n : SKIPS_MAX;
+    for (struct proof *p; (p = t->lru.oldest) != NULL;) {
+        if (p->until_ms <= now_ms) {
+            token_cache_remove(t, p);
+            continue;
+        }
+        if (p->until_ms <= now_ms + horizon_ms || !skips--)
+            return;
+        unlink_from(&t->lru, p, LRU_TABLE);
+        append_to(&t->lru, p, LRU_TABLE);
+    }
 }
 
 /* ---- simple tokens ---- */

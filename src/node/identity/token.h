@@ -76,8 +76,9 @@ struct proof *token_cache_find(struct tokens *t, const uint8_t hash[TOKEN_HASH],
 void token_cache_remove(struct tokens *t, struct proof *p);
 void token_cache_remove_user(struct tokens *t, struct span user);
 void token_cache_clear(struct tokens *t);
-/* Drops expired entries from the least recently used end, up to the first unexpired entry. */
-void token_cache_remove_expired(struct tokens *t, int64_t now_ms);
+/* Drops expired entries from the least recently used end, up to the first one that expires
+ * within horizon_ms. An entry that lives longer goes to the other end, so that it hides none. */
+void token_cache_remove_expired(struct tokens *t, int64_t now_ms, int64_t horizon_ms);
 
 /* ---- etcd's simple tokens: random letters, a dot and a log index ---- */
 

@@ -77,10 +77,21 @@ TEST(token_table_forgets)
     token_cache_remove_user(&table, SPAN("odd"));
     EXPECT(table.n == 3 && token_cache_find(&table, hash_of(2), 0) &&
            !token_cache_find(&table, hash_of(3), 0));
-    token_cache_remove_expired(&table, 100);
+    token_cache_remove_expired(&table, 100, 1000);
     EXPECT(table.n == 2 && !token_cache_find(&table, hash_of(0), 0));
     token_cache_clear(&table);
     EXPECT(table.n == 0 && !token_cache_find(&table, hash_of(4), 0));
+    EXPECT(teardown());
+}
+
+TEST(token_that_lives_long_hides_no_expired_one)
+{
+    setup(10);
+    token_cache_add(&table, hash_of(0), SPAN("ann"), 0, 50000);
+    for (int i = 1; i < 5; i++)
+        token_cache_add(&table, hash_of(i), SPAN("job"), 0, 100);
+    token_cache_remove_expired(&table, 100, 1000);
+    EXPECT(table.n == 1 && token_cache_find(&table, hash_of(0), 100));
     EXPECT(teardown());
 }
 

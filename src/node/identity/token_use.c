@@ -30,18 +30,25 @@ void login_cache_newly_issued_token(struct node *n, const struct reply *reply)
     /* Use the TTL from the time of the login, unless the current TTL is shorter. Raising the TTL
      * later must not bring back an expired token. */
     int64_t ttl_ms = reply->login.ttl_ms;
-    if (!ttl_ms || ttl_ms > l->ttl_ms)
-        ttl_ms = l->ttl_ms;
+    if (!ttl_ms || ttl_ms > l->session_ms)
+        ttl_ms = ttl_ms ? l->session_ms : l->ttl_ms;
     int64_t left_ms = ttl_ms - (age_ms > 0 ? age_ms : 0);
     if (left_ms > 0 && reply->login.token_hash.len == TOKEN_HASH && !l->key)
         token_cache_add(&l->simple, reply->login.token_hash.data, reply->login.user,
                         n->machine.applied_index, loop_now_ms(n->loop) + left_ms);
 }
 
+/* A person's token can have longer to live than the idle time. */
+static void extend(struct proof *p, int64_t until_ms)
+{
+    if (p->until_ms < until_ms)
+        p->until_ms = until_ms;
+}
+
 void token_reset_idle_timeout_on_all_members(struct node *n, struct proof *p)
 {
     int64_t ttl_ms = login_token_ttl_ms(n);
-    p->until_ms = loop_now_ms(n->loop) + ttl_ms;
+    extend(p, loop_now_ms(n->loop) + ttl_ms);
     if (p->until_ms - p->shared_until_ms < ttl_ms / REPORTS_PER_TTL)
         return;
     p->shared_until_ms = p->until_ms;
@@ -66,7 +73,9 @@ bool token_on_peer_usage_report(struct node *n, uint64_t from, const struct peer
     int64_t now_ms = loop_now_ms(n->loop);
     struct proof *p =
         hash.len == TOKEN_HASH ? token_cache_find(&l->simple, hash.data, now_ms) : NULL;
-    if (p)
-        p->until_ms = p->shared_until_ms = now_ms + l->ttl_ms;
+    if (p) {
+        extend(p, now_ms + l->ttl_ms);
+        p->shared_until_ms = p->until_ms;
+    }
     return true;
 }

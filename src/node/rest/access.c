@@ -4,7 +4,6 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "node/rest/rest_int.h"
-#include "wire/oidc/oidc.h"
 
 static void respond(struct call *call, struct access_facts *f)
 {
@@ -12,7 +11,7 @@ static void respond(struct call *call, struct access_facts *f)
     struct http_answer out;
     f->auth = n->machine.auth;
     f->secure = call->from->tls;
-    f->ttl_ms = login_token_ttl_ms(n);
+    f->ttl_ms = login_lifetime_ms(call);
     struct oidc_login_settings o;
     oidc_login_settings(n, &o);
     f->issuer = o.issuer;
@@ -94,7 +93,7 @@ static void handle_public(struct call *call)
 static void on_goal_reached(struct call *call, enum err e)
 {
     if (e == ERR_PRECONDITION && call->rest->access->goal.role_fingerprint) {
-        /* The role has changed, so the revocation is validated and planned again. */
+        /* The role has changed, so the request is validated and planned again. */
         access_on_rest_reply(call, &(struct reply){ .type = REQUEST_ROLE_LIST });
         return;
     }
@@ -151,12 +150,7 @@ static void on_oidc_reply(struct call *call, const struct reply *reply)
         return;
     }
     a->token = arena_copy(&call->arena, reply->login.token);
-    if (n->machine.level < MACHINE_LEVEL_ENDS) {
-        respond_to_oidc_login(call);
-        return;
-    }
-    enum err e =
-        revoke_token_at(call, a->token, ends, ends + login_token_ttl_ms(n) + OIDC_SKEW_S * 1000);
+    enum err e = revoke_token_at(call, a->token, ends, login_session_record_end_ms(n, ends));
     if (e != ERR_OK)
         call_end(call, e);
 }
@@ -232,25 +226,42 @@ static enum err check_user_exists(struct call *call, const char **detail)
 static enum err check_revocation(struct call *call, const char **detail)
 {
     const struct access_request *a = call->rest->access;
-    if ((a->verb != ACCESS_ROLE_REVOKE && !a->goal.n_taken) ||
-        !access_revocation_is_ineffective(a, call->node->machine.auth, &call->arena))
-        return ERR_OK;
-    *detail = "nothing was revoked: the role has this right through a wider permission; revoke "
-              "that one, and grant narrower prefixes instead";
-    return ERR_BAD_REQUEST;
+    const struct auth *auth = call->node->machine.auth;
+    struct span user =
+        a->verb == ACCESS_ACCOUNT_SET ? account_user(a->name, &call->arena) : a->name;
+    if (a->verb == ACCESS_ROLE_REVOKE || a->goal.n_taken)
+        return access_check_revocation(a, auth, &call->arena, detail);
+    for (size_t i = 0; i < a->goal.n_roles_taken; i++) {
+        struct span role = a->goal.roles_taken[i];
+        if (auth_has_own_role(auth, user, role))
+            continue;
+        *detail =
+            arena_format(&call->arena, "nothing was revoked: %.*s %s the role %.*s%s",
+                         SPAN_ARG(user), auth_has_role(auth, user, role) ? "has" : "does not have",
+                         SPAN_ARG(role), auth_has_role(auth, user, role) ? " through a group" : "");
+        return ERR_ROLE_NOT_GRANTED;
+    }
+    return ERR_OK;
 }
 
-/* Before MACHINE_LEVEL_NO_PASSWORD, the state machine reports success and stores nothing. */
-static bool refuse_ignored_password(struct call *call)
+/* A body that was read before a revocation would undo it. The state machine checks a role again. */
+static enum err check_version(struct call *call, const char **detail)
 {
-    const struct access_request *a = call->rest->access;
-    struct span hash;
-    bool no_password;
-    if (a->verb != ACCESS_USER_PASSWORD ||
-        !auth_user_secret(call->node->machine.auth, a->name, &hash, &no_password) || !no_password)
-        return false;
-    call_refuse_http(call, ERR_NO_PASSWORD_USER, NULL);
-    return true;
+    const struct machine *m = &call->node->machine;
+    struct access_request *a = call->rest->access;
+    bool is_role = a->verb == ACCESS_ROLE_SET;
+    struct span name =
+        a->verb == ACCESS_ACCOUNT_SET ? account_user(a->name, &call->arena) : a->name;
+    if (!a->version)
+        return ERR_OK;
+    *detail = "it has been changed or deleted since this version; read it again, and repeat the "
+              "change";
+    if (a->version != access_version(m, name, is_role, &call->arena))
+        return ERR_PRECONDITION;
+    if (!is_role)
+        return ERR_OK;
+    a->goal.role_fingerprint = auth_role_fingerprint(m->auth, name);
+    return access_check_removed_verbs(a, m->auth, &call->arena, detail);
 }
 
 /* Validates the change of a user, role or account once the caller is authorized, to give a more
@@ -272,15 +283,12 @@ static bool refuse_invalid_goal(struct call *call, const struct reply *reply)
     if (e == ERR_OK)
         e = check_revocation(call, &detail);
     if (e == ERR_OK)
+        e = check_version(call, &detail);
+    if (e == ERR_OK)
         return false;
     http_build_error(e, detail, &call->arena, &out);
     call_answer_http(call, &out);
     return true;
-}
-
-static bool refuse_invalid_request(struct call *call, const struct reply *reply)
-{
-    return refuse_invalid_goal(call, reply) || refuse_ignored_password(call);
 }
 
 static bool changes_user_or_role(enum access_verb verb)
@@ -338,7 +346,7 @@ void access_on_rest_reply(struct call *call, const struct reply *reply)
         change_own_password(call);
         return;
     }
-    if (refuse_invalid_request(call, reply))
+    if (refuse_invalid_goal(call, reply))
         return;
     enum err e = ERR_OK;
     bool of_accounts = a->verb >= ACCESS_ACCOUNTS && a->verb <= ACCESS_ACCOUNT_DELETE;
@@ -361,6 +369,8 @@ void access_on_rest_reply(struct call *call, const struct reply *reply)
                                             : on_oidc_reply(call, reply));
         return;
     }
+    if (a->verb == ACCESS_LOGIN && a->cookie)
+        login_end_replaced_session(call);
     if (a->verb == ACCESS_LOGIN)
         f.token = reply->login.token;
     if (a->verb == ACCESS_LOGOUT)
@@ -371,6 +381,7 @@ void access_on_rest_reply(struct call *call, const struct reply *reply)
 /* A request that needs no authorization has no request to the store. */
 void access_handle_rest(struct call *call)
 {
+    call->caller.wants_session |= call->rest->access->cookie;
     if (call->rest->request.type == REQUEST_NONE)
         handle_public(call);
     else

@@ -1,10 +1,8 @@
-/* Users, roles, logins and who asks, over REST: what is asked, and the answers. The node does what
- * lies between: it has the passwords, and takes the steps to what users and roles shall be. */
+/* Users, roles, logins and who asks, over REST: what is asked. access_answer.c has the responses.
+ * The node has the passwords, and takes the steps to what users and roles shall be. */
 #include "api/rest/rest_int.h"
 #include "api/rest/access/access.h"
-#include "api/rest/access/summary.h"
 #include "base/check.h"
-#include "core/project/project.h"
 #include "wire/protobuf/protobuf.h"
 
 enum { VERB_SHOWN_MAX = 64 };
@@ -87,7 +85,7 @@ static bool read_key(struct reading *r, const json_t *value, struct span *out)
     return ok;
 }
 
-static const char *const rights[] = { "read", "write", "readwrite" }; /* enum auth_right */
+const char *const access_right_names[AUTH_RIGHTS] = { "read", "write", "readwrite" };
 
 static enum err read_permission(struct reading *r, const json_t *value, struct grants *out)
 {
@@ -98,7 +96,7 @@ static enum err read_permission(struct reading *r, const json_t *value, struct g
     const json_t *prefix = json_object_get(value, "prefix");
     const json_t *end = json_object_get(value, "range_end");
     for (int i = 0; i < AUTH_RIGHTS && right; i++)
-        if (strcmp(right, rights[i]) == 0)
+        if (strcmp(right, access_right_names[i]) == 0)
             p.right = i;
     if (p.right == AUTH_RIGHTS)
         return http_refuse(r->detail, ERR_BAD_REQUEST,
@@ -181,6 +179,8 @@ static enum err read_grant(struct reading *r, const json_t *value, struct grants
         *r->ask->revoked = g;
         return ERR_OK;
     }
+    if (r->ask->grants)
+        r->ask->grants[r->ask->n_grants++] = g;
     return grant_expand(&g, r->arena, out) ? ERR_OK
                                            : http_refuse(r->detail, ERR_BAD_REQUEST, GRANTS_RULE);
 }
@@ -193,34 +193,11 @@ static bool is_role(const json_t *body)
     json_object_foreach((json_t *)(uintptr_t)body, name, value)
     {
         bool list = strcmp(name, "permissions") == 0 || strcmp(name, "grants") == 0;
-        if (list ? !json_is_array(value) && !json_is_null(value) : strcmp(name, "name") != 0)
+        if (list ? !json_is_array(value) && !json_is_null(value)
+                 : strcmp(name, "name") != 0 && strcmp(name, "version") != 0)
             return false;
     }
     return true;
-}
-
-/* Returns the grants that a GET shows for these permissions. */
-static json_t *shown_grants(const struct grants *permissions, struct arena *arena)
-{
-    char why[JSONR_WHY_MAX];
-    json_t *list;
-    struct jsonw w;
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_array(&w);
-    for (size_t i = 0; i < permissions->n; i++)
-        grant_write(&w, &permissions->items[i], arena);
-    jsonw_array_end(&w);
-    return jsonr_read(arena_take(arena, &b), &list, why) == ERR_OK ? list : NULL;
-}
-
-static bool array_contains(const json_t *array, const json_t *item)
-{
-    for (size_t i = 0; i < json_array_size(array); i++)
-        if (json_equal(json_array_get(array, i), item))
-            return true;
-    return false;
 }
 
 static enum err read_role(struct reading *r, const json_t *body, struct grants *out)
@@ -229,20 +206,21 @@ static enum err read_role(struct reading *r, const json_t *body, struct grants *
     size_t i;
     enum err e = ERR_OK;
     if (!is_role(body))
-        return http_refuse(r->detail, ERR_BAD_REQUEST,
-                           "the body of a role has only the arrays permissions and grants");
+        return http_refuse(
+            r->detail, ERR_BAD_REQUEST,
+            "the body of a role has only version and the arrays permissions and grants");
     json_array_foreach(json_object_get(body, "permissions"), i, value)
     {
         e = e == ERR_OK ? read_permission(r, value, out) : e;
     }
-    /* A body with a name comes from a GET, whose grants only summarize its permissions. Expanding
-     * such a grant could add access, for example to the flags below a prefix of configs. */
-    json_t *summary = json_object_get(body, "name") ? shown_grants(out, r->arena) : NULL;
+    size_t n_grants = json_array_size(json_object_get(body, "grants"));
+    if (n_grants > REST_GRANTS_MAX * 4) /* Grants can repeat a range. */
+        return http_refuse(r->detail, ERR_BAD_REQUEST, GRANTS_RULE);
+    r->ask->grants = ARENA_ARRAY(r->arena, struct grant, n_grants + 1);
     json_array_foreach(json_object_get(body, "grants"), i, value)
     {
-        e = e == ERR_OK && !array_contains(summary, value) ? read_grant(r, value, out) : e;
+        e = e == ERR_OK ? read_grant(r, value, out) : e;
     }
-    json_decref(summary);
     return e;
 }
 
@@ -412,6 +390,17 @@ static enum err read_update(struct reading *r, const json_t *body)
     return role ? read_permission_changes(r, body) : read_role_changes(r, body);
 }
 
+/* The version of a body that was read from another name says nothing about this one. */
+static enum err read_version(struct reading *r, const json_t *body)
+{
+    const json_t *version = json_object_get(body, "version"), *name = json_object_get(body, "name");
+    if (version && json_integer_value(version) <= 0)
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "version must be the one that a GET shows");
+    if (!name || span_equal(jsonr_string_to_span(name), r->ask->name))
+        r->ask->version = json_integer_value(version);
+    return ERR_OK;
+}
+
 static enum err read_body(struct reading *r)
 {
     char why[JSONR_WHY_MAX];
@@ -434,6 +423,8 @@ static enum err read_body(struct reading *r)
     r->ask->keeps_disabled = !json_object_get(body, "disabled");
     if (e == ERR_OK)
         e = account_body(body, r->ask, r->detail);
+    if (e == ERR_OK)
+        e = read_version(r, body);
     if (e == ERR_OK && r->ask->verb == ACCESS_ACCOUNT_SET)
         read_listed_keys(r, json_object_get(body, "keys"));
     json_decref(body);
@@ -591,346 +582,4 @@ enum err rest_parse_access_request(const struct http_request *http, struct arena
     else
         make_request(a, &c->request);
     return e;
-}
-
-/* ---- answers ---- */
-
-static void key_write(struct jsonw *w, const char *name, struct span key)
-{
-    struct buf b;
-    jsonw_name(w, name);
-    if (utf8_valid(key)) {
-        jsonw_text(w, key);
-        return;
-    }
-    buf_open(&b, w->out->alloc);
-    base64_encode(key, false, &b);
-    jsonw_object(w);
-    jsonw_put_text(w, "base64", buf_all(&b));
-    jsonw_object_end(w);
-    buf_close(&b);
-}
-
-static void permission_write(struct jsonw *w, const struct auth_permission *p, struct arena *arena)
-{
-    bool known = p->right >= 0 && p->right < AUTH_RIGHTS;
-    jsonw_object(w);
-    jsonw_put_string(w, "right", known ? rights[p->right] : "unknown");
-    if (p->range_end.len && span_equal(p->range_end, kv_prefix_end(p->key, arena))) {
-        key_write(w, "prefix", p->key);
-    } else {
-        key_write(w, "key", p->key);
-        if (p->range_end.len)
-            key_write(w, "range_end", p->range_end);
-    }
-    jsonw_object_end(w);
-}
-
-static void permissions_write(struct jsonw *w, const struct auth *auth, struct span role,
-                              struct arena *arena)
-{
-    struct auth_permissions list = { NULL, 0 };
-    bool ok = auth_role_permissions(auth, role, arena, &list) == ERR_OK;
-    jsonw_put_array(w, "permissions");
-    for (size_t i = 0; ok && i < list.n; i++)
-        permission_write(w, &list.items[i], arena);
-    jsonw_array_end(w);
-    jsonw_put_array(w, "grants");
-    for (size_t i = 0; ok && i < list.n; i++)
-        grant_write(w, &list.items[i], arena);
-    jsonw_array_end(w);
-}
-
-/* Writes the name, and the project if the role is a project's. Only then it returns true. */
-static bool role_name_write(struct jsonw *w, const struct machine *m, struct span role,
-                            struct arena *arena, struct project_role *of)
-{
-    bool derived = project_owns_role(m->kv, role, arena) && project_role_parse(role, of);
-    jsonw_put_text(w, "name", role);
-    if (derived)
-        jsonw_put_text(w, "project", of->project);
-    return derived;
-}
-
-/* The list of all roles leaves out derived permissions, which take 25 kB for each project. */
-static void role_write(struct jsonw *w, const struct machine *m, struct span role, bool in_full,
-                       struct arena *arena)
-{
-    struct project_role of;
-    jsonw_object(w);
-    if (!role_name_write(w, m, role, arena, &of) || in_full) {
-        permissions_write(w, m->auth, role, arena);
-    } else {
-        jsonw_put_raw(w, "permissions", SPAN("[]"));
-        jsonw_put_raw(w, "grants", SPAN("[]"));
-    }
-    jsonw_object_end(w);
-}
-
-static void summary_write(struct jsonw *w, const struct auth *auth, struct span role,
-                          const struct project_role *of, struct arena *arena)
-{
-    static const char *const descriptions[PROJECT_ROLE_KINDS] = {
-        [PROJECT_VIEWER] = "It reads the project's configs, flags and services.",
-        [PROJECT_DEVELOPER] = "It changes the project's data in environments without review, and "
-                              "reads and proposes in the others.",
-        [PROJECT_APPROVER] = "It changes all of the project's data, subject to review, and "
-                             "approves and publishes drafts.",
-        [PROJECT_OWNER] =
-            "It does all that an approver does, and manages members, keys and schemas.",
-        [PROJECT_CI] = "It changes configs and flags in environments without review, and proposes "
-                       "and publishes in the others. It never approves.",
-        [PROJECT_APP] = "In one environment, it reads configs, flags and secrets, and registers "
-                        "and looks up services.",
-    };
-    if (of) {
-        jsonw_put_string(w, "description", descriptions[of->kind]);
-        return;
-    }
-    struct auth_permissions list = { NULL, 0 };
-    if (auth_role_permissions(auth, role, arena, &list) != ERR_OK)
-        list.n = 0;
-    jsonw_put_array(w, "summary");
-    const bool *explained = grants_summarize(w, list, arena);
-    jsonw_array_end(w);
-    jsonw_put_array(w, "other_permissions");
-    for (size_t i = 0; i < list.n; i++)
-        if (!explained[i])
-            permission_write(w, &list.items[i], arena);
-    jsonw_array_end(w);
-}
-
-static void requested_role_write(struct jsonw *w, const struct auth *auth,
-                                 const struct rest_call *call, struct arena *arena)
-{
-    const struct access_request *a = call->access;
-    struct project_role of;
-    jsonw_object(w);
-    bool derived = role_name_write(w, call->world->machine, a->name, arena, &of);
-    jsonw_put_bool_if_set(w, "created", a->creates);
-    const char *warning = a->revoked ? access_revocation_warning(a, auth, arena) : NULL;
-    if (warning)
-        jsonw_put_string(w, "warning", warning);
-    permissions_write(w, auth, a->name, arena);
-    if (a->summary)
-        summary_write(w, auth, a->name, derived ? &of : NULL, arena);
-    jsonw_object_end(w);
-}
-
-static void roles_of(struct jsonw *w, const struct auth *auth, struct span user,
-                     struct arena *arena)
-{
-    struct auth_names roles = { NULL, 0 };
-    bool ok = auth_user_roles(auth, user, arena, &roles) == ERR_OK;
-    jsonw_put_array(w, "roles");
-    for (size_t i = 0; ok && i < roles.n; i++)
-        jsonw_text(w, roles.items[i]);
-    jsonw_array_end(w);
-}
-
-static void user_write(struct jsonw *w, const struct machine *m, struct span user, bool created,
-                       struct arena *arena)
-{
-    const struct auth *auth = m->auth;
-    struct span hash;
-    bool no_password;
-    jsonw_object(w);
-    jsonw_put_text(w, "name", user);
-    if (auth_user_secret(auth, user, &hash, &no_password) && no_password)
-        jsonw_put_bool(w, "no_password", true);
-    jsonw_put_bool_if_set(w, "disabled", disabled_user_load(m->kv, user).disabled);
-    jsonw_put_bool_if_set(w, "created", created);
-    roles_of(w, auth, user, arena);
-    jsonw_object_end(w);
-}
-
-static void list_write(struct jsonw *w, const struct rest_call *call, const struct auth *auth,
-                       bool users, struct arena *arena)
-{
-    struct rest_page_window *window = rest_page_key_range_open(call, arena);
-    struct auth_names names;
-    if (users)
-        auth_users(auth, arena, &names);
-    else
-        auth_roles(auth, arena, &names);
-    for (size_t i = 0; window && i < names.n; i++)
-        rest_page_key_range_add_key(window, names.items[i]);
-    jsonw_object(w);
-    jsonw_put_array(w, users ? "users" : "roles");
-    for (size_t i = 0; i < names.n; i++) {
-        if (!rest_key_is_within_current_page(window, names.items[i]))
-            continue;
-        if (users)
-            user_write(w, call->world->machine, names.items[i], false, arena);
-        else
-            role_write(w, call->world->machine, names.items[i], false, arena);
-    }
-    jsonw_array_end(w);
-    jsonw_object_end(w);
-}
-
-/* The caller, with all roles and what they permit. */
-static void me_write(struct jsonw *w, const struct machine *m, const struct access_facts *f,
-                     struct arena *arena)
-{
-    struct auth_names roles = auth_roles_of(f->auth, f->author);
-    jsonw_object(w);
-    jsonw_put_bool(w, "authentication", auth_enabled(f->auth));
-    jsonw_name(w, "user");
-    if (f->author.len)
-        jsonw_text(w, f->author);
-    else
-        jsonw_raw(w, SPAN("null"));
-    jsonw_put_bool(w, "admin",
-                   !auth_enabled(f->auth) || auth_has_role(f->auth, f->author, AUTH_ROOT));
-    jsonw_put_array(w, "roles");
-    for (size_t i = 0; i < roles.n; i++)
-        role_write(w, m, roles.items[i], true, arena);
-    jsonw_array_end(w);
-    jsonw_object_end(w);
-}
-
-static void issuer_write(struct jsonw *w, const struct access_facts *f)
-{
-    jsonw_object(w);
-    jsonw_put_text(w, "type", SPAN("oidc"));
-    jsonw_put_text(w, "url", SPAN("/v1/login/oidc"));
-    jsonw_put_text(w, "issuer", f->issuer);
-    jsonw_put_text(w, "client_id", f->client);
-    jsonw_put_text(w, "scopes", f->scopes);
-    jsonw_put_text_if_set(w, "login_url", f->login_url);
-    jsonw_put_bool(w, "device", f->device);
-    jsonw_object_end(w);
-}
-
-static void logins_write(struct jsonw *w, const struct access_facts *f)
-{
-    jsonw_object(w);
-    jsonw_put_bool(w, "required", auth_enabled(f->auth));
-    jsonw_put_array(w, "methods");
-    jsonw_object(w);
-    jsonw_put_text(w, "type", SPAN("password"));
-    jsonw_object_end(w);
-    if (f->issuer.len)
-        issuer_write(w, f);
-    jsonw_array_end(w);
-    jsonw_object_end(w);
-}
-
-/* HttpOnly: no script reads it; Strict: no page of another site has it sent (RFC 6265bis). Browsers
- * tell ports of one host apart for everything but cookies (RFC 6265 8.5), so it is for the paths
- * where it is looked at, and a server on another port is told it only there. Releases of level 4
- * set it for all paths: such a one ends with the session, too. */
-void rest_set_session_cookies(struct span token, bool secure, struct arena *arena,
-                              struct http_answer *out)
-{
-    static const char *const paths[] = { "/v1", "/ofrep", "/" };
-    for (size_t i = 0; i < (token.len ? 2 : 3); i++) {
-        struct buf b;
-        buf_open(&b, arena->alloc);
-        buf_text(&b, REST_SESSION_COOKIE "=");
-        buf_span(&b, token);
-        buf_format(&b, "; Path=%s; HttpOnly; SameSite=Strict%s%s", paths[i],
-                   secure ? "; Secure" : "", token.len ? "" : "; Max-Age=0");
-        http_answer_add_header(out, "set-cookie", arena_take(arena, &b));
-    }
-}
-
-static void session_write(struct jsonw *w, const struct access_request *a,
-                          const struct access_facts *f)
-{
-    jsonw_object(w);
-    jsonw_put_text(w, "user", a->name);
-    if (!a->cookie)
-        jsonw_put_text(w, "token", f->token);
-    jsonw_put_number(w, "ttl_s", f->ttl_ms / 1000);
-    jsonw_object_end(w);
-}
-
-static void done_write(struct jsonw *w, const char *what)
-{
-    jsonw_object(w);
-    jsonw_put_bool(w, what, true);
-    jsonw_object_end(w);
-}
-
-static void logout_write(struct jsonw *w, const struct access_facts *f)
-{
-    jsonw_object(w);
-    jsonw_put_bool(w, "logged_out", !f->not_revoked);
-    if (f->not_revoked)
-        jsonw_put_string(w, "detail", f->not_revoked);
-    jsonw_put_text_if_set(w, "issuer_logout_url", f->logout_url);
-    jsonw_object_end(w);
-}
-
-void rest_respond_access(const struct rest_call *call, const struct access_facts *f,
-                         struct arena *arena, struct http_answer *out)
-{
-    const struct access_request *a = call->access;
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    switch (a->verb) {
-    case ACCESS_ME:
-        me_write(&w, call->world->machine, f, arena);
-        break;
-    case ACCESS_LOGINS:
-        logins_write(&w, f);
-        break;
-    case ACCESS_LOGIN:
-    case ACCESS_OIDC_CODE:
-    case ACCESS_OIDC_POLL:
-        session_write(&w, a, f);
-        break;
-    case ACCESS_OIDC_START: /* those are sent elsewhere, or answered by the node */
-    case ACCESS_OIDC_CALLBACK:
-    case ACCESS_OIDC_DEVICE:
-    case ACCESS_OIDC_LOGOUT:
-    case ACCESS_OIDC_BACKCHANNEL:
-        UNREACHABLE("a login by an issuer has no body");
-    case ACCESS_LOGOUT:
-        logout_write(&w, f);
-        break;
-    case ACCESS_USERS:
-    case ACCESS_ROLES:
-        list_write(&w, call, f->auth, a->verb == ACCESS_USERS, arena);
-        break;
-    case ACCESS_USER:
-    case ACCESS_USER_SET:
-        user_write(&w, call->world->machine, a->name, a->creates, arena);
-        break;
-    case ACCESS_USER_PASSWORD:
-    case ACCESS_USER_OWN_PASSWORD:
-        done_write(&w, "changed");
-        break;
-    case ACCESS_ACCOUNTS: /* see rest_respond_accounts */
-    case ACCESS_ACCOUNT:
-        UNREACHABLE("service accounts are answered from their records");
-    case ACCESS_ACCOUNT_KEY:
-        jsonw_object(&w);
-        jsonw_put_string(&w, "key", a->key);
-        jsonw_put_number_if_set(&w, "expires_at_ms", a->expires_ms);
-        jsonw_object_end(&w);
-        break;
-    case ACCESS_ACCOUNT_SET:
-        user_write(&w, call->world->machine, a->goal.user, false, arena);
-        break;
-    case ACCESS_ACCOUNT_DROP:
-    case ACCESS_ACCOUNT_DELETE:
-    case ACCESS_DELETE:
-        done_write(&w, "deleted");
-        break;
-    case ACCESS_ROLE:
-    case ACCESS_ROLE_SET:
-    case ACCESS_ROLE_GRANT:
-    case ACCESS_ROLE_REVOKE:
-        requested_role_write(&w, f->auth, call, arena);
-        break;
-    }
-    http_answer_set_body(out, 200, "application/json", &b, arena);
-    http_answer_add_header(out, "cache-control", SPAN("no-store"));
-    if (a->verb == ACCESS_LOGOUT || (a->verb == ACCESS_LOGIN && a->cookie))
-        rest_set_session_cookies(f->token, f->secure, arena, out);
 }

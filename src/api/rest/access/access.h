@@ -10,6 +10,8 @@ enum {
     REST_KEY_TTL_MAX_S = 10 * 366 * 24 * 3600,
 };
 
+extern const char *const access_right_names[AUTH_RIGHTS];
+
 /* The REST operations on logins, users, service accounts and roles. */
 enum access_verb {
     ACCESS_ME,
@@ -53,13 +55,18 @@ struct access_request {
     struct span nonce;    /* the nonce with which the client began the OIDC login */
     bool cookie;          /* for ACCESS_LOGIN: return the token only in a cookie, not in the body */
     struct auth_goal goal; /* the desired state of the user or role, for a set, grant or revoke */
-    struct grant *revoked; /* for ACCESS_ROLE_REVOKE: the permissions to revoke */
-    bool could_read;       /* before the revocation, the role could read what it concerns */
+    struct grant *grants;  /* those in the body of a role's PUT */
+    size_t n_grants;
+    struct grant *revoked;   /* for ACCESS_ROLE_REVOKE: the permissions to revoke */
+    bool could_read;         /* before the revocation, the role could read what it concerns */
+    const char *side_effect; /* what else the revocation takes, or NULL */
+    /* The version that the user, role or account must have (access_version); 0 for any. */
+    int64_t version;
     /* Counts the attempts to apply the revocation. It is planned again if the role changes
      * concurrently. */
     unsigned attempts;
     int64_t first_attempt_ms;
-    bool summary; /* ?summary=true: a role is shown as the grants that it was given */
+    bool summary; /* ?summary=true: a role's lists are repeated under other names */
     bool partial; /* ?action=update: fields that the body omits are left unchanged */
     /* True if the user, role or service account must exist already. Set for a partial update,
      * unless its body has "create": true. */
@@ -87,13 +94,15 @@ _Static_assert((int)REST_USER_ROLES_MAX <= (int)AUTH_GOAL_ITEMS_MAX &&
                    (int)REST_GRANTS_MAX <= (int)AUTH_GOAL_ITEMS_MAX,
                "they must fit into a goal");
 
-/* True if revoking a permission from a role would have no effect. That happens if the role has no
- * grant on exactly the requested prefix, but has the permission through a grant on a wider
- * prefix. */
-bool access_revocation_is_ineffective(const struct access_request *a, const struct auth *auth,
-                                      struct arena *arena);
+/* Refuses a revocation, or a removal of permissions, that names what the role does not have on
+ * exactly that prefix or range. */
+enum err access_check_revocation(const struct access_request *a, const struct auth *auth,
+                                 struct arena *arena, const char **detail) MUST_CHECK;
+/* Refuses a role that was read and is written back without a verb that its other verbs include. */
+enum err access_check_removed_verbs(const struct access_request *a, const struct auth *auth,
+                                    struct arena *arena, const char **detail) MUST_CHECK;
 /* Call after an ACCESS_ROLE_REVOKE. Returns a warning if the role still has one of the revoked
- * permissions or has lost read with them, or else NULL. */
+ * permissions or has lost more with them, or else NULL. */
 const char *access_revocation_warning(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena);
 /* Sets a->goal, the role's desired state after an ACCESS_ROLE_REVOKE. Returns true if that goal
@@ -102,6 +111,11 @@ bool access_plan_revocation(struct access_request *a, const struct auth *auth, s
 /* Makes the role update `g` conditional on the role still existing. `g` only adds permissions, and
  * would otherwise recreate a role that was deleted concurrently. */
 void access_require_existing_role(struct auth_goal *g);
+
+/* Returns a number that changes with the role's permissions, or else with the user's roles and
+ * whether the user is disabled. It is 0 if there is no such role or user. */
+int64_t access_version(const struct machine *m, struct span name, bool is_role,
+                       struct arena *arena);
 
 /* The cookie that holds the web UI's login token. */
 #define REST_SESSION_COOKIE "confman_session"

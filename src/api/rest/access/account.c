@@ -16,17 +16,18 @@ static enum err check_fields(const json_t *body, enum access_verb verb, const ch
 {
     static const struct {
         enum access_verb verb;
-        const char *names[6], *refusal;
+        const char *names[7], *refusal;
     } bodies[] = {
         { ACCESS_ACCOUNT_KEY,
           { "ttl_s", "grace_s" },
           "unknown field; the body of a key has ttl_s and grace_s" },
         { ACCESS_ACCOUNT_SET,
-          { "roles", "disabled", "name", "user", "keys" },
-          "unknown field; the body of an account has roles and disabled" },
+          { "roles", "disabled", "name", "user", "keys", "version" },
+          "unknown field; the body of an account has roles, disabled and version" },
         { ACCESS_USER_SET,
-          { "roles", "disabled", "name" },
-          "unknown field; the body of a user has roles and disabled. Set a password with POST "
+          { "roles", "disabled", "name", "version" },
+          "unknown field; the body of a user has roles, disabled and version. Set a password with "
+          "POST "
           "/v1/users/NAME?action=password" },
         { ACCESS_USER_PASSWORD,
           { "password" },
@@ -88,6 +89,7 @@ static void write_account(struct jsonw *w, const struct kv_version *v, const str
     jsonw_object(w);
     jsonw_put_text(w, "name", name);
     jsonw_put_text(w, "user", user);
+    jsonw_put_number_if_set(w, "version", access_version(m, user, false, arena));
     jsonw_put_bool(w, "disabled", !good || a.disabled);
     jsonw_put_array(w, "roles");
     for (size_t i = 0; known && i < roles.n; i++)

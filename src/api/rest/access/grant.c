@@ -1,39 +1,20 @@
 /* Rights as people say them, roles x environments x prefixes x verbs, as ranges of keys. What a
  * verb stands for is a table; a permission that came by another way is shown as it is.
  *
- * Revoking one of several grants of admin can remove a permission that another needs
- * (revoked_ranges). A revocation is planned again if the role changes meanwhile; the last attempt
- * is applied regardless, so that other changes cannot prevent it. */
-#include "api/rest/rest_int.h"
+ * A revocation fails unless the role has one of its verbs on exactly its prefix. Revoking one of
+ * several grants of admin can remove a permission that another needs (revoked_ranges). A
+ * revocation is planned again if the role changes meanwhile; the last attempt is applied
+ * regardless, so that other changes cannot prevent it. */
+#include "api/rest/access/grant.h"
 #include "api/rest/access/access.h"
 #include "api/rest/access/summary.h"
 #include "base/check.h"
-#include "core/keys/keys.h"
-
-enum verb_bit {
-    VERB_READ = 1,
-    VERB_WRITE = 2,
-    VERB_APPROVE = 4,
-    VERB_REVEAL = 8,
-    VERB_ADMIN = 16,
-    VERB_PUT = 32, /* write is these three, and propose */
-    VERB_DELETE = 64,
-    VERB_PUBLISH = 128,
-    VERB_PROPOSE = 256,
-    VERB_OVERRIDE = 512,
-};
-#define VERBS_ALONE (VERB_PUT | VERB_DELETE | VERB_PUBLISH) /* rights of their own: core/keys */
-#define VERBS_DRAFT (VERB_APPROVE | VERB_PUBLISH | VERB_PROPOSE)
-#define VERBS_LOOK (VERB_READ | VERBS_ALONE | VERBS_DRAFT)
 
 #define CONFIGS (1U << GRANT_CONFIGS)
 #define SECRETS (1U << GRANT_SECRETS)
 #define SERVICES (1U << GRANT_SERVICES)
 
-static const struct {
-    const char *name;
-    unsigned bit, of;
-} words[] = {
+const struct grant_word grant_words[GRANT_WORDS] = {
     { "read", VERB_READ, CONFIGS | SERVICES },
     { "write", VERB_WRITE, CONFIGS | SECRETS | SERVICES },
     { "approve", VERB_APPROVE, CONFIGS },
@@ -45,7 +26,6 @@ static const struct {
     { "propose", VERB_PROPOSE, CONFIGS },
     { "override", VERB_OVERRIDE, CONFIGS },
 };
-enum { WORDS = sizeof(words) / sizeof(words[0]) };
 
 /* Where the keys are that a verb speaks of: root, then place and a slash, then the prefix. Who may
  * write may read too: a write answers with what it wrote. */
@@ -85,11 +65,11 @@ static const struct place obsolete_reasons = { KEYS_LOG, GRANT_CONFIGS, true,   
 
 const char *grant_verb(struct grant *g, const char *word)
 {
-    for (size_t i = 0; i < WORDS && word; i++) {
-        if (strcmp(word, words[i].name) != 0)
+    for (size_t i = 0; i < GRANT_WORDS && word; i++) {
+        if (strcmp(word, grant_words[i].name) != 0)
             continue;
-        g->verbs |= words[i].bit;
-        if (words[i].of >> g->of & 1)
+        g->verbs |= grant_words[i].bit;
+        if (grant_words[i].of >> g->of & 1)
             return NULL;
         return g->of == GRANT_SECRETS    ? "of a namespace the verbs are reveal, write, admin"
                : g->of == GRANT_SERVICES ? "of services the verbs are read and write"
@@ -158,6 +138,16 @@ bool grant_expand(const struct grant *g, struct arena *arena, struct grants *out
     return ok;
 }
 
+bool grant_kind_of_keys(int keys, enum grant_of *out)
+{
+    const struct place *at = places;
+    while (at < places + PLACES && ((int)at->keys != keys || !at->by_place))
+        at++;
+    if (at < places + PLACES)
+        *out = at->of;
+    return at < places + PLACES;
+}
+
 /* ---- revocation ---- */
 
 static const struct auth_permission *find_range(const struct auth_permission *items, size_t n,
@@ -169,11 +159,10 @@ static const struct auth_permission *find_range(const struct auth_permission *it
     return NULL;
 }
 
-/* Returns the ranges that these verbs give on the grant's place and prefix, without those that all
- * grants share. */
-static struct grants *own_ranges(struct grant g, unsigned verbs, struct arena *arena)
+struct grants *grant_own_ranges(struct grant g, unsigned verbs, struct arena *arena)
 {
-    struct grants *out = ARENA_NEW(arena, struct grants);
+    struct grants *out = arena_alloc(arena, sizeof(*out)); /* It is too large to clear. */
+    out->n = 0;
     g.verbs = verbs;
     bool fits = grant_expand(&g, arena, out);
     CHECK(fits);
@@ -185,7 +174,7 @@ static struct grants *own_ranges(struct grant g, unsigned verbs, struct arena *a
 static bool holds_any(const struct auth_permissions *held, const struct grant *g, unsigned verbs,
                       struct arena *arena)
 {
-    const struct grants *ranges = own_ranges(*g, verbs, arena);
+    const struct grants *ranges = grant_own_ranges(*g, verbs, arena);
     for (size_t i = 0; i < ranges->n; i++) {
         const struct auth_permission *p = &ranges->items[i];
         if (p->right == AUTH_READ_WRITE && find_range(held->items, held->n, p))
@@ -212,7 +201,7 @@ static struct grants *still_needed(const struct auth_permissions *held, const st
                                    const struct grants *taken, struct arena *arena)
 {
     bool reads = holds_any(held, g, (VERBS_ALONE | VERBS_DRAFT) & ~g->verbs, arena);
-    struct grants *kept = own_ranges(*g, reads ? VERB_READ : 0, arena);
+    struct grants *kept = grant_own_ranges(*g, reads ? VERB_READ : 0, arena);
     struct auth_permission rules = { .key = ARENA_JOIN(arena, keys_prefix(KEYS_FLAGSET), g->place),
                                      .right = AUTH_READ };
     const struct auth_permission *has = find_range(held->items, held->n, &rules);
@@ -232,7 +221,7 @@ static unsigned verbs_that_include(const struct auth_permissions *held, const st
         verbs |= VERB_OVERRIDE;
     if (g->verbs & (VERB_READ | VERB_PROPOSE))
         verbs |= VERBS_ALONE | VERBS_DRAFT;
-    if ((g->verbs & VERBS_DRAFT) && !(g->verbs & (VERB_PUT | VERB_DELETE)) &&
+    if ((g->verbs & VERB_PUBLISH) && !(g->verbs & (VERB_PUT | VERB_DELETE)) &&
         holds_any(held, g, VERB_PUT, arena) && holds_any(held, g, VERB_DELETE, arena))
         verbs |= VERB_PUT | VERB_DELETE;
     return verbs;
@@ -250,7 +239,7 @@ static bool covers(const struct auth_permission *wide, const struct auth_permiss
 static bool holds_wider(const struct auth_permissions *held, const struct grant *g, unsigned verbs,
                         struct arena *arena)
 {
-    const struct grants *ranges = own_ranges(*g, verbs, arena);
+    const struct grants *ranges = grant_own_ranges(*g, verbs, arena);
     for (const struct auth_permission *p = ranges->items; p < ranges->items + ranges->n; p++) {
         if (p->right == AUTH_READ && !(verbs & (VERB_READ | VERB_REVEAL)))
             continue;
@@ -291,14 +280,14 @@ static struct grants *revoked_ranges(const struct auth_permissions *held, struct
                                      struct arena *arena)
 {
     if (g->of != GRANT_CONFIGS || !(g->verbs & VERB_ADMIN))
-        return own_ranges(*g, g->verbs, arena);
+        return grant_own_ranges(*g, g->verbs, arena);
     struct admin_part environment = find_admin_part(held, KEYS_ENV, g->place);
     struct admin_part schemas = find_admin_part(held, KEYS_SCHEMA, g->prefix);
     bool missing = (!environment.held && environment.others) || (!schemas.held && schemas.others);
     bool keeps_schemas = missing || (environment.others && !schemas.others);
     bool stays_admin = missing || (schemas.others && !environment.others);
-    struct grants *taken = own_ranges(*g, g->verbs & ~(unsigned)VERB_ADMIN, arena);
-    const struct grants *admin = own_ranges(*g, VERB_ADMIN, arena);
+    struct grants *taken = grant_own_ranges(*g, g->verbs & ~(unsigned)VERB_ADMIN, arena);
+    const struct grants *admin = grant_own_ranges(*g, VERB_ADMIN, arena);
     for (const struct auth_permission *p = admin->items; p < admin->items + admin->n; p++)
         if (span_starts(p->key, keys_prefix(KEYS_SCHEMA)) ? !keeps_schemas : !stays_admin)
             grants_add(taken, *p);
@@ -341,34 +330,104 @@ static bool lists_right(const struct auth_permission *items, size_t n,
            (p->right == of->right || p->right == AUTH_READ_WRITE || of->right == AUTH_READ_WRITE);
 }
 
-/* True if the role has a range of remove_permissions only through a wider one that it keeps. */
-static bool removal_is_ineffective(const struct auth_permissions *held, const struct auth_goal *g)
+#define NOT_THE_WIDER_ONE                                                                          \
+    "nothing was revoked: the role has this right through a wider permission; revoke that one, "   \
+    "and grant narrower prefixes instead"
+
+/* Checks that the role has each range of remove_permissions, or that the same request removes the
+ * wider one through which it has it. */
+static enum err check_removal(const struct auth_permissions *held, const struct auth_goal *g,
+                              const char **detail)
 {
     for (const struct auth_permission *p = g->taken; p < g->taken + g->n_taken; p++) {
-        if (lists_right(held->items, held->n, p, p))
-            continue;
-        for (size_t k = 0; k < held->n; k++)
-            if (includes(&held->items[k], p) &&
-                !lists_right(g->taken, g->n_taken, &held->items[k], p))
-                return true;
+        bool found = lists_right(held->items, held->n, p, p), listed = found;
+        for (size_t k = 0; k < held->n && !listed; k++) {
+            if (!includes(&held->items[k], p))
+                continue;
+            if (!lists_right(g->taken, g->n_taken, &held->items[k], p))
+                return http_refuse(detail, ERR_BAD_REQUEST, NOT_THE_WIDER_ONE);
+            found = true;
+        }
+        if (!found)
+            return http_refuse(detail, ERR_PERMISSION_NOT_GRANTED,
+                               "nothing was revoked: the role has no such permission; read the "
+                               "role, and name the range as it does");
     }
+    return ERR_OK;
+}
+
+/* True if the role has one of the grant's verbs on exactly its prefix. */
+static bool holds_a_verb(const struct auth_permissions *held, struct grant g, struct arena *arena)
+{
+    unsigned named = g.verbs & ~(unsigned)VERB_ADMIN, verbs = named;
+    if (g.of == GRANT_CONFIGS)
+        verbs |= verbs_that_include(held, &g, arena) |
+                 (named & (VERBS_ALONE | VERBS_DRAFT) ? VERB_WRITE : 0);
+    const struct grants *ranges = grant_own_ranges(g, verbs, arena);
+    for (const struct auth_permission *p = ranges->items; p < ranges->items + ranges->n; p++) {
+        const struct auth_permission *has = find_range(held->items, held->n, p);
+        if (has && p->range_end.len &&
+            ((named & (VERB_READ | VERB_REVEAL)) ||
+             (p->right != AUTH_READ && has->right != AUTH_READ)))
+            return true;
+    }
+    g.verbs &= VERB_ADMIN;
+    ranges = revoked_ranges(held, &g, arena);
+    for (const struct auth_permission *p = ranges->items; p < ranges->items + ranges->n; p++)
+        if (lists_right(held->items, held->n, p, &(struct auth_permission){ .right = AUTH_WRITE }))
+            return true;
     return false;
 }
 
-bool access_revocation_is_ineffective(const struct access_request *a, const struct auth *auth,
-                                      struct arena *arena)
+enum err access_check_revocation(const struct access_request *a, const struct auth *auth,
+                                 struct arena *arena, const char **detail)
 {
-    const struct grant *g = a->revoked;
+    enum { SHOWN_MAX = 500 };
+    struct auth_permissions held;
+    struct buf grants;
+    if (auth_role_permissions(auth, a->name, arena, &held) != ERR_OK)
+        return ERR_OK;
+    if (a->partial)
+        return check_removal(&held, &a->goal, detail);
+    if (holds_a_verb(&held, *a->revoked, arena))
+        return ERR_OK;
+    if (right_remains(&held, a->revoked, arena))
+        return http_refuse(detail, ERR_BAD_REQUEST, NOT_THE_WIDER_ONE);
+    buf_open(&grants, arena->alloc);
+    grants_describe(&grants, held, NULL, arena);
+    struct span shown = utf8_truncate(buf_all(&grants), SHOWN_MAX);
+    *detail = arena_format(arena, "nothing was revoked: the role has no such grant; it has %.*s%s",
+                           SPAN_ARG(shown.len ? shown : SPAN("none")),
+                           shown.len < grants.len ? "..." : "");
+    buf_close(&grants);
+    return ERR_PERMISSION_NOT_GRANTED;
+}
+
+enum err access_check_removed_verbs(const struct access_request *a, const struct auth *auth,
+                                    struct arena *arena, const char **detail)
+{
+    const unsigned including = VERB_WRITE | VERBS_ALONE | VERBS_DRAFT;
     struct auth_permissions held;
     if (auth_role_permissions(auth, a->name, arena, &held) != ERR_OK)
-        return false;
-    if (a->partial)
-        return removal_is_ineffective(&held, &a->goal);
-    const struct grants *ranges = own_ranges(*g, g->verbs, arena);
-    for (size_t i = 0; i < ranges->n; i++)
-        if (ranges->items[i].range_end.len && find_range(held.items, held.n, &ranges->items[i]))
-            return false;
-    return right_remains(&held, g, arena);
+        return ERR_OK;
+    for (const struct grant *g = a->grants; g < a->grants + a->n_grants; g++) {
+        unsigned listed = 0;
+        for (const struct grant *x = a->grants; x < a->grants + a->n_grants; x++)
+            if (x->of == g->of && span_equal(x->place, g->place) &&
+                span_equal(x->prefix, g->prefix))
+                listed |= x->verbs;
+        const struct grants *ranges = grant_own_ranges(*g, listed, arena);
+        bool had = !(listed & (VERB_READ | VERB_REVEAL)) && (listed & including);
+        for (const struct auth_permission *p = ranges->items; p < ranges->items + ranges->n; p++)
+            had = had && (p->right == AUTH_READ ||
+                          lists_right(held.items, held.n, p,
+                                      &(struct auth_permission){ .right = AUTH_WRITE }));
+        if (had)
+            return http_refuse(detail, ERR_BAD_REQUEST,
+                               "a grant has lost read or reveal, but its other verbs include that; "
+                               "remove them too, or list it again");
+    }
+    return ERR_OK;
 }
 
 static bool keeps_admin_without_read(const struct auth_permissions *held, const struct grant *g,
@@ -387,6 +446,62 @@ static bool can_read(const struct auth_permissions *held, const struct grant *g,
     return holds_wider(held, g, g->of == GRANT_SECRETS ? VERB_REVEAL : VERB_READ, arena);
 }
 
+/* True if the role has one of the verbs on a longer prefix. */
+static bool holds_narrower(const struct auth_permissions *held, const struct grant *g,
+                           struct arena *arena)
+{
+    unsigned verbs = g->verbs & ~(unsigned)VERB_ADMIN;
+    const struct grants *ranges = grant_own_ranges(
+        *g, verbs & (VERBS_ALONE | VERBS_DRAFT) ? verbs | VERB_WRITE : verbs, arena);
+    for (const struct auth_permission *p = ranges->items; p < ranges->items + ranges->n; p++)
+        for (const struct auth_permission *has = held->items; has < held->items + held->n; has++)
+            if (p->range_end.len && has->key.len > p->key.len && span_starts(has->key, p->key) &&
+                ((verbs & (VERB_READ | VERB_REVEAL)) ||
+                 (p->right != AUTH_READ && has->right != AUTH_READ)))
+                return true;
+    return false;
+}
+
+static const char *describe_what_remains(const struct auth_permissions *held, const struct grant *g,
+                                         struct arena *arena)
+{
+    if (right_remains(held, g, arena))
+        return "the role keeps this right through a wider permission; revoke that one too, and "
+               "grant narrower prefixes instead";
+    if (holds_narrower(held, g, arena))
+        return "the role keeps its grant on a longer prefix; revoke that one too";
+    if (g->of == GRANT_CONFIGS && (g->verbs & VERB_ADMIN) &&
+        find_admin_part(held, KEYS_ENV, g->place).held)
+        return "the role keeps admin on the environment; to remove that, also revoke admin there "
+               "with the other prefixes whose schemas the role can write";
+    return keeps_admin_without_read(held, g, arena)
+               ? "the role keeps admin, which does not depend on reading; revoke admin too"
+               : NULL;
+}
+
+/* Says what a revocation takes beyond its own verbs, judged by the permissions before it. */
+static const char *describe_side_effect(const struct auth_permissions *held, const struct grant *g,
+                                        struct arena *arena)
+{
+    struct admin_part environment = find_admin_part(held, KEYS_ENV, g->place);
+    struct admin_part schemas = find_admin_part(held, KEYS_SCHEMA, g->prefix);
+    if ((g->verbs & VERB_ADMIN) && environment.held && environment.others && schemas.held &&
+        schemas.others)
+        return "the role loses admin on this environment and on the schemas of this prefix, even "
+               "if its other grants of admin include them; grant those again";
+    if (g->verbs & (VERB_READ | VERB_WRITE) || !(g->verbs & (VERBS_ALONE | VERBS_DRAFT)))
+        return NULL;
+    if (holds_any(held, g, VERB_WRITE, arena))
+        return "write includes that verb, so the role also loses write; grant the verbs that it "
+               "should keep";
+    return !(g->verbs & (VERB_PUT | VERB_DELETE)) &&
+                   holds_any(held, g, verbs_that_include(held, g, arena) & (VERB_PUT | VERB_DELETE),
+                             arena)
+               ? "put and delete include that verb, so the role also loses them; grant the verbs "
+                 "that it should keep"
+               : NULL;
+}
+
 const char *access_revocation_warning(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena)
 {
@@ -394,19 +509,14 @@ const char *access_revocation_warning(const struct access_request *a, const stru
     struct auth_permissions held;
     if (auth_role_permissions(auth, a->name, arena, &held) != ERR_OK)
         return NULL;
-    if (right_remains(&held, g, arena))
-        return "the role keeps this right through a wider permission; revoke that one too, and "
-               "grant narrower prefixes instead";
-    if (g->of == GRANT_CONFIGS && (g->verbs & VERB_ADMIN) &&
-        find_admin_part(&held, KEYS_ENV, g->place).held)
-        return "the role keeps admin on the environment; to remove that, also revoke admin there "
-               "with the other prefixes whose schemas the role can write";
-    if (keeps_admin_without_read(&held, g, arena))
-        return "the role keeps admin, which does not depend on reading; revoke admin too";
-    if (a->could_read && !(g->verbs & (VERB_READ | VERB_REVEAL)) && !can_read(&held, g, arena))
-        return g->of == GRANT_SECRETS ? "the role also loses reveal here; to keep it, grant reveal"
+    const char *remains = describe_what_remains(&held, g, arena), *lost = a->side_effect;
+    if (!lost && a->could_read && !(g->verbs & (VERB_READ | VERB_REVEAL)) &&
+        !can_read(&held, g, arena))
+        lost = g->of == GRANT_SECRETS ? "the role also loses reveal here; to keep it, grant reveal"
                                       : "the role also loses read here; to keep it, grant read";
-    return NULL;
+    if (remains && lost)
+        return arena_format(arena, "%s; and %s", remains, lost);
+    return remains ? remains : lost;
 }
 
 /* Returns the verbs that the role has on any configs, leaving out the ranges in `without`. */
@@ -446,6 +556,7 @@ bool access_plan_revocation(struct access_request *a, const struct auth *auth, s
     bool shares =
         auth_role_permissions(auth, a->name, arena, &held) == ERR_OK && g.of == GRANT_CONFIGS;
     a->could_read = can_read(&held, &g, arena);
+    a->side_effect = shares ? describe_side_effect(&held, &g, arena) : NULL;
     if (shares)
         g.verbs |= verbs_that_include(&held, &g, arena);
     struct grants *taken = revoked_ranges(&held, &g, arena);
@@ -472,223 +583,4 @@ void access_require_existing_role(struct auth_goal *g)
     static const struct auth_permission no_range = { .right = AUTH_READ };
     g->taken = &no_range;
     g->n_taken = 1;
-}
-
-/* ---- and back, for people ---- */
-
-static const struct {
-    enum keys_prefix_id keys;
-    const char *place;
-    const char *read, *write;
-} shown[] = {
-    { KEYS_CONFIG, "environment", "[\"read\"]", "[\"read\",\"write\"]" },
-    { KEYS_APPROVE, "environment", NULL, "[\"approve\"]" },
-    { KEYS_OVERRIDE, "environment", NULL, "[\"override\"]" },
-    { KEYS_PUT, "environment", NULL, "[\"put\"]" },
-    { KEYS_DELETE, "environment", NULL, "[\"delete\"]" },
-    { KEYS_PUBLISH, "environment", NULL, "[\"publish\"]" },
-    { KEYS_PROPOSE, "environment", NULL, "[\"propose\"]" },
-    { KEYS_SERVICE, "services", "[\"read\"]", "[\"read\",\"write\"]" },
-    { KEYS_SECRET, "namespace", "[\"reveal\"]", "[\"reveal\",\"write\"]" },
-};
-
-/* Returns a part of a key as users write it in a grant. Service names are escaped in keys. */
-static struct span as_typed(enum keys_prefix_id keys, struct span part, struct arena *arena)
-{
-    if (keys != KEYS_SERVICE)
-        return part;
-    uint8_t *out = arena_alloc(arena, part.len + 1);
-    return span_of(out, percent_decode(part, out));
-}
-
-void grant_write(struct jsonw *w, const struct auth_permission *p, struct arena *arena)
-{
-    for (size_t i = 0; i < sizeof(shown) / sizeof(shown[0]); i++) {
-        struct span root = keys_prefix(shown[i].keys);
-        const char *verbs = p->right == AUTH_READ_WRITE ? shown[i].write
-                            : p->right == AUTH_READ     ? shown[i].read
-                                                        : NULL;
-        if (!verbs || !span_starts(p->key, root) || !p->range_end.len ||
-            !span_equal(p->range_end, kv_prefix_end(p->key, arena)))
-            continue;
-        struct span rest = span_from(p->key, root.len);
-        const uint8_t *slash = rest.len ? memchr(rest.data, '/', rest.len) : NULL;
-        if (!slash)
-            continue;
-        size_t len = (size_t)(slash - rest.data);
-        jsonw_object(w);
-        jsonw_put_text(w, shown[i].place, as_typed(shown[i].keys, span_of(rest.data, len), arena));
-        jsonw_put_text(w, "prefix", as_typed(shown[i].keys, span_from(rest, len + 1), arena));
-        jsonw_put_raw(w, "verbs", span_text(verbs));
-        jsonw_object_end(w);
-    }
-}
-
-/* ---- a whole role, as the grants that it was given ---- */
-
-enum { SUMMARY_RANGES_MAX = 512 }; /* A larger role is shown as ranges, which takes less time. */
-
-struct summary {
-    struct jsonw *w;
-    struct buf *text; /* If set, it gets the grants in words, and `w` is not used. */
-    struct auth_permissions held;
-    bool *explained; /* for each permission: it belongs to a grant that has been written */
-    struct arena scratch;
-};
-
-/* Returns the role's permission that gives `p`. They are sorted by key and then by end. */
-static const struct auth_permission *find_held(const struct auth_permissions *held,
-                                               const struct auth_permission *p)
-{
-    size_t low = 0, high = held->n;
-    while (low < high) {
-        const struct auth_permission *at = &held->items[low + (high - low) / 2];
-        int order = span_compare(at->key, p->key);
-        order = order ? order : span_compare(at->range_end, p->range_end);
-        if (!order)
-            return at->right == p->right || at->right == AUTH_READ_WRITE ? at : NULL;
-        if (order < 0)
-            low = (size_t)(at - held->items) + 1;
-        else
-            high = (size_t)(at - held->items);
-    }
-    return NULL;
-}
-
-static bool holds_all(const struct auth_permissions *held, const struct grants *ranges)
-{
-    for (size_t i = 0; i < ranges->n; i++)
-        if (!find_held(held, &ranges->items[i]))
-            return false;
-    return true;
-}
-
-static void describe_grant(struct buf *out, const struct grant *g)
-{
-    const char *before = out->len ? "; " : "";
-    for (size_t i = 0; i < WORDS; i++) {
-        if (g->verbs & words[i].bit) {
-            buf_format(out, "%s%s", before, words[i].name);
-            before = ", ";
-        }
-    }
-    buf_format(out, " on %s%.*s in %.*s",
-               g->of == GRANT_SECRETS    ? "secrets "
-               : g->of == GRANT_SERVICES ? "services "
-                                         : "",
-               SPAN_ARG(g->prefix.len ? g->prefix : SPAN("*")), SPAN_ARG(g->place));
-}
-
-/* Writes the grant with all verbs that the role has on its prefix, unless that explains nothing. */
-static void summarize_grant(struct summary *s, struct grant g)
-{
-    static const char *const places_of[] = { [GRANT_CONFIGS] = "environment",
-                                             [GRANT_SECRETS] = "namespace",
-                                             [GRANT_SERVICES] = "services" };
-    struct grants *all = ARENA_NEW(&s->scratch, struct grants);
-    bool is_new = false;
-    for (size_t i = 0; i < WORDS; i++)
-        if (words[i].of >> g.of & 1 &&
-            holds_all(&s->held, own_ranges(g, words[i].bit, &s->scratch)))
-            g.verbs |= words[i].bit;
-    bool fits = grant_expand(&g, &s->scratch, all);
-    CHECK(fits);
-    for (size_t i = 0; i < all->n; i++) {
-        const struct auth_permission *p = find_held(&s->held, &all->items[i]);
-        if (!p || p->right != all->items[i].right)
-            continue;
-        is_new |= !s->explained[p - s->held.items];
-        s->explained[p - s->held.items] = true;
-    }
-    if (is_new && s->text)
-        describe_grant(s->text, &g);
-    if (!is_new || s->text)
-        return;
-    enum keys_prefix_id keys = g.of == GRANT_SERVICES ? KEYS_SERVICE : KEYS_CONFIG;
-    jsonw_object(s->w);
-    jsonw_put_text(s->w, places_of[g.of], as_typed(keys, g.place, &s->scratch));
-    jsonw_put_text(s->w, "prefix", as_typed(keys, g.prefix, &s->scratch));
-    jsonw_put_array(s->w, "verbs");
-    for (size_t i = 0; i < WORDS; i++) {
-        size_t k =
-            g.of == GRANT_SECRETS ? (i + 3) % WORDS : i; /* reveal comes first, as read does */
-        if (g.verbs & words[k].bit)
-            jsonw_text(s->w, span_text(words[k].name));
-    }
-    jsonw_array_end(s->w);
-    jsonw_object_end(s->w);
-}
-
-/* Looks for a grant whose ranges include the permission. */
-static void summarize_permission(struct summary *s, const struct auth_permission *p)
-{
-    int row = keys_find_reserved_prefix(p->key);
-    const struct place *at = places;
-    while (at < places + PLACES && ((int)at->keys != row || !at->by_place))
-        at++;
-    if (at == places + PLACES)
-        return;
-    struct grant g = { .of = at->of, .prefix = span_from(p->key, keys_prefix(at->keys).len) };
-    if (row == KEYS_SEAL)
-        (void)span_cut(&g.prefix, '/');
-    g.place = span_cut(&g.prefix, '/');
-    if (row != KEYS_ENV && row != KEYS_FLAGSET && g.place.len)
-        summarize_grant(s, g);
-    /* The verb admin stores its prefix only in the permission on schemas. */
-    for (size_t i = 0; row == KEYS_ENV && g.place.len && i < s->held.n; i++) {
-        struct span key = s->held.items[i].key;
-        if (!span_starts(key, keys_prefix(KEYS_SCHEMA)) ||
-            (s->explained[i] && s->explained[p - s->held.items]))
-            continue;
-        g.prefix = span_from(key, keys_prefix(KEYS_SCHEMA).len);
-        if (s->held.items[i].right == AUTH_READ_WRITE)
-            summarize_grant(s, g);
-        arena_reset(&s->scratch);
-    }
-}
-
-static const bool *summarize(struct summary s, struct arena *arena)
-{
-    struct auth_permissions held = s.held;
-    s.explained = ARENA_ARRAY(arena, bool, held.n + 1);
-    arena_open(&s.scratch, arena->alloc);
-    /* The keys of admin come last, because a grant with other verbs may explain them. */
-    for (int admin = 0; admin < 2 && held.n <= SUMMARY_RANGES_MAX; admin++) {
-        for (size_t i = 0; i < held.n; i++) {
-            int row = keys_find_reserved_prefix(held.items[i].key);
-            if ((row == KEYS_ENV || row == KEYS_SEAL) == admin &&
-                (!s.explained[i] || row == KEYS_ENV))
-                summarize_permission(&s, &held.items[i]);
-            arena_reset(&s.scratch);
-        }
-    }
-    arena_close(&s.scratch);
-    return s.explained;
-}
-
-const bool *grants_summarize(struct jsonw *w, struct auth_permissions held, struct arena *arena)
-{
-    return summarize((struct summary){ .w = w, .held = held }, arena);
-}
-
-void grants_describe(struct buf *out, struct auth_permissions given, const struct grant *revoked,
-                     struct arena *arena)
-{
-    struct auth_permission *sorted = ARENA_ARRAY(arena, struct auth_permission, given.n + 1);
-    for (size_t i = 0, k; i < given.n; i++) {
-        for (k = i; k && span_compare(sorted[k - 1].key, given.items[i].key) > 0; k--)
-            sorted[k] = sorted[k - 1];
-        sorted[k] = given.items[i];
-    }
-    if (revoked) {
-        describe_grant(out, revoked);
-        return;
-    }
-    const bool *explained =
-        summarize((struct summary){ .text = out, .held = { sorted, given.n } }, arena);
-    for (size_t i = 0; i < given.n; i++)
-        if (!explained[i])
-            buf_format(out, "%s%s on key%s %.*s", out->len ? "; " : "",
-                       sorted[i].right == AUTH_READ ? "read" : "write",
-                       sorted[i].range_end.len ? "s from" : "", SPAN_ARG(sorted[i].key));
 }

@@ -11,6 +11,16 @@
 #include "cli/output.h"
 #include "cli/request.h"
 
+/* An empty password often comes from an unset variable in a script. */
+static int check_not_empty(const struct auth_rpc *c, struct span password)
+{
+    return password.len ? EXIT_DONE
+                        : cli_error(EXIT_USAGE,
+                                    "user %s: the password of %.*s is empty; give one, or "
+                                    "--no-password for a user who logs in by certificate",
+                                    c->o->args[0], SPAN_ARG(c->name));
+}
+
 /* Gets the new password from the argument NAME:PASSWORD, from a file, or from the terminal.
  * NAME:PASSWORD works as in etcdctl, but other users of the machine can see the password. A name
  * may itself contain colons. The first `known` bytes of the argument are known to belong to the
@@ -25,11 +35,7 @@ static int new_password(struct auth_rpc *c, size_t known, struct span *password)
     if (colon && !option_text(c->o, "new-password-file") && !option_flag(c->o, "no-password")) {
         *password = span_from(c->name, (size_t)(colon + 1 - c->name.data));
         c->name.len = (size_t)(colon - c->name.data);
-        if (!password->len) /* an empty password often comes from an unset variable in a script */
-            cli_error(EXIT_DONE,
-                      "warning: the password of %.*s is empty; set one with confman user passwd",
-                      SPAN_ARG(c->name));
-        return EXIT_DONE;
+        return check_not_empty(c, *password);
     }
     if (option_flag(c->o, "no-password"))
         return EXIT_DONE;
@@ -97,21 +103,6 @@ static size_t existing_name_length(const struct options *o, struct span text)
     return longest;
 }
 
-/* True if the user was created without a password. The client checks this because, before cluster
- * version 13, UserChangePassword wrongly reports success for such a user. */
-static bool cannot_have_password(const struct options *o, const char *name)
-{
-    struct buf path;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/users/");
-    path_add(&path, name, "");
-    json_t *user = door_try(o, "GET", &path, SPAN_NONE);
-    bool cannot = jsonr_get_bool(user, "no_password");
-    json_decref(user);
-    buf_close(&path);
-    return cannot;
-}
-
 static int user_password(const struct options *o, struct arena *arena)
 {
     struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
@@ -128,9 +119,6 @@ static int user_password(const struct options *o, struct arena *arena)
     int status = new_password(c, known, &m.password);
     if (status != EXIT_DONE)
         return status;
-    if (m.password.len && cannot_have_password(o, arena_text(arena, c->name)))
-        return cli_error(EXIT_REFUSED, "user passwd %.*s: %s", SPAN_ARG(c->name),
-                         err_native_text(ERR_NO_PASSWORD_USER));
     describe(c, "change the password of");
     m.name = c->name;
     pb_auth_user_change_password_request_encode(&m, &c->request);
@@ -228,12 +216,10 @@ static int change_group(const struct options *o, bool grants, struct arena *aren
     jsonw_put_texts(&w, grants ? "add_roles" : "remove_roles",
                     (struct span[]){ span_text(o->args[2]) }, 1);
     jsonw_put_bool_if_set(&w, "create", grants);
-    /* A server without groups refuses this field. It would otherwise create an ordinary user. */
-    jsonw_put_bool(&w, "disabled", false);
     jsonw_object_end(&w);
     int status = door_ask(o, "POST", &path, buf_all(&body), &answer);
     if (answer)
-        puts(grants ? "the group has the role" : "the group does not have the role");
+        puts(grants ? "the group has the role" : "the group has the role no more");
     json_decref(answer);
     buf_close(&path);
     buf_close(&body);
@@ -353,7 +339,9 @@ static const struct cli_verb user_verbs[] = {
     { "add NAME", VERB_WRITES, user_add,
       .text = "create a user; the password comes from NAME:PASSWORD, a file, or a prompt",
       .options = { &opt_no_password, &opt_new_password_file }, .would = "add user @1" },
-    { "delete NAME", VERB_DESTROYS, user_delete, .text = "delete a user",
+    { "delete NAME", VERB_DESTROYS, user_delete,
+      .text = "delete a user; one of single sign-on stays disabled, and a service account loses "
+              "its keys",
       .would = "delete user $1 with its password and role grants" },
     { "disable NAME", VERB_WRITES, .method = "POST", .path = "/v1/users/$1?action=update",
       .prepare = write_disabled, .print = warn_if_unknown, .says = "the user is disabled",
