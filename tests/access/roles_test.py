@@ -35,6 +35,8 @@ class Roles(ProjectTest):
             read, before = self.root.get("roles/r"), self.ranges("r")
             self.root.put("roles/r", read)
             self.assertEqual(self.ranges("r"), before, read)
+            self.root.put("roles/r", self.root.get("roles/r?ranges=true"))
+            self.assertEqual(self.ranges("r"), before, read)
             del read["version"]
             for field in "grants", "permissions":
                 for entry in read[field]:

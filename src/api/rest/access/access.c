@@ -436,21 +436,24 @@ static enum err read_body(struct reading *r)
 static enum err take_pair(void *context, struct span name, struct span value)
 {
     struct reading *r = context;
+    bool is_role_flag =
+        r->route == ROUTE_ROLE && (span_is(value, "true") || span_is(value, "false"));
     if (span_is(name, "key") && !value.len) /* as if absent, it would delete the whole account */
         return http_refuse(r->detail, ERR_BAD_REQUEST, "key is empty; give the ID of a key");
     if (span_is(name, "action"))
         r->action = value;
     else if (span_is(name, "key") && r->route == ROUTE_ACCOUNT)
         r->ask->key_id = arena_copy(r->arena, value);
-    else if (span_is(name, "summary") && r->route == ROUTE_ROLE &&
-             (span_is(value, "true") || span_is(value, "false")))
+    else if (span_is(name, "summary") && is_role_flag)
         r->ask->summary = span_is(value, "true");
+    else if (span_is(name, "ranges") && is_role_flag)
+        r->ask->ranges = span_is(value, "true");
     else if (r->route == ROUTE_LOGIN_OIDC && span_is(name, "moved"))
         return ERR_OK; /* the node reads it */
     else
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "unknown query parameter; known are: action, key of an account, and "
-                           "summary=true of a role");
+                           "summary=true or ranges=true of a role");
     return ERR_OK;
 }
 

@@ -67,6 +67,7 @@ struct access_request {
     unsigned attempts;
     int64_t first_attempt_ms;
     bool summary; /* ?summary=true: a role's lists are repeated under other names */
+    bool ranges;  /* ?ranges=true: all rights of a role are shown as permissions */
     bool partial; /* ?action=update: fields that the body omits are left unchanged */
     /* True if the user, role or service account must exist already. Set for a partial update,
      * unless its body has "create": true. */

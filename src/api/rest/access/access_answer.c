@@ -78,14 +78,19 @@ static void rights_write(struct jsonw *w, const char *grants, const char *others
     jsonw_array_end(w);
 }
 
-/* Writes all ranges, and the prefixes among them, for what nobody can write back: the caller's own
- * roles, and a project's. */
-static void ranges_write(struct jsonw *w, struct auth_permissions list, struct arena *arena)
+static void permissions_write(struct jsonw *w, struct auth_permissions list, struct arena *arena)
 {
     jsonw_put_array(w, "permissions");
     for (size_t i = 0; i < list.n; i++)
         permission_write(w, &list.items[i], arena);
     jsonw_array_end(w);
+}
+
+/* Writes all ranges, and the prefixes among them, for what nobody can write back: the caller's own
+ * roles, and a project's. */
+static void ranges_write(struct jsonw *w, struct auth_permissions list, struct arena *arena)
+{
+    permissions_write(w, list, arena);
     jsonw_put_array(w, "grants");
     for (size_t i = 0; i < list.n; i++)
         grant_write(w, &list.items[i], arena);
@@ -93,10 +98,16 @@ static void ranges_write(struct jsonw *w, struct auth_permissions list, struct a
 }
 
 static void stored_role_write(struct jsonw *w, const struct machine *m, struct span role,
-                              struct arena *arena)
+                              bool as_ranges, struct arena *arena)
 {
+    struct auth_permissions list = permissions_of(m->auth, role, arena);
     jsonw_put_number_if_set(w, "version", access_version(m, role, true, arena));
-    rights_write(w, "grants", "permissions", permissions_of(m->auth, role, arena), arena);
+    if (!as_ranges) {
+        rights_write(w, "grants", "permissions", list, arena);
+        return;
+    }
+    jsonw_put_raw(w, "grants", SPAN("[]"));
+    permissions_write(w, list, arena);
 }
 
 /* Writes the name, and the project if the role is a project's. Only then it returns true. */
@@ -119,7 +130,7 @@ static void listed_role_write(struct jsonw *w, const struct machine *m, struct s
     if (role_name_write(w, m, role, arena, &of))
         ranges_write(w, (struct auth_permissions){ NULL, 0 }, arena);
     else
-        stored_role_write(w, m, role, arena);
+        stored_role_write(w, m, role, false, arena);
     jsonw_object_end(w);
 }
 
@@ -159,7 +170,7 @@ static void requested_role_write(struct jsonw *w, const struct auth *auth,
     if (derived)
         ranges_write(w, permissions_of(auth, a->name, arena), arena);
     else
-        stored_role_write(w, call->world->machine, a->name, arena);
+        stored_role_write(w, call->world->machine, a->name, a->ranges, arena);
     if (a->summary)
         summary_write(w, auth, a->name, derived ? &of : NULL, arena);
     jsonw_object_end(w);
