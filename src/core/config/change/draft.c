@@ -638,13 +638,6 @@ void draft_end_rollout(struct change_set *c, const struct kv *kv, const struct r
     put_state(c, &d, done ? DRAFT_PUBLISHED : DRAFT_REJECTED, 0, end->why, arena);
 }
 
-void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, const struct rollout *r,
-                              bool done, struct span why, struct arena *arena)
-{
-    struct rollout_state end = { .phase = done ? ROLLOUT_DONE : ROLLOUT_UNDONE, .why = why };
-    draft_end_rollout(c, kv, r, &end, arena);
-}
-
 /* A scheduled draft is published at once, without a rollout or a confirmation of its deletions.
  * Other obstacles, such as an active rollout or a remaining reference, can be gone by then. */
 static void check_schedulable(struct change_set *c, const struct kv *kv, struct arena *arena)
