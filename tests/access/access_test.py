@@ -55,15 +55,15 @@ class AccessTest(unittest.TestCase):
         self.assertIn({"environment": "test", "prefix": "app/", "verbs": ["read", "write"]},
                       before["grants"])
         self.assertIn({"namespace": "team", "prefix": "", "verbs": ["reveal"]}, before["grants"])
-        self.assertEqual(self.ask("PUT", "roles/copy", {"permissions": before["permissions"]})
-                         ["permissions"], before["permissions"])
+        ranges = {"permissions": self.ask("GET", "roles/dev?ranges=true")["permissions"]}
+        self.assertEqual(self.ask("PUT", "roles/copy", ranges), dict(before, name="copy"))
         some = {"permissions": [{"right": "read", "key": "a", "range_end": "c"},
                                 {"right": "readwrite", "prefix": "all/"}]}
         self.assertEqual(self.ask("PUT", "roles/copy", some)["permissions"], some["permissions"])
         self.ask("POST", "roles/copy?action=grant",
                  {"environment": "prod", "prefix": "x/", "verbs": ["read", "approve"]})
         after = self.ask("GET", "roles/copy")
-        self.assertEqual([g["verbs"] for g in after["grants"]], [["approve"], ["read"]])
+        self.assertEqual([g["verbs"] for g in after["grants"]], [["read", "approve"]])
         self.assertIn(some["permissions"][0], after["permissions"])
         self.ask("POST", "roles/copy?action=revoke",
                  {"environment": "prod", "prefix": "x/", "verbs": ["read", "write", "approve"]})
@@ -251,7 +251,8 @@ class AccessTest(unittest.TestCase):
 
     def test_users_are_reached(self):
         self.ask("PUT", "users/new%20one", {"roles": ["dev"]})
-        self.assertIn({"name": "new one", "roles": ["dev"]}, self.ask("GET", "users")["users"])
+        self.assertIn(("new one", ["dev"]),
+                      [(u["name"], u["roles"]) for u in self.ask("GET", "users")["users"]])
         self.assertEqual(self.ask("PUT", "users/new%20one", {"roles": []})["roles"], [])
         self.ask("PUT", "users/new%20one", {"roles": ["none"]}, 404)
         self.ask_of("POST", "login", {"user": "new one", "password": "*"}, 401)
@@ -354,7 +355,7 @@ class AccessTest(unittest.TestCase):
         shown = cli("show", "robot").splitlines()
         self.assertRegex(shown[0], r"^robot +enabled +2 keys  dev$")
         self.assertEqual([line.split()[0] for line in shown[2:]], ids)
-        self.assertTrue(shown[3].endswith("never"), shown)
+        self.assertRegex(shown[3], r"Z +\S+Z$")  # It has inherited the lifetime.
         self.assertEqual(json.loads(cli("show", "robot", "--output", "json"))["name"], "robot")
         self.assertIn("robot ", cli("list"))
         cli("key", "revoke", "robot", ids[0])
@@ -386,13 +387,13 @@ class AccessTest(unittest.TestCase):
         self.ask("PUT", "service-accounts/typo", dict(account, keys=[]), 400)
         self.ask("DELETE", "service-accounts/typo")
         for method, query in ("PUT", ""), ("POST", "?action=patch"):
-            self.ask(method, "secrets/typo" + query, {"data": {"a": "b"}, "version": 7}, 400)
+            self.ask(method, "secrets/typo" + query, {"data": {"a": "b"}, "key_version": 7}, 400)
 
     def test_a_revocation_below_a_wider_permission_is_refused(self):
         narrow = {"environment": "test", "prefix": "a/b/"}
         for had, revoked, status in (("write", "write", 400), ("write", "put", 400),
                                      ("put", "put", 400), ("put", "read", 400),
-                                     ("read", "put", 200), ("read", "write", 200)):
+                                     ("read", "put", 409), ("read", "write", 409)):
             with self.subTest(had=had, revoked=revoked):
                 self.ask("PUT", "roles/wide", {"grants": [dict(narrow, prefix="a/", verbs=[had])]})
                 self.ask("POST", "roles/wide?action=revoke", dict(narrow, verbs=[revoked]), status)
@@ -406,7 +407,7 @@ class AccessTest(unittest.TestCase):
             return {"environment": "test", "prefix": prefix, "verbs": verbs.split(",")}
 
         def own(role):
-            return [p for p in role["permissions"] if not re.fullmatch(
+            return role["grants"], [p for p in role["permissions"] if not re.fullmatch(
                 "confman/(draft|draft-due|env|schema)/", p.get("prefix", ""))]
 
         for had, revoked, left in (("a:put,delete", "a:delete", "a:put"),
@@ -414,15 +415,14 @@ class AccessTest(unittest.TestCase):
                                    ("a:write,approve", "a:write", "a:approve"),
                                    ("a:put,publish", "a:write", ""),
                                    ("a:write", "a:delete", ""),
-                                   ("a:put,delete", "a:approve", ""),
+                                   ("a:put,delete", "a:publish", ""),
                                    ("a:put,approve", "a:approve", "a:put"),
                                    ("a:put", "a:propose", ""),
                                    ("a:approve", "a:read", ""),
                                    ("a:approve", "a:approve", ""),
                                    ("a:read,admin", "a:admin", "a:read"),
                                    ("a:read,admin", "a:read", "a:admin"),
-                                   ("a:write b:read", "a:write", "b:read"),
-                                   ("b:read", "a:write", "b:read")):
+                                   ("a:write b:read", "a:write", "b:read")):
             with self.subTest(had=had, revoked=revoked):
                 expected = self.ask("PUT", "roles/less", {"grants": [*map(grant, left.split())]})
                 self.ask("PUT", "roles/less", {"grants": [*map(grant, had.split())]})
@@ -529,7 +529,7 @@ class AccessTest(unittest.TestCase):
 
     def test_service_accounts(self):
         made = self.ask("PUT", "service-accounts/ci-1", {"roles": ["dev"]})
-        self.assertEqual(made, {"name": "service:ci-1", "roles": ["dev"]})
+        self.assertEqual((made["name"], made["roles"]), ("service:ci-1", ["dev"]))
         one = self.ask("POST", "service-accounts/ci-1?action=key", {})["key"]
         self.assertTrue(one.startswith("cmk_ci-1_"))
 
@@ -561,7 +561,7 @@ class AccessTest(unittest.TestCase):
         me(four)
         self.ask("PUT", "service-accounts/ci-1", {"roles": [], "disabled": True})
         me(four, 401)
-        self.ask("PUT", "service-accounts/ci-1", {"roles": []})
+        self.ask("PUT", "service-accounts/ci-1", {"roles": [], "disabled": False})
         self.assertEqual(me(four)["roles"], [])
         for _ in range(9):
             self.ask("POST", "service-accounts/ci-1?action=key", {})

@@ -385,8 +385,8 @@ class VerbTest(UsersTest):
                 ("publish", "POST", draft + ":publish", {}), ("put", "PUT", config, {"value": 2}),
                 ("delete", "DELETE", config, None)) if self.allowed(token, path, body, method)}
             expected = includes[verbs[0]] | includes[verbs[1]]
-            self.assertEqual(can, includes["write"] if {"put", "delete"} <= expected else expected,
-                             verbs)
+            self.assertEqual(can, expected | {"publish"} if {"put", "delete"} <= expected
+                             else expected, verbs)
             self.assertFalse(self.allowed(token, "/v3/kv/range", prefix_range("confman/draft/")))
             self.assertFalse(self.allowed(token, "/v1/drafts",
                                           {"changes": [{"key": "other", "value": 1}]}))

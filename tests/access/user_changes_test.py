@@ -54,18 +54,22 @@ def test_a_revocation_does_not_undo_a_deletion(member):
 
 @pytest.mark.skipif(target() != "confman", reason="uses the REST API")
 def test_a_revocation_does_not_undo_a_removal(member):
-    implied, *_ = (p for p in set_role(member, "a")["permissions"] if "a/" not in str(p))
+    def ranges(*prefixes):
+        if prefixes:
+            set_role(member, *prefixes)
+        return http(member, "GET", "roles/r?ranges=true")["permissions"]
+
+    implied, *_ = (p for p in ranges("a") if "a/" not in str(p))
     assert race(member, ("POST", GRANT, grant("b")), ("POST", REVOKE, grant("a")),
                 ("POST", "roles/r?action=update", {"remove_permissions": [implied]})) == [200] * 3
-    assert http(member, "GET", "roles/r")["permissions"] == [
-        p for p in set_role(member, "b")["permissions"] if p != implied]
+    assert ranges() == [p for p in ranges("b") if p != implied]
 
 
 @pytest.mark.skipif(target() != "confman", reason="uses the REST API")
 def test_two_revocations_leave_no_implied_permission(member):
     set_role(member, "a", "b")
     assert race(member, *(("POST", REVOKE, grant(p)) for p in "ab")) == [200] * 2
-    assert http(member, "GET", "roles/r")["permissions"] == []
+    assert http(member, "GET", "roles/r?ranges=true")["permissions"] == []
 
 
 @pytest.mark.skipif(target() != "confman", reason="uses the REST API")
@@ -85,7 +89,7 @@ def test_cluster_version_26_needs_no_preconditions():
         http(member, "POST", "users/u?action=update", {"add_roles": ["r"]}, 404)
         http(member, "PUT", "users/u", {"roles": []})
         assert http(member, "POST", "users/u?action=update", {"add_roles": ["r"]})["roles"] == ["r"]
-        assert http(member, "POST", REVOKE, grant("a"))["permissions"] == []
+        assert http(member, "POST", REVOKE + "&ranges=true", grant("a"))["permissions"] == []
 
 
 @pytest.mark.cluster

@@ -89,7 +89,7 @@ def test_update_refuses_to_remove_part_of_a_wider_permission(cluster):
     remove(200, narrow)
     for part in narrow, {"right": "readwrite", "key": "a/b"}:
         assert "wider permission" in remove(400, part)["detail"]
-    remove(200, {"right": "write", "prefix": "a/b/"}, {"right": "read", "key": "a0"})
+    remove(409, {"right": "write", "prefix": "a/b/"}, {"right": "read", "key": "a0"})
     assert remove(200, narrow, wide)["permissions"] == []
     http(cluster.leader(), "PUT", "roles/w",
          {"permissions": [dict(wide, right="readwrite"), dict(narrow, right="write")]})

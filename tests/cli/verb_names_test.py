@@ -126,7 +126,8 @@ def test_a_write_says_what_it_drops(cli, before, write, warning):
     if write.split()[0] in ("environment", "guard", "service-account"):
         assert warning in said(cli, write + " --dry-run")
     assert warning in said(cli, write)
-    assert warning not in said(cli, write)
+    if not write.startswith("role"):  # A repeated revocation fails.
+        assert warning not in said(cli, write)
 
 
 @pytest.mark.parametrize("word, field", [('{"x=1', '{"x'), ('{"y": "a=b"}', "y")])

@@ -177,7 +177,8 @@ static bool holds_any(const struct auth_permissions *held, const struct grant *g
     const struct grants *ranges = grant_own_ranges(*g, verbs, arena);
     for (size_t i = 0; i < ranges->n; i++) {
         const struct auth_permission *p = &ranges->items[i];
-        if (p->right == AUTH_READ_WRITE && find_range(held->items, held->n, p))
+        const struct auth_permission *has = find_range(held->items, held->n, p);
+        if (p->right == AUTH_READ_WRITE && has && has->right != AUTH_READ)
             return true;
     }
     return false;
