@@ -101,7 +101,7 @@ static size_t join(struct range *list, size_t n)
 }
 
 /* A grant on configs is stored with the permission to read all schemas, which stands for those that
- * concern the role's configs. */
+ * concern the role's configs. Each of its verbs but override also covers the shared flag rules. */
 static bool is_schemas_of_grant(const struct auth *a, const struct auth_permission *p,
                                 struct auth_permissions held)
 {
@@ -110,7 +110,8 @@ static bool is_schemas_of_grant(const struct auth *a, const struct auth_permissi
         !span_equal(p->range_end, keys_prefix_end(KEYS_SCHEMA)))
         return false;
     for (size_t i = 0; i < held.n; i++)
-        if (span_starts(held.items[i].key, keys_prefix(KEYS_CONFIG)))
+        if (span_starts(held.items[i].key, keys_prefix(KEYS_FLAGSET)) ||
+            span_starts(held.items[i].key, keys_prefix(KEYS_OVERRIDE)))
             return true;
     return false;
 }
@@ -121,7 +122,9 @@ static void add_own_schemas(const struct auth *a, struct user *u, struct auth_pe
     struct span configs = keys_prefix(KEYS_CONFIG), root = keys_prefix(KEYS_SCHEMA);
     struct ranges *r = &u->may[AUTH_READ];
     for (const struct auth_permission *p = held.items; p < held.items + held.n; p++) {
-        if (p->right == AUTH_WRITE || !span_starts(p->key, configs))
+        if (p->right != AUTH_READ && span_starts(p->key, root)) /* the verb admin */
+            VEC_PUSH(&r->list, a->alloc, range_of(p->key, p->range_end));
+        if (!span_starts(p->key, configs))
             continue;
         struct span name = span_from(p->key, configs.len);
         (void)span_cut(&name, '/');
