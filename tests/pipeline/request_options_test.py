@@ -187,6 +187,7 @@ class WriteOptions(unittest.TestCase):
                          ("POST", "seal/seal?namespace=test")):
             self.rest(400, *request_)
         self.assertEqual(self.rest(200, "GET", "secrets/db")["data"], dict(user="u", password="p"))
+        self.cli("secret patch db user=v")
         self.rest(200, "DELETE", "secrets/db?all=false&versions=1&versions=2")
 
     def test_redundant_parameters_of_a_secret(self):
