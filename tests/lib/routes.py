@@ -139,7 +139,7 @@ REST = [
     *(row("rest", "ROLLOUT", "POST", "/v1/rollouts/{id}:" + verb, {}, may, *ROLLED)
       for verb, may in dict(pause=REVIEW, abort=REVIEW, approve=REVIEW, resume=WRITE,
                             next=WRITE).items()),
-    *of_rest("AUDIT", "GET HEAD", "/v1/audit", None, ROOT_ONLY),
+    *of_rest("AUDIT", "GET HEAD", "/v1/audit?local=true", None, ROOT_ONLY),
     *of_rest("REGIONS", "GET HEAD", "/v1/regions", None, KNOWN),
     *of_rest("REGIONS_ACTION", "GET HEAD", "/v1/regions:explain?address=10.0.0.1", None, KNOWN),
     *of_rest("REGIONS_ACTION", "POST", "/v1/regions:withdraw", None, ROOT_ONLY),
@@ -799,7 +799,7 @@ NO_PREFIX = Selection(
     rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS FLAG_USAGE ROTATIONS",
     vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
           "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
-          "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE LEASES DB_.*CREDS")
+          "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE LEASES DB_.*CREDS IMPORT_RECORDS")
 
 # These are counted only if they change the status of a check.
 HEARTBEATS = Selection(consul="CHECK_(PASS|WARN|FAIL|UPDATE)")
@@ -820,7 +820,7 @@ WITHOUT_QUORUM = Selection(
     consul="AGENT_(?!FORCE_LEAVE).* SERVICE_.* CHECK_.* CATALOG_(DATACENTERS|NODE.*|SERVICE.*) "
            "HEALTH_.* STATUS_.* EVENT_LIST QUER.*:GET",
     eureka="(?!METADATA).*", flagd=".*", xds=".*", health=".*", grpc="Configs/(Get|List|Watch)",
-    mcp="(?!list_secrets|propose_change|publish_draft).*")
+    mcp="(?!list_secrets|propose_change|publish_draft|who_changed).*")
 
 # The reads that work while the CORRUPT alarm is raised: discovery, renewals, watches of changes,
 # and what an operator needs to replace a member.
