@@ -33,11 +33,10 @@ static enum err explain_native(struct can_i_evaluation *x, const char **detail)
     if (x->result.allowed)
         can_i_evaluate_guards_for_action(x);
     if (x->result.allowed && q->kind == CAN_I_CONFIG && span_is(q->verb, "admin"))
-        x->result.reason = arena_format(
-            x->arena,
-            "%s; this is about the schema, which all environments "
-            "share: changing it needs admin in one of them, and in those that guard its configs",
-            x->result.reason);
+        x->result.reason = arena_format(x->arena,
+                                        "%s; this is about the schema, which all environments "
+                                        "share, so changing it needs admin in all of them",
+                                        x->result.reason);
     return ERR_OK;
 }
 

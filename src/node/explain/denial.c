@@ -76,14 +76,15 @@ static const char *describe_other(const struct target *t, bool reads, struct are
     if (t->keys < 0)
         return arena_format(arena, "the permission %s on %s", reads ? "read" : "write",
                             name_or(t, "all keys", arena));
-    if (t->keys == KEYS_SCHEMA && !reads)
-        return arena_format(arena, "admin on %s", name_or(t, "all configs", arena));
+    if (t->keys == KEYS_SCHEMA)
+        return arena_format(arena, "%s on %s", reads ? "read" : "admin",
+                            name_or(t, "all configs", arena));
     if ((t->keys == KEYS_FLAGSET || t->keys == KEYS_ENV) && !reads)
         return arena_format(arena, "admin in %.*s", SPAN_ARG(t->place));
     if (t->keys == KEYS_FLAGSET)
         return arena_format(arena, "a grant in %.*s, to read its shared flag rules",
                             SPAN_ARG(t->place));
-    if (t->keys == KEYS_ENV || t->keys == KEYS_SCHEMA)
+    if (t->keys == KEYS_ENV)
         return "a grant in some environment";
     if (t->keys == KEYS_DRAFT)
         return "propose in some environment";
