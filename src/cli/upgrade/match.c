@@ -77,25 +77,6 @@ const json_t *match_member_user(const json_t *user)
     return found ? json_object_get(user, "name") : NULL;
 }
 
-static bool has_permission_below(const json_t *role, struct span prefix)
-{
-    const json_t *permission;
-    size_t i;
-    json_array_foreach(json_object_get(role, "permissions"), i, permission)
-    {
-        if (span_starts(jsonr_get_text(permission, "prefix"), prefix))
-            return true;
-    }
-    return false;
-}
-
-const json_t *match_putting_and_deleting_role(const json_t *role)
-{
-    bool found = has_permission_below(role, SPAN("confman/put/")) &&
-                 has_permission_below(role, SPAN("confman/delete/"));
-    return found ? json_object_get(role, "name") : NULL;
-}
-
 const json_t *match_disabled_account(const json_t *account)
 {
     return jsonr_get_bool(account, "disabled") ? json_object_get(account, "name") : NULL;

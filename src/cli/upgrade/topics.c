@@ -142,12 +142,6 @@ const struct topic upgrade_topics[] = {
           "If untrusted users could read `/metrics`, replace sensitive values that are stored "
           "as plain keys or configs.",
       } },
-    { "0.3", "approving_roles", "Roles have both `put` and `delete`",
-      .path = "/v1/roles", .list = "roles", .match_item = match_putting_and_deleting_role,
-      .steps = {
-          "These roles can approve and publish drafts. If they must not, revoke one of the two "
-          "verbs.",
-      } },
     { "0.3", "service_accounts", "Service accounts",
       .prefixes = { "confman/account/" },
       .steps = {

@@ -42,6 +42,5 @@ struct span match_token_creator(struct span key, struct span value);
 struct span match_restrictive_policy(struct span key, struct span value);
 const json_t *match_running_rollout(const json_t *rollout);
 const json_t *match_member_user(const json_t *user);
-const json_t *match_putting_and_deleting_role(const json_t *role);
 const json_t *match_disabled_account(const json_t *account);
 const json_t *match_rate_limit(const json_t *quota);
