@@ -908,13 +908,10 @@ static void check_guards(struct doctor_report *r)
     const struct doctor_cluster *c = r->cluster;
     if (c->guards_hidden)
         add_gap(r, 1u << DOCTOR_GUARDS, NULL, "you need permission to read confman/guard/");
-    if (!c->n_open_guards)
-        return;
-    add(r, DOCTOR_GUARDS, DOCTOR_ADVICE, NULL, "Raw writes can bypass the guard on \"%.*s\"%s",
-        SPAN_ARG(c->open_guards[0]),
-        c->n_open_guards > 1 ? arena_format(r->arena, " and %zu more", c->n_open_guards - 1) : "")
-        ->action = "Writes through etcd's API are checked only by guards that have \"refuse_raw\": "
-                   "true. To see the guards: confman guard list";
+    if (c->idle_rule)
+        add(r, DOCTOR_GUARDS, DOCTOR_WARNING, NULL, "The %s protects nothing", c->idle_rule)
+            ->action = "* is not a wildcard. Delete it, and set it again under a name that ends "
+                       "with a slash, such as app/";
 }
 
 static void check_recovery(struct doctor_report *r)
