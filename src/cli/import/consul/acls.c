@@ -199,7 +199,7 @@ static const char *path_of_role(struct migration *m, struct span name)
 static const char *hash_role_here(struct migration *m, struct span name)
 {
     const struct jdoc *role =
-        migration_fetch_from_confman_cluster(m, MOVE_REST, "%s", path_of_role(m, name));
+        migration_fetch_from_confman_cluster(m, MOVE_REST, "%s?ranges=true", path_of_role(m, name));
     const struct jdoc *permissions = jdoc_get(role, "permissions");
     return permissions ? hash_permissions(m, jdoc_serialize(permissions, m->arena)) : NULL;
 }
