@@ -191,9 +191,11 @@ def write_long_changes(release: Release, site: Site) -> list[Request]:
 def write_credentials(release: Release, site: Site) -> list[Request]:
     def key_of(*words: str) -> dict[str, str]:
         return {"token": json.loads(site.run(*words, "--output", "json", user=ROOT_USER))["key"]}
-    requests = [{"path": path, "login": login}
-                for login in ({"user": ANN}, key_of("service-account", "key", "add", "ci"), {})
-                for path in ("config/shop/workers", "config/billing/rate", "secrets/db")]
+    logins = {"user": ANN}, key_of("service-account", "key", "add", "ci"), {}
+    requests: list[Request] = [
+        {"path": path, "login": login} for login in logins
+        for path in ("config/shop/workers", "config/billing/rate", "secrets/db")]
+    requests.append({"path": "/v3/auth/role/get", "body": {"role": "developer"}})
     if has(release, "0.4"):
         login = key_of("project", "key", "add", "store", "--environment", "dev")
         requests += [{"path": f"config/store/workers?environment={environment}", "login": login}
