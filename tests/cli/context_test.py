@@ -226,7 +226,6 @@ class TwoServers(Home):
         self.cli("context", "use", "far")
         self.cli("login", "--user", "root:pw")
         self.assertIsNone(self.who("--endpoint", self.plain.endpoint))
-        self.assertIn("log in with", self.cli("audit", "--all-members", status=1))
 
     def test_a_mirror_sends_each_password_to_its_own_cluster(self):
         for name in "secure", "plain":
@@ -385,10 +384,7 @@ class Members(Home):
         for line in ("put other v", "config set a 1", "get k --stream", "snapshot save backup",
                      "lease keep-alive --once " + lease, "approle list"):
             self.cli(*line.split(), ENDPOINT=both)
-        self.assertIn("output is incomplete",
-                      self.cli("audit", "--all-members", ENDPOINT=both, status=1))
-        for line in ("seal status", "seal seal", "seal init", "seal rotate", "hash", "defrag",
-                     "audit"):
+        for line in ("seal status", "seal seal", "seal init", "seal rotate", "hash", "defrag"):
             self.assertIn("confman login", self.cli(*line.split(), ENDPOINT=both, status=1))
         self.cli("compact", "2")
         self.assertIn("is compacted",

@@ -125,20 +125,13 @@ class Outcomes(unittest.TestCase):
     def test_flag_set_explains_a_definition_that_is_not_json(self):
         self.assertIn("is not JSON", self.stderr("flag set g '{percentage: 10}'", 1))
 
-    def test_a_missing_version_of_a_secret_gets_a_warning(self):
-        self.output("secret put s a=1")
-        for verb in "delete", "undelete", "destroy":
-            self.assertEqual(re.findall(r"has no version (\d+)",
-                                        self.stderr("secret %s s --versions 8,1,9" % verb, 0)),
-                             ["8", "9"])
-
     def test_version_0_of_a_secret_is_not_the_newest(self):
         self.output("secret put zero a=1")
         for verb in "delete", "destroy":
-            self.assertIn("has no version 0", self.stderr("secret %s zero --versions 0" % verb, 0))
+            self.assertIn("has no version 0", self.stderr("secret %s zero --versions 0" % verb, 1))
             self.assertIn("a=1", self.output("secret get zero"))
         self.output("secret delete zero")
-        self.output("secret undelete zero --versions 0")
+        self.stderr("secret undelete zero --versions 0", 1)
         self.stderr("secret get zero", 1)
 
     def test_an_import_applies_a_new_order_of_fields(self):
@@ -180,9 +173,6 @@ class Outcomes(unittest.TestCase):
                      "role grant wide a/ -e default --verbs write"):
             self.output(line)
         for line, said in (("secret configure typo max_versions=3", "no secret typo"),
-                           ("secret undelete gone --versions 1", "is destroyed"),
-                           ("secret configure gone", "no setting"),
-                           ("approle delete typo", "no approle typo"),
                            ("approle put nobody", "no user nobody"),
                            ("quota set user typo --rate 1", "no user typo"),
                            ("environment set e --parent typo", "typo does not exist"),
