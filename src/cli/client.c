@@ -727,6 +727,8 @@ static struct h2_stream *begin_grpc(struct client *c, const char *path)
     n = client_add_header(more, n, "x-confman-session", span_text(cli_get_session_token(o)));
     n = client_add_header(more, n, "consistency", span_text(level));
     n = client_add_header(more, n, "confirm_deletions", span_text(deletions));
+    if (o->of && strcmp(o->of->name, "login") == 0) /* A stored login lasts a working day. */
+        n = client_add_header(more, n, "x-confman-login", SPAN("session"));
     c->resumes =
         space_separated_list_contains("Watch Lock Campaign Observe", strrchr(path, '/') + 1);
     return grpc_request_with(c->h2, span_text(c->authority), span_text(path), c->tls != NULL, more,

@@ -10,7 +10,6 @@ import unittest
 from unittest import mock
 
 from lib import http2
-from lib.fleet import ask
 from lib.node import ROOT, confman_only, free_port
 from lib.seal import sealed_node
 from lib.verbs import Fixture, verbs
@@ -56,18 +55,21 @@ class Outcomes(unittest.TestCase):
         self.output("role add r")
         self.output("role grant r app/ -e prod --verbs write")
         for verb in "write", "read", "put":
-            self.assertIn('nothing was revoked: role r keeps access to "app/db/"',
+            self.assertIn("nothing was revoked: the role has this right through a wider",
                           self.stderr("role revoke r app/db/ -e prod --verbs " + verb, 1))
-        self.assertIn('has no grant on "app/" with --environment prd',
-                      self.stderr("role revoke r app/ -e prd --verbs write", 0))
+        self.assertIn("has no such grant; it has read, write on app/ in prod",
+                      self.stderr("role revoke r app/ -e prd --verbs write", 1))
         self.output("role grant r app/db/ -e prod --verbs write")
-        self.assertIn("warning: role r keeps access",
+        self.assertIn("warning: the role keeps this right through a wider",
                       self.stderr("role revoke r app/db/ -e prod --verbs write", 0))
         self.assertIn("also loses read", self.stderr("role revoke r app/ -e prod --verbs write", 0))
         self.output("role grant r app/ -e prod --verbs write")
-        self.assertIn("loses write too", self.stderr("role revoke r app/ -e prod --verbs put", 0))
+        self.assertIn("also loses write", self.stderr("role revoke r app/ -e prod --verbs put", 0))
         self.output("role grant r app/ -e prod --verbs put,delete")
-        self.assertIn("loses both", self.stderr("role revoke r app/ -e prod --verbs approve", 0))
+        self.assertIn("loses them", self.stderr("role revoke r app/ -e prod --verbs publish", 0))
+        self.output("role grant r app/ -e prod --verbs read")
+        self.output("role grant r app/db/ -e prod --verbs read")
+        self.assertIn("longer prefix", self.stderr("role revoke r app/ -e prod --verbs read", 0))
 
     def test_role_revoke_of_read_leaves_only_admin_and_warns(self):
         for scope, read, more in (("environment", "read", "override"),
@@ -75,11 +77,7 @@ class Outcomes(unittest.TestCase):
             with self.subTest(scope):
                 grant = f"leaver x/ --{scope} prod --verbs"
                 self.output(f"role grant {grant} {read},{more},admin")
-                self.assertIn(f"keeps admin on {scope} prod",
-                              self.stderr(f"role revoke {grant} {read}", 0))
-                answer = ask(self.fixture.node.endpoint, "POST", "/v1/roles/leaver?action=revoke",
-                             {scope: "prod", "prefix": "x/", "verbs": [read]})[1]
-                self.assertIn("keeps admin", answer["warning"])
+                self.assertIn("keeps admin", self.stderr(f"role revoke {grant} {read}", 0))
                 self.output(f"role revoke {grant} {read},admin")
                 self.assertNotIn("confman/", self.output("role get leaver"))
 
@@ -92,25 +90,23 @@ class Outcomes(unittest.TestCase):
 
         x, y, dev = "x/ -e prod", "y/ -e prod", "x/ -e dev"
         for i, (had, revoked, left, warning) in enumerate((
-                ([x], x, [], ""), ([x], y, [x], "has no grant"), ([x], dev, [x], "has no grant"),
-                ([x, dev], dev, [x], ""), ([x, y], y, [x], ""),
-                ([x, "-e prod"], "-e prod", [x], ""),
+                ([x], x, [], ""), ([x], y, [x], "no such grant"), ([x], dev, [x], "no such grant"),
+                ([x, dev], dev, [x], ""), ([x, y], y, [x], "keeps admin"),
+                ([x, "-e prod"], "-e prod", [x], "keeps admin"),
                 ([y, dev], dev, [y], "grant those again"),
                 (["--namespace n"], "--namespace n", [], ""))):
             with self.subTest(had=had, revoked=revoked):
                 role = f"had{i}"
                 permissions(role, *had)
-                said = self.stderr(f"role revoke {role} {revoked} --verbs admin", 0)
+                said = self.stderr(f"role revoke {role} {revoked} --verbs admin",
+                                   int(warning == "no such grant"))
                 self.assertTrue(warning in said if warning else not said, said)
                 self.assertEqual(self.output("role get " + role).replace(role, ""),
                                  permissions(f"left{i}", *left))
         permissions("three", x, y, dev)
-        for grant in x, y, dev:
-            said = self.stderr(f"role revoke three {grant} --verbs admin", 0)
-        self.assertIn("keeps admin on environment dev", said)
-        answer = ask(self.fixture.node.endpoint, "POST", "/v1/roles/three?action=revoke",
-                     {"environment": "dev", "prefix": "x/", "verbs": ["admin"]})[1]
-        self.assertIn("keeps admin", answer["warning"])
+        self.assertIn("grant those again", self.stderr(f"role revoke three {x} --verbs admin", 0))
+        self.assertIn("it has admin on y/ in dev",
+                      self.stderr(f"role revoke three {y} --verbs admin", 1))
         permissions("all", "-e prod")
         self.assertIn("nothing was revoked", self.stderr(f"role revoke all {x} --verbs admin", 1))
 
