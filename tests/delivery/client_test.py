@@ -220,7 +220,7 @@ class ClientTest(ServerTest):
         d.until("%s %s 0 1 %s here" % (OK, base, environment), "cget", base)
         curl("%s/v1/config/%s?environment=%s" % (self.node.url, base, environment), "-X", "DELETE")
         d.until("%s %s 0 1 default from above" % (OK, base), "cget", base)
-        self.node.rest.put("environments/" + environment, {})
+        self.node.rest.put("environments/" + environment, {"parent": None})
         d.until("CONFMAN_NOT_FOUND", "cget", base)
         self.assertTrue(d.ask("state").endswith(" CONFMAN_MISUSE"))  # called in on_change
         wait_until(lambda: own in read(cache) and base not in read(cache), 10, "it is written")
@@ -424,7 +424,7 @@ class ClientTest(ServerTest):
         d.until(OK + " three c STATIC ", "flag", "string", "f")
         curl(self.node.url + "/v1/flags/f" + at, "-X", "DELETE")
         d.until(OK + " one a DEFAULT ", "flag", "string", "f")
-        self.node.rest.put("environments/" + own, {})
+        self.node.rest.put("environments/" + own, {"parent": None})
         d.until("CONFMAN_NOT_FOUND own - ERROR FLAG_NOT_FOUND", "flag", "string", "f")
 
     def remote(self, environment, flag, user):

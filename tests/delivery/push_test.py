@@ -69,7 +69,7 @@ class Pushing(ServerTest):
             self.name(rest), environment))["revision"]
 
     def inherit(self, environment, parent):
-        self.done("PUT", "/v1/environments/" + environment, {"parent": parent} if parent else {})
+        self.done("PUT", "/v1/environments/" + environment, {"parent": parent})
 
     def deliveries(self, query=""):
         return self.done("GET", "/v1/deliveries?" + query)

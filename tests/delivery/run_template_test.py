@@ -261,7 +261,7 @@ class ModeTest(TemplateCase):
         os.chmod(self.memory, 0o755)
         page = os.path.join(self.memory, "page")
         nginx = "%s -p %s -e stderr -c %s" % (NGINX, self.memory, self.out)
-        self.config("port", port)
+        self.config("port", str(port))
         self.config("page", "hello")
         self.follow(self.template(NGINX_CONF % (first, second)), "--file",
                     "%s/page=%s" % (self.id_, page), "--file-owner", page + "=nobody",

@@ -32,11 +32,11 @@ class RunTest(ServerTest):
         self.put("app/db-host", '"one"')
         self.put("app/limit", "5")
 
-    def put(self, key, value):
+    def put(self, key, value, **more):
         """Starts no process, so that two writes fit into the time in which they count as one."""
         answer = ask(self.node.endpoint, "PUT",
                      "/v1/config/%s?environment=%s" % (key, self.environment),
-                     dict(value=json.loads(value)))
+                     dict(value=json.loads(value), **more))
         self.assertIn(answer[0], (200, 201), answer)
 
     def run_it(self, *words, command=None, endpoint=None, program=()):
@@ -86,7 +86,7 @@ class RunTest(ServerTest):
                               program=(path,))
         self.see("start one none none 5")
         self.assertEqual(os.stat(path).st_mode & 0o777, 0o600)
-        self.put("app/limit", '{"a":1}')
+        self.put("app/limit", '{"a":1}', type="json")
         self.see('hup one none none {"a":1}')
         process.send_signal(signal.SIGHUP)
         wait_until(lambda: self.lines().count('hup one none none {"a":1}') == 2, 20, "passed on")

@@ -420,11 +420,12 @@ class DoorsTest(Base):
         self.begin()
         self.put("app/a", "x", code="rollout_under_way")
         self.call("POST", "/v1/txn?$E", self.CHANGES[1:2], "rollout_under_way")
-        written = self.call("POST", "/v3/kv/put", dict(
-            key=b64("confman/config/%s/app/a" % self.env), value=b64("by etcd")))
-        self.having([self.inside, self.outside], "by etcd", 2)
+        self.call("POST", "/v3/kv/put", dict(
+            key=b64("confman/config/%s/app/a" % self.env), value=b64("by etcd")), 9)
+        written = self.call("PUT", "/v1/config/app/a?$E&now=true", dict(value="at once"))
+        self.having([self.inside, self.outside], "at once", 2)
         self.assertEqual(self.inside.history[2:], [self.outside.values])
-        self.assertEqual(self.inside.revision, int(written["header"]["revision"]))
+        self.assertEqual(self.inside.revision, written["revision"])
         self.assertIn("app/a was written", self.until("undone")["why"])
 
     def test_now_with_the_stored_value_ends_it(self):
@@ -457,7 +458,7 @@ class DoorsTest(Base):
                            ("import?format=json&", {"app/a": "old", **large}),  # a batch
                            ("import?format=json&", {"app/a": "old", **large}),  # no changes
                            ("import?format=json&wait=false&",
-                            {"app/a": "old", **dict.fromkeys(large, 1)}),
+                            {"app/a": "old", **dict.fromkeys(large, "1")}),
                            ("import?format=json&replace=true&prefix=app/c&", {"2": 2}),
                            ("txn?", stored), ("txn?dry_run=true&", stored),
                            ("rollback?dry_run=draft&", dict(key="app/a", revision=then)),
@@ -467,8 +468,8 @@ class DoorsTest(Base):
                                                     "--environment", self.env).output)
         draft = self.call("POST", "/v1/drafts?$E", dict(changes=[*stored, dict(key="y", value=1)]))
         self.assertIn(warning, self.node.cli.expect(0, "draft", "publish", draft["id"]).output)
-        numbers = dict.fromkeys(large, 2)   # a change of type would have a warning of its own
-        self.assertNotIn("warning", self.call("POST", "/v1/import?$E&format=json", numbers))
+        others = dict.fromkeys(large, "2")
+        self.assertNotIn("warning", self.call("POST", "/v1/import?$E&format=json", others))
         self.until("held", 1)
 
     def test_clients_that_come_back(self):
@@ -519,7 +520,7 @@ class DoorsTest(Base):
         old = dict(OFF, targeting={"if": [{"$ref": "staff"}, "on", None]})
         changes = [dict(kind="flag", key="f", value=dict(old, defaultVariant="on"))]
         self.call("PUT", "/v1/flags/f?$E", OFF)
-        self.start(changes=changes, code="rollout_invalid")
+        self.start(changes=changes, code="flag_invalid")
         share(self.env, {"==": [1, 2]})
         self.call("PUT", "/v1/flags/f?$E", old)
         # The child's rule fits into a definition once, but not twice.
@@ -609,8 +610,8 @@ class DoorsTest(Base):
     def test_a_draft_has_configs_first(self):
         programs = self.fleet(2)
         self.call("PUT", "/v1/flags/f?$E", OFF)
-        draft = self.call("POST", "/v1/drafts?$E", dict(changes=[
-            dict(kind="flag", key="f", value=ON), self.CHANGES[0]]))["id"]
+        proposal = dict(changes=[dict(kind="flag", key="f", value=ON), self.CHANGES[0]])
+        draft = self.call("POST", "/v1/drafts?$E", proposal)["id"]
         path = "/v1/drafts/%d" % draft
         self.start(draft=draft, draft_edit=2, code="precondition")
         self.start(draft=draft, waves=[dict(percent=50)], gates=PERSON)
@@ -623,7 +624,8 @@ class DoorsTest(Base):
         self.wave(3)
         self.assertTrue(self.users_on())
         self.do("abort")
-        self.assertEqual((self.call("GET", path)["state"], self.users_on()), ("failed", set()))
+        self.assertEqual((self.call("GET", path)["state"], self.users_on()), ("rejected", set()))
+        self.call("PUT", path + "?$E", proposal)
         self.start(draft=draft)
         self.until("done")
         self.assertEqual((self.call("GET", path)["state"], len(self.users_on())),
@@ -769,8 +771,6 @@ class LevelTest(Base):
 
     def test_reporters_need_all_members(self):
         self.start(reporters=["ann"], code="level")
-        self.call("PUT", "/v1/guards/app/", dict(rollout=dict(reporters=["ann"])), "level")
-        self.call("PUT", "/v1/guards/app/", dict(rollout=True))
 
 
 class RoomTest(Base):

@@ -148,7 +148,7 @@ def test_an_overwritten_rollout_is_undone_and_frees_its_draft(old_cluster):
         assert call("GET", "/v1/rollouts?state=going")["items"] == []
         for verb in "next", "pause", "resume":
             call("POST", f"{first}:{verb}", {}, refusal="rollout_state")
-        assert call("GET", draft)["state"] == "failed"
+        assert call("GET", draft)["state"] == "rejected"
 
         # Recording the end of the first rollout must not affect the draft's second one.
         call("PUT", draft, proposal)

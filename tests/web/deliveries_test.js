@@ -66,7 +66,8 @@ module.exports = {
       return id;
     }
     await post(reviewer, `drafts/${await approved(12)}:publish`, {});
-    const { key } = await post(owner, "projects/checkout/keys", { environment: "prod" });
+    const till = { environment: "prod", name: "till" };
+    const { key } = await post(owner, "projects/checkout/keys", till);
     const instances = {};
     for (const host of ["a", "b", "c", "d"]) instances[host] = await connect(key, host);
     const whoRunsWhat = `#/deliveries?kind=key&find=${KEY}&environment=prod&client=till`;

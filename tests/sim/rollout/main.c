@@ -124,7 +124,6 @@ static const char *command(const char *verb)
 
 #define CHANGE(key, value) "{\"key\":\"" key "\",\"value\":\"" value "\"}"
 #define CHANGES(v) "[" CHANGE("a", v) "," CHANGE("b", v) "," CHANGE("c", v) "]"
-#define KEY_C "\"key\":\"Y29uZm1hbi9jb25maWcvZGVmYXVsdC9j\"" /* in base64 */
 
 /* Twice at once: only one of them may start. */
 static void start(const char *more_gates)
@@ -203,14 +202,14 @@ static void bad_health(void)
 static void written_past(void)
 {
     held_canary();
-    ask("POST /v3/kv/put", NULL, "{" KEY_C "}");
+    ask("PUT /v1/config/c?now=true", NULL, "{\"value\":\"\"}");
 }
 
 static void made_anew(void)
 {
     held_canary();
     faults = false;
-    cable_open(&second, &hosts[0], "POST /v3/kv/deleterange", NULL, "{" KEY_C "}");
+    cable_open(&second, &hosts[0], "DELETE /v1/config/c?now=true", NULL, "");
     world_run(world_us + 2 * MS);
     ask("PUT /v1/config/c?now=true", NULL, "{\"value\":\"old\"}");
     cable_wait(&second);
@@ -393,7 +392,7 @@ static struct story {
     { "a person aborts", person_aborts, RUNS_IT, "aborted", 1, 0 },
     { "an error as the next wave opens", late_error, RUNS_IT, "no good", 2, 0 },
     { "a member is silent", silent_member, RUNS_IT, "no good", 1, 0 },
-    { "etcd writes one key", written_past, RUNS_IT, "c was written", 1, 0 },
+    { "one key is written", written_past, RUNS_IT, "c was written", 1, 0 },
     { "a key is deleted and made anew", made_anew, RUNS_IT, "c was written", 1, 0 },
     { "the canary is in a crash loop", nothing_else, LOOPS, "crash loop", 1, 0 },
     { "a restart under each leader", restart_under_each_leader, RUNS_IT, "crash loop", 1, 0 },
