@@ -812,7 +812,7 @@ STATELESS = Selection(health=".*", etcd="/maintenance/status", rest="STATUS")
 WITHOUT_QUORUM = Selection(
     rest="REGISTER HEARTBEAT DEREGISTER MAINTENANCE SD_PROMETHEUS SAY OFREP_.* FLAG_.* LOGOUT "
          "MESH_CERTIFICATE SCHEMA:POST (?!CAN_I|WHO_CAN|SECRET|USER|ROLE|ACCOUNT|SINK|DATABASE|"
-         "ROTATION).*:GET "
+         "ROTATION|SNAPSHOT).*:GET "
          "REGION.* CONFLICT",   # refused at once, since the cluster is not a region
     etcd="/watch /maintenance/(status|snapshot|defragment|hash|hashkv|downgrade) "
          "/cluster/member/list",
