@@ -358,6 +358,7 @@ static int add_role(struct directory_command *r, const struct jdoc *role,
 {
     struct managed_object x = { .kind = KIND(ROLE), .name = jdoc_get_text(role, "name") };
     const struct jdoc *permissions = jdoc_get(role, "permissions");
+    const struct jdoc *grants = jdoc_get(role, "grants");
     struct directory_error defect = { 0 };
     struct arena arena;
     int status = EXIT_DONE;
@@ -368,7 +369,9 @@ static int add_role(struct directory_command *r, const struct jdoc *role,
     arena_open(&arena, &cli_heap);
     const struct jdoc *value = directory_parse_json(
         ARENA_JOIN(&arena, SPAN("{\"permissions\":"),
-                   permissions ? jdoc_serialize(permissions, &arena) : SPAN_NONE, SPAN("}")),
+                   permissions ? jdoc_serialize(permissions, &arena) : SPAN_NONE,
+                   SPAN(",\"grants\":"), grants ? jdoc_serialize(grants, &arena) : SPAN("[]"),
+                   SPAN("}")),
         &arena);
     if (value)
         x.value = directory_parse_role_to_canonical_json(value, &arena, &defect);
