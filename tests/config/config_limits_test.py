@@ -30,10 +30,11 @@ class ExpansionTest(Rest):
         self.problem(self.call("GET", "/spring/shop-default.yml"), 413, "answer_too_large")
 
     def test_many_configs_that_refer_to_a_large_one(self):
-        self.ok("PUT", "/v1/config/large", {"value": "x" * 1000000})
+        self.ok("PUT", "/v1/config/large", {"value": "x"})
         puts = [{"request_put": {"key": b64("confman/config/default/fan/c%d" % i),
                                  "value": b64("${large}" * 3)}} for i in range(100)]
         self.ok("POST", "/v3/kv/txn", {"success": puts})
+        self.ok("PUT", "/v1/config/large", {"value": "x" * 1000000})
         page = self.ok("GET", "/v1/config?prefix=fan/&resolve=true&limit=1000")
         self.assertLess(len(page["items"]), 5)
         self.assertIn("next_page_token", page)
@@ -165,7 +166,7 @@ class NestedWorkConfigTest(DiscoveryTest):
     def test_a_cycle_is_found_among_large_inherited_values(self):
         self.add_environments()
         self.must("PUT", "/v1/config/a", {"value": "$" * 1_000_000})
-        self.must("PUT", "/v1/config/b", {"value": 1})
+        self.must("PUT", "/v1/config/b", {"value": "1"})
         self.must("PUT", "/v1/config/a?environment=e99", {"value": "x" * 1000 + "${b}"})
         self.assertEqual(self.call("PUT", "/v1/config/b", {"value": "${a}"})[1]["code"], "cycle")
 
@@ -180,7 +181,8 @@ class NestedWorkConfigTest(DiscoveryTest):
         self.must("POST", "/v1/txn", change(True, 10))
         self.assertIn("too large to check",
                       str(self.call("POST", "/v1/rollouts", change(False, 100_000))))
-        self.put_raw({"confman/flagset/" + name: {"metadata": {}} for name in ENVIRONMENTS[20:]})
+        for name in ENVIRONMENTS[20:]:
+            self.node.etcd.delete("confman/flagset/" + name)
         self.must("POST", "/v1/rollouts", change(False, 100_000))
 
     def test_a_flag_is_switched_off_again_if_scheduled_drafts_are_too_large_to_read(self):

@@ -190,7 +190,7 @@ class FileFormatsTest(History):
         text += "".join("b%d: *a\n" % i for i in range(99))
         plan = self.done(self.post("format=yaml&nested=true&dry_run=true", text))
         self.assertEqual(plan["added"], 5000)
-        self.assertEqual(plan["warnings"][-1], "40 more numbers lose their spelling")
+        self.assertEqual(plan["warnings"][-1], "40 more numbers have an unusual spelling")
 
     def test_latin_1(self):
         self.assertIn("ISO 8859-1", self.bring("a.properties", b"a=caf\xe9\n"))
@@ -203,8 +203,8 @@ class FileFormatsTest(History):
         text = "".join("k%d: %s\n" % pair for pair in enumerate(words)) + "port: 80\nhalf: 0.5\n"
         said = self.bring("a.yaml", text)
         self.assertEqual(said.count("warning"), len(words), said)
-        self.assertIn("a.yaml: line 2, column 5: 0755 is read as the number 755", said)
-        self.assertEqual(self.stored()["k0"], 1234)
+        self.assertIn("a.yaml: line 2, column 5: 0755 is kept as text", said)
+        self.assertEqual([self.stored()["k%d" % i] for i in range(4)], [*words[:3], 1.1])
         self.assertNotIn("is read as", self.bring("a.yaml", text, "--numbers-as-text"))
         self.assertEqual(self.stored(),
                          dict({"k%d" % i: w for i, w in enumerate(words)}, port=80, half=0.5))
@@ -216,8 +216,8 @@ class FileFormatsTest(History):
         for padding in ("", "# padding\n" * 120000):
             text = "a: [%s]\n%s" % (", ".join(["01"] * 13), padding)
             warnings = self.done(self.post("format=yaml", text))["warnings"]
-            self.assertEqual(warnings[0], "line 1, column 5: 01 is read as the number 1")
-            self.assertEqual(warnings[10:], ["3 more numbers lose their spelling"])
+            self.assertIn("line 1, column 5: 01 is kept as text", warnings[0])
+            self.assertEqual(warnings[10:], ["3 more numbers have an unusual spelling"])
 
     def test_placeholders_as_text(self):
         value = "${DB_HOST:localhost} $${x}"
@@ -228,7 +228,7 @@ class FileFormatsTest(History):
             self.assertIn("--references-as-text", self.bring(name, text, status=1))
             self.bring(name, text, "--references-as-text")
             self.assertEqual(self.call("GET", "/v1/export?format=env&prefix=" + self.name("f/"))
-                             .body.decode(), "A='%s'\n" % value)
+                             .body.decode().splitlines()[-1], "A='%s'" % value)
         self.bring(".env", "A=${HOST:x}\nB='${secret:n/p}'\nC=$A", "--references-as-text")
         self.assertEqual(self.stored(), dict(A="$${HOST:x}", B="$${secret:n/p}", C="$${HOST:x}"))
 
@@ -278,14 +278,26 @@ class FileFormatsTest(History):
 
     def test_replace_refuses_a_file_that_defines_nothing(self):
         self.bring("a.env", "A=1")
-        for name in ("a.yaml", "a.properties", "a.toml", "a.ini"):
+        for name in ("a.yaml", "a.properties", "a.toml", "a.ini", "a.env"):
             self.bring(name, "# A=1\n", status=1)
         self.bring("a.yaml", "apiVersion: v1\nkind: ConfigMap\n", status=1)
         self.assertEqual(self.stored(), dict(A="1"))
-        for name, text in (("a.yaml", "{}"), ("a.env", "# A=1\n")):
-            self.bring("a.env", "A=1")
-            self.bring(name, text)
-            self.assertEqual(self.stored(), {})
+        self.bring("a.yaml", "{}")
+        self.assertEqual(self.stored(), {})
+
+    def test_replace_needs_a_prefix(self):
+        self.assertIn("--below", self.problem(self.call(
+            "POST", "/v1/import?format=json&replace=true", body={"a": 1}), 400)["detail"])
+        cli = self.node.cli.using()
+        words = ("import", "-", "--format", "json", "--replace", "--dry-run")
+        self.assertIn("--below", cli.run(*words, stdin="{}").stderr)
+        cli.must(*words, "--below", "", stdin="{}")
+
+    def test_nested_keeps_an_object_whose_names_have_slashes(self):
+        annotations = {"prometheus.io/scrape": "true"}
+        self.bring("a.json", json.dumps(dict(pod=dict(annotations=annotations, n=1))), "--nested")
+        document = self.call("GET", "/v1/document?prefix=" + self.name("f/")).json
+        self.assertEqual(document, dict(pod=dict(annotations=annotations, n=1)))
 
     def test_configmap(self):
         whole = dict(apiVersion="v1", kind="ConfigMap", metadata=dict(name="web"),

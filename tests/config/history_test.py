@@ -209,7 +209,7 @@ class EverythingTest(History):
         then = self.call("PUT", "/v1/flags/f?environment=prod", body=flag)
         then = self.call("GET", "/v1/status").json["revision"]
         self.call("DELETE", inherits)       # which only holds with what it inherits
-        self.call("PUT", "/v1/environments/prod", body={})
+        self.call("PUT", "/v1/environments/prod", body=dict(parent=None))
         self.call("DELETE", "/v1/flags/f?environment=prod")
         self.call("PUT", self.config("a") + "?environment=prod", body=dict(value=2))
         self.assertEqual(self.done(self.rollback(then, everything=True))["changed"], 4)

@@ -59,11 +59,11 @@ class ImportTest(History):
         while self.done(self.bring(many, query))["left"]:
             pass
         self.call("PUT", "/v1/guards/" + prefix, body=dict(max_deleted_percent=20))
-        self.call("PUT", "/v1/schemas/" + prefix, body=dict(type="number"))
+        self.call("PUT", "/v1/schemas/" + prefix, body=dict(maximum=2))
         for dry in ("", "&dry_run=true"):
             self.problem(self.bring('{"k000": 1}', query + "&replace=true" + dry), 409,
                          "guard_deletes")
-        late = json.dumps({"k%03d" % i: 2 if i < 150 else "x" for i in range(200)})
+        late = json.dumps({"k%03d" % i: 2 if i < 150 else 3 for i in range(200)})
         self.problem(self.bring(late, query + "&dry_run=true"), 422, "schema_violated")
         self.assertEqual(self.value("w/k000"), 1)
 
@@ -133,7 +133,8 @@ class ImportTest(History):
         seen = {name: self.call("GET", self.config("r/" + name) + "?resolve=true").json["value"]
                 for name in ("FROM", "TEXT", "OF")}
         self.assertEqual(seen, {"FROM": "My shop <My shop>", "TEXT": "${NAME}", "OF": "host"})
-        self.assertIn(b"\nOF=host\nTEXT='${NAME}'\n", self.export(query).body)
+        self.assertIn(b" TEXT\nTEXT='${NAME}'\n", self.export(query).body)
+        self.assertIn(b"\nOF=host\n", self.export(query).body)
         told = self.problem(self.bring("A=1\nB=${no/where}\n", query), 422)
         self.assertEqual(told["errors"][0]["key"], self.name("r/B"))
 
@@ -143,7 +144,7 @@ class ImportTest(History):
                  "json": '{"A": 1,\n"B": "x\\ny",\n"C": "Z\u00fcrich"}\n',
                  "yaml": 'A: 1\nB: "x\\ny"\nC: Z\u00fcrich\n'}
         for form, file in files.items():
-            query = "format=%s&prefix=%s" % (form, self.name("p/"))
+            query = "force=true&format=%s&prefix=%s" % (form, self.name("p/"))
             for data in (file.encode(), file.encode("utf-8-sig"), file.encode("utf-16"),
                          b"\xfe\xff" + file.encode("utf-16-be"),
                          file.replace("\n", "\r\n").encode(), file.replace("\n", "\r").encode()):

@@ -35,7 +35,7 @@ class RestTest(Rest):
                             ("\u00e4\u2028\U0001f600\0", "string"),
                             (5, "number"), (-0.5, "number"), (9007199254740993, "number"),
                             (True, "boolean"), (False, "boolean"), ({}, "json"), ([1], "json")):
-            self.put("k", value)
+            self.put("k?force=true", value)
             item = self.call("GET", self.config()).json
             self.assertEqual((item["value"], item["type"]), (value, kind))
             self.assertIs(type(item["value"]), type(value))

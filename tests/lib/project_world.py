@@ -109,11 +109,12 @@ class World:
 
     @contextlib.contextmanager
     def without_rules(self, place: Place) -> Iterator[None]:
-        """The guard and the strict rules bind root too."""
-        path = "/v1/projects/" + place.project
-        self.root("PUT", path + "?force=true", dict(review=[], strict=False))
+        """The guard and the list of environments bind root too."""
+        path, listed = "/v1/projects/%s?force=true" % place.project, [OPEN, REVIEWED]
+        more = [UNLISTED] if place.environment == UNLISTED else []
+        self.root("PUT", path, dict(review=[], environments=listed + more))
         yield
-        self.root("PUT", path, dict(review=[REVIEWED], strict=True))
+        self.root("PUT", path, dict(review=[REVIEWED], environments=listed))
 
     def words(self, kind: str, place: Place) -> dict:
         kind, number = kind or "config", next(self.numbers)

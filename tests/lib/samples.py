@@ -34,7 +34,7 @@ def requests():
     yield "POST", "mesh/init", {}
     for i, name in enumerate(NAMES, 1):
         yield "PUT", "environments/" + name, {}
-        yield "PUT", "projects/" + name, dict(environments=["prod"], strict=False)
+        yield "PUT", "projects/" + name, dict(environments=["prod"])
         yield "PUT", "schemas/shop/" + name, {}
         yield "PUT", "guards/%s/" % name, {}
         yield "PUT", "keys/jobs/" + name, name

@@ -53,8 +53,7 @@ class WholeCluster(DirectoryTest):
         self.cli("export")
         files = self.files()
         self.assertEqual(files["members"]["members"], {"shop/shop-" + r: r for r in MEMBERS})
-        self.assertEqual({name: p["strict"] for name, p in files["projects"]["projects"].items()},
-                         dict(old=False, shop=True))
+        self.assertEqual(set(files["projects"]["projects"]), {"old", "shop"})
         self.assertFalse({"roles", "guards"} & files.keys())
         self.assertNotIn("cmk_", json.dumps(files))
         self.cli("plan")
@@ -87,8 +86,8 @@ class Records(DirectoryTest):
         self.assertNotIn("adopts", self.cli("apply"))
         self.cli("plan")
         self.assertEqual(self.root.get("environments/live")["parent"], "default")
-        self.assertTrue(self.root.get("projects/cafe")["strict"])
-        self.write(owns=owns, projects=dict(cafe=dict(environments=["live", "qa"])))
+        cafe = dict(environments=["live", "qa"], review=[], service_environment="live")
+        self.write(owns=owns, projects=dict(cafe=cafe))
         self.cli("apply")
         self.assertEqual(self.root.get("projects/cafe")["review"], [])
         self.assertEqual(self.members("cafe"), dict(ann="owner"))
@@ -96,8 +95,6 @@ class Records(DirectoryTest):
         self.assertIn("- member cafe/ann", self.cli("apply"))
         self.root.expect(404, "GET", "projects/cafe")
         self.assertEqual(self.configs("cafe/", "live"), {"cafe/a": 1})
-        self.write(projects=dict(cafe=dict(environments=["live"])))
-        self.assertIn("write strict: false", self.cli("plan", status=DRIFT))
 
     def test_a_failed_apply_removes_its_project_and_members(self):
         """Each dry run passes, because the service is free until the first project is written."""
@@ -135,14 +132,14 @@ class Pruning(DirectoryTest):
         self.root.put("roles/unused", {})
         self.root.put("guards/unused/", dict(approvals=1))
         self.write(owns={kind: ["*"] for kind in ("environments", "roles", "guards")})
-        changes = json.loads(self.cli("apply", "--json"))["changes"]
+        changes = json.loads(self.cli("apply", "--prune", "--json"))["changes"]
         self.assertEqual([c["name"] for c in changes], ["unused", "unused/", "unused"])
         self.cli("plan")
 
     def test_a_project_goes_together_with_its_environment(self):
         self.root.put("projects/gone", dict(environments=["only"]))
         self.write(owns=dict(projects=["gone"], environments=["only"]))
-        self.cli("apply")
+        self.cli("apply", "--prune")
         self.root.expect(404, "GET", "environments/only")
 
 
@@ -240,11 +237,11 @@ class OneProject(DirectoryTest):
         team = Team(self.root, "inn")
         self.token = team.tokens["owner"]
         self.write(project="inn", owns=dict(members=["*"]), members={"inn/inn-viewer": "viewer"})
-        self.assertIn("owner", self.cli("apply", status=1))
+        self.assertIn("owner", self.cli("apply", "--prune", status=1))
         self.assertEqual(len(self.members("inn")), len(MEMBERS))
         self.root.post("projects/inn/members", dict(user="shop-owner", role="owner"))
         self.write(project="inn", owns=dict(members=["*"]), members={"inn/inn-viewer": "owner"})
-        self.cli("apply")
+        self.cli("apply", "--prune")
         self.assertEqual(self.members("inn"), {"inn-viewer": "owner"})
         self.assertEqual(len(self.members("shop")), len(MEMBERS))
 
@@ -252,7 +249,7 @@ class OneProject(DirectoryTest):
         for key in ("shop/a", "shop.b", "shop", "shops/a"):
             self.put(key, 1)
         self.write(owns=dict(configs=["*"], flags=["dev/*"], schemas=["*"]))
-        self.cli("apply", "--project", "shop")
+        self.cli("apply", "--project", "shop", "--prune")
         self.assertEqual(self.configs("shop"), {"shop": 1, "shops/a": 1})
 
     def test_anything_outside_is_refused_before_a_write(self):
@@ -285,9 +282,9 @@ class Managed(DirectoryTest):
         self.node.cli.must("rollback", "v%d" % version, key, "-e", "dev", token=self.token)
 
     def assert_needs_force(self, text):
-        self.assertIn(text, self.cli("plan", status=DRIFT))
-        self.assertIn(text, self.cli("apply", status=1))
-        self.cli("apply", "--force")
+        self.assertIn(text, self.cli("plan", "--prune", status=DRIFT))
+        self.assertIn(text, self.cli("apply", "--prune", status=1))
+        self.cli("apply", "--prune", "--force")
         self.cli("plan")
 
     def test_another_directory_keeps_its_objects_until_they_are_taken(self):
@@ -314,7 +311,7 @@ class Managed(DirectoryTest):
             self.write(environment="dev", configs={"shop/r": value, "free/r": value})
             self.assertNotIn("arning", self.cli("apply"))
         self.rollback("free/r", 3)
-        self.assertIn("Warning: config dev/free/r: root rolled", self.cli("apply"))
+        self.assert_needs_force("config dev/free/r: root rolled this change back")
         self.rollback("shop/r", 3)
         self.assert_needs_force("config dev/shop/r: root rolled this change back")
         self.put("shop/r", 7)
@@ -326,7 +323,7 @@ class Managed(DirectoryTest):
             self.write(owns=dict(flags=["dev/shop.k*"]), environment="dev",
                        flags={"shop.k1": dict(FLAG, state=state)})
             self.cli("apply")
-        for flag in ("shop.k1", "shop.k2"):     # The second is inherited, so apply would prune it.
+        for flag in ("shop.k1", "shop.k2"):     # The second is inherited, so --prune deletes it.
             self.node.cli.must("flag", "disable", flag, "-e", "dev", token=self.token)
             self.assert_needs_force("flag dev/%s: root switched it off" % flag)
 

@@ -125,8 +125,9 @@ class Record(ProjectTest):
             self.assertRegex(answer["warning"], "data in dev.*folder.*legacy/old/b refers")
             self.assertEqual(answer["other_roles"], ["old-app"])
             self.assertEqual(answer["gains_access"], [dict(user="shop-viewer", role="owner")])
-            self.assertEqual((answer["strict"], answer["created_environments"]), (False, ["fresh"]))
-        self.assertTrue(self.root.put("projects/old", dict(strict=True))["strict"])
+            self.assertEqual(answer["created_environments"], ["fresh"])
+        self.root.put("secrets/db?namespace=old", dict(data=dict(password="rotated")))
+        self.root.expect(400, "PUT", "secrets/new?namespace=old", dict(data=dict(password="x")))
         self.assertEqual(self.root.get("projects/old")["environments"], ["legacy", "fresh"])
         self.root.delete("projects/old")
 
@@ -198,7 +199,10 @@ class Review(ProjectTest):
             self.addCleanup(stream.close)
             self.assertEqual(stream.answer.status, 200)
             self.root.put(*change)
-            self.root.post("/v3/kv/put", dict(key=b64("confman/config/far/flow/a"), value=b64(who)))
+            if who == "near":
+                self.root.set_config("flow/a", 1, "far")
+            else:
+                self.root.delete("config/flow/a?environment=far")
             self.assertEqual(stream.next()["event"], "denied")
 
     def test_a_restart_derives_the_same(self):

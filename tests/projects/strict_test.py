@@ -1,4 +1,4 @@
-"""The mistakes that a strict project refuses, on every path that writes."""
+"""The mistakes that a project refuses, on every path that writes."""
 import json
 
 from lib.projects import FLAG, ProjectTest, Team
@@ -61,12 +61,27 @@ class TypeTest(ProjectTest):
         cli.must("config", "set", "shop/workers", "auto", "--type", "string", "-e", "dev")
         self.assertEqual(self.stored("shop/workers"), ("auto", "string"))
 
-    def test_elsewhere_it_is_a_warning(self):
-        Team(self.root, "lax", strict=False, review=[])
-        for key in ("lax/n", "shop-eu/n", "shopping/n"):
-            self.root.set_config(key, 30)
-            self.assertIn("from number to string", self.root.set_config(key, "3O")["warning"])
-            self.root.set_config(key, 1, "prdo")
+    def test_outside_projects_too_unless_it_is_forced(self):
+        self.root.set_config("plain/n", 30, "dev")
+        for request in writes("plain/n", "3O", DEV):
+            self.refused(409, "type_change", self.root, *request)
+        for request in writes("plain/n", "3O", DEV + "&force=true"):
+            if "rollouts" not in request[1]:
+                self.root.set_config("plain/n", 30, "dev", type="number")
+                answer = self.root.must(*request)
+                if "drafts" in request[1]:
+                    self.root.post("drafts/%d:publish" % answer["id"], {})
+                self.assertEqual(self.stored("plain/n"), ("3O", "string"), request[1])
+        self.root.set_config("plain/n", 30, "dev", type="number")
+        self.node.cli.must("config", "set", "plain/n", "x", "-e", "dev", "--force", user="root:pw")
+
+    def test_no_project_is_lenient(self):
+        self.refused(400, "project_invalid", self.root, "PUT", "projects/lax", dict(strict=False))
+        self.root.put("projects/lax", dict(strict=True))
+        key = "confman/project/lax"
+        etcd = self.node.etcd.using(token=self.root.login("root"))
+        etcd.put(key, json.dumps(dict(json.loads(etcd.get(key)), strict=False)))
+        self.refused(400, "environment_missing", self.root, "PUT", "config/lax/a", dict(value=1))
 
 
 class EnvironmentTest(ProjectTest):

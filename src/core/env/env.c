@@ -75,23 +75,29 @@ struct span environment_encode_record(struct environment_record r, struct arena 
                       spring, SPAN("}"));
 }
 
+const char *environment_update_field(const struct jdoc *v, struct environment_record *record)
+{
+    if (span_is(v->name, "parent")) {
+        bool clears = v->type == JDOC_NULL || (v->type == JDOC_STRING && !v->text.len);
+        if (!clears && (v->type != JDOC_STRING || !environment_name_is_valid(v->text)))
+            return ENVIRONMENT_RULE;
+        record->parent = clears ? SPAN_NONE : v->text;
+        return NULL;
+    }
+    if (!span_is(v->name, "spring_reads_default"))
+        return "unknown field; known are parent and spring_reads_default";
+    record->spring_reads_default = v->type == JDOC_BOOL && v->truth;
+    return v->type == JDOC_NULL || v->type == JDOC_BOOL
+               ? NULL
+               : "spring_reads_default must be true or false";
+}
+
 const char *environment_update_record(const struct jdoc *fields, struct environment_record *record)
 {
+    const char *why = NULL;
     if (!jdoc_is(fields, JDOC_OBJECT))
         return "must be an object, such as {\"parent\": \"default\"} or {}";
-    for (const struct jdoc *v = fields->items; v < fields->items + fields->n; v++) {
-        bool clears = v->type == JDOC_NULL || (v->type == JDOC_STRING && !v->text.len);
-        if (span_is(v->name, "parent")) {
-            if (!clears && (v->type != JDOC_STRING || !environment_name_is_valid(v->text)))
-                return "/parent: " ENVIRONMENT_RULE;
-            record->parent = clears ? SPAN_NONE : v->text;
-        } else if (span_is(v->name, "spring_reads_default")) {
-            if (v->type != JDOC_NULL && v->type != JDOC_BOOL)
-                return "/spring_reads_default: must be true or false";
-            record->spring_reads_default = v->type == JDOC_BOOL && v->truth;
-        } else {
-            return "has an unknown field; known are parent and spring_reads_default";
-        }
-    }
-    return NULL;
+    for (uint32_t i = 0; i < fields->n && !why; i++)
+        why = environment_update_field(&fields->items[i], record);
+    return why;
 }

@@ -29,7 +29,9 @@ struct environment_record {
 struct environment_record environment_parse_record(struct span text, struct arena *arena);
 struct span environment_encode_record(struct environment_record record, struct arena *arena);
 struct jdoc;
-/* Sets the fields that a user's JSON object names; null clears one. Returns an error, or NULL. */
+/* These set one field of a user's JSON object, or all; null clears one. They return an error, or
+ * NULL. */
+const char *environment_update_field(const struct jdoc *field, struct environment_record *record);
 const char *environment_update_record(const struct jdoc *fields, struct environment_record *record);
 /* Returns SPAN_NONE if the record names no parent. */
 struct span environment_parse_parent(struct span record, struct arena *arena);

@@ -14,8 +14,15 @@ static enum err read_body(struct span body, struct arena *arena, struct rest_cal
     if (e != ERR_OK)
         return e;
     call->fields = fields;
-    *detail = environment_update_record(fields, &(struct environment_record){ 0 });
-    return *detail ? ERR_BAD_REQUEST : ERR_OK;
+    *detail = "the body must be an object: {\"parent\": \"name of an environment\"}, or {}";
+    if (fields->type != JDOC_OBJECT)
+        return ERR_BAD_REQUEST;
+    for (const struct jdoc *v = fields->items; v < fields->items + fields->n; v++) {
+        const char *why = environment_update_field(v, &(struct environment_record){ 0 });
+        if (why)
+            e = member_fault(&call->faults, arena_text(arena, v->name), why, arena, detail);
+    }
+    return e;
 }
 
 enum err rest_parse_environments_request(const struct http_request *http, struct arena *arena,

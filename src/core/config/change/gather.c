@@ -104,17 +104,16 @@ static bool compare_file_step(struct batch_planner *g, size_t budget)
         if (g->err != ERR_OK)
             return false;
         size_t known = c->n_faults;
+        const uint8_t *given = x->value.data;
         import_keep_type(c, g->kv, x, &g->scratch);
         if (c->n_faults > known) /* The message is in the scratch arena. */
             c->faults[known].detail = arena_text(g->arena, span_text(c->faults[known].detail));
         const struct kv_version *now = kv_get(g->kv, x->key, 0);
         x->there = now != NULL;
         x->same = now && now->type == x->type && span_equal(kv_value(now), x->value);
-        if (x->same && change_would_end_active_rollout(c, x->key, x->value, &g->scratch)) {
-            x->same = false;
-            /* Copy the value, because it may point into the scratch arena. */
+        x->same = x->same && !change_would_end_active_rollout(c, x->key, x->value, &g->scratch);
+        if (!x->same && x->value.data != given) /* It may be in the scratch arena. */
             x->value = arena_copy(g->arena, x->value);
-        }
         x->value = x->same ? SPAN_NONE : x->value;
         if (x->same)
             change_set_record_unchanged_key(c, x->key);

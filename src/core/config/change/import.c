@@ -85,7 +85,10 @@ void import_keep_type(struct change_set *c, const struct kv *kv, struct change *
     keep_format(c->import, kv, change, arena);
     if (c->import->flags || change->type == KV_BYTES)
         return;
+    struct change given = *change;
     const char *refusal = config_keep_type(c->world, kv, change, arena);
+    if (c->import->numbers_as_text && change->type == KV_NUMBER) /* The option names the type. */
+        *change = given;
     if (refusal && !c->import->retypes && !c->consent->forced)
         change_set_add_error(c, ERR_TYPE_CHANGE, change->pointer, refusal);
 }
