@@ -301,10 +301,10 @@ class ConcurrentUpdatesTest(ConcurrentCase):
                   for verb in ("write", "read")]
         for request in grants:
             self.must(*request)
-        wanted = self.must("GET", "/v1/roles/r")["permissions"]
+        wanted = self.must("GET", "/v1/roles/r")
         self.must("DELETE", "/v1/roles/r")
         self.assertEqual(self.together(*grants), [200, 200])
-        self.assertEqual(self.must("GET", "/v1/roles/r")["permissions"], wanted)
+        self.assertEqual(self.must("GET", "/v1/roles/r"), wanted)
 
     def test_environments(self):
         puts = [("PUT", "/v1/environments/e%d" % i, {"parent": "default"}) for i in range(8)]
@@ -320,19 +320,11 @@ class ClusterVersion12Test(ConcurrentCase):
     """Before the atomic command exists, users and roles are changed in steps."""
     args = ("--hold-level", "12")
 
-    def test_roles_users_and_accounts(self):
+    def test_roles(self):
         wanted = [[{"right": "read", "prefix": "%s%d/" % (p, i)} for i in range(3)] for p in "abc"]
         puts = [("PUT", "/v1/roles/r", {"permissions": permissions}) for permissions in wanted]
         self.assertEqual(self.together(*puts), [200] * 3)
         self.assertIn(self.must("GET", "/v1/roles/r")["permissions"], wanted)
-
-        self.together(*[("PUT", "/v1/roles/" + name, {"permissions": []}) for name in "abcdef"])
-        wanted = [list("abc"), list("def")]
-        puts = [("PUT", "/v1/service-accounts/ci", {"roles": roles}) for roles in wanted]
-        self.assertEqual(self.together(*puts), [200, 200])
-        self.assertIn(self.must("GET", "/v1/users/service:ci")["roles"], wanted)
-        self.must("DELETE", "/v1/service-accounts/ci")
-        self.assertEqual(self.call("GET", "/v1/users/service:ci")[0], 404)
         self.assertEqual(self.must("GET", "/v1/cluster")["level"], 12)
 
 

@@ -135,7 +135,7 @@ static bool is_active(const struct search *s, struct span user)
 static void visit_user(struct search *s, struct span user)
 {
     struct project_role key;
-    if (!is_active(s, user))
+    if (!is_active(s, user) || account_user_has_no_credential(s->call->node, user))
         return;
     struct can_i_evaluation *x = new_evaluation(s, user);
     const struct can_i_result *result = decide_once(s, x);
