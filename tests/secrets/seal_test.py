@@ -9,7 +9,7 @@ import unittest
 
 import hvac
 
-from lib.node import Node, confman_only, make_certificate, wait_until
+from lib.node import Node, confman_only, make_certificate, override, wait_until
 from lib.seal import KEY, make_key, opened_by, seal_args, write_private
 from lib.transit import GOOD, Transit
 from lib.vault import vault_node
@@ -245,7 +245,7 @@ class KindTest(unittest.TestCase):
                 (seal_args("http://127.0.0.1:1"), "give one of"),
                 (seal_args("http://127.0.0.1:1", *token, "--seal-transit-role-id", "r"),
                  "go together")):
-            done = subprocess.run(node.command() + args, capture_output=True, timeout=60,
+            done = subprocess.run(override(node.command(), args), capture_output=True, timeout=60,
                                   check=False)
             self.assertEqual(done.returncode, 1)
             self.assertIn(why, done.stderr.decode())
