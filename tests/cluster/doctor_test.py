@@ -193,8 +193,7 @@ class Faults(unittest.TestCase):
                         words=[command, "--timeout", "1", *root])
 
     def test_each_fault_is_named(self):
-        self.expect("no fault", "Authentication is off", "compaction is off on", "is healthy",
-                    status=0)
+        self.expect("no fault", "Authentication is off", "is healthy", status=0)
         self.cli("member", "lead", "n1", status=0)
         self.add_and_remove_a_member()
         self.break_certificates()

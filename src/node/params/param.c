@@ -160,10 +160,23 @@ static void warn_of_unknown_variables(struct params *p)
     }
 }
 
+static enum err set_flag(struct params *p, const struct param *row, const char *value, bool *given,
+                         char *why)
+{
+    char earlier[PARAM_TEXT_MAX];
+    param_format_value(p, row, earlier);
+    enum err e = param_set_value(p, row, value, COMMAND_LINE, why);
+    if (e == ERR_OK && *given && !param_has_value(p, row, earlier))
+        return param_refuse(why, "--%s is given twice, with different values; %s", row->name,
+                            param_is_list(row) ? "separate them with commas" : "give it once");
+    *given = true;
+    return e;
+}
+
 /* Accepts --name value and --name=value, and --name alone for a boolean. */
 static enum err read_flags(struct params *p, int argc, char **argv, char *why)
 {
-    const char *earlier[PARAM_COUNT] = { 0 };
+    bool given[PARAM_COUNT] = { 0 };
     for (int i = 0; i < argc; i++) {
         const char *word = argv[i];
         if (word[0] == '-' && word[1] && word[1] != '-' &&
@@ -183,13 +196,48 @@ static enum err read_flags(struct params *p, int argc, char **argv, char *why)
             value = argv[++i];
         if (!value)
             return param_refuse(why, "--%s needs a value (%s)", row->name, row->unit);
-        if (earlier[row - param_table] && strcmp(earlier[row - param_table], value) != 0)
-            param_warn(p, "--%s is given twice; the last value is used%s", row->name,
-                       param_is_list(row) ? ". Separate several values with commas" : "");
-        earlier[row - param_table] = value;
-        enum err e = param_set_value(p, row, value, COMMAND_LINE, why);
+        enum err e = set_flag(p, row, value, &given[row - param_table], why);
         if (e != ERR_OK)
             return e;
+    }
+    return ERR_OK;
+}
+
+/* Settings that promise a protection or a task, which the server would silently go without unless
+ * one of the others is set. Each module refuses its other combinations itself. */
+static const struct {
+    const char *names, *needs;
+} dependencies[] = {
+    { "backup-interval-s", "backup-dir backup-url backup-command" },
+    { "client-crl-file client-cert-allowed-cn client-cert-allowed-hostname client-cert-user",
+      "cert-file auto-tls" },
+    { "peer-crl-file peer-cert-allowed-cn peer-cert-allowed-hostname peer-client-cert-file",
+      "peer-cert-file peer-auto-tls" },
+    { "oidc-client-id oidc-audience oidc-tenants oidc-map oidc-user-claim oidc-groups-claim",
+      "oidc-issuer" },
+    { "auto-compaction-mode", "auto-compaction-retention" },
+};
+
+/* Returns the first of the space-separated parameters that differs from its default, or NULL. */
+static const struct param *find_set(const struct params *p, const char *names)
+{
+    for (size_t len; (len = strcspn(names, " ")) != 0; names += len + (names[len] != 0)) {
+        const struct param *row = find_param(names, len);
+        CHECK(row);
+        if (!param_is_default(p, row))
+            return row;
+    }
+    return NULL;
+}
+
+static enum err check_dependencies(const struct params *p, char *why)
+{
+    for (size_t i = 0; i < sizeof(dependencies) / sizeof(*dependencies); i++) {
+        const char *needs = dependencies[i].needs;
+        const struct param *row = find_set(p, dependencies[i].names);
+        if (row && !find_set(p, needs))
+            return param_refuse(why, "%s has no effect without %s%s; set that too, or remove %s",
+                                row->name, strchr(needs, ' ') ? "one of: " : "", needs, row->name);
     }
     return ERR_OK;
 }
@@ -213,6 +261,8 @@ enum err param_read(struct params *p, int argc, char **argv, char *why)
             e = read_flags(p, argc, argv, why);
     }
     warn_of_unknown_variables(p);
+    if (e == ERR_OK)
+        e = check_dependencies(p, why);
     return e == ERR_OK ? param_check(p, why) : e;
 }
 

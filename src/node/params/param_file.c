@@ -87,12 +87,15 @@ static enum err read_entry(struct settings_file *f, const struct yaml_item *mapp
     if (*source && *source != mapping)
         return ERR_OK;
     *source = mapping;
-    size_t *earlier = &f->line[row - param_table];
-    if (*earlier)
-        param_warn(f->params, "%s: %s is also set in line %zu; the last value is used", f->where,
-                   row->name, *earlier);
-    *earlier = line;
-    return read_value(f, row, entry);
+    char earlier[PARAM_TEXT_MAX];
+    size_t *earlier_line = &f->line[row - param_table];
+    param_format_value(f->params, row, earlier);
+    enum err e = read_value(f, row, entry);
+    if (e == ERR_OK && *earlier_line && !param_has_value(f->params, row, earlier))
+        return param_refuse(f->why, "%s: %s has another value in line %zu; remove one of them",
+                            f->where, row->name, *earlier_line);
+    *earlier_line = line;
+    return e;
 }
 
 static bool is_merge(const struct yaml_item *entry)
@@ -194,33 +197,19 @@ static enum err read_text(struct params *p, const char *path, struct span text, 
     return e == ERR_OK ? read_mapping(&f, &root) : e;
 }
 
-/* Parses the file as YAML. If that fails, parses it as JSON with comments.
- *
- * Some files are valid in both formats but mean different things, because YAML can read a JSON
- * comment as part of an unquoted value. YAML is tried first for compatibility with earlier
- * releases. */
+/* JSON with comments is tried first, because YAML would read a comment as part of a value. */
 static enum err read_yaml_or_json(struct params *p, const char *path, struct span text,
                                   struct arena *arena, char *why)
 {
     struct span json;
-    const char *invalid;
-    if (text.len > YAML_SETTINGS_BYTES_MAX ||
-        !docfile_remove_comments(text, arena, &json, &invalid))
-        return read_text(p, path, text, arena, why);
-    struct params *before = ARENA_NEW(arena, struct params);
-    *before = *p;
-    enum err e = read_text(p, path, text, arena, why);
+    const char *invalid = NULL;
     enum docfile_format format;
-    if (e == ERR_OK && !invalid) {
-        param_warn(
-            p, "%.500s: a comment is read as part of a value; move it to the line before the name",
-            path);
-    } else if (e != ERR_OK && !invalid) {
-        *p = *before;
-        e = read_text(p, path, json, arena, why);
-    } else if (e != ERR_OK && docfile_format_of_path(path, &format) && format == DOCFILE_JSON) {
-        e = param_refuse(why, "%.500s: not valid JSON: %s", path, invalid);
-    }
+    if (text.len <= YAML_SETTINGS_BYTES_MAX &&
+        docfile_remove_comments(text, arena, &json, &invalid) && !invalid)
+        return read_text(p, path, json, arena, why);
+    enum err e = read_text(p, path, text, arena, why);
+    if (e != ERR_OK && invalid && docfile_format_of_path(path, &format) && format == DOCFILE_JSON)
+        return param_refuse(why, "%.500s: not valid JSON: %s", path, invalid);
     return e;
 }
 

@@ -54,8 +54,8 @@ TEST(param_defaults_and_flags)
            ERR_OK);
     EXPECT(strcmp(p.listen, "[::1]:1") == 0 && p.request_bytes_max == 2048);
     EXPECT(p.allow_insecure_listen);
-    EXPECT(parse_args("--allow-insecure-listen=false --name= --name x") == ERR_OK);
-    EXPECT(!p.allow_insecure_listen && strcmp(p.name, "x") == 0); /* the last value wins */
+    EXPECT(parse_args("--allow-insecure-listen=false --name x") == ERR_OK);
+    EXPECT(!p.allow_insecure_listen && strcmp(p.name, "x") == 0);
 }
 
 TEST(param_flags_that_are_refused)
@@ -162,10 +162,9 @@ TEST(param_files_with_merge_keys_and_json_comments)
     EXPECT(read_with_file("{\"cors\": \"http://x\", \"backup-keep\": 5 // five\n}", "") == ERR_OK);
     EXPECT(strcmp(p.cors, "http://x") == 0 && p.backup_keep == 5 && p.n_warnings == usual);
     EXPECT(refused(read_with_file("/* a\nb */ {\n\"nmae\": 1}", ""), ":3: unknown parameter"));
-    /* Files that are valid as YAML keep their meaning. */
     EXPECT(read_with_file("{cors: http://x\n}", "") == ERR_OK && strcmp(p.cors, "http://x") == 0);
     EXPECT(read_with_file("{\"data-dir\": /**/\"x\"}", "") == ERR_OK);
-    EXPECT(strcmp(p.data_dir, "/**/\"x\"") == 0 && p.n_warnings == usual + 1);
+    EXPECT(strcmp(p.data_dir, "x") == 0);
 }
 
 TEST(param_timings_fit_one_another)
@@ -202,11 +201,30 @@ static bool warned(const char *text)
     return false;
 }
 
-TEST(param_probable_mistakes_get_warnings)
+TEST(param_repeated_settings_must_agree)
 {
-    EXPECT(read_with_file("name: a\nname: b\n", "--cors x --cors y") == ERR_OK);
-    EXPECT(warned(":2: name is also set in line 1") && strcmp(p.name, "b") == 0);
-    EXPECT(warned("--cors is given twice") && strcmp(p.cors, "y") == 0);
+    EXPECT(
+        refused(read_with_file("name: a\nname: b\n", ""), ":2: name has another value in line 1"));
+    EXPECT(refused(parse_args("--cors x --cors y"), "--cors is given twice"));
+    EXPECT(refused(parse_args("--audit-required --audit-required=false"), "given twice"));
+    EXPECT(read_with_file("name: a\nname: a\n", "--name b --sink-hold-s 60 --sink-hold-s 1m") ==
+           ERR_OK);
+    EXPECT(strcmp(p.name, "b") == 0 && p.sink_hold_s == 60);
+}
+
+TEST(param_ineffective_settings_are_refused)
+{
+    EXPECT(
+        refused(parse_args("--backup-interval-s 1h"), "backup-interval-s has no effect without"));
+    EXPECT(refused(parse_args("--client-cert-allowed-cn a"), "cert-file"));
+    EXPECT(refused(parse_args("--peer-crl-file a"), "peer-cert-file"));
+    EXPECT(refused(parse_args("--oidc-issuers-file f --oidc-tenants a"), "without oidc-issuer;"));
+    EXPECT(refused(parse_args("--auto-compaction-mode revision"), "auto-compaction-retention"));
+    EXPECT(parse_args("--backup-interval-s 1h --backup-dir b --dns-only-passing") == ERR_OK);
+}
+
+TEST(param_unknown_variables_get_warnings)
+{
     setenv("CONFMAN_DATADIR", "x", 1);
     setenv("CONFMAN_SERVICE_PORT", "1", 1);
     setenv("CONFMAN_ENDPOINT", "x", 1);
