@@ -301,7 +301,9 @@ static enum err check_first_use(struct database_call *c, struct rotation *r)
 {
     const struct database_request *q = c->asked;
     struct span user, first = r->accounts[0];
-    if ((c->detail = secrets_path_error(c->node, q->name_space, q->path, c->arena)))
+    bool exists =
+        kv_get(c->node->machine.kv, secret_store_key(q->name_space, q->path, c->arena), 0);
+    if (!exists && (c->detail = secrets_path_error(c->node, q->name_space, q->path, c->arena)))
         return ERR_BAD_REQUEST;
     if (!secrets_peek_username(c->node, q->name_space, q->path, &user))
         return FAIL(c, ERR_DATABASE_CONFLICT,
