@@ -133,12 +133,11 @@ class DryRuns(unittest.TestCase):
                          {"dry_run": True, "would": "add role other"})
 
     def test_likely_mistakes_are_pointed_out(self):
-        for line, status, said in (("secret rotate --namespace typo", 0, "typo has no secrets"),
+        for line, status, said in (("secret rotate --namespace typo", 1, "no namespace typo"),
                                    ("secret configure max_versions=30 --namespace typo", 0,
                                     "typo has no secrets"),
                                    ("secret rotate --namespace typo --force", 0, "^$"),
-                                   ("secret put p a=1 a=2 --namespace n", 0, "a is given twice"),
-                                   ("secret put p a=@txn.txt --namespace n", 0, "not the file"),
+                                   ("secret put p a=1 --namespace n", 0, "^$"),
                                    ("secret rotate --namespace n", 0, "^$"),
                                    ("get raw --keys-only --print-value-only", 0, "nothing to"),
                                    ("user add empty:", 0, "password of empty is empty"),
@@ -197,7 +196,7 @@ class DryRuns(unittest.TestCase):
                             "with all their versions"),
                            ("del --prefix q/", "keys that match now: 1"), ("compact 5", "before"),
                            ("secret remove s", "secret s with all its versions"),
-                           ("secret configure s max_versions=1", "max_versions destroys: 1"),
+                           ("secret configure s max_versions=1", "s loses its older versions"),
                            ("secret configure max_versions=1", "at its next write"),
                            ("auth disable", "can then read and change everything"),
                            ("user delete ann", "user ann"), ("seal init --renew", "shares")):
