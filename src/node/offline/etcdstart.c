@@ -419,6 +419,8 @@ enum err etcdstart_convert_to_params(const struct etcd_given *g, struct params *
 {
     enum err e = param_init(p, why);
     snprintf(p->initial_cluster_token, sizeof(p->initial_cluster_token), "etcd-cluster");
+    if (!p->auth_token_ttl_s) /* etcd's idle time, for people too */
+        p->auth_token_ttl_s = 300;
     for (size_t i = 0; i < 2; i++) { /* etcd allows every origin and host name by default */
         char *list = i ? p->cors : p->host_whitelist;
         if (!list[0])
