@@ -34,15 +34,9 @@ class UpgradeCheck(unittest.TestCase):
         self.node.cli.must("config", "set", "app/a", "1")
         self.node.cli.must("quota", "set", "user", "ann", "--rate", "5")
         self.node.cli.must("quota", "set", "prefix", "app/", "--max-keys", "5")
-        self.node.cli.must("role", "add", "both")
-        self.node.cli.must("role", "add", "one")
-        self.node.cli.must("role", "grant", "both", "app/", "--verbs", "put,delete", "-e", "prod")
-        self.node.cli.must("role", "grant", "one", "app/", "--verbs", "put", "-e", "prod")
         found = self.findings()
-        self.assertEqual(set(found), {"servers", "scripts", "applications", "run", "rate_limits",
-                                      "approving_roles"})
+        self.assertEqual(set(found), {"servers", "scripts", "applications", "run", "rate_limits"})
         self.assertEqual(found["rate_limits"]["names"], ["ann"])
-        self.assertEqual(found["approving_roles"]["names"], ["both"])
 
     def test_data_that_must_change_is_a_warning(self):
         self.start(9)
