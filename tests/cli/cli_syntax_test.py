@@ -156,7 +156,7 @@ class LastingOptions(unittest.TestCase):
             watch = stack.enter_context(self.running("service watch web --ns shop"))
             self.assertEqual(watch.stdout.readline(), "none\n")
             run = stack.enter_context(self.running(
-                "run --service web --ns shop --drain 1h --port %d --" % port,
+                "run --prefix= --service web --ns shop --drain 1h --port %d --" % port,
                 sys.executable, "-c", LISTEN % port))
             self.assertIn(str(port), watch.stdout.readline())
             run.terminate()

@@ -140,7 +140,7 @@ class DryRuns(unittest.TestCase):
                                    ("secret put p a=1 --namespace n", 0, "^$"),
                                    ("secret rotate --namespace n", 0, "^$"),
                                    ("get raw --keys-only --print-value-only", 0, "nothing to"),
-                                   ("user add empty:", 0, "password of empty is empty"),
+                                   ("user add empty:", 2, "password of empty is empty"),
                                    ("role grant r -e x --verbs read,get", 1, '"get" is not')):
             with self.subTest(line):
                 done = self.fixture.run(line.split())

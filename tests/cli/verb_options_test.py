@@ -36,6 +36,8 @@ CASES = {
     ("rollout start", "min"): ("rollout start k 4 --query up --max 9", None),
     ("rollout start", "max"): ("rollout start k 4 --query up --min 1", None),
     ("context add", "overwrite"): ("context add old --endpoint 127.0.0.1:1", None),
+    **{("seal migrate", option): ("seal migrate shamir --shares 5 --threshold 3", None)
+       for option in ("shares", "threshold")},
     ("secret rotate", "force"): ("secret rotate --namespace unused", None),
     ("del", "force"): ("del --prefix c", None),
     **{("project key add", kind): ("project key add team", None) for kind in ("ci", "environment")},
@@ -63,6 +65,7 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
               ("region restore-all", "force"), ("ca rotate", "ca-cert"), ("ca rotate", "ca-key"),
               ("apply", "plan"), ("plan", "out"), ("export", "dir"), ("export", "kinds"),
               ("region restore-all", "reason"), ("region discard-all", "reason"),
+              ("apply", "prune"), ("plan", "prune"),
               ("seal unseal", "share-file"), ("seal unseal", "seal-key"),
               # These two name the default.
               ("audit", "all-members"), ("audit", "brief")}
@@ -98,7 +101,7 @@ class Options(unittest.TestCase):
             baselines[both] = self.observe(verb, base)
         sent, printed = self.observe(verb, words, (0, 1))
         if sent == baselines[both][0]:
-            self.assertNotEqual(printed, baselines[both][1], "no effect")
+            self.assertNotEqual(printed, baselines[both][1], f"{words} has no effect")
             self.assertEqual(self.observe(verb, base), baselines[both], "the output varies anyway")
 
     def test_every_option_has_an_effect(self):

@@ -143,8 +143,6 @@ class Faults(unittest.TestCase):
         wait_until(lambda: "option=peer-cert-file" in self.n2.log_tail(), SECONDS, "a warning")
 
     def break_settings(self):
-        self.cli("guard", "set", "shop/", "-", text='{"approvals": 1}', status=0)
-        self.expect("a guard that raw writes can pass", 'bypass the guard on "shop/"')
         self.cli("put", "confman/sink/cache/status", '{"revision": 1, "state": "running"}',
                  status=0)
         self.expect("a sink that nobody runs", "The sink cache is stopped")

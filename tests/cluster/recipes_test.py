@@ -154,7 +154,9 @@ class Recipes(unittest.TestCase):
         for scope in "--kinds environments,configs,flags", "app/ -e prod":
             bash(self.one, "rm -rf config; confman export --dir config " + scope)
         self.follow("configs/directory", "role grant", {"shop/": "app/"})
-        bash(self.one, "confman config set app/extra 1 -e prod")
+        bash(self.one, "confman config set app/extra 1 -e prod && rm -r config && "
+                       "confman export --dir config app/ -e prod && "
+                       "confman config set app/extra 2 -e prod")
         self.one.run("confman plan config --markdown", 4, CONFMAN_TOKEN=self.key_for("review"))
         bash(self.one, "confman apply config", CONFMAN_TOKEN=self.key_for("deploy"))
         write(self.one, "config-repo/shop.yml", "limit: 1\n")
@@ -359,7 +361,7 @@ class Recipes(unittest.TestCase):
             write(self.one, "management.token", "token\n")
             self.follow("migrate/import", "--to", {"\n": " --only keys"})
             page = "migrate/consul"
-            self.follow(page, "--hold-locks", {"acls,": ""})
+            self.follow(page, "--only acls", {"acls,": ""})
             self.follow(page, "--replace")
             bash(self.spare, """curl -fX PUT 127.0.0.1:8500/v1/catalog/register \\
                  -d '{"Node": "old", "Address": "10.0.0.9", "Service": {"Service": "legacy"}}'""")

@@ -39,12 +39,16 @@ class SinkCase(unittest.TestCase):
 
     def story(self):
         """A snapshot, changes, and a second snapshot after a compaction."""
-        node = self.node
+        # Only old data can have a key that is no config's name.
+        node = self.node = self.enterContext(vault_node(args=["--hold-level", "32"]))
+        raw_put(node, b"confman/config/default/" + b"k" * 300, b"no config has that name")
+        node.stop()
+        del node.args[:2]
+        node.start()
         wanted = {ODD: "'); --\n", "n": 1.5, "j": {"version": [None]}, "version:n": True, "e": "",
                   "r": "${secret:secret/db#password}"}
         cli(node, "secret", "put", "db", "password=" + MARKER)
         raw_put(node, b"plain", MARKER.encode())
-        raw_put(node, b"confman/config/default/" + b"k" * 300, b"no config has that name")
         raw_put(node, b"confman/config/default/raw", b"\xff\x00")
         for key, value in wanted.items():
             put(node, key, value)

@@ -447,7 +447,7 @@ class RevokedByOneHome(Readable):
     def test_a_series_of_restores_keeps_a_write_that_came_between(self):
         with self.two_homes():
             for value in range(4):
-                self.eu.do("PUT", "config/series", {"value": value})
+                self.eu.do("PUT", "config/series", {"value": str(value)})
             self.us.do("PUT", "config/series", {"value": "won"})
         first, second, third, _ = (f"conflicts/{c['id']}:restore?region=*"
                                    for c in conflicts(self.us, "confman/config/default/series"))
@@ -462,7 +462,7 @@ class RevokedByOneHome(Readable):
     def test_restore_all_keeps_a_write_that_arrives_while_it_runs(self):
         with self.two_homes():
             for value, key in enumerate(("busy", "superseded", "busy")):
-                self.eu.do("PUT", "config/" + key, {"value": value})
+                self.eu.do("PUT", "config/" + key, {"value": str(value)})
             for key in "busy", "superseded":
                 self.us.do("PUT", "config/" + key, {"value": "won"})
         self.us.do("PUT", "config/superseded", {"value": "later"})
@@ -474,7 +474,7 @@ class RevokedByOneHome(Readable):
                                f"127.0.0.1:{self.us.door.port}"], stderr=writer), \
                 open(reader, "rb") as errors:
             os.close(writer)
-            eventually(lambda: self.us.get("config/busy")["value"] == 0)
+            eventually(lambda: self.us.get("config/busy")["value"] == "0")
             self.us.do("PUT", "config/busy", {"value": "live"})
             self.assertIn(b"left for review: confman/config/default/busy", errors.read().strip())
         self.assertEqual(self.us.get("config/busy")["value"], "live")
@@ -592,7 +592,7 @@ class RevokedByOneHome(Readable):
             self.eu.cli("environment", "set", "a", "--parent", "b")
             self.us.cli("environment", "set", "b", "--parent", "a")
         self.assertIn("environment a form a cycle", str(self.us.get("doctor")))
-        self.us.cli("environment", "set", "a")
+        self.us.cli("environment", "set", "a", "--parent", "")
         self.assertNotIn("cycle", str(self.us.get("doctor")))
 
     def test_a_destroyed_version_leaves_the_conflicts(self):

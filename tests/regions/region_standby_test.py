@@ -336,7 +336,7 @@ class Standby(unittest.TestCase):
         ap.do("DELETE", "keys/p/deleted")
         eu.sees("p/kept", "v")
         eventually(lambda: not any(r.get("regions")["tombstones"] for r in (eu, ap)))
-        eu.cli("region", "share", "p/", "replicated", "--force")
+        eu.cli("region", "share", "p/", "replicated", "*", "--force")
         us.sees("p/kept", "v")
         f.settle()
         with cut_off(f, us):

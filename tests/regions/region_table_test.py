@@ -8,7 +8,7 @@ import pytest
 
 from lib.etcd_api import pb
 from lib.region_secrets import vault
-from lib.regions import PATIENCE, SESSION, Federation, eventually, request
+from lib.regions import PATIENCE, SESSION, Federation, Region, eventually, request
 
 pytestmark = pytest.mark.cluster
 
@@ -22,6 +22,11 @@ def prefix(region, name):
 
 @pytest.mark.check
 class Table(unittest.TestCase):
+    all: Federation
+    eu: Region
+    us: Region
+    ap: Region
+
     @classmethod
     def setUpClass(cls):
         cls.all = cls.enterClassContext(Federation(eu=1, us=1, ap=1))
@@ -235,7 +240,7 @@ class Table(unittest.TestCase):
         eu.cli(*reclaim)
         eu.cli(*reclaim, status=1)
         eu.cli("value", "decrease", "seats/n", "5")
-        eu.cli("region", "share", "seats/", "bounded-counter", "--force")
+        eu.cli("region", "share", "seats/", "bounded-counter", "*", "--force")
         eventually(lambda: ap.ask("PUT", "keys/seats/n", dict(add=1)).status < 300)
         self.assertEqual(ap.ask("PUT", "keys/seats/n", dict(add=-2)).json["code"], "region_bound")
 

@@ -289,13 +289,13 @@ class AnyReceiver:
     """Tests for webhook receivers, whether or not they store the position."""
 
     def test_change_to_an_empty_scope_needs_overwrite(self):
-        put(self.node, "a", 1)
+        put(self.node, "a", "one")
         put(self.node, "b", 2, "stage")
         self.sync()
         typo = ("--set", "environments=defualt")
         for words in typo, (*typo, "--resync"), ("--set", "prefix=none"):
             self.assertIn("match nothing", self.sync(*words, status=1))
-        self.assertEqual(values(self.target), dict(a=1, b=2))
+        self.assertEqual(values(self.target), dict(a="one", b=2))
         self.sync(*STAGE)
         self.assertEqual(values(self.target), dict(b=2))
         self.sync(*typo, "--overwrite")

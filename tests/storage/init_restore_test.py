@@ -216,7 +216,8 @@ class Recovery(unittest.TestCase):
         a = self.enterContext(Site()).machine("a")
         a.init()
         a.start().root("seal", "seal")
-        self.assertIn("sealed       no", a.run("seal", "unseal").stdout)
+        self.assertIn("sealed       no",
+                      a.run("seal", "unseal", "--seal-key", a.path("seal.key")).stdout)
         self.assertIn("true", a.run("auth", "status").stdout)
         a.json("seal", "migrate", "shamir", "--shares", 2, "--threshold", 2)
         a.root("seal", "seal")
