@@ -1,0 +1,1 @@
+"""A seeded model test of the product's promises; model_test.py describes it."""

@@ -1,0 +1,174 @@
+"""Operations on secrets, which are named NAMESPACE/PATH."""
+from model.rules import check_loads
+from model.state import Skip
+from model.step import Step
+from model.world import expect_equal
+
+
+class OnSecret(Step):
+    secret: str
+
+    @staticmethod
+    def is_urgent(m):
+        return "${secret:" in repr(m.rollout)
+
+    @property
+    def namespace(self):
+        return self.secret.split("/", 1)[0]
+
+    @property
+    def path(self):
+        return self.secret.split("/", 1)[1]
+
+    def versions(self, m, verb):
+        m.refuse(not m.may(self.who, verb, "secret", self.secret),
+                 "deny" if m.is_denied(self.who, self.secret) else "permission")
+        return m.secrets.get(self.secret, ())
+
+    def store(self, m, versions):
+        before = m.copy()
+        m.secrets[self.secret] = versions
+        check_loads(m, before, m)
+        lost = (before.secrets.get(self.secret, (None,))[-1] or {}).keys() - (versions[-1] or {})
+        m.doubt(lost and "${secret:" in repr((m.values, m.rollout)), "a hidden reference")
+
+    def ask_rest(self, c, method, body=None, **query):
+        return c.rest(method, "secrets/" + self.path, body, namespace=self.namespace, **query)
+
+    def ask_cli(self, c, verb, *words, **options):
+        return c.cli("secret", verb, self.path, *words, namespace=self.namespace, **options)
+
+    def ask_vault(self, c, method, kind, body=None):
+        return c.vault(method, f"{self.namespace}/{kind}/{self.path}", body)
+
+
+class SecretPut(OnSecret):
+    """With `version`, it writes back what it has read at that version."""
+    fields: dict
+    version: int | None = None
+    weight = 2
+
+    @staticmethod
+    def pick(d, api):
+        secret, names = d.secret(), d.choice((["password", "user"], ["password"], ["user"]))
+        newest = len(d.m.secrets.get(secret, ()))
+        return dict(secret=secret, fields={name: f"{name}{d.number}" for name in names},
+                    version=d.choice((None, None, newest, max(newest - 1, 1))))
+
+    def model(self, m):
+        versions = self.versions(m, "write")
+        m.refuse(self.version not in (None, len(versions)), "outdated version")
+        self.store(m, (*versions, self.fields))
+
+    def rest(self, c):
+        read = {} if self.version is None else dict(version=self.version)
+        return self.ask_rest(c, "PUT", dict(read, data=self.fields))
+
+    def cli(self, c):
+        return self.ask_cli(c, "put", *map("=".join, self.fields.items()), version=self.version)
+
+    def vault(self, c):
+        read = {} if self.version is None else dict(options=dict(cas=self.version))
+        return self.ask_vault(c, "POST", "data", dict(read, data=self.fields))
+
+
+class SecretRotate(OnSecret):
+    password: str
+    weight = 1.5
+
+    @staticmethod
+    def pick(d, api):
+        return dict(secret=d.secret(), password=f"password{d.number}")
+
+    def model(self, m):
+        versions = self.versions(m, "write")
+        m.refuse(not versions or not versions[-1], "no such secret")
+        if not m.refusals:
+            self.store(m, (*versions, dict(versions[-1], password=self.password)))
+
+    def rest(self, c):
+        return self.ask_rest(c, "POST", dict(data=dict(password=self.password)), action="patch")
+
+    def cli(self, c):
+        return self.ask_cli(c, "patch", "password=" + self.password)
+
+    def vault(self, c):
+        return self.ask_vault(c, "PATCH", "data", dict(data=dict(password=self.password)))
+
+
+class SecretDelete(OnSecret):
+    @staticmethod
+    def pick(d, api):
+        return dict(secret=d.secret())
+
+    def model(self, m):
+        versions = self.versions(m, "write")
+        if not versions or not versions[-1]:
+            raise Skip
+        self.store(m, (*versions[:-1], None))
+
+    def rest(self, c):
+        return self.ask_rest(c, "DELETE")
+
+    def cli(self, c):
+        return self.ask_cli(c, "delete")
+
+    def vault(self, c):
+        return self.ask_vault(c, "DELETE", "data")
+
+
+class SecretDestroy(OnSecret):
+    """Destroys the newest version, or names one that does not exist."""
+    version: int
+    weight = 0.5
+
+    @staticmethod
+    def pick(d, api):
+        secret = d.secret()
+        return dict(secret=secret, version=len(d.m.secrets.get(secret, ())) + d.choice((0, 5)))
+
+    def model(self, m):
+        versions = self.versions(m, "write")
+        exists = self.version == len(versions)
+        # A policy names destroy/ apart from data/, and Vault ignores an unknown version.
+        if (not versions or not versions[-1] or self.version < len(versions) or
+                m.is_denied(self.who, self.secret) or self.api == "vault" and not exists):
+            raise Skip
+        m.refuse(not exists, "no such version")
+        if exists:
+            self.store(m, (*versions[:-1], None))
+
+    def rest(self, c):
+        return self.ask_rest(c, "POST", action="destroy", versions=self.version)
+
+    def cli(self, c):
+        return self.ask_cli(c, "destroy", versions=self.version)
+
+    def vault(self, c):
+        return self.ask_vault(c, "POST", "destroy", dict(versions=[self.version]))
+
+
+class Reveal(OnSecret):
+    outdates = False
+
+    @staticmethod
+    def pick(d, api):
+        return dict(secret=d.secret())
+
+    def model(self, m):
+        versions = self.versions(m, "read")
+        m.refuse(not versions or not versions[-1], "no such secret")
+
+    def rest(self, c):
+        return self.ask_rest(c, "GET")
+
+    def cli(self, c):
+        return self.ask_cli(c, "get", json=True)
+
+    def vault(self, c):
+        return self.ask_vault(c, "GET", "data")
+
+    def accepted(self, world, reply):
+        data = reply.json["data"]
+        expect_equal("the secret", data["data"] if self.api == "vault" else data,
+                     world.m.secrets[self.secret][-1])

@@ -1,0 +1,135 @@
+"""Operations on schemas, guards, quotas and environments. An omitted field stays, and None, which
+is JSON's null, clears it."""
+import json
+
+from model.rules import check_content
+from model.state import PROJECTS, SCHEMAS, UNKNOWN, Skip, area_of
+from model.step import Step
+
+
+def merged(old, fields):
+    return {name: value for name, value in {**old, **fields}.items() if value is not None}
+
+
+def pick_root(d):
+    return "root" if d.chance(0.9) else d.who()
+
+
+class Schema(Step):
+    """Without `schema`, it deletes."""
+    name: str
+    schema: str | None = None
+    weight = 2
+
+    @staticmethod
+    def pick(d, api):
+        name, schema = d.choice((("/size", "small"), ("/", "no-90"), ("/mode", "short"),
+                                 ("/url", "short"), ("/*", "no-90")))
+        name = d.area + name
+        return dict(who=d.who() if d.area in PROJECTS else pick_root(d), name=name,
+                    schema=None if name in d.m.schemas else schema)
+
+    def model(self, m):
+        m.refuse(not m.roles(self.who) & {"root", "owner@" + area_of(self.name)}, "permission")
+        m.refuse("*" in self.name, "wildcard")
+        m.doubt(m.guards and self.who != "root", "root's guard also protects the schema")
+        if self.schema:
+            m.schemas[self.name] = self.schema
+        elif not m.schemas.pop(self.name, None):
+            raise Skip
+
+    def rest(self, c):
+        return c.rest("PUT" if self.schema else "DELETE", "schemas/" + self.name,
+                      self.schema and SCHEMAS[self.schema][0])
+
+    def cli(self, c):
+        if self.schema:
+            return c.cli("schema", "set", self.name, json.dumps(SCHEMAS[self.schema][0]))
+        return c.cli("schema", "delete", self.name)
+
+
+class Guard(Step):
+    """Without `fields`, it deletes."""
+    name: str
+    fields: dict | None = None
+    weight = 2
+
+    @staticmethod
+    def pick(d, api):
+        if d.chance(0.3):
+            return dict(who=pick_root(d), name=d.one(d.m.guards))
+        names = ("", "misc/", "misc/", "misc/mode", "misc.", "shop/mode", "misc/*", *d.m.guards)
+        fields = d.choice((dict(approvals=1, environments=["prod"]), dict(approvals=1),
+                           dict(approvals=1, environments=["prod"]), dict(max_value_bytes=20),
+                           dict(environments=["dev"]), dict(approvals=None),
+                           dict(environments=[UNKNOWN])))
+        return dict(who=pick_root(d), name=d.choice(names), fields=fields)
+
+    def model(self, m):
+        m.refuse(self.who != "root", "permission")
+        m.refuse("*" in self.name, "wildcard")
+        if self.fields:
+            m.refuse(UNKNOWN in self.fields.get("environments", ()), "unknown environment")
+            m.guards[self.name] = merged(m.guards.get(self.name, {}), self.fields)
+        elif m.guards.pop(self.name, None) is None:
+            raise Skip
+
+    def rest(self, c):
+        return c.rest("PUT" if self.fields else "DELETE", "guards/" + self.name, self.fields)
+
+    def cli(self, c):
+        if self.fields:
+            return c.cli("guard", "set", self.name, json.dumps(self.fields))
+        return c.cli("guard", "delete", self.name)
+
+
+class Quota(Step):
+    """Without `fields`, it deletes. No step comes near max_bytes."""
+    prefix: str
+    fields: dict | None = None
+
+    @staticmethod
+    def pick(d, api):
+        prefix = d.choice(("misc", "shop/", *d.m.quotas))
+        fields = d.choice((dict(max_keys=d.m.usage(prefix) + d.choice((0, 1))),) * 2 +
+                          (dict(max_bytes=1 << 20), None))
+        return dict(who=pick_root(d), prefix=prefix, fields=fields)
+
+    def model(self, m):
+        m.refuse(self.who != "root", "permission")
+        if self.fields == dict(max_keys=0):
+            raise Skip
+        if self.fields:
+            m.quotas[self.prefix] = merged(m.quotas.get(self.prefix, {}), self.fields)
+        elif not m.quotas.pop(self.prefix, None):
+            raise Skip
+
+    def rest(self, c):
+        return c.rest("PUT" if self.fields else "DELETE", "quotas/prefix/" + self.prefix,
+                      self.fields)
+
+    def cli(self, c):
+        return c.cli("quota", "set" if self.fields else "delete", "prefix", self.prefix,
+                     **self.fields or {})
+
+
+class Environment(Step):
+    """Sets qa, which no project uses."""
+    fields: dict
+    weight = 0.5
+
+    @staticmethod
+    def pick(d, api):
+        return dict(who=pick_root(d),
+                    fields=d.choice(({}, dict(parent=None), dict(parent="default"))))
+
+    def model(self, m):
+        m.refuse(self.who != "root", "permission")
+        before = m.copy()
+        m.parents["qa"] = self.fields.get("parent", m.parents["qa"])
+        guarded, near = check_content(m, before, m)
+        m.refuse(guarded, "review")
+        m.doubt(near or m.guards or m.rollout, "review")
+
+    def rest(self, c):
+        return c.rest("PUT", "environments/qa", self.fields)

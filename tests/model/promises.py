@@ -1,0 +1,234 @@
+"""What must hold after every step. Each promise compares the server with `world.m`."""
+import base64
+from typing import Any, Callable, NamedTuple
+
+from model.state import APPS, SCHEMAS, Flag, State, is_flag
+from model.world import Violation, World, difference, expect_equal, user_name
+
+
+class Outcome(NamedTuple):
+    accepted: bool
+    before: State
+    passing: State      # after the step, before the server has reacted to the applications
+    keys: dict          # the revision of each stored key, before the step and after it
+    new_keys: dict
+
+
+class Promise(NamedTuple):
+    check: Callable[[World, Outcome], None]
+    reads: Callable[[State, dict], Any] | None
+
+
+PROMISES: list[Promise] = []
+# In the background, the server notes what a rollout's clients do, and deletes dead tokens.
+BACKGROUND_KEYS = ("confman/rollout-state/", "confman/token/")
+WHO_CAN = (("read", "prod", "shop/cache/ttl"), ("approve", "prod", "shop/cache/ttl"),
+           ("put", "dev", "shop/cache/ttl"), ("read", "default", "misc/cache/ttl"),
+           ("read", "prod", "misc/cache/ttl"), ("put", "prod", "misc/cache/ttl"),
+           ("read", "dev", "misc/cache/ttl"), ("read", "qa", "misc/cache/ttl"),
+           ("reveal", "secret", "shop/dev/db"), ("reveal", "secret", "shop/prod/db"),
+           ("reveal", "secret", "secret/misc/db"))
+
+
+def promise(reads=None):
+    """Adds a check. If it has `reads`, a function of the state and the stored keys, it runs only
+    when the result of that has changed."""
+    return lambda check: PROMISES.append(Promise(check, reads))
+
+
+def stored(*parts, prefixes):
+    """For a promise about these attributes of the state, which the server keeps in these keys."""
+    prefixes = tuple("confman/" + prefix for prefix in prefixes)
+    return lambda m, keys: ([repr(getattr(m, part)) for part in parts],
+                            {key: keys[key] for key in keys if key.startswith(prefixes)})
+
+
+def read_keys(world):
+    """Returns the store's revision, and that of each key."""
+    found = world.rest.post("/v3/kv/range", dict(key="AA==", range_end="AA==", keys_only=True),
+                            headers=dict(authorization=world.tokens["root"]))
+    return int(found["header"]["revision"]), {
+        base64.b64decode(kv["key"]).decode("latin-1"): kv["mod_revision"] for kv in found["kvs"]}
+
+
+# ---- A change is whole or absent, and changes only what it names. ----
+
+@promise()
+def a_refusal_writes_nothing(world, step):
+    changed = {key for key, _ in step.keys.items() ^ step.new_keys.items()
+               if not key.startswith(BACKGROUND_KEYS)}
+    expect_equal("a refusal has written keys", changed if not step.accepted else set(), set())
+
+
+@promise(stored("rollout", prefixes=["rollout"]))
+def a_rollout_stays_in_its_first_wave(world, step):
+    world.converge("the waves of the active rollouts", lambda: [
+        rollout["wave"] for rollout in world.root.get("rollouts?state=active")["items"]],
+        [1] if world.m.rollout else [])
+
+
+@promise(stored("values", prefixes=["config/", "flag/"]))
+def configs_and_flags_are_as_written(world, step):
+    found = {}
+    for env in {key.split("/")[2] for key in step.new_keys
+                if key.startswith(("confman/config/", "confman/flag/"))}:
+        for item in world.root.get(f"config?own=true&environment={env}")["items"]:
+            found[env, item["key"]] = item["value"]
+        for item in world.root.get(f"flags?own=true&environment={env}")["flags"]:
+            flag = item["definition"]
+            found[env, item["name"]] = Flag(flag.get("percentage", 0), flag.get("target_users", ()),
+                                            flag.get("kill", False))
+    expect_equal("the stored values", found, world.m.values)
+
+
+@promise(stored("secrets", prefixes=["secret/"]))
+def secrets_are_as_written(world, step):
+    for name, versions in world.m.secrets.items():
+        answer = world.root.ask("GET", "secrets/{1}?namespace={0}".format(*name.split("/", 1)))
+        found = (answer.json["version"], answer.json["data"]) if answer.status == 200 else None
+        expect_equal("the stored secret", found, versions[-1] and (len(versions), versions[-1]))
+
+
+@promise(stored("schemas", "guards", "parents", prefixes=["schema/", "guard/", "env/"]))
+def settings_are_as_written(world, step):
+    m, get = world.m, world.root.get
+    expect_equal("the schemas", {item["key"]: get("schemas/" + item["key"])["schema"]
+                                 for item in get("schemas")["items"]},
+                 {name: SCHEMAS[schema][0] for name, schema in m.schemas.items()})
+    expect_equal("the guards", {item["key"]: item["guard"] for item in get("guards")["items"]
+                                if not item["key"].startswith("project:")}, m.guards)
+    expect_equal("the parents", {e["name"]: e["parent"] for e in get("environments")["items"]},
+                 m.parents)
+
+
+@promise()
+def users_and_quotas_are_as_written(world, step):
+    m, get = world.m, world.root.get
+    expect_equal("the users", {user["name"]: (set(user["roles"]), user.get("disabled", False))
+                               for user in get("users")["users"]},
+                 {user_name(who): (user.roles, user.disabled) for who, user in m.users.items()})
+    expect_equal("the quotas", {q["prefix"]: (q["max_keys"], q["max_bytes"], q["keys"])
+                                for q in get("quotas")["quotas"]},
+                 {prefix: (q.get("max_keys", 0), q.get("max_bytes", 0), m.usage(prefix))
+                  for prefix, q in m.quotas.items()})
+
+
+@promise(stored("drafts", prefixes=["draft"]))
+def drafts_have_their_states(world, step):
+    world.converge("the drafts' states", lambda: {
+        draft["id"]: draft["state"] for draft in world.root.get("drafts?page_size=1000")["items"]},
+        {world.drafts[name]: draft.state for name, draft in world.m.drafts.items()})
+
+
+# ---- Revoked stays revoked. ----
+
+@promise(stored("users", prefixes=["account/", "disabled/", "revoked/", "token/"]))
+def revoked_credentials_fail(world, step):
+    for who, api, token in world.revoked[-12:]:
+        answers = [world.vault.ask("GET", "auth/token/lookup-self", token=token)]
+        if api == "rest":
+            answers += [world.rest.ask("GET", "me", token=token),
+                        world.rest.ask("POST", "/v3/lease/leases", {},
+                                       headers=dict(authorization=token))]
+        if any(answer.status == 200 for answer in answers):
+            raise Violation("a revoked credential works", (who, api, [a.status for a in answers]))
+    expect_equal("which keys expire", {
+        key["user"]: "expires_at_ms" in key for key in world.root.get("projects/shop")["keys"]},
+        {user_name(who): user.expires for who, user in world.m.users.items() if "shop--" in who})
+
+
+# ---- What confman reports is true. ----
+
+@promise(lambda m, keys: (m.users, m.grants, m.denies, m.guards,
+                          [m.source(env, name) for _, env, name in WHO_CAN]))
+def who_can_is_true(world, step):
+    m = world.m
+    for verb, env, name in WHO_CAN:
+        where = (f"kind=config&environment={env}&resource={name}" if env != "secret" else
+                 "kind=secret&namespace={}&resource={}".format(*name.split("/", 1)))
+        subjects = world.root.get(f"who-can?verb={verb}&{where}")["subjects"]
+        found = {one["name"] for one in subjects if one["allowed"] and one["type"] != "token"}
+        place = verb == "read" and m.source(env, name) or env
+        expected = {user_name(who) for who in m.users
+                    if m.may(who, dict(put="write", reveal="read").get(verb, verb), place, name) and
+                    (verb != "put" or who == "root" or not m.approvals_for(env, name))}
+        expect_equal("who-can", {f"{verb} {name} in {env}": found},
+                     {f"{verb} {name} in {env}": expected})
+
+
+def expected_state(world, app):
+    running = world.apps[app]
+    if app.kind == "reload":
+        is_current = running.first == running.form_of(world.m.view(app))
+        return "running" if is_current else "needs_restart"
+    return "failed" if world.m.is_refused_by(app) else "running"
+
+
+def reported_states(world):
+    return {item["client"]: subscription["state"]
+            for item in world.root.get("deliveries")["clients"] if item["connected"]
+            for subscription in item["subscriptions"] if "prefix" in subscription}
+
+
+@promise()
+def deliveries_are_true(world, step):
+    """An SDK must have its values at the moment that it is listed as running. A program under
+    `confman run` may be behind, and prints its values a little after its start."""
+    states = {}
+
+    def states_of_sdks():
+        states.update(reported_states(world))
+        return {app.name: states.get(app.name) for app in world.apps if app.kind == "sdk"}
+    world.converge("the deliveries", states_of_sdks, {
+        app.name: expected_state(world, app) for app in world.apps if app.kind == "sdk"})
+    for app, running in world.apps.items():
+        if states.get(app.name) == "running":
+            what, view = "what is listed as running", {app.name: running.form_of(world.m.view(app))}
+            if app.kind == "restart":
+                world.converge(what, lambda: {app.name: running.seen[-1]}, view)
+            else:
+                configs = running.seen[-1] if app.kind == "sdk" else running.first
+                expect_equal(what, {app.name: configs}, view)
+
+
+# ---- What is accepted works. ----
+
+@promise()
+def applications_see_only_whole_changes(world, step):
+    for app, running in world.apps.items():
+        running.allowed += [running.form_of(m.view(app)) for m in (step.passing, world.m)]
+        while len(running.seen) > 1:
+            configs = running.seen[1]
+            while running.allowed and difference(configs, running.allowed[0]):
+                del running.allowed[0]
+            if not running.allowed:
+                raise Violation("an application ran a state that it must not", (app.name, configs))
+            del running.seen[0]
+
+
+@promise(stored("values", prefixes=["flag/"]))
+def applications_evaluate_their_flags(world, step):
+    for app in APPS:
+        if app.kind == "sdk" and app in world.apps:
+            cases = [(f"{app.area}.{name}", user) for name in ("cart", "sale")
+                     for user in ("ann", "bob")]
+            flags = world.apps[app].flags
+            world.converge(
+                "the flags of an application",
+                lambda: {(app.name, *case): flags.enabled(case[0], dict(targetingKey=case[1]))
+                         for case in cases},
+                {(app.name, name, user): (world.m.effective(app.env, name) or Flag()).serves(user)
+                 for name, user in cases})
+
+
+@promise(stored("values", "secrets", "parents", prefixes=["config/", "secret/"]))
+def every_environment_loads(world, step):
+    """The server resolves all configs as the model does, also where no application runs."""
+    m = world.m
+    for env in m.parents:
+        prefix = "" if env in ("dev", "prod") else "misc/"
+        items = world.root.get(f"config?resolve=true&environment={env}&prefix={prefix}")["items"]
+        expect_equal("the resolved configs",
+                     {(env, item["key"]): item.get("unresolved", item["value"]) for item in items},
+                     {(env, name): m.resolve(env, name) for name in m.names(env)
+                      if name.startswith(prefix) and not is_flag(name)})

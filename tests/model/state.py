@@ -1,0 +1,317 @@
+"""The model: what is stored, who may do what, and what each application must see.
+
+It restates the manual, and knows nothing of the server or its APIs. The projects shop and shop-eu
+review prod and leave dev open. The names that begin with misc belong to no project.
+"""
+import copy
+import itertools
+import json
+import re
+from typing import Any, NamedTuple
+
+PROJECTS = ("shop", "shop-eu")
+PROJECT_ENVIRONMENTS = ("default", "dev", "prod")
+UNKNOWN = "prdo"        # an environment that does not exist
+REFERENCE = re.compile(r"\$\{(?:(\w+):)?([^}#]+)(?:#(\w+))?\}")
+REFUSED_SIZE = 13       # A picky application refuses this value of `size`.
+
+ALL = "read propose approve publish write steer"
+# What a project's role allows on configs and flags: in dev, and in the reviewed environments.
+ROLES = dict(viewer=("read", "read"), developer=(ALL, "read propose"), approver=(ALL, ALL),
+             owner=(ALL, ALL), ci=("read propose publish write steer", "read propose publish"))
+SCHEMAS = {     # Each has its JSON Schema, and the same test in Python.
+    "small": (dict(type="integer", maximum=50), lambda v: type(v) is int and v <= 50),
+    "short": (dict(maxLength=8), lambda v: type(v) is not str or len(v) <= 8),
+    "no-90": ({"not": dict(enum=[90, "90"])}, lambda v: v not in (90, "90"))}
+
+
+class Skip(Exception):
+    """The step does not apply to this state, or the model leaves it out."""
+
+
+class Broken(Exception):
+    """A reference cannot be resolved."""
+
+
+class Flag(NamedTuple):
+    percentage: int = 0     # 0 or 100, so that the model needs no hash
+    users: tuple = ()
+    off: bool = False
+
+    def serves(self, user):
+        return not self.off and (self.percentage == 100 or user in self.users)
+
+
+class User(NamedTuple):
+    """A person, or the user of a key. `life` changes whenever its approvals must end."""
+    roles: frozenset
+    life: int = 0
+    disabled: bool = False
+    holders: frozenset = frozenset()    # who has seen the key
+    expires: bool = False
+
+
+class Draft(NamedTuple):
+    author: str
+    authors: frozenset      # also the holders of the author's key
+    writes: dict
+    history: dict           # of the written keys, when it was proposed
+    enables: bool
+    epoch: int
+    approvals: frozenset = frozenset()      # (user, life)
+    state: str = "open"
+
+
+class Rollout(NamedTuple):
+    starter: str
+    writes: dict
+    draft: str | None
+    epoch: int
+    reaches_all: bool = False   # or only the canaries
+
+
+class App(NamedTuple):
+    name: str
+    kind: str               # sdk; or `confman run`, which does a restart or a reload
+    area: str
+    env: str
+    user: str
+    canary: bool = False
+    picky: bool = False
+
+
+APPS = (App("web-1", "sdk", "shop", "prod", "shop--prod", canary=True, picky=True),
+        App("web-2", "sdk", "shop", "prod", "shop--prod"),
+        App("proxy", "reload", "shop", "dev", "shop--dev", canary=True),
+        App("job", "sdk", "shop", "dev", "shop--job"),      # Steps rotate and remove its key.
+        App("cron", "restart", "shop-eu", "dev", "shop-eu--dev"),
+        App("tool", "sdk", "misc", "prod", "tool", canary=True))
+
+
+def area_of(name):
+    """Returns the project of a config or flag, or "misc"."""
+    return re.split("[/.]", name)[0]
+
+
+def is_flag(name):
+    return "/" not in name
+
+
+def as_text(value):
+    return value if isinstance(value, str) else json.dumps(value)
+
+
+def same(a, b):
+    return type(a) is type(b) and a == b
+
+
+def covers(rule, name):
+    """Whether the name of a schema or guard includes this config or flag."""
+    is_prefix = rule == "" or rule.endswith("/") or is_flag(name)
+    return name.startswith(rule) if is_prefix else name == rule
+
+
+def own_secret(area, env):
+    return f"{area}/{env}/db" if area in PROJECTS else "secret/misc/db"
+
+
+class State:
+    """Its dictionaries hold values that never change, so a copy is cheap."""
+
+    def __init__(self) -> None:
+        self.parents: dict = dict(default=None, dev="default", prod="default", qa="default")
+        self.values: dict[tuple[str, str], Any] = {}    # by (environment, name)
+        self.history: dict[tuple[str, str], tuple] = {}     # None stands for a deletion
+        self.past: tuple[dict, ...] = ()    # `values` before each change of them
+        self.secrets: dict[str, tuple] = {}     # versions, by NAMESPACE/PATH
+        self.schemas: dict[str, str] = {}
+        self.guards: dict[str, dict] = {}
+        self.quotas: dict[str, dict] = {}
+        self.users: dict[str, User] = {}
+        self.grants: dict[tuple, str] = {}  # on misc, by (role, environment or "secret")
+        self.denies: dict[str, str] = {}    # the secret that a role's Vault policy denies
+        self.drafts: dict[str, Draft] = {}
+        self.rollout: Rollout | None = None
+        self.directories: dict[str, Any] = {}
+        self.has_aborted = False    # whether a rollout was ever rolled back
+        self.epoch = 0          # counts the changes that may outdate a draft or rollout
+        self.refusals: list[str] = []
+        self.doubts: list[str] = []
+
+    def copy(self):
+        other = copy.copy(self)
+        vars(other).update((k, dict(v)) for k, v in vars(self).items() if isinstance(v, dict))
+        other.refusals, other.doubts = [], []
+        return other
+
+    def refuse(self, condition, why):
+        """If the condition holds, the server must refuse the step."""
+        if condition and why not in self.refusals:
+            self.refusals.append(why)
+
+    def doubt(self, condition, why):
+        """If the condition holds, the server may refuse the step."""
+        if condition:
+            self.doubts.append(why)
+
+    # ---- values ----
+
+    def chain(self, env):
+        return [env, *self.chain(self.parents.get(env))] if env else []
+
+    def source(self, env, name):
+        while env and (env, name) not in self.values:
+            env = self.parents.get(env)
+        return env
+
+    def effective(self, env, name):
+        return self.values.get((self.source(env, name), name))
+
+    def names(self, env):
+        chain = self.chain(env)
+        return sorted({name for e, name in self.values if e in chain})
+
+    def write(self, writes):
+        self.past += (dict(self.values),)
+        for key, value in writes.items():
+            self.history[key] = (*self.history.get(key, ()), value)
+            self.values[key] = value
+            if value is None:
+                del self.values[key]
+
+    def with_rollout(self):
+        """The state as the clients see it that a running rollout has reached."""
+        if not self.rollout:
+            return self
+        other = self.copy()
+        other.write(self.rollout.writes)
+        return other
+
+    def resolve(self, env, name, secrets=True, used=None, path=()):
+        """Adds to `used` each (environment, name) and ("secret", name) that it reads."""
+        used = set() if used is None else used
+        value = self.effective(env, name)
+        used.add((self.source(env, name), name))
+        if value is None or (env, name) in path:
+            raise Broken(name)
+
+        def replace(match):
+            where, target, field = match.groups()
+            if where != "secret":
+                return as_text(self.resolve(where or env, target, secrets, used,
+                                            (*path, (env, name))))
+            target = target.replace("@env", env)
+            used.add(("secret", target))
+            fields = self.secrets.get(target, (None,))[-1] or {}
+            if secrets and field not in fields:
+                raise Broken(target)
+            return fields[field] if secrets else match[0]
+        return REFERENCE.sub(replace, value) if isinstance(value, str) else value
+
+    def readings(self):
+        """Maps (environment, name) to the value that is read there, with references to secrets as
+        written or None if it is broken, and to the keys that this value is made of."""
+        found = {}
+        for env in self.parents:
+            for source in reversed(self.chain(env)):
+                found.update(((env, key[1]), (value, {key})) for key, value in self.values.items()
+                             if key[0] == source)
+        for key, (value, used) in found.items():
+            if isinstance(value, str) and "${" in value:
+                try:
+                    found[key] = self.resolve(*key, secrets=False, used=used), used
+                except Broken:
+                    found[key] = None, used
+        return found
+
+    def unloadable(self):
+        """The (environment, name) of each config that an application could not load."""
+        found = set()
+        referring = {name for (_, name), value in self.values.items() if "${" in str(value)}
+        for env, name in itertools.product(self.parents, referring):
+            area, used = area_of(name), set()
+            has_app = area in PROJECTS and env in ("dev", "prod")
+            try:
+                if self.source(env, name):
+                    self.resolve(env, name, has_app or area not in PROJECTS, used)
+            except Broken:
+                found.add((env, name))
+            if has_app and not all(self.allows(f"app-{env}@{area}", "read", *u) for u in used):
+                found.add((env, name))
+        return found
+
+    def guards_of(self, env, name):
+        """The guards that cover what this environment reads under the name."""
+        found = [guard for rule, guard in self.guards.items()
+                 if covers(rule, name) and env in guard.get("environments", [env])]
+        is_reviewed = area_of(name) in PROJECTS and env in ("default", "prod")
+        return found + [dict(approvals=1)] * is_reviewed
+
+    def approvals_for(self, env, name):
+        return max((guard.get("approvals", 0) for guard in self.guards_of(env, name)), default=0)
+
+    def awaiting_review(self):
+        """The newest drafts that are open and need approvals."""
+        return {name: draft for name, draft in list(self.drafts.items())[-3:]
+                if draft.state == "open" and any(self.approvals_for(*key) for key in draft.writes)}
+
+    def usage(self, prefix):
+        return sum(name.startswith(prefix) for _, name in self.values)
+
+    # ---- permissions ----
+
+    def allows(self, role, verb, env, name):
+        """For a secret, `env` is "secret", and the verb is read or write."""
+        kind, _, project = role.partition("@")
+        if not project:
+            level = self.grants.get((role, env), "")
+            is_misc = name.removeprefix("secret/").startswith("misc")
+            return role == "root" or is_misc and level in ("write", verb)
+        if area_of(name) != project:
+            return False
+        if env == "secret":
+            env = name.split("/")[1]
+            return (kind in ("approver", "owner") or (kind, env) == ("developer", "dev") or
+                    (kind, verb) == ("app-" + env, "read"))
+        if kind.startswith("app-"):
+            return verb == "read" and env in self.chain(kind[4:])
+        return env in PROJECT_ENVIRONMENTS and verb in ROLES[kind][env != "dev"].split()
+
+    def roles(self, who):
+        user = self.users.get(who)
+        return user.roles if user and not user.disabled else frozenset()
+
+    def is_denied(self, who, secret):
+        return any(self.denies.get(role) == secret for role in self.roles(who))
+
+    def may(self, who, verb, env, name):
+        return (any(self.allows(role, verb, env, name) for role in self.roles(who)) and
+                not (env == "secret" and self.is_denied(who, name)))
+
+    # ---- applications ----
+
+    def view(self, app):
+        """The configs that the application must get, without their prefix."""
+        seen = self.with_rollout() if self.reaches(app) else self
+        return {name.split("/", 1)[1]: seen.resolve(app.env, name) for name in seen.names(app.env)
+                if name.startswith(app.area + "/")}
+
+    def reaches(self, app):
+        return bool(self.rollout) and (app.canary or self.rollout.reaches_all)
+
+    def is_refused_by(self, app):
+        return app.picky and same(self.view(app).get("size"), REFUSED_SIZE)
+
+    def end_rollout(self, done):
+        rollout, self.rollout = self.rollout, None
+        self.has_aborted |= not done
+        if rollout.draft:
+            self.drafts[rollout.draft] = self.drafts[rollout.draft]._replace(
+                state="published" if done else "rejected")
+
+    def is_in_rollout(self, app):
+        seen = self.with_rollout()
+        return self.reaches(app) and any(
+            area_of(name) == app.area and
+            env in (self.source(app.env, name), seen.source(app.env, name))
+            for env, name in self.rollout.writes)

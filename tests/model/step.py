@@ -1,0 +1,61 @@
+"""The table of operations, and the scripts that are made of their steps."""
+import ast
+import dataclasses
+
+OPERATIONS: dict[str, type["Step"]] = {}
+APIS = ("rest", "cli", "etcd", "vault")
+
+
+@dataclasses.dataclass(repr=False)
+class Step:
+    """One request or command. model_test.py says how to add an operation."""
+    who: str
+    api: str
+    weight = 1.0        # how often it is drawn
+    outdates = True     # whether it can change what a draft or rollout relies on
+
+    def __init_subclass__(cls):
+        dataclasses.dataclass(cls, repr=False)
+        if hasattr(cls, "pick"):
+            OPERATIONS[cls.__name__] = cls
+
+    def __repr__(self):
+        words = [repr(self.who), repr(self.api)]
+        words += [f"{field.name}={getattr(self, field.name)!r}"
+                  for field in dataclasses.fields(self)[2:]
+                  if repr(getattr(self, field.name)) != repr(field.default)]
+        return f"{type(self).__name__}({', '.join(words)})"
+
+    @classmethod
+    def apis(cls):
+        return [api for api in APIS if hasattr(cls, api)]
+
+    @staticmethod
+    def is_urgent(m):
+        """Whether to draw it more often, because it could interfere with something under way."""
+        return False
+
+    def predict(self, before):
+        """Returns the state if the step is accepted, with the reasons to refuse it."""
+        m = before.copy()
+        m.refuse(self.who not in m.users or m.users[self.who].disabled, "no such user")
+        self.model(m)
+        m.epoch += self.outdates
+        return m
+
+    def send(self, world):
+        """Returns the Reply."""
+        return getattr(self, self.api)(world.caller(self.who))
+
+    def accepted(self, world, reply):
+        """Does what the user does next, such as keeping a new key."""
+
+
+def parse(script):
+    """Reads steps as they are printed, one on each line."""
+    def read(node):
+        if not isinstance(node, ast.Call):
+            return ast.literal_eval(node)
+        return OPERATIONS[node.func.id](*map(read, node.args),
+                                        **{word.arg: read(word.value) for word in node.keywords})
+    return [read(line.value) for line in ast.parse(script).body]
