@@ -3,7 +3,7 @@ import base64
 from typing import Any, Callable, NamedTuple
 
 from model.state import APPS, SCHEMAS, Flag, State, is_flag
-from model.world import Violation, World, difference, expect_equal, user_name
+from model.world import FIRST_SECRETS, Violation, World, difference, expect_equal, user_name
 
 
 class Outcome(NamedTuple):
@@ -83,7 +83,8 @@ def configs_and_flags_are_as_written(world, step):
 
 @promise(stored("secrets", prefixes=["secret/"]))
 def secrets_are_as_written(world, step):
-    for name, versions in world.m.secrets.items():
+    for name in FIRST_SECRETS:
+        versions = world.m.secrets.get(name, (None,))
         answer = world.root.ask("GET", "secrets/{1}?namespace={0}".format(*name.split("/", 1)))
         found = (answer.json["version"], answer.json["data"]) if answer.status == 200 else None
         expect_equal("the stored secret", found, versions[-1] and (len(versions), versions[-1]))
@@ -189,6 +190,17 @@ def deliveries_are_true(world, step):
             else:
                 configs = running.seen[-1] if app.kind == "sdk" else running.first
                 expect_equal(what, {app.name: configs}, view)
+
+
+@promise(lambda m, keys: (repr(m.values), repr(m.rollout)))
+def deliveries_name_the_value_that_runs(world, step):
+    """web-1 is a canary and may refuse a size, so it can differ from web-2 in both ways."""
+    clients = world.root.get("deliveries?environment=prod&key=shop/size")["clients"]
+    apps = [app for app in APPS if (app.area, app.env) == ("shop", "prod")]
+    found = {client["client"]: value["runs"].get("value") for client in clients
+             for subscription in client["subscriptions"] for value in subscription.get("values", ())}
+    expect_equal("the size that deliveries names", found,
+                 {app.name: world.apps[app].seen[-1].get("size") for app in apps})
 
 
 # ---- What is accepted works. ----

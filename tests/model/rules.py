@@ -145,6 +145,9 @@ def change(m, who, writes, draft=None, raw=False, enables=False):
     leave_out(before, after, enables)
     check_permission(m, who, "propose" if draft else "write", writes)
     check_references(m, who, writes)
+    if "${secret:secret/" in repr(writes) and not m.may(who, "read", "secret", "secret/misc/db"):
+        if after.unloadable():
+            raise Skip      # Outside projects, a refusal would tell which secrets exist.
     m.doubt(not writes, "nothing changes")
     m.doubt(raw and re.search(r"\$\{(dev:|prod:|default:|secret:shop[-\w]*/dev)", repr(writes)),
             "a member's raw reference may not name an environment")

@@ -62,7 +62,7 @@ class Set(Step):
 
 
 class Delete(Step):
-    name: str
+    name: str       # In etcd's API, it can be a prefix.
     env: str
     draft: str | None = None
     weight = 3
@@ -74,13 +74,16 @@ class Delete(Step):
     @staticmethod
     def pick(d, api):
         env, name = d.stored()
+        if api == "etcd" and d.chance(0.3):
+            name = d.area + d.choice(("/", "/cache/"))
         return dict(name=name, env=env, draft=None if api == "etcd" else d.draft(0.2))
 
     def model(self, m):
-        if (self.env, self.name) not in m.values:
+        writes = {(env, name): None for env, name in m.values
+                  if env == self.env and name.startswith(self.name)}
+        if not writes:
             raise Skip
-        change(m, self.who, {(self.env, self.name): None}, self.draft, raw=self.api == "etcd",
-               enables=True)
+        change(m, self.who, writes, self.draft, raw=self.api == "etcd", enables=True)
 
     def rest(self, c):
         if self.draft:
@@ -94,7 +97,9 @@ class Delete(Step):
                      environment=self.env, draft=bool(self.draft))
 
     def etcd(self, c):
-        return c.etcd("deleterange", key=b64(store_key(self.env, self.name)))
+        key = store_key(self.env, self.name)
+        return c.etcd("deleterange", key=b64(key),
+                      range_end=b64(key[:-1] + "0" if key.endswith("/") else ""))
 
 
 class Apply(Step):

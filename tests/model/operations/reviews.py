@@ -1,5 +1,6 @@
 """Drafts after their proposal, and rollouts."""
 import datetime
+import json
 import time
 from typing import Any
 
@@ -25,11 +26,11 @@ def pick_draft(d):
     return name
 
 
-def find(m, name):
+def find(m, name, states=OPEN):
     if name not in m.drafts:
         raise Skip
     draft = m.drafts[name]
-    (m.doubt if draft.state == "failed" else m.refuse)(draft.state not in OPEN, draft.state)
+    (m.doubt if draft.state == "failed" else m.refuse)(draft.state not in states, draft.state)
     return draft
 
 
@@ -90,9 +91,50 @@ class Reject(OnDraft):
     def model(self, m):
         draft = find(m, self.of)
         may = all(m.may(self.who, "approve", *key) for key in draft.writes)
-        m.refuse(not may and self.who != draft.author, "permission")
+        # Whoever reviews a guarded value that the draft affects may reject it too.
+        (m.doubt if m.guards else m.refuse)(not may and self.who != draft.author, "permission")
         m.doubt(draft.epoch != m.epoch or m.guards, "it may affect more than its keys")
         m.drafts[self.of] = draft._replace(state="rejected")
+
+
+class Edit(OnDraft):
+    """Replaces the changes of a draft by one."""
+    key: str
+    env: str
+    value: Any
+
+    @staticmethod
+    def is_urgent(m):
+        return any(draft.approvals for draft in m.awaiting_review().values())
+
+    @staticmethod
+    def pick(d, api):
+        name = pick_draft(d)
+        (env, old), *_ = d.m.drafts[name].writes
+        key = d.key() if is_flag(old) or d.chance(0.3) else old
+        return dict(of=name, key=key, env=env, value=d.value(key))
+
+    def model(self, m):
+        old = find(m, self.of, (*OPEN, "rejected"))
+        if self.who not in m.users or old.writes == {(self.env, self.key): self.value}:
+            raise Skip
+        may = all(m.may(self.who, "approve", *key) for key in old.writes)
+        (m.doubt if m.guards else m.refuse)(not may and self.who != old.author, "permission")
+        m.doubt(m.guards or old.epoch != m.epoch, "it may affect more than its keys")
+        value = rules.keep_type(m, self.who, self.env, self.key, self.value)
+        del m.drafts[self.of]
+        rules.change(m, self.who, {(self.env, self.key): value}, self.of)
+        m.drafts[self.of] = m.drafts[self.of]._replace(
+            authors=old.authors | m.drafts[self.of].authors)
+
+    def body(self):
+        return dict(changes=[dict(key=self.key, environment=self.env, value=self.value)])
+
+    def rest(self, c):
+        return c.rest("PUT", f"drafts/{c.world.drafts[self.of]}", self.body())
+
+    def cli(self, c):
+        return c.cli("draft", "edit", c.world.drafts[self.of], json.dumps(self.body()))
 
 
 class Publish(OnDraft):

@@ -97,24 +97,31 @@ class SecretRotate(OnSecret):
 
 
 class SecretDelete(OnSecret):
+    """Deletes the newest version, or with `whole` all versions and the metadata."""
+    whole: bool = False
+
     @staticmethod
     def pick(d, api):
-        return dict(secret=d.secret())
+        return dict(secret=d.secret(), whole=d.chance(0.3))
 
     def model(self, m):
         versions = self.versions(m, "write")
         if not versions or not versions[-1]:
             raise Skip
+        if self.whole and m.is_denied(self.who, self.secret):
+            raise Skip      # A policy names metadata/ apart from data/.
         self.store(m, (*versions[:-1], None))
+        if self.whole:
+            del m.secrets[self.secret]
 
     def rest(self, c):
-        return self.ask_rest(c, "DELETE")
+        return self.ask_rest(c, "DELETE", all=self.whole)
 
     def cli(self, c):
-        return self.ask_cli(c, "delete")
+        return self.ask_cli(c, "remove" if self.whole else "delete")
 
     def vault(self, c):
-        return self.ask_vault(c, "DELETE", "data")
+        return self.ask_vault(c, "DELETE", "metadata" if self.whole else "data")
 
 
 class SecretDestroy(OnSecret):
