@@ -33,7 +33,10 @@ WHO_CAN = (("read", "prod", "shop/cache/ttl"), ("approve", "prod", "shop/cache/t
 def promise(reads=None):
     """Adds a check. If it has `reads`, a function of the state and the stored keys, it runs only
     when the result of that has changed."""
-    return lambda check: PROMISES.append(Promise(check, reads))
+    def add(check):
+        PROMISES.append(Promise(check, reads))
+        return check
+    return add
 
 
 def stored(*parts, prefixes):
@@ -90,7 +93,8 @@ def secrets_are_as_written(world, step):
         expect_equal("the stored secret", found, versions[-1] and (len(versions), versions[-1]))
 
 
-@promise(stored("schemas", "guards", "parents", prefixes=["schema/", "guard/", "env/"]))
+@promise(stored("schemas", "guards", "approvals", "parents",
+                prefixes=["schema/", "guard/", "project/", "env/"]))
 def settings_are_as_written(world, step):
     m, get = world.m, world.root.get
     expect_equal("the schemas", {item["key"]: get("schemas/" + item["key"])["schema"]
@@ -98,6 +102,8 @@ def settings_are_as_written(world, step):
                  {name: SCHEMAS[schema][0] for name, schema in m.schemas.items()})
     expect_equal("the guards", {item["key"]: item["guard"] for item in get("guards")["items"]
                                 if not item["key"].startswith("project:")}, m.guards)
+    project = get("projects/shop")
+    expect_equal("the review", (project["review"], project["approvals"]), (["prod"], m.approvals))
     expect_equal("the parents", {e["name"]: e["parent"] for e in get("environments")["items"]},
                  m.parents)
 

@@ -41,10 +41,16 @@ def converted(text, like):
     return value if type(value) is type(like) else None
 
 
+def has_no_type(m, who, env, name):
+    """Whether the writer can see no config whose type a write would keep."""
+    source = m.source(env, name)
+    return not is_flag(name) and not (source and m.may(who, "read", source, name))
+
+
 def keep_type(m, who, env, name, value):
     """Returns what a write stores that names no type."""
     old = m.effective(env, name)
-    if old is None or type(old) is type(value) or not m.may(who, "read", m.source(env, name), name):
+    if has_no_type(m, who, env, name) or type(old) is type(value):
         return value
     m.refuse(converted(value, old) is None, "type")
     return value if converted(value, old) is None else converted(value, old)
@@ -54,6 +60,8 @@ def differing(m, who, writes):
     """For operations that skip equal values. They may still ask for the permission."""
     m.refuse(not all(m.may(who, "read", *key) for key in writes if key[0] in m.parents),
              "permission")
+    if any(is_flag(key[1]) and m.values.get(key) == value for key, value in writes.items()):
+        raise Skip      # Flags that are equal here can differ in their hash function.
     m.doubt(not all(m.may(who, "write", *key) for key in writes), "permission on equal values")
     return {key: value for key, value in writes.items() if not same(m.values.get(key), value)}
 
@@ -91,6 +99,8 @@ def check_references(m, who, writes):
             else:
                 source = written(m, writes).source(where or env, target)
                 m.refuse(source and not m.may(who, "read", source, target), "unreadable reference")
+                if who == "root" and area_of(name) not in (*PROJECTS, area_of(target)):
+                    raise Skip      # Outside projects, the server does not know who will read it.
 
 
 def check_loads(m, before, after):
@@ -162,6 +172,8 @@ def change(m, who, writes, draft=None, raw=False, enables=False):
     if not overrides and not switches_off:
         m.refuse(guarded, "review")
         m.doubt(near, "review")
+    if raw and not m.refusals and any(has_no_type(m, who, *key) for key in writes):
+        raise Skip      # It would be stored as bytes, which look like a string but are not equal.
     if writes:
         m.write(writes)
 

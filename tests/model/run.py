@@ -11,6 +11,7 @@ import os
 import pathlib
 import sys
 import time
+import zlib
 from typing import NamedTuple
 
 if __name__ == "__main__":
@@ -19,7 +20,7 @@ if __name__ == "__main__":
 from lib.node import WAIT_MIN_SECONDS
 from model.generator import Draw
 from model.operations.waiting import Wait
-from model.promises import PROMISES, Outcome, read_keys
+from model.promises import PROMISES, Outcome, a_refusal_writes_nothing, read_keys
 from model.rules import settle
 from model.state import Skip
 from model.step import parse
@@ -58,10 +59,22 @@ class Player:
                 promise.check(self.world, outcome)
             self.checked[promise] = reads
 
+    def preview(self, step):
+        """Sends a dry run before a third of the steps that have one."""
+        if not step.has_dry_run() or zlib.crc32(repr(step).encode()) % 3:
+            return None
+        reply = step.send(self.world, dry_run=True)
+        a_refusal_writes_nothing(self.world, Outcome(False, self.world.m, self.world.m, self.keys,
+                                                     read_keys(self.world)[1]))
+        return reply
+
     def play(self, step, after):
         """`after` is the model's prediction. Returns the outcome in words."""
         world, before = self.world, self.world.m
+        preview = self.preview(step)
         reply = step.send(world)
+        if preview and preview.ok != reply.ok:
+            raise Violation("the dry run was wrong", f"{preview.text} and then {reply.text}")
         if reply.ok and after.refusals:
             raise Violation("accepted in spite of: " + ", ".join(after.refusals), reply.text)
         if not reply.ok and not after.refusals and not after.doubts:

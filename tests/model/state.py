@@ -126,6 +126,7 @@ class State:
         self.secrets: dict[str, tuple] = {}     # versions, by NAMESPACE/PATH
         self.schemas: dict[str, str] = {}
         self.guards: dict[str, dict] = {}
+        self.approvals = 1      # that the review of shop needs
         self.quotas: dict[str, dict] = {}
         self.users: dict[str, User] = {}
         self.grants: dict[tuple, str] = {}  # on misc, by (role, environment or "secret")
@@ -245,7 +246,8 @@ class State:
         found = [guard for rule, guard in self.guards.items()
                  if covers(rule, name) and env in guard.get("environments", [env])]
         is_reviewed = area_of(name) in PROJECTS and env in ("default", "prod")
-        return found + [dict(approvals=1)] * is_reviewed
+        approvals = self.approvals if area_of(name) == "shop" else 1
+        return found + [dict(approvals=approvals)] * is_reviewed
 
     def approvals_for(self, env, name):
         return max((guard.get("approvals", 0) for guard in self.guards_of(env, name)), default=0)

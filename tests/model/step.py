@@ -2,6 +2,8 @@
 import ast
 import dataclasses
 
+from model.world import Caller
+
 OPERATIONS: dict[str, type["Step"]] = {}
 APIS = ("rest", "cli", "etcd", "vault")
 
@@ -13,6 +15,7 @@ class Step:
     api: str
     weight = 1.0        # how often it is drawn
     outdates = True     # whether it can change what a draft or rollout relies on
+    previews = False    # whether REST and the command line can try it as a dry run
 
     def __init_subclass__(cls):
         dataclasses.dataclass(cls, repr=False)
@@ -35,6 +38,10 @@ class Step:
         """Whether to draw it more often, because it could interfere with something under way."""
         return False
 
+    def has_dry_run(self):
+        """That of a proposal is stricter than the proposal: it tries the publication."""
+        return self.previews and self.api in ("rest", "cli") and not getattr(self, "draft", None)
+
     def predict(self, before):
         """Returns the state if the step is accepted, with the reasons to refuse it."""
         m = before.copy()
@@ -43,9 +50,9 @@ class Step:
         m.epoch += self.outdates
         return m
 
-    def send(self, world):
+    def send(self, world, dry_run=False):
         """Returns the Reply."""
-        return getattr(self, self.api)(world.caller(self.who))
+        return getattr(self, self.api)(Caller(world, self.who, dry_run))
 
     def accepted(self, world, reply):
         """Does what the user does next, such as keeping a new key."""

@@ -79,8 +79,8 @@ def user_name(who):
 class Caller:
     """Sends a user's requests. Parameters and options that are None or False are left out."""
 
-    def __init__(self, world, token):
-        self.world, self.token = world, token
+    def __init__(self, world, who, dry_run):
+        self.world, self.who, self.token, self.dry_run = world, who, world.tokens[who], dry_run
 
     def http(self, client, method, path, body, headers=None):
         answer = client.ask(method, path, body, token=self.token, headers=headers)
@@ -91,6 +91,7 @@ class Caller:
         return Reply(answer.status < 300, answer.text, answer.text)
 
     def rest(self, method, path, body=None, **query):
+        query["dry_run"] = self.dry_run
         query = {name: "true" if value is True else value for name, value in query.items()
                  if value is not None and value is not False}
         path += "?" * bool(query) + urllib.parse.urlencode(query, safe="/")
@@ -101,14 +102,17 @@ class Caller:
                          dict(authorization=self.token))
 
     def vault(self, method, path, body=None):
-        patch = {"content-type": "application/merge-patch+json"} if method == "PATCH" else None
-        return self.http(self.world.vault, method, "/v1/" + path, body, patch)
+        """A Vault token follows its user's roles, but keeps the deny rules of those it lost."""
+        headers = {"content-type": "application/merge-patch+json"} if method == "PATCH" else {}
+        if not self.world.m.denies and self.who != "root":
+            headers["x-vault-token"] = self.world.vault_tokens[self.who]
+        return self.http(self.world.vault, method, "/v1/" + path, body, headers)
 
     def cli(self, *words, **options):
         words = [str(word) for word in words]
         if self.token.startswith("cmk_"):   # Steps have full names, but a key selects its project.
             options.setdefault("project", "")
-        for name, value in options.items():
+        for name, value in dict(options, dry_run=self.dry_run).items():
             if value is not None and value is not False:
                 words += ["--" + name.replace("_", "-"), *[str(value)] * (value is not True)]
         done = subprocess.run([confman_bin(), *words], cwd=self.world.folder, text=True,
@@ -204,9 +208,6 @@ class World(contextlib.ExitStack):
                 if name == "PATH" or name.endswith("SAN_OPTIONS")}
         return dict(kept, HOME=str(self.folder), CONFMAN_ENDPOINT=self.node.endpoint,
                     CONFMAN_TOKEN=token, CONFMAN_TIMEOUT="60s")
-
-    def caller(self, who):
-        return Caller(self, self.tokens[who])
 
     def keep_token(self, who, token):
         self.tokens[who] = token

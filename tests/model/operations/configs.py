@@ -29,7 +29,7 @@ class Set(Step):
     value: Any
     typed: bool = False     # whether it names the type
     draft: str | None = None
-    weight = 8
+    weight, previews = 8, True
 
     @staticmethod
     def pick(d, api):
@@ -65,7 +65,7 @@ class Delete(Step):
     name: str       # In etcd's API, it can be a prefix.
     env: str
     draft: str | None = None
-    weight = 3
+    weight, previews = 3, True
 
     @staticmethod
     def is_urgent(m):
@@ -84,6 +84,9 @@ class Delete(Step):
         if not writes:
             raise Skip
         change(m, self.who, writes, self.draft, raw=self.api == "etcd", enables=True)
+
+    def has_dry_run(self):
+        return super().has_dry_run() and not (self.api == "rest" and is_flag(self.name))
 
     def rest(self, c):
         if self.draft:
@@ -107,7 +110,7 @@ class Apply(Step):
     env: str
     changes: dict
     draft: str | None = None
-    weight = 3
+    weight, previews = 3, True
 
     @staticmethod
     def pick(d, api):
@@ -161,7 +164,7 @@ class Import(Step):
     format: str = "json"
     replace: bool = False
     draft: str | None = None
-    weight = 3
+    weight, previews = 3, True
 
     @staticmethod
     def pick(d, api):
@@ -208,7 +211,7 @@ class Promote(Step):
     target: str
     prune: bool = False
     draft: str | None = None
-    weight = 3
+    weight, previews = 3, True
 
     @staticmethod
     def pick(d, api):
@@ -220,7 +223,8 @@ class Promote(Step):
         def is_named(name):
             return name.startswith(self.name) if self.name.endswith("/") else name == self.name
         names = list(filter(is_named, m.names(self.source)))
-        if not names or self.source == self.target:
+        if not names or self.source == self.target or is_flag(self.name) and (
+                m.effective(self.source, self.name) == m.effective(self.target, self.name)):
             raise Skip
         m.refuse(not all(m.may(self.who, "read", m.source(self.source, name), name)
                          for name in names), "permission on the source")
@@ -251,7 +255,7 @@ class Rollback(Step):
     env: str
     changes_ago: int = 0
     draft: str | None = None
-    weight = 3
+    weight, previews = 3, True
 
     @staticmethod
     def pick(d, api):
@@ -273,8 +277,8 @@ class Rollback(Step):
             versions = m.history.get((self.env, self.name), ())
             if len(versions) < 2:
                 raise Skip
-            m.refuse(versions[-1] is not None and any(same(versions[-1], v) for v in versions[:-2]),
-                     "already rolled back")
+            is_back = versions[-1] is not None and any(same(versions[-1], v) for v in versions[:-2])
+            (m.doubt if is_flag(self.name) else m.refuse)(is_back, "already rolled back")
             writes = {(self.env, self.name): versions[-2]}
         change(m, self.who, differing(m, self.who, writes), self.draft)
 

@@ -48,7 +48,7 @@ class ApplyDirectory(Step):
     project: str
     edits: dict
     prune: bool = False
-    weight = 3
+    weight, previews = 3, True
 
     @staticmethod
     def pick(d, api):
@@ -73,8 +73,8 @@ class ApplyDirectory(Step):
                   if self.prune or key in directory.applied or
                   same(directory.exported.get(key), value)}
         for key, value in files.items():
-            # A quoted number in a file means a string, so it is no mistake.
-            is_meant = converted(value, m.effective(*key)) is not None
+            # A quoted number or boolean in a file names the type string.
+            is_meant = converted(value, 0) is not None or converted(value, True) is not None
             writes[key] = value if is_meant else keep_type(m, self.who, *key, value)
         m.doubt(m.has_aborted or any(value in (None, *m.history.get(key, ()))[:-1]
                                      for key, value in writes.items()),

@@ -18,7 +18,7 @@ class FlagSet(Step):
     percentage: int | None = None
     user: str | None = None
     draft: str | None = None
-    weight = 2
+    weight, previews = 2, True
 
     @staticmethod
     def pick(d, api):
@@ -48,7 +48,7 @@ class Switch(Step):
     env: str
     on: bool
     draft: str | None = None
-    weight = 2
+    weight, previews = 2, True
 
     @staticmethod
     def pick(d, api):

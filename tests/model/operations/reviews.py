@@ -138,7 +138,7 @@ class Edit(OnDraft):
 
 
 class Publish(OnDraft):
-    weight = 6
+    weight, previews = 6, True
 
     @staticmethod
     def pick(d, api):

@@ -1,5 +1,5 @@
-"""Operations on schemas, guards, quotas and environments. An omitted field stays, and None, which
-is JSON's null, clears it."""
+"""Operations on schemas, guards, projects, quotas and environments. An omitted field stays, and
+None, which is JSON's null, clears it."""
 import json
 
 from model.rules import check_content
@@ -81,6 +81,26 @@ class Guard(Step):
         if self.fields:
             return c.cli("guard", "set", self.name, json.dumps(self.fields))
         return c.cli("guard", "delete", self.name)
+
+
+class Approvals(Step):
+    """Changes one setting of the project shop."""
+    number: int
+    weight = 0.5
+
+    @staticmethod
+    def pick(d, api):
+        return dict(who=pick_root(d), number=d.choice((1, 1, 2)))
+
+    def model(self, m):
+        m.refuse(self.who != "root", "permission")
+        m.approvals = self.number
+
+    def rest(self, c):
+        return c.rest("PUT", "projects/shop", dict(approvals=self.number))
+
+    def cli(self, c):
+        return c.cli("project", "set", "shop", approvals=self.number)
 
 
 class Quota(Step):
