@@ -42,6 +42,28 @@ internal static class HostingTests
         Equal(server.Posted[^1], """{"type":"leave"}""");
     }
 
+    public static void EmptyListsAndNullsAreLikeThoseOfAJsonFile()
+    {
+        const string Text = """
+            {"Users": [], "Name": null, "Limits": {}, "Rows": [[], null, {}, {"a": null}, "x"]}
+            """;
+        using var server = new ScriptedServer();
+        foreach (var field in Json.Parse(Text).EnumerateObject())
+        {
+            server.Set("app/" + field.Name, field.Value);
+        }
+        static IConfigurationBuilder Defaults() => new ConfigurationBuilder()
+            .AddInMemoryCollection([new("Name", "from appsettings")]);
+        using var stream = new MemoryStream(System.Text.Encoding.UTF8.GetBytes(Text));
+        using var file = (ConfigurationRoot)Defaults().AddJsonStream(stream).Build();
+        using var ours = (ConfigurationRoot)Defaults().AddConfman("app/", server.Connect()).Build();
+        static string Show(IConfiguration all) => string.Join(' ',
+            all.AsEnumerable().Select(pair => $"{pair.Key}={pair.Value ?? "null"}").Order());
+        Equal(Show(ours), Show(file));
+        var bound = ours.Get<AllowList>()!;
+        Equal((bound.Users?.Length, bound.Name), (0, null));
+    }
+
     public static void CandidateIsInvisibleToOtherThreadsAndOtherOptions()
     {
         using var server = new ScriptedServer();
@@ -251,6 +273,13 @@ internal static class HostingTests
         public Dictionary<string, int> Limits { get; } = [];
 
         public Other[] Others { get; set; } = [];
+    }
+
+    private sealed class AllowList
+    {
+        public string[]? Users { get; set; }
+
+        public string? Name { get; set; } = "default";
     }
 
     private sealed class Other

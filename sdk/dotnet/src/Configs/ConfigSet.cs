@@ -79,6 +79,7 @@ internal sealed class ConfigSet : ConfigurationProvider
         return folder;
     }
 
+    // As in .NET's JSON provider, null and an empty object are null, and an empty list is "".
     private void Add(string key, string origin, object node)
     {
         if (AsFolder(node) is { } folder)
@@ -87,21 +88,28 @@ internal sealed class ConfigSet : ConfigurationProvider
             {
                 Add($"{key}:{name}", $"{origin}/{name}", value);
             }
+            if (folder.Count == 0)
+            {
+                AddValue(key, origin, null);
+            }
             return;
         }
         var json = (JsonElement)node;
-        if (json.ValueKind == JsonValueKind.Array)
+        if (json.ValueKind == JsonValueKind.Array && json.GetArrayLength() > 0)
         {
             foreach (var (index, value) in json.EnumerateArray().Index())
             {
                 Add($"{key}:{index}", $"{origin}/{index}", value);
             }
+            return;
         }
-        else if (json.ValueKind != JsonValueKind.Null) // Null means that it is not set.
+        AddValue(key, origin, json.ValueKind switch
         {
-            AddValue(key, origin,
-                json.ValueKind == JsonValueKind.String ? json.GetString() : json.GetRawText());
-        }
+            JsonValueKind.Null => null,
+            JsonValueKind.Array => "",
+            JsonValueKind.String => json.GetString(),
+            _ => json.GetRawText(),
+        });
     }
 
     private void AddValue(string key, string origin, string? text)
