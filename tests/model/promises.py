@@ -204,7 +204,7 @@ def deliveries_name_the_value_that_runs(world, step):
     clients = world.root.get("deliveries?environment=prod&key=shop/size")["clients"]
     apps = [app for app in APPS if (app.area, app.env) == ("shop", "prod")]
     found = {client["client"]: value["runs"].get("value") for client in clients
-             for subscription in client["subscriptions"] for value in subscription.get("values", ())}
+             for one in client["subscriptions"] for value in one.get("values", ())}
     expect_equal("the size that deliveries names", found,
                  {app.name: world.apps[app].seen[-1].get("size") for app in apps})
 

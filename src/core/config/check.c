@@ -826,8 +826,10 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
         config_validate_schema_definition(c, &op->put);
     if (span_starts(key, keys_prefix(KEYS_GUARD)))
         config_validate_guard_write(c, key, deletes ? NULL : &op->put);
-    if (span_starts(key, keys_prefix(KEYS_ENV)))
+    if (span_starts(key, keys_prefix(KEYS_ENV))) {
         check_environment(c, key, deletes);
+        config_check_lost_ancestors(c, key);
+    }
     *configs = *configs || impact_analysis_applies_to_key(key);
     if (!span_starts(key, keys_prefix(KEYS_CONFIG)))
         return true;

@@ -13,7 +13,7 @@ struct validator {
     struct config_errors *errors;
     uint64_t steps; /* schema validation steps used so far */
     enum err err;   /* the first error */
-    bool ignores_rollouts, changes_environments;
+    bool ignores_rollouts, changes_environments, checked_ancestors;
     bool conflicts_with_rollouts; /* true if the write must fail during a rollout of its keys */
     bool schemas, guards;         /* true if any schemas or guards exist */
     bool warned_of_secret, writes_schemas;
@@ -44,6 +44,8 @@ bool config_find_schema_after_txn(struct validator *c, struct span name,
 void config_validate_flag_operations(struct validator *c, const struct kv_put *put);
 /* `put` is NULL for a deletion. */
 void config_validate_guard_write(struct validator *c, struct span key, const struct kv_put *put);
+/* `key` is an environment's record that the transaction puts or deletes (check_parent.c). */
+void config_check_lost_ancestors(struct validator *c, struct span key);
 /* Checks the secrets that a config uses after it is put or deleted (secret_refs.c). */
 void config_check_secret_refs(struct validator *c, struct span key, bool deletes);
 

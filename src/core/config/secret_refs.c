@@ -291,8 +291,9 @@ static const char *suggest_namespace(const struct written_config *k, const struc
                         shown(k, span_from(u->text, strlen("secret:"))));
 }
 
-/* Returns true if the write was refused. */
-static bool check_exists(const struct written_config *k, const struct secret_use *u, bool refuses)
+/* Returns true if the write was refused. Outside projects, a refusal would tell any writer which
+ * secrets exist, so one who may not reveal the secret is not refused. */
+static bool check_exists(const struct written_config *k, const struct secret_use *u, bool is_new)
 {
     struct arena *scratch = k->c->scratch;
     /* An environment that the project does not list, such as "default", has no folder. */
@@ -300,12 +301,13 @@ static bool check_exists(const struct written_config *k, const struct secret_use
         (span_equal(project_folder(k, u), k->reader) &&
          !project_has(k->project.environments, k->reader)))
         return false;
-    bool reveals = may_reveal(k, u);
+    bool reveals = may_reveal(k, u), in_project = k->project.name.len;
+    bool refuses = is_new && (in_project || (reveals && !k->c->consent->forced));
     enum err e = reveals || refuses ? find_field(k->c, u) : ERR_SECRET_NOT_FOUND;
     if (e == ERR_OK)
         return false;
     if (e != ERR_SECRET_NOT_FOUND && e != ERR_REFERENCE_UNKNOWN)
-        return refuses &&
+        return refuses && in_project &&
                report(k, u, true, e,
                       arena_format(scratch, "cannot be checked: %s", err_native_text(e)));
     const char *why = e == ERR_SECRET_NOT_FOUND ? suggest_namespace(k, u) : NULL;
@@ -347,8 +349,7 @@ static bool check_reader(struct written_config *k, struct span reader)
                       "leads to too many values to check");
     for (const struct secret_use *u = w.uses; u; u = u->next) {
         bool is_new = !has_use(before, u);
-        if ((is_new && k->project.name.len && check_reach(k, u)) ||
-            check_exists(k, u, is_new && k->project.name.len))
+        if ((is_new && k->project.name.len && check_reach(k, u)) || check_exists(k, u, is_new))
             return true;
     }
     return false;

@@ -55,10 +55,10 @@ static const struct cli_option opt_parent = {
     "parent", OPTION_TEXT, "NAME", .text = "the environment to inherit from, or '' for none"
 };
 
-static const struct cli_option opt_force_delete = {
+static const struct cli_option opt_force_detach = {
     "force", OPTION_FLAG,
-    .text = "delete the environment even if other environments inherit from "
-            "it"
+    .text = "proceed even if configs refer to values that would no longer be inherited, or if "
+            "other environments inherit from the deleted one"
 };
 
 static const struct cli_verb environment_verbs[] = {
@@ -67,14 +67,14 @@ static const struct cli_verb environment_verbs[] = {
     { "get NAME", VERB_READS, .method = "GET", .path = "/v1/environments/$1", .print = print,
       .text = "show an environment" },
     { "set NAME", VERB_WRITES, run_change, .method = "PUT",
-      .path = "/v1/environments/$1?dry_run&confirm", .body = "{parent}",
+      .path = "/v1/environments/$1?dry_run&confirm&force", .body = "{parent}",
       .text = "create an environment, or change its parent",
-      .options = { &opt_parent, &opt_dry_run, &opt_confirm, &opt_now } },
+      .options = { &opt_parent, &opt_dry_run, &opt_confirm, &opt_force_detach, &opt_now } },
     { "delete NAME", VERB_WRITES, run_change, .method = "DELETE",
       .path = "/v1/environments/$1?dry_run&confirm&force",
       .text = "detach an environment from its "
               "parent; no configs are deleted",
-      .options = { &opt_dry_run, &opt_confirm, &opt_force_delete, &opt_now } },
+      .options = { &opt_dry_run, &opt_confirm, &opt_force_detach, &opt_now } },
     { HISTORY_VERB("[NAME]") },
     { 0 },
 };

@@ -1,0 +1,63 @@
+/* Refuses to take an ancestor away from an environment whose configs refer to what it inherits. */
+#include "base/format.h"
+#include "core/config/check_int.h"
+#include "core/config/config_int.h"
+
+static bool loses_ancestor(struct validator *c, struct span environment)
+{
+    struct span before[ENVIRONMENT_LEVELS_MAX], after[ENVIRONMENT_LEVELS_MAX];
+    size_t n = environment_load_current_ancestry(c->kv, environment, c->scratch, before);
+    size_t m =
+        environment_ancestry_after_txn(c->kv, c->impact.txn, environment, 0, c->scratch, after);
+    for (size_t i = 1; i < n; i++)
+        if (!span_list_contains(after, m, before[i]))
+            return true;
+    return false;
+}
+
+static bool resolves(struct impact *m, const struct impact_value *v, enum impact_side side,
+                     struct arena *arena)
+{
+    struct typed_value value = v->stored[side];
+    return impact_resolve_config_without_acl_check(m, side, v->source[side], v->environment->name,
+                                                   &value, arena);
+}
+
+static bool becomes_broken(struct impact *m, const struct impact_value *v, struct arena *arena)
+{
+    return v->kind == LINK_CONFIG && !v->spring && v->source[IMPACT_BEFORE].len &&
+           v->source[IMPACT_AFTER].len && resolve_has_references(v->stored[IMPACT_AFTER].value) &&
+           !resolves(m, v, IMPACT_AFTER, arena) && !m->over && resolves(m, v, IMPACT_BEFORE, arena);
+}
+
+void config_check_lost_ancestors(struct validator *c, struct span key)
+{
+    struct span environment = span_from(key, keys_prefix(KEYS_ENV).len);
+    struct impact m = {
+        .world = c->callbacks, .kv = c->kv, .txn = c->impact.txn, .arena = &c->kept
+    };
+    if (c->err != ERR_OK || c->consent->forced || c->consent->restores_all ||
+        c->consent->batch_step || c->checked_ancestors || !loses_ancestor(c, environment))
+        return;
+    c->checked_ancestors = true; /* One analysis covers all environments of the transaction. */
+    impact_find_values_affected_by_txn(&m, 0, m.txn->n_success);
+    for (const struct impact_value *v = m.values; v && !m.over && !c->errors->more; v = v->next) {
+        if (!becomes_broken(&m, v, c->scratch))
+            continue;
+        struct config_error f = { .message = arena_format_span(
+                                      c->arena,
+                                      "a config refers to a value that environment %.*s would no "
+                                      "longer inherit",
+                                      SPAN_ARG(environment)) };
+        if (impact_caller_may_read_value(&m, v, c->scratch)) {
+            f.environment = arena_copy(c->arena, v->environment->name);
+            f.key = arena_copy(c->arena, v->name);
+        }
+        add_error(c, ERR_REFERRED, &f);
+    }
+    if (m.over)
+        add_error(c, ERR_REFERENCE_LIMIT,
+                  &(struct config_error){
+                      .message = SPAN("the environment inherits too many configs to check the "
+                                      "references to them: use force=true") });
+}
