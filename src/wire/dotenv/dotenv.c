@@ -389,16 +389,19 @@ static bool is_portable(struct span value, bool double_quoted)
 
 void dotenv_write(struct buf *out, struct span name, struct span value)
 {
-    /* The libraries take a final backslash for an escape of the single quote, and read on. */
-    bool quote = has(value, "'") || (value.len && value.data[value.len - 1] == '\\');
-    if (!is_portable(value, quote)) {
+    /* Final backslashes go behind the quotes, or the libraries would read on into other lines. */
+    size_t backslashes = 0;
+    for (; value.len && value.data[value.len - 1] == '\\'; value.len--)
+        backslashes++;
+    bool quote = has(value, "'");
+    if (backslashes || !is_portable(value, quote)) {
         buf_text(out, DOTENV_UNPORTABLE);
         buf_span(out, name);
         buf_u8(out, '\n');
     }
     buf_span(out, name);
     buf_u8(out, '=');
-    if (is_plain(value)) {
+    if (!backslashes && is_plain(value)) {
         buf_span(out, value);
     } else if (!quote) {
         buf_u8(out, '\'');
@@ -413,5 +416,7 @@ void dotenv_write(struct buf *out, struct span name, struct span value)
         }
         buf_u8(out, '"');
     }
+    while (backslashes--)
+        buf_text(out, "\\\\");
     buf_u8(out, '\n');
 }

@@ -92,7 +92,7 @@ TEST(dotenv_writes_for_sh)
     EXPECT(written("`rm` $(x) \"\\\nb", "A='`rm` $(x) \"\\\nb'\n"));
     EXPECT(written("it's", "A=\"it's\"\n"));
     EXPECT(written("it's $5 `x`", DOTENV_UNPORTABLE "A\nA=\"it's \\$5 \\`x\\`\"\n"));
-    EXPECT(written("C:\\", DOTENV_UNPORTABLE "A\nA=\"C:\\\\\"\n"));
+    EXPECT(written("C:\\", DOTENV_UNPORTABLE "A\nA='C:'\\\\\n"));
 }
 
 TEST(dotenv_refusals)
