@@ -496,7 +496,7 @@ class UnresolvedReferenceTest(Rest):
 
     @classmethod
     def setUpClass(cls):
-        cls.node = sealed_node().__enter__()
+        cls.node = sealed_node(args=("--hold-level", "32")).__enter__()
 
     def setUp(self):
         self.call("PUT", "/v1/secrets/team/db", body={"data": {"password": "hunter2"}})
@@ -506,7 +506,7 @@ class UnresolvedReferenceTest(Rest):
             self.store(application + "/broken", value)
 
     def store(self, key, value):
-        """Writes through etcd's API, which accepts cycles and unknown targets."""
+        """Writes through etcd's API, which at version 32 accepts cycles and unknown targets."""
         self.etcdctl("put", "confman/config/default/" + key, value)
 
     def test_no_reader_gets_the_reference_as_a_value(self):

@@ -64,7 +64,7 @@ class SurvivalTest(Retention):
         first = node.rest.get("status")["revision"]
         self.put(node, "limit", 2, "second")
         node.rest.delete("config/gone")
-        node.rest.put("environments/prod", {})
+        node.rest.put("environments/prod", dict(parent=None))
         node.rest.put("flags/f", dict(FLAG, defaultVariant="off"))
         self.put(node, "limit", 3, "third")
         return first

@@ -47,7 +47,9 @@ class Door(unittest.TestCase):
         return told if status else (got, told)
 
     def put(self, key, value, status=(200, 201), more="", **headers):
-        return self.ask("PUT", "config/" + key + more, {"value": value}, status, **headers)
+        kind = {str: "string", bool: "boolean", int: "number", float: "number"}.get(type(value))
+        body = {"value": value, "type": kind or "json"}
+        return self.ask("PUT", "config/" + key + more, body, status, **headers)
 
     def schema(self, key, schema, status=(200, 201), **headers):
         return self.ask("PUT", "schemas/" + key, schema, status, **headers)
@@ -235,7 +237,7 @@ class SchemaTest(Door):
     def test_cli(self):
         self.put("cli/a", "text")
         out = self.node.cli.expect(0, "schema", "check", "cli/", stdin='{"type": "number"}').output
-        self.assertIn("1 of 1 values are not so", out)
+        self.assertIn("The schema refuses 1 of the 1 existing value", out)
         self.assertIn("default:cli/a", out)
         self.ask("GET", "schemas/cli/", status=404)
         self.node.cli.must("schema", "set", "cli/", "-", stdin='{"type": "string", "maxLength": 4}')
@@ -310,7 +312,9 @@ class SchemaTest(Door):
         self.assertEqual(report(), (["heir"], True))
         self.put("whole/db", {"port": 1}, more="?environment=heir")
         self.assertEqual(report(), ([], True))
-        self.etcdctl("put", "confman/config/default/whole/dangling", "${part/none}")
+        self.put("part/none", 1)
+        self.put("whole/dangling", "${part/none}")
+        self.ask("DELETE", "config/part/none?force=true")
         self.assertEqual(report(), ([], False))
 
     def test_written_by_an_etcd_client(self):
@@ -319,8 +323,6 @@ class SchemaTest(Door):
         self.assertEqual((told["code"], told["errors"][0]["schema"]), ("schema_invalid", "raw"))
         self.assertIsNone(self.ask("GET", "schemas/raw")["schema"])
         self.schema("raw", {"type": "number"})
-        self.etcdctl("put", "confman/config/default/raw", "not judged")
-        self.assertEqual(self.ask("GET", "config/raw")["value"], "not judged")
         self.put("raw", "judged", 422)
 
     def test_compiled_once(self):
@@ -559,7 +561,8 @@ class ReferenceTest(Door):
             self.assertIn("${w/c} is no config here", i["unresolved"])
         self.txn(200, {"key": "w/y", "value": "${w/x}"}, {"key": "w/x", "value": 1})
         self.assertEqual(self.get("w/y")["value"], "1")
-        told = self.txn(409, {"key": "w/x", "value": "${w/z}"}, {"key": "w/z", "value": "${w/y}"})
+        told = self.txn(409, {"key": "w/x", "value": "${w/z}", "type": "string"},
+                        {"key": "w/z", "value": "${w/y}"})
         self.assertEqual(told["code"], "cycle")
         self.txn(422, {"key": "w/y", "value": "${w/x}!"}, {"key": "w/x", "op": "delete"})
 
@@ -655,7 +658,7 @@ class ReferenceTest(Door):
         again = self.metric("confman_checks_again_total")
         for i in range(20):
             for key in "ab":
-                self.put("t%d/%s" % (i, key), 1)
+                self.put("t%d/%s" % (i, key), "1")
             for door, key, other in zip(doors, "ab", "ba"):
                 door.request("PUT", "/v1/config/t%d/%s" % (i, key),
                              json.dumps({"value": "${t%d/%s}" % (i, other)}),

@@ -114,17 +114,21 @@ class SearchTest(unittest.TestCase):
         self.call("POST", "/v3/kv/deleterange", dict(key=bounds[0], range_end=bounds[1]))
         self.assertEqual([x["name"] for x in self.items(limit=1000)], keys[10000:] + ["last"])
 
+    def test_a_malformed_flag_of_an_older_cluster_is_found(self):
+        with Node(args=["--hold-level", "32"]) as old:
+            old.etcd.put("confman/flag/default/broken", "[")
+            self.assertEqual([x["name"] for x in old.rest.get("search?q=broken")["items"]],
+                             ["broken"])
+
     def test_flags_by_description_owner_and_tag(self):
         self.call("PUT", "/v1/flags/a", {**OFF, "description": "Faster checkout",
                                          "metadata": {"owner": "growth", "tags": "web, q3"}})
         self.call("PUT", "/v1/flags/b", {**OFF, "metadata": {"description": "Old", "owner": 7}})
-        self.put_raw([("confman/flag/default/broken", "[")])
         for text in "CHECKOUT", "growth", "q3":
             (flag,) = self.items(q=text)
             self.assertEqual((flag["name"], flag["owner"], flag["tags"]),
                              ("a", "growth", ["web", "q3"]))
         self.assertEqual(self.names(q="old"), ["flag default/b"])
-        self.assertEqual(self.names(q="broken"), ["flag default/broken"])
 
     def test_services_by_tag_address_and_health(self):
         self.register("web", "127.0.0.2", tags=["v1", "edge"])

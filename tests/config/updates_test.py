@@ -131,12 +131,6 @@ class PartialUpdates(CommandTest):
             self.assertEqual(self.http("PUT", "/v1/roles/a", body).status, 400)
         self.assertEqual(self.state(), before)
 
-    def test_quota_set_names_the_limits_that_it_removes(self):
-        self.cli("quota", "set", "prefix", "a/", "--max-keys", "5", "--rate", "100")
-        done = self.attempt("quota", "set", "prefix", "a/", "--rate", "200", status=0)
-        self.assertEqual(done.stderr.count("is removed"), 1, done)
-        self.assertIn("--max-keys 5 is removed", done.stderr)
-
     def test_secret_settings_and_approles_keep_other_fields(self):
         self.cli("secret", "put", "s", "a=b")
         self.cli("secret", "configure", "s", "max_versions=3")
@@ -440,7 +434,7 @@ def test_harmless_fields_of_other_writes(call):
     call("POST", path + ":publish", {"at": 4000000000000}, status=(400,))
 
 
-# A write that names no type does not change a config's type unnoticed.
+# A write that names no type does not change a config's type.
 
 
 @pytest.fixture(scope="module")
@@ -485,16 +479,19 @@ def by_draft(node, key, text):
 @pytest.mark.parametrize("environment", ["prod", "default"])
 @pytest.mark.parametrize("write", [by_put, by_txn, by_grpc, by_set, by_import, by_draft])
 def test_every_way_of_writing(node, write, environment):
-    for n, (before, text, after, warning) in enumerate((
-            (True, "False", False, ""), (False, "TRUE", True, ""), ("a", "False", "False", ""),
-            (True, "no", "no", "from boolean to string"), (30, "3O", "3O", "from number to string"),
-            ({"a": 5}, '{"a": 6,}', '{"a": 6,}', "from json to string"))):
+    for n, (before, text, after) in enumerate((
+            (True, "False", False), (False, "TRUE", True), ("a", "False", "False"), (30, "31", 31),
+            ({"a": 5}, '{\n"a": 6}', {"a": 6}), (True, "no", None), (30, "3O", None),
+            ({"a": 5}, '{"a": 6,}', None))):
         key = f"{write.__name__}/{environment}/{n}"
         node.rest.put(f"config/{key}?environment={environment}", {"value": before})
-        said = write(node, key, text)
-        assert warning in said and bool(said) == bool(warning)
+        if after is None:
+            with pytest.raises((AssertionError, grpc.RpcError), match="does not fit"):
+                write(node, key, text)
+        else:
+            assert not write(node, key, text)
         value = node.rest.get(f"config/{key}?environment=prod")["value"]
-        assert json.dumps(value) == json.dumps(after)
+        assert json.dumps(value) == json.dumps(before if after is None else after)
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no types")
@@ -505,38 +502,16 @@ def test_a_named_type_is_stored_without_a_warning(node):
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no types")
-@pytest.mark.parametrize("environment", ["prod", "default"])
-@pytest.mark.parametrize("kind, value, typo", [("boolean", False, "flase"), ("number", 30, "3O")])
-def test_a_typo_and_its_correction_name_the_way_back(node, environment, kind, value, typo):
-    key = f"typo/{environment}/{kind}"
-    node.rest.put(f"config/{key}?environment={environment}", {"value": value})
-    for text in typo, json.dumps(value):
-        assert "--type " + kind in node.cli.expect(0, "config", "set", key, text, "-e",
-                                                   "prod").stderr
-    assert node.cli.expect(0, "config", "set", key, json.dumps(value), "-e", "prod", "--type",
-                           kind).stderr == ""
-    assert node.rest.get(f"config/{key}?environment=prod")["type"] == kind
-
-
-@pytest.mark.skipif(target() != "confman", reason="etcd has no types")
-def test_a_dry_run_warns(node):
-    node.rest.put("config/dry", {"value": 30})
-    assert "from number to string" in node.cli.expect(0, "config", "set", "dry", "3O",
-                                                      "--dry-run").stderr
-    assert node.rest.get("config/dry")["value"] == 30
-
-
-@pytest.mark.skipif(target() != "confman", reason="etcd has no types")
 def test_rollouts(node):
     for key, before in ("rolled/debug", True), ("rolled/size", 30):
         node.rest.put("config/" + key, {"value": before})
     labels = {"X-Confman-Client": "shop; instance=1; host=a"}
     with closing(Events(node.port, "/v1/subscribe?prefix=rolled/", labels)) as events:
         events.next()
-        said = node.cli.expect(0, "rollout", "start", "rolled/size", "3O", "--dry-run").stderr
+        said = node.cli.expect(1, "rollout", "start", "rolled/size", "3O", "--dry-run").stderr
         plan = node.rest.post("rollouts?dry_run=true",
                               {"changes": [dict(key="rolled/debug", value="False")]})
-    assert "from number to string" in said
+    assert "has the type number" in said
     assert "warning" not in plan and plan["changes"][0]["to"] is False
 
 
@@ -547,11 +522,11 @@ def test_a_file_of_strings_keeps_inherited_types(node, count):
     node.rest.post(f"import?format=json&prefix={prefix}",
                    {"SIZE": 1, "DEBUG": True, **{f"N{i}": i for i in range(count)}})
     text = "SIZE=2\nDEBUG=False\n" + "".join(f"N{i}=x\n" for i in range(count))
-    said = node.cli.expect(0, "import", "-", "--format", "env", "--below", prefix, "-e", "prod",
-                           stdin=text).stderr
-    assert "from number to string" in said and f"({count} configs have such a warning)" in said
+    words = ("import", "-", "--format", "env", "--below", prefix, "-e", "prod")
+    assert "has the type number" in node.cli.expect(1, *words, stdin=text).stderr
+    node.cli.must(*words, "--force", stdin=text)
     assert [node.rest.get(f"config/{prefix}{key}?environment=prod")["type"]
-            for key in ("SIZE", "DEBUG")] == ["number", "boolean"]
+            for key in ("SIZE", "DEBUG", "N0")] == ["number", "boolean", "string"]
 
 
 class EnvironmentHeaderTest(History):

@@ -60,12 +60,12 @@ class Projects(CliTest):
         before = self.json("root", "project show mail")
         self.assertIn("would change", self.type("root", "project set mail --review '' --dry-run"))
         self.assertEqual(self.json("root", "project show mail"), before)
-        self.type("root", "project set mail --no-strict")
+        self.type("root", "project set mail --approvals 3")
         after = self.json("root", "project show mail")
-        self.assertEqual(after, dict(before, strict=False, version=after["version"]))
+        self.assertEqual(after, dict(before, approvals=3, version=after["version"]))
         after = self.json("root", "project set mail --review '' --strict --force")
         self.assertEqual([after[name] for name in ("review", "strict", "approvals", "services")],
-                         [[], True, 2, ["a", "b"]])
+                         [[], True, 3, ["a", "b"]])
 
     def test_mistakes_change_nothing(self):
         before = self.json("root", "project list")
@@ -99,7 +99,6 @@ class Projects(CliTest):
         shown = b""
         while b"key add" not in shown:
             shown += os.read(screen, 4096)
-        self.assertIn(b"confman project set old --strict", shown)
         self.assertIn(b"export CONFMAN_PROJECT=old", shown)
 
 

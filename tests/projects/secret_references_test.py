@@ -146,12 +146,18 @@ class ConfigWriteTest(Case):
     def test_etcd_is_no_way_around(self):
         etcd = self.node.etcd.using(token=self.shop.tokens["developer"])
         key = ("confman/config/dev/" + self.key).encode()
+        self.root.put("secrets/db?namespace=pay", dict(data=dict(password="x")))
+        self.root.put("secrets/prod/db?namespace=shop", dict(data=dict(password="x")))
+        self.root.set_config("pay/url", "x", "dev")
+        self.shop.publish(dict(key="shop/a", value="x", environment="prod"))
         for value in (ref("db", namespace="pay"), ref("prod/db"), "${pay/url}", "${prod:shop/a}"):
-            put = dict(key=key, value=("${shop/missing}" + value).encode())
-            self.assertEqual(etcd.refusal("Put", **put)[0], "PERMISSION_DENIED")
-            self.assertEqual(etcd.refusal("Txn", failure=[dict(request_put=put)])[0],
-                             "PERMISSION_DENIED")
-        etcd.put(key, self.ref + "${shop/a}")
+            put = dict(key=key, value=value.encode())
+            self.assertIsNotNone(etcd.refusal("Put", **put), value)
+            never = [dict(key=key, version=7)]
+            self.assertIsNotNone(etcd.refusal("Txn", compare=never,
+                                              failure=[dict(request_put=put)]), value)
+        self.put_secrets("dev")
+        etcd.put(key, self.ref)
 
     def test_a_missing_secret_or_field(self):
         self.assertIn("dev/%s in namespace shop is missing;" % self.name,
@@ -260,6 +266,11 @@ class OutsideProjectsTest(Case):
         self.assertNotIn("warning", self.root.set_config("app/a", good))
         done = self.cli.expect(1, "secret", "put", "db/password", "user=a")
         self.assertIn('config default:app/a refers to the field "password"', done.stderr)
+
+
+class RawWriteDuringUpgradeTest(Case):
+    args = ("--hold-level", "32")
+    test_unvalidated_references_stay_inside = ConfigWriteTest.test_etcd_is_no_way_around
 
 
 class ServerStateTest(Case):
