@@ -271,6 +271,7 @@ mutants:
 		tests/py tests/sim/world/mutants.py --$$sim $(T) || exit 1; done
 	@tools/deps.sh check
 	@tests/py tests/sim/pipeline/mutants.py $(T)
+	@tests/py tests/sim/model/mutants.py $(T)
 race: libconfman
 	@tools/deps.sh check
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=tsan build/tsan/unit build/tsan/confman \
@@ -310,6 +311,7 @@ soak: all
 		build/release/driver
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/confman
 	@tests/run.sh heavy
+	@tests/py tests/model/run.py --fresh 200
 	@CONFMAN_SOAK_SECONDS=$(or $(SECONDS),600) tests/py -m pytest -q -m soak
 	@s=$$(date +%s); SEQUENCE_SEEDS=$${SEQUENCE_SEEDS:-$$s-$$((s + 9))} \
 		SEQUENCE_STEPS=$${SEQUENCE_STEPS:-5000} MIXED_ROUNDS=$${MIXED_ROUNDS:-20} \

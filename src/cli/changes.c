@@ -104,65 +104,6 @@ void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer)
         cli_print_change_impact(to, answer);
 }
 
-/* ---- mistyped environment names ---- */
-
-/* Returns the existing environment that `name` resembles. Returns NULL if `name` exists or
- * resembles none. */
-static const char *meant(const json_t *list, const char *name)
-{
-    enum { LOOKED_AT = 200 };
-    const char *names[LOOKED_AT];
-    const json_t *item;
-    size_t i, n = 0;
-    json_array_foreach(json_object_get(list, "items"), i, item)
-    {
-        const char *there = json_string_value(json_object_get(item, "name"));
-        if (there && strcmp(there, name) == 0)
-            return NULL;
-        if (there && n < LOOKED_AT)
-            names[n++] = there;
-    }
-    return nearest_word(name, names, n);
-}
-
-static bool confirmed(const char *name, const char *suggestion)
-{
-    char answer[16] = "";
-    fprintf(stderr,
-            "There is no environment \"%s\" yet, but there is \"%s\". Create \"%s\"? [y/N] ", name,
-            suggestion, name);
-    fflush(stderr);
-    return fgets(answer, sizeof(answer), stdin) && (answer[0] == 'y' || answer[0] == 'Y');
-}
-
-int cli_check_environment_typo(const struct options *o)
-{
-    struct buf path;
-    int status = EXIT_DONE;
-    if (!option_text(o, "environment"))
-        return EXIT_DONE;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/environments");
-    /* Look for a similar name only if the complete list of environments is available. A user who
-     * may write configs may be allowed to list only some environments, or none. */
-    json_t *list = door_try(o, "GET", &path, SPAN_NONE);
-    bool complete = list && !jsonr_get_bool(list, "filtered");
-    const char *suggestion = complete ? meant(list, option_text(o, "environment")) : NULL;
-    if (suggestion && cli_environment_exists_in_home_region(o, option_text(o, "environment")))
-        suggestion = NULL;
-    if (suggestion && !dry_run_is_active() && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
-        status = confirmed(option_text(o, "environment"), suggestion) ? EXIT_DONE : EXIT_USAGE;
-    else if (suggestion)
-        cli_error(EXIT_DONE,
-                  "there is no environment \"%s\" yet, but there is a \"%s\"; check the spelling",
-                  option_text(o, "environment"), suggestion);
-    else if (complete && isatty(STDERR_FILENO))
-        cli_warn_if_unknown_environment(o, option_text(o, "environment"));
-    json_decref(list);
-    buf_close(&path);
-    return status;
-}
-
 /* ---- local overrides of flags ---- */
 
 bool cli_flag_is_overridden_in_region(const struct options *o, const char *environment,

@@ -73,8 +73,3 @@ void cli_warn_of_flag_overrides(const struct options *o, const json_t *changes,
 void cli_print_change_result_warnings(const struct options *o, const json_t *result);
 /* Prints only the response's field "warning". `result` may be NULL. */
 void cli_print_warning(const json_t *result);
-
-/* Catches a mistyped --environment before a write creates that environment. A name is suspect if it
- * is new but resembles an existing one. On a terminal, the user is then asked to confirm it, and
- * EXIT_USAGE is returned if the user declines. Without a terminal, only a warning is printed. */
-int cli_check_environment_typo(const struct options *o);

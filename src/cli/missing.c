@@ -152,7 +152,7 @@ bool cli_warn_if_name_contains_asterisk(const char *name)
     return star != NULL;
 }
 
-bool cli_environment_exists_in_home_region(const struct options *o, const char *name)
+static bool exists_in_home_region(const struct options *o, const char *name)
 {
     struct buf path;
     const json_t *one;
@@ -191,12 +191,12 @@ bool cli_warn_if_unknown_environment(const struct options *o, const char *name)
         suggestion = suggestion ? suggestion : nearest_word(name, &listed, 1);
     }
     known = known || has_flags(o, name) ||
-            (o->verb->effect != VERB_READS && cli_environment_exists_in_home_region(o, name));
+            (o->verb->effect != VERB_READS && exists_in_home_region(o, name));
     if (!known && suggestion)
-        fprintf(stderr, "note: environment %s does not exist yet; did you mean %s?\n", name,
+        fprintf(stderr, "note: environment %s does not exist; did you mean %s?\n", name,
                 suggestion);
     else if (!known)
-        fprintf(stderr, "note: environment %s does not exist yet; see confman environment list\n",
+        fprintf(stderr, "note: environment %s does not exist; see confman environment list\n",
                 name);
     json_decref(list);
     buf_close(&path);

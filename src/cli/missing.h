@@ -19,8 +19,6 @@ int cli_print_no_history_message(const struct options *o, int exit_status, const
 
 /* Prints a note and returns true if there is no such environment. */
 bool cli_warn_if_unknown_environment(const struct options *o, const char *name);
-/* True if the home region lists the environment, which this member may not have received yet. */
-bool cli_environment_exists_in_home_region(const struct options *o, const char *name);
 
 /* Says that a raw write of `key` has not changed the config of that name, if there is one. */
 void cli_note_config_of_same_name(const struct options *o, const char *key, struct arena *arena);

@@ -261,8 +261,7 @@ static const char *advise(const struct cli_command *c, const char *word)
         { "project", "use switch select", "set CONFMAN_PROJECT, or give --project" },
         { "environment", "use switch select", "give -e NAME to each command" },
         { "environment", "create add new",
-          "an environment begins with its first config; confman environment set NAME --parent "
-          "PARENT sets what it inherits" },
+          "confman environment set NAME creates one; --parent sets what it inherits" },
         { "config flag schema guard secret service service-account quota",
           "create add new update edit", "use the verb set, which creates or replaces" },
         { "flag", "on off toggle", "use the verbs enable and disable" },
@@ -402,10 +401,9 @@ static int add_argument(struct options *o, const char *word)
     return EXIT_DONE;
 }
 
-/* Warns that `word` was parsed as a value although it looks like an option, as in `--user
- * --json`. For compatibility this is not an error. `of` is the option that took the value (here
- * --user), or NULL for a positional argument. */
-static void warn_of_option_as_value(const struct options *o, const char *word,
+/* Refuses a value that looks like an option, as in `--user --json` or `--opt $EMPTY --dry-run`. `of`
+ * is the option that would take the value, or NULL for a positional argument. */
+static int check_value_is_no_option(const struct options *o, const char *word,
                                     const struct cli_option *of)
 {
     const char *name = option_name_from_arg(word);
@@ -418,15 +416,16 @@ static void warn_of_option_as_value(const struct options *o, const char *word,
     name = name ? name : option_long_name_from_short_arg(word);
     const struct cli_option *meant = name ? option_lookup(o->of, name) : NULL;
     if (meant && of)
-        cli_error(EXIT_DONE,
-                  "warning: %.*s%s is the value of --%s here, not the option --%s. To pass such a "
-                  "value without a warning, write --%s=%s",
-                  shown, word, hidden, of->name, meant->name, of->name, of->value);
-    else if (meant)
-        cli_error(EXIT_DONE,
-                  "warning: %.*s%s is the value here, not the option --%s. To pass such a value "
-                  "without a warning, put -- before it",
-                  shown, word, hidden, meant->name);
+        return cli_error(EXIT_USAGE,
+                         "--%s requires %s, but %.*s%s follows it; nothing was done. If that is "
+                         "the value, write --%s=%s",
+                         of->name, of->value, shown, word, hidden, of->name, of->value);
+    if (meant)
+        return cli_error(EXIT_USAGE,
+                         "%s: %.*s%s looks like the option --%s; nothing was done. To pass it as "
+                         "the value, put -- before it",
+                         title(o), shown, word, hidden, meant->name);
+    return EXIT_DONE;
 }
 
 /* Parses the option `name` and its value. `attached` is the value if it was in the same word, as in
@@ -444,19 +443,10 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
         return cli_error(EXIT_USAGE, "--%s requires %s", option->name, option->value);
     else if (option->type != OPTION_FLAG)
         text = take_word(p);
-    /* Reject --dry-run as another option's value. That happens in a script such as `--opt $VAR
-     * --dry-run` if VAR is empty. Accepting it would turn the intended dry run into a real
-     * write. */
-    if (!attached &&
-        (strcmp(text, "--dry-run") == 0 || span_starts(span_text(text), span_text("--dry-run="))))
-        return cli_error(EXIT_USAGE,
-                         "--%s requires %s, but --dry-run follows it; nothing was done. If that is "
-                         "the value, write --%s=%s",
-                         option->name, option->value, option->name, text);
+    if (!attached && check_value_is_no_option(p->out, text, option) != EXIT_DONE)
+        return EXIT_USAGE;
     if (!option_parse(option->type, text, &number))
         return bad_value(option, text);
-    if (!attached)
-        warn_of_option_as_value(p->out, text, option);
     if (p->n_typed == TYPED_MAX)
         return cli_error(EXIT_USAGE, "too many options; the limit is %d", TYPED_MAX);
     p->typed[p->n_typed++] = (struct typed){ option, text, "" };
@@ -509,10 +499,9 @@ static int add_dashed_word(struct parser *p, const char *word)
                   title(o));
     if (known && (!value_due || has_value || help))
         return add_option(p, word);
-    if (value_due) {
-        warn_of_option_as_value(o, word, NULL);
-        return add_argument(p->out, word);
-    }
+    if (value_due)
+        return check_value_is_no_option(o, word, NULL) == EXIT_DONE ? add_argument(p->out, word)
+                                                                    : EXIT_USAGE;
     const char *meant = suggest_long_option(o, word);
     if (meant)
         return cli_error(EXIT_USAGE, "%s: unknown option %.*s; did you mean --%s?", title(o),
@@ -563,14 +552,12 @@ static int add_word(struct parser *p, const char *word)
 
 /* ---- checking the options against the verb ---- */
 
-/* The last value counts, so that a caller can override the options of an alias or a wrapper. For a
- * list it is more likely that both values are meant, unless any one of them would do. */
 static int given_twice(const struct cli_option *option, const char *first, const char *second)
 {
-    if (option->value && strstr(option->value, ",...") && option != find_global("endpoint"))
+    if (option->value && strstr(option->value, ",..."))
         return cli_error(EXIT_USAGE, "--%s is given twice; give it once, with commas: --%s %s,%s",
                          option->name, option->name, first, second);
-    return cli_error(EXIT_DONE, "warning: --%s is given twice; the last value is used",
+    return cli_error(EXIT_USAGE, "--%s is given twice, with different values; give it once",
                      option->name);
 }
 
@@ -582,9 +569,8 @@ static int store(struct options *o, const struct typed *t)
     struct option_list *given = &value->given;
     if (given->n && t->option->type != OPTION_LIST) {
         const struct cli_option *own = o->verb->options[verb_find_option(o->verb, name)];
-        if (strcmp(given->items[0], t->text) != 0 &&
-            given_twice(own, given->items[0], t->text) != EXIT_DONE)
-            return EXIT_USAGE;
+        if (strcmp(given->items[0], t->text) != 0)
+            return given_twice(own, given->items[0], t->text);
         given->n = 0;
     }
     if (given->n == OPTIONS_LIST_MAX)
@@ -599,19 +585,17 @@ static bool is_off(const struct cli_option *option, const char *text)
     return !text || (option->type == OPTION_FLAG && strcmp(text, "false") == 0);
 }
 
-/* Rejects, or warns about, an option that this verb does not use. The option either belongs to
- * another verb of the same command, or is a global option that does not apply. */
+/* Refuses an option that this verb does not use: one of another verb of the command, or a global
+ * one. A consent that the verb never asks for is harmless, and so is a dry run of a read. */
 static int check_undeclared(const struct options *o, const struct typed *t)
 {
     const char *name = t->synonym[0] ? t->synonym : t->option->name, *verb = title(o);
     if (is_off(t->option, t->text))
         return EXIT_DONE;
-    if (strcmp(name, "yes") == 0 || space_separated_list_contains(o->verb->ignores, name) ||
-        space_separated_list_contains(o->of->ignores, name))
-        return cli_error(EXIT_DONE, "warning: --%s has no effect on %s%s", name, verb,
-                         strcmp(name, "prefix") == 0 && strstr(o->verb->usage, "PREFIX")
-                             ? ", whose argument is always treated as a prefix"
-                             : "");
+    if (strcmp(name, "yes") == 0 ||
+        (o->verb->effect == VERB_READS &&
+         space_separated_list_contains("dry-run force now confirm confirm-deletions", name)))
+        return cli_error(EXIT_DONE, "warning: --%s has no effect on %s", name, verb);
     return cli_error(EXIT_USAGE, "%s does not support --%s; nothing was done. See confman help %s",
                      verb, name, verb);
 }

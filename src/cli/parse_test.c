@@ -13,8 +13,7 @@ static const struct cli_option environment = { "environment", OPTION_TEXT, "NAME
                                ttl = { "ttl", OPTION_SECONDS, "DURATION", .text = "lifetime" };
 
 static const struct cli_verb verbs[] = {
-    { "list [PREFIX]", VERB_READS, .text = "list", .options = { &environment },
-      .ignores = "dry-run" },
+    { "list [PREFIX]", VERB_READS, .text = "list", .options = { &environment } },
     { "set KEY VALUE", VERB_WRITES, .text = "set",
       .options = { &environment, &force, &dry_run, &label, &ttl } },
     { "delete KEY", VERB_DESTROYS, .text = "delete" },
@@ -23,7 +22,7 @@ static const struct cli_verb verbs[] = {
     { "exec [-- COMMAND...]", VERB_READS, .text = "exec" },
     { 0 },
 };
-static const struct cli_command thing = { "thing", .verbs = verbs, .ignores = "force" };
+static const struct cli_command thing = { "thing", .verbs = verbs };
 
 static struct options o;
 
@@ -58,7 +57,7 @@ TEST(cli_options_of_other_verbs)
     EXPECT(says(EXIT_USAGE, "delete k -e prod", "does not support --environment"));
     EXPECT(says(EXIT_USAGE, "delete k --ttl 0", "does not support --ttl"));
     EXPECT(says(EXIT_DONE, "list --dry-run", "warning: --dry-run has no effect on thing list"));
-    EXPECT(says(EXIT_DONE, "delete k --force", "warning: --force has no effect"));
+    EXPECT(says(EXIT_USAGE, "delete k --force", "does not support --force"));
     EXPECT(accepted("delete k --dry-run=false"));
     EXPECT(says(EXIT_USAGE, "list --forse", "did you mean --force?"));
 }
@@ -76,11 +75,12 @@ TEST(cli_repeated_and_contradicting_options)
     EXPECT(accepted("set k v --label a --label b") && option_list(&o, "label")->n == 2);
     EXPECT(is(option_list(&o, "label")->items[1], "b"));
     EXPECT(accepted("list -e a --environment a"));
-    EXPECT(says(EXIT_DONE, "list -e a --environment b", "--environment is given twice") &&
-           is(option_text(&o, "environment"), "b"));
-    EXPECT(says(EXIT_DONE, "list --endpoint a:1 --endpoint b:1", "the last value is used") &&
-           is(o.endpoint, "b:1"));
-    EXPECT(says(EXIT_DONE, "set k v --ttl 1 --ttl 2", "twice") && option_number(&o, "ttl") == 2);
+    EXPECT(says(EXIT_USAGE, "list -e a --environment b", "--environment is given twice"));
+    EXPECT(says(EXIT_USAGE, "list --endpoint a:1 --endpoint b:1", "--endpoint a:1,b:1"));
+    EXPECT(says(EXIT_USAGE, "set k v --ttl 1 --ttl 2", "twice"));
+    EXPECT(says(EXIT_USAGE, "set k -dry-run", "looks like the option --dry-run"));
+    EXPECT(says(EXIT_USAGE, "set k v --label --force", "--force follows it"));
+    EXPECT(accepted("set k -- -dry-run") && accepted("set k v --label=--force"));
     EXPECT(says(EXIT_USAGE, "list --json -o table", "exclude each other"));
     EXPECT(says(EXIT_USAGE, "set k v --force --dry-run", "exclude each other"));
     EXPECT(accepted("set k v --force=false --dry-run"));

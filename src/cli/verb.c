@@ -116,7 +116,7 @@ bool verb_uses_global_option(const struct cli_verb *v, const char *name)
     if (strcmp(name, "yes") == 0)
         return v->effect == VERB_DESTROYS || v->destroys_with || v->destroys_if || v->confirms ||
                v->risk;
-    return !space_separated_list_contains(v->ignores, name);
+    return true;
 }
 
 /* ---- commands ---- */

@@ -95,9 +95,6 @@ struct cli_verb {
      * in which {name} stands for a field of the response. */
     void (*print)(const struct json_t *answer);
     const char *says;
-    /* Names of options that this verb ignores with a warning instead of rejecting them (see
-     * cli_command.ignores). */
-    const char *ignores;
     /* Describes a writing verb's effect, for --dry-run and the confirmation prompt. $1 stands for
      * args[1], and @1 for the part of args[1] before a colon. If this is NULL, the verb rejects
      * --dry-run, unless it declares and handles that option itself (dry_run.h). */
@@ -139,12 +136,8 @@ struct cli_command {
     /* Ends with an empty row. NULL for a command that parses its own arguments and is declared only
      * to appear in the help. */
     const struct cli_verb *verbs;
-    /* Names of options that are ignored with a warning, instead of rejected, if given to a
-     * subcommand that does not declare them. List only harmless options that an earlier release
-     * accepted. */
-    const char *ignores;
     bool own_names; /* the help lists the verbs as declared, not under their common names */
-    bool offline; /* connects to no server, so --help is its only global option */
+    bool offline;   /* connects to no server, so --help is its only global option */
     /* Uses the global options as typed, without defaults from environment variables or the stored
      * context. */
     bool local;

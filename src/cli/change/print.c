@@ -82,9 +82,8 @@ bool cli_describe_value(const json_t *item, const char *name, bool cut, struct b
            (!audience || (json_object_size(value) == 1 && json_object_get(value, "percentage")));
 }
 
-/* Prints a line such as "50 (inherited from default) → 200". Returns true if it says everything.
- * Scripts rely on the layout of piped output, so the line then goes to standard error. */
-static bool print_effective(const json_t *item, bool terminal)
+/* Prints a line such as "50 (inherited from default) → 200". Returns true if it says everything. */
+static bool print_effective(const json_t *item)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -92,10 +91,9 @@ static bool print_effective(const json_t *item, bool terminal)
     buf_text(&b, " → ");
     whole = cli_describe_value(item, "to", true, &b) && whole;
     buf_u8(&b, 0);
-    fflush(stdout);
-    fprintf(terminal ? stdout : stderr, "  %s\n", terminal_escape_single_line((char *)b.data));
+    printf("  %s\n", terminal_escape_single_line((char *)b.data));
     buf_close(&b);
-    return whole && terminal;
+    return whole;
 }
 
 static void print_item(const json_t *item)
@@ -106,7 +104,7 @@ static void print_item(const json_t *item)
     const char *sign = "?", *kind = jsonr_get_string(item, "kind");
     bool terminal = isatty(STDOUT_FILENO), named = kind[0] && strcmp(kind, "config") != 0;
     const json_t *effective = json_object_get(item, "effective");
-    const json_t *shown = terminal && effective ? effective : item;
+    const json_t *shown = effective ? effective : item;
     const json_t *op;
     size_t i;
     for (size_t k = 0; k < sizeof(signs) / sizeof(signs[0]); k += 2)
@@ -121,13 +119,12 @@ static void print_item(const json_t *item)
     const json_t *first = json_array_get(json_object_get(item, "diff"), 0);
     bool replaced = first && !jsonr_get_string(first, "path")[0] && json_object_get(to, "value");
     bool brief = effective || (terminal && (replaced || json_object_get(to, "audience")));
-    if (!brief || !print_effective(item, terminal))
+    if (!brief || !print_effective(item) || !terminal)
         print_difference(shown);
     json_array_foreach(json_object_get(item, "new_secret_references"), i, op)
     {
-        if (terminal)
-            printf("! new reference to a secret: ${%s}\n",
-                   terminal_escape_single_line(json_string_value(op)));
+        printf("! new reference to a secret: ${%s}\n",
+               terminal_escape_single_line(json_string_value(op)));
     }
 }
 

@@ -75,6 +75,8 @@ int cli_complete(int argc, char **argv);
 int cli_run_diff_command(const struct options *o, struct arena *arena); /* `diff` and `flag diff` */
 /* Turns `rollback KEY` into `rollback previous KEY`, and leaves other command lines as they are. */
 void rollback_add_default_target(struct options *o, struct arena *arena);
+/* True if the argument of `confman apply` names a directory. */
+bool cli_is_directory(const char *path);
 /* Runs `draft publish ID --rollout`. */
 int cli_roll_out_draft(const struct options *o, struct arena *arena);
 int cli_run_flag_rollback_command(const struct options *o, struct arena *arena);

@@ -191,6 +191,22 @@ static bool agent_has_https(const struct options *o)
     return o->of == &agent_command && strstr(option_text_or(o, "servers", ""), "https://");
 }
 
+/* True if the verb would use "default" without --environment. Elsewhere that option is a filter, or
+ * must be typed, as for a grant or a key. short_names.c handles a project's secrets and services. */
+static bool works_in_one_environment(const struct options *o)
+{
+    int at = verb_find_option(o->verb, "environment");
+    if (at < 0 || o->verb->options[at] != &opt_environment)
+        return false;
+    const char *kind = option_text_if_declared(o, "kind");
+    bool spans_all = option_flag_if_declared(o, "everything") ||
+                     option_text_if_declared(o, "dir") ||
+                     (o->of == &apply_command && cli_is_directory(o->args[0]));
+    bool moves_keys = o->of == &import_command && option_text_if_declared(o, "to");
+    return !spans_all && !moves_keys &&
+           (!kind || space_separated_list_contains("config flag", kind));
+}
+
 /* Sets a command's own options from the variables that the SDKs read. connection_resolve_options
  * does that for the global options. */
 static void apply_sdk_variables(struct options *o)
@@ -200,7 +216,7 @@ static void apply_sdk_variables(struct options *o)
         const char *name, *option;
         bool applies;
     } variables[] = {
-        { "CONFMAN_ENVIRONMENT", "environment", run },
+        { "CONFMAN_ENVIRONMENT", "environment", works_in_one_environment(o) },
         { "CONFMAN_CACHE_FILE", "cache-file", run },
         { "CONFMAN_CLIENT", "client", run },
         { "CONFMAN_TOKEN_FILE", "token-file", agent },
@@ -215,18 +231,10 @@ static void apply_sdk_variables(struct options *o)
     }
 }
 
-/* Warns about the SDKs' variables that this command ignores. The Consul API has no login. */
+/* The Consul API has no login. */
 static void warn_of_sdk_variables(const struct options *o)
 {
-    const char *environment = getenv("CONFMAN_ENVIRONMENT"), *user = getenv("CONFMAN_USER");
-    /* For secrets and services, --environment is valid only in a project. */
-    if (environment && environment[0] && strcmp(environment, "default") != 0 &&
-        !space_separated_list_contains("secret service", o->of->name) &&
-        verb_find_option(o->verb, "environment") >= 0 && !option_given(o, "environment"))
-        cli_error(EXIT_DONE,
-                  "warning: CONFMAN_ENVIRONMENT has no effect on confman %s; give "
-                  "--environment",
-                  o->of->name);
+    const char *user = getenv("CONFMAN_USER");
     if (o->of == &agent_command && user && user[0] && !option_given(o, "token-file"))
         cli_error(EXIT_DONE,
                   "warning: CONFMAN_USER has no effect on confman agent; give --token-file");

@@ -32,8 +32,10 @@ const struct cli_option opt_order = { "order", OPTION_TEXT, "ascend|descend",
 const struct cli_option opt_del_force = {
     "force", OPTION_FLAG, .text = "allow a range that includes secrets, encryption keys or a CA"
 };
-const struct cli_option opt_environment = { "environment", OPTION_TEXT, "NAME",
-                                            .text = "the environment (default: \"default\")" };
+const struct cli_option opt_environment = {
+    "environment", OPTION_TEXT, "NAME",
+    .text = "the environment (default: CONFMAN_ENVIRONMENT, or else \"default\")"
+};
 const struct cli_option opt_own = { "own", OPTION_FLAG,
                                     .text = "exclude values inherited from parent environments" };
 const struct cli_option opt_change_log = { "change-log", OPTION_TEXT, "TEXT",

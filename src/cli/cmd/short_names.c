@@ -1,5 +1,6 @@
 /* Looks up the selected project, and turns short names into full ones. */
 #include "cli/cmd/short_names.h"
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 #include "agent/run/run.h"
@@ -210,12 +211,20 @@ static void drop_environment(struct options *o)
 
 /* ---- names ---- */
 
+/* Returns the environment of a project's secrets and services if -e is not given, or NULL. */
+static const char *environment_of_variable(void)
+{
+    const char *name = getenv("CONFMAN_ENVIRONMENT");
+    return name && name[0] ? name : NULL;
+}
+
 /* *name is NULL for a verb about the namespace, and "" for the whole folder or namespace. */
 static int expand_secret(struct options *o, const char **name, struct arena *arena)
 {
     const json_t *all = json_object_get(o->project_record, "environments");
     const char *given = option_text_if_declared(o, "environment");
-    const char *environment = given ? given : key_environment(o);
+    const char *chosen = given ? given : environment_of_variable();
+    const char *environment = chosen ? chosen : key_environment(o);
     if (!*name)
         return given ? cli_error(EXIT_USAGE, "secret: the settings of a namespace apply in every "
                                              "environment; name a secret, or leave out -e")
@@ -232,6 +241,8 @@ static int expand_secret(struct options *o, const char **name, struct arena *are
                                  "%s; leave out one of them",
                                  SPAN_ARG(folder), given)
                      : EXIT_DONE;
+    if (chosen && all && !contains(all, span_text(chosen)))
+        return refuse_environment(o, NULL, chosen);
     if (!environment)
         return **name ? refuse_environment(o, "secrets", NULL) : EXIT_DONE;
     *name = arena_format(arena, "%s/%s", environment, *name);
@@ -251,7 +262,7 @@ static bool select_secrets(struct options *o)
 static int select_services(struct options *o)
 {
     const char *option = verb_find_option(o->verb, "ns") >= 0 ? "ns" : "services";
-    const char *given = option_text(o, "environment");
+    const char *given = option_text_or(o, "environment", environment_of_variable());
     const json_t *namespaces = json_object_get(o->project_record, "service_namespaces");
     bool registers = o->verb->effect != VERB_READS || o->command;
     if (option_given(o, option))
@@ -405,7 +416,8 @@ static int expand(struct options *o, struct arena *arena)
     else if (kind != NAMES_SECRET || select_secrets(o))
         status = expand_arguments(o, kind, arena);
     else if (option_text_if_declared(o, "environment"))
-        cli_error(EXIT_DONE, "warning: -e has no effect with --namespace");
+        status = cli_error(EXIT_USAGE, "-e and --namespace exclude each other, because only the "
+                                       "project's own secrets have environments");
     if (status == EXIT_DONE && find_flag_list(o) >= 0)
         status = expand_option(o, find_flag_list(o), arena);
     if (kind == NAMES_SECRET || kind == NAMES_SERVICE)

@@ -122,9 +122,7 @@ static int write_flags(const struct options *o, json_t *flags, const json_t *sha
     buf_open(&body, &cli_heap);
     build_path(&path, o, option_flag(o, "dry-run"));
     build_body(flags, shared, &body);
-    int status = option_flag(o, "dry-run") ? EXIT_DONE : cli_check_environment_typo(o);
-    if (status == EXIT_DONE)
-        status = cli_change_way(o) ? cli_submit_change(o, &path, buf_all(&body))
+    int status = cli_change_way(o) ? cli_submit_change(o, &path, buf_all(&body))
                                    : cli_send_bulk_write(o, &path, buf_all(&body), false, &a);
     if (status == EXIT_DONE && !cli_change_way(o)) {
         print_result(o, a, json_object_size(flags), shared != NULL);

@@ -808,6 +808,8 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     struct span key = deletes ? op->del.key : op->put.key;
     if (op->type != KV_OP_PUT && !deletes)
         return true;
+    if (!deletes && !config_check_environment_of_put(c, &op->put))
+        return false;
     struct config_error f;
     /* A draft may propose any schema, because its publisher is checked instead. */
     if (!c->consent->as_draft &&
@@ -851,6 +853,7 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     c->impact = (struct impact){ .world = c->callbacks, .kv = kv, .txn = txn, .arena = &c->kept };
     c->cycles = NULL;
     c->prerequisites = NULL;
+    c->known_environment = SPAN_NONE;
     c->steps = c->secret_bytes = 0;
     arena_open(scratch, c->arena->alloc);
     arena_open(&c->kept, c->arena->alloc);

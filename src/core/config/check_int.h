@@ -14,8 +14,9 @@ struct validator {
     uint64_t steps; /* schema validation steps used so far */
     enum err err;   /* the first error */
     bool ignores_rollouts, changes_environments, checked_ancestors;
-    bool conflicts_with_rollouts; /* true if the write must fail during a rollout of its keys */
-    bool schemas, guards;         /* true if any schemas or guards exist */
+    struct span known_environment; /* the last one that was found to exist */
+    bool conflicts_with_rollouts;  /* true if the write must fail during a rollout of its keys */
+    bool schemas, guards;          /* true if any schemas or guards exist */
     bool warned_of_secret, writes_schemas;
     size_t secret_bytes;     /* of configs and secrets that secret_refs.c has read */
     struct schema **written; /* for each operation that puts a schema, once it is used */
@@ -44,7 +45,10 @@ bool config_find_schema_after_txn(struct validator *c, struct span name,
 void config_validate_flag_operations(struct validator *c, const struct kv_put *put);
 /* `put` is NULL for a deletion. */
 void config_validate_guard_write(struct validator *c, struct span key, const struct kv_put *put);
-/* `key` is an environment's record that the transaction puts or deletes (check_parent.c). */
+/* These return false after an error about an unknown environment. */
+bool config_require_environment(struct validator *c, struct span name);
+bool config_check_environment_of_put(struct validator *c, const struct kv_put *put);
+/* `key` is an environment's record that the transaction puts or deletes (check_environment.c). */
 void config_check_lost_ancestors(struct validator *c, struct span key);
 /* Checks the secrets that a config uses after it is put or deleted (secret_refs.c). */
 void config_check_secret_refs(struct validator *c, struct span key, bool deletes);

@@ -108,9 +108,13 @@ static void check_guard_definition(struct validator *c, const struct kv_put *put
     struct guard any;
     struct span name = span_from(put->key, keys_prefix(KEYS_GUARD).len);
     check_name_and_count(c, KEYS_GUARD, put->key);
-    if (!guard_read(put->value, c->arena, &any, on_guard_error, c))
+    if (!guard_read(put->value, c->arena, &any, on_guard_error, c)) {
         CHECK(c->err != ERR_OK);
-    else if (any.project.len && !writes_project(c, name))
+        return;
+    }
+    for (uint32_t i = 0; any.environments && i < any.environments->n; i++)
+        (void)config_require_environment(c, any.environments->items[i].text);
+    if (any.project.len && !writes_project(c, name))
         on_guard_error(c, SPAN("/project"), "is set only by the server, in the guard of a project");
     else if (any.names_flags && name.len && memchr(name.data, '/', name.len))
         on_guard_error(c, SPAN("/flags"),

@@ -83,6 +83,10 @@ struct kv_range environment_key_range(struct arena *arena);
 /* Iterates over the environments that have configs. *from is the cursor and starts empty. */
 bool environment_next_name(const struct kv *kv, struct span *from, struct arena *arena,
                            struct span *name);
+/* True if the environment does not exist, once the upgrade has recorded those that are in use. */
+struct machine;
+bool config_refuses_unknown_environment(const struct machine *m, const struct kv *kv,
+                                        struct span name, struct arena *arena);
 /* Lists "default", the environments that have a record, and those that have configs or flags. */
 struct environment_names {
     struct span *items;

@@ -164,6 +164,12 @@ struct environment_names environment_list(const struct kv *kv, struct arena *are
     return all;
 }
 
+bool config_refuses_unknown_environment(const struct machine *m, const struct kv *kv,
+                                        struct span name, struct arena *arena)
+{
+    return m && machine_supports(m, FEATURE_MIGRATED) && !environment_exists(kv, name, arena);
+}
+
 /* ---- records ---- */
 
 struct kv_range environment_key_range(struct arena *arena)

@@ -101,3 +101,23 @@ const char *environment_update_record(const struct jdoc *fields, struct environm
         why = environment_update_field(&fields->items[i], record);
     return why;
 }
+
+bool environment_exists(const struct kv *kv, struct span name, struct arena *arena)
+{
+    static const enum keys_prefix_id kinds[] = { KEYS_CONFIG, KEYS_FLAG };
+    bool exists = span_is(name, "default") || span_is(name, "mesh") ||
+                  kv_get(kv, environment_record_key(arena, name), 0);
+    for (size_t i = 0; !exists && i < sizeof(kinds) / sizeof(*kinds); i++) {
+        struct span prefix = ARENA_JOIN(arena, keys_prefix(kinds[i]), name, SPAN("/"));
+        exists = kv_has_keys(kv, prefix, kv_prefix_end(prefix, arena));
+    }
+    return exists || kv_get(kv, ARENA_JOIN(arena, keys_prefix(KEYS_FLAGSET), name), 0);
+}
+
+const char *environment_unknown_message(struct span name, struct arena *arena)
+{
+    return arena_format(arena,
+                        "there is no environment %.*s; correct the name, or create it with: "
+                        "confman environment set %.*s",
+                        SPAN_ARG(name), SPAN_ARG(name));
+}

@@ -6,6 +6,7 @@
 #pragma once
 #include "base/arena.h"
 #include "base/span.h"
+#include "core/kv/kv.h"
 
 enum {
     ENVIRONMENT_NAME_MAX = 50, /* bytes; the width of the column in a sink's SQL table */
@@ -19,6 +20,10 @@ enum {
 bool environment_name_is_valid(struct span s);
 /* Returns the key of the environment's record. */
 struct span environment_record_key(struct arena *arena, struct span name);
+/* True for "default", for "mesh", and for an environment that has a record, configs or flags. */
+bool environment_exists(const struct kv *kv, struct span name, struct arena *arena);
+/* Returns the message of ERR_UNKNOWN_ENVIRONMENT. */
+const char *environment_unknown_message(struct span name, struct arena *arena);
 struct environment_record {
     struct span parent; /* empty for none */
     /* Spring's clients also get the configs of "default", as they do for a profile that is no

@@ -239,16 +239,7 @@ static struct span encode(void (*write)(struct jsonw *w, const struct project *p
     return arena_take(arena, &b);
 }
 
-/* An environment that has values but no record is in use, and must not begin to inherit. */
-bool project_environment_exists(const struct kv *kv, struct span name, struct arena *arena)
-{
-    struct span configs = ARENA_JOIN(arena, keys_prefix(KEYS_CONFIG), name, SPAN("/"));
-    struct span flags = ARENA_JOIN(arena, keys_prefix(KEYS_FLAG), name, SPAN("/"));
-    return span_is(name, PROJECT_BASE) || kv_get(kv, environment_record_key(arena, name), 0) ||
-           kv_has_keys(kv, configs, kv_prefix_end(configs, arena)) ||
-           kv_has_keys(kv, flags, kv_prefix_end(flags, arena));
-}
-
+/* An environment that exists is in use, and must not begin to inherit. */
 static struct project_names add_environments(struct builder *b, const struct project *p)
 {
     struct project before = { 0 };
@@ -257,7 +248,7 @@ static struct project_names add_environments(struct builder *b, const struct pro
     (void)project_load(b->kv, p->name, b->arena, &before);
     for (const struct span *e = p->environments.items;
          e < p->environments.items + p->environments.n; e++) {
-        if (project_has(before.environments, *e) || project_environment_exists(b->kv, *e, b->arena))
+        if (project_has(before.environments, *e) || environment_exists(b->kv, *e, b->arena))
             continue;
         names[n++] = *e;
         put(b, environment_record_key(b->arena, *e), SPAN("{\"parent\":\"" PROJECT_BASE "\"}"),

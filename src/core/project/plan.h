@@ -41,5 +41,3 @@ struct kv_range_result project_list(const struct kv *kv, struct arena *arena);
 /* Parses a record from project_list. Returns false if it is invalid. */
 bool project_parse_listed(const struct kv_version *v, struct arena *arena, struct project *out);
 bool project_lists_environment(const struct kv *kv, struct span name, struct arena *arena);
-/* True if the environment has a record or values, in any project or outside of them. */
-bool project_environment_exists(const struct kv *kv, struct span name, struct arena *arena);

@@ -143,7 +143,43 @@ static void measure(struct node *n, struct gauges *g)
     g->references = (double)links_count(c->links);
 }
 
+static void record_environment(struct txn *t, const struct kv *kv, struct span name, size_t room)
+{
+    struct span key = environment_record_key(t->arena, name);
+    struct environment_record record = { .spring_reads_default = true };
+    struct buf value;
+    bool wanted = t->n_ops < room && environment_name_is_valid(name) && !span_is(name, "default") &&
+                  !span_is(name, "mesh") && !kv_get(kv, key, 0);
+    for (size_t i = 0; i < t->n_ops; i++)
+        wanted = wanted && !span_equal(t->ops[i].put.key, key);
+    if (!wanted)
+        return;
+    buf_open(&value, t->arena->alloc);
+    buf_span(&value, environment_encode_record(record, t->arena));
+    txn_require_unchanged(t, kv, key);
+    txn_put(t, key, &value);
+    t->ops[t->n_ops - 1].put.type = KV_JSON;
+}
+
+/* Gives a record to each environment that exists only through its values, or as a parent. Beyond
+ * the limit on records, an environment exists as long as it has values. */
+static bool migrate(struct node *n, struct txn *t)
+{
+    const struct kv *kv = n->machine.kv;
+    struct environment_names all = environment_list(kv, t->arena);
+    int64_t left =
+        ENVIRONMENTS_MAX - kv_count(kv, keys_prefix(KEYS_ENV), keys_prefix_end(KEYS_ENV));
+    size_t room = left < 0 ? 0 : left < TXN_MAX ? (size_t)left : TXN_MAX;
+    for (size_t i = 0; i < all.n; i++) {
+        struct span chain[ENVIRONMENT_LEVELS_MAX];
+        size_t levels = environment_load_current_ancestry(kv, all.items[i], t->arena, chain);
+        record_environment(t, kv, chain[levels - 1], room);
+    }
+    return t->n_ops > 0;
+}
+
 const struct subsystem config_subsystem = { .name = "config",
+                                            .migrate = migrate,
                                             .open = open,
                                             .begin = begin,
                                             .close = close,

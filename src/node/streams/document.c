@@ -70,7 +70,13 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
         send_response(call, d, &a);
         return true;
     }
-    if (config_poll_audit_secret_reads(p, r) != ERR_OK)
+    const struct machine *m = &call->node->machine;
+    if (config_refuses_unknown_environment(m, m->kv, p->environment, &call->arena))
+        on_encoded(call, d,
+                   &(struct encoded){
+                       .err = ERR_UNKNOWN_ENVIRONMENT,
+                       .detail = environment_unknown_message(p->environment, &call->arena) });
+    else if (config_poll_audit_secret_reads(p, r) != ERR_OK)
         on_encoded(call, d, &(struct encoded){ .err = ERR_AUDIT_FAILING });
     else if (r->err == ERR_OK)
         call_run_response_encoder(call, document_create_encoder(&file, &call->arena), on_encoded,

@@ -332,29 +332,12 @@ static void send_owed_progress(struct resolved_subscriber *v)
     v->owes_progress = false;
 }
 
-/* True if the environment is not defined and has no configs, which suggests that its name is
- * mistyped. */
-static bool is_unknown_environment(struct node *n, struct span name)
-{
-    struct span found, from = config_build_store_key(&n->turn, name, SPAN_NONE);
-    return !span_is(name, "default") &&
-           !kv_get(n->machine.kv, environment_record_key(&n->turn, name), 0) &&
-           !(environment_next_name(n->machine.kv, &from, &n->turn, &found) &&
-             span_equal(found, name));
-}
-
 static void send_view(struct resolved_subscriber *v, struct buf *configs)
 {
     struct subscription *u = v->subscription;
     struct node *n = u->stream->call->node;
     struct buf *b = subscription_begin_message(u, PUSH_VIEW);
-    struct span environment = u->view->scope->environment; /* a valid name needs no escaping */
     u->seen = kv_revision(n->machine.kv);
-    if (!v->snapshot && !configs->len && is_unknown_environment(n, environment))
-        buf_format(b,
-                   "\"warning\":\"the environment %.*s has no configs and is not declared; correct "
-                   "its name, or run: confman environment set %.*s\",",
-                   SPAN_ARG(environment), SPAN_ARG(environment));
     buf_format(b, "\"revision\":%lld,\"full\":%s,\"configs\":[", (long long)u->seen,
                v->snapshot ? "false" : "true");
     buf_text(configs, "]}");
@@ -496,6 +479,14 @@ static bool needs_quorum(const struct node *n, const struct resolved_subscriber 
                                    (r->secrets.n && auth_enabled(n->machine.auth)));
 }
 
+/* A client that already runs is served, because its environment may have been deleted under it. */
+static bool starts_in_unknown_environment(struct node *n, const struct resolved_subscriber *v)
+{
+    return !v->snapshot && !v->runs &&
+           config_refuses_unknown_environment(&n->machine, n->machine.kv,
+                                              v->subscription->view->scope->environment, &n->turn);
+}
+
 static void serve(struct resolved_views *x, struct resolved_subscriber *v)
 {
     struct node *n = x->node;
@@ -522,6 +513,9 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
         (void)resolved_view_audit_all_secrets(&c->read, u->stream->call);
     if (needs_quorum(n, v, &c->read))
         fail(x, v, ERR_NO_LEADER, NULL);
+    else if (starts_in_unknown_environment(n, v))
+        fail(x, v, ERR_UNKNOWN_ENVIRONMENT,
+             environment_unknown_message(u->view->scope->environment, &n->turn));
     else if (c->read.pending)
         retry_or_fail(x, v, c->read.err, c->read.detail);
     else if (c->read.err != ERR_OK)

@@ -372,7 +372,6 @@ const struct cli_command user_command = {
             "--new-password-file, or a prompt",
     .example = "confman user add ann --user root",
     .verbs = user_verbs,
-    .ignores = "no-password new-password-file",
 };
 
 /* ---- confman passwd ---- */

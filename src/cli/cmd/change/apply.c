@@ -95,11 +95,16 @@ static int apply_file(const struct options *o, struct arena *arena)
     return status;
 }
 
+bool cli_is_directory(const char *path)
+{
+    struct stat s;
+    return strcmp(path, "-") != 0 && stat(path, &s) == 0 && S_ISDIR(s.st_mode);
+}
+
 static int apply_path(const struct options *o, struct arena *arena)
 {
     static const char *const for_directory[] = { "plan", "commit" };
-    struct stat s;
-    if (strcmp(o->args[0], "-") != 0 && stat(o->args[0], &s) == 0 && S_ISDIR(s.st_mode))
+    if (cli_is_directory(o->args[0]))
         return option_given(o, "environment")
                    ? cli_error(EXIT_USAGE, "apply: the files of a directory name their "
                                            "environments; leave out --environment")

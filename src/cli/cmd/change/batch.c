@@ -85,10 +85,8 @@ static int run_batch(const struct options *o, struct arena *arena)
 
 static const struct cli_verb batch_verbs[] = {
     { "list", VERB_READS, .method = "GET", .path = "/v1/batches", .print = print_batches,
-      .text = "list imports and rollbacks that took more than one transaction",
-      .ignores = "dry-run" },
-    { "show ID", VERB_READS, run_batch, .text = "show the progress of a batch",
-      .ignores = "dry-run" },
+      .text = "list imports and rollbacks that took more than one transaction" },
+    { "show ID", VERB_READS, run_batch, .text = "show the progress of a batch" },
     { "resume ID", VERB_WRITES, run_batch, .text = "resume a stopped batch",
       .would = "resume batch $1" },
     { "undo ID", VERB_WRITES, run_batch, .text = "revert the changes of a batch",
@@ -105,5 +103,4 @@ const struct cli_command batch_command = {
             "progress, resume it after a stop, or revert its changes",
     .example = "confman batch undo 3 --dry-run",
     .verbs = batch_verbs,
-    .ignores = "change-log confirm force now",
 };

@@ -1,5 +1,4 @@
 /* `confman diff`: compares revisions or environments. */
-#include <unistd.h>
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
@@ -54,11 +53,10 @@ int cli_run_diff_command(const struct options *o, struct arena *arena)
     path_query(&path, "to_environment", option_text(o, "to-environment"));
     path_number(&path, "from", option_number(o, "from"));
     path_number(&path, "to", option_number(o, "to"));
-    /* A terminal lists the keys whose effective values differ, if the user may read them all. */
+    /* List the keys whose effective values differ, if the user may read them all. */
     buf_open(&effective, arena->alloc);
     buf_format(&effective, "%.*s&own=false", SPAN_ARG(buf_all(&path)));
-    json_t *a =
-        !o->json && isatty(STDOUT_FILENO) ? door_try(o, "GET", &effective, SPAN_NONE) : NULL;
+    json_t *a = !o->json ? door_try(o, "GET", &effective, SPAN_NONE) : NULL;
     buf_close(&effective);
     path_query(&path, "own", option_flag(o, "inherited") ? "false" : NULL);
     int status = a ? EXIT_DONE : door_ask(o, "GET", &path, SPAN_NONE, &a);
@@ -83,7 +81,7 @@ const struct cli_option opt_to_environment = { "to-environment", OPTION_TEXT, "N
                                                .text = "the environment to compare to (default: "
                                                        "--environment)" };
 const struct cli_option opt_inherited = {
-    "inherited", OPTION_FLAG, .text = "include inherited values, as a diff on a terminal does"
+    "inherited", OPTION_FLAG, .text = "include inherited values; diff omits them only with --json"
 };
 
 static const struct cli_verb diff_verbs[] = {

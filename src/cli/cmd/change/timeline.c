@@ -74,6 +74,8 @@ static void append_change(const json_t *c, struct buf *out)
         buf_text(out, is_version ? "version raised" : jsonr_get_string(c, "action"));
     if (about[0])
         buf_format(out, ": %s", about);
+    if (json_object_get(c, "switched") && !terminal_stdout_is_tty())
+        buf_format(out, ", switched %s", jsonr_get_string(c, "switched"));
     if (version)
         buf_format(out, ", %sversion %lld",
                    about[0] && strcmp(jsonr_get_string(c, "kind"), "secret") == 0 ? "newest " : "",
@@ -131,7 +133,7 @@ static void end_detail(struct table *t)
     json_decref(blank);
 }
 
-static void add_undo(const struct options *o, struct table *t, const json_t *undo)
+static void add_undo(struct table *t, const json_t *undo)
 {
     const json_t *keys = json_object_get(undo, "keys");
     size_t i;
@@ -145,12 +147,8 @@ static void add_undo(const struct options *o, struct table *t, const json_t *und
         buf_u8(out, ' ');
         append_shell_word(json_string_value(key), out);
     }
-    /* A strict project needs "default" too. Outside projects, scripts match the released text. */
-    if (o->project || terminal_stdout_is_tty() ||
-        strcmp(jsonr_get_string(undo, "environment"), "default") != 0) {
-        buf_format(out, " --environment ");
-        append_shell_word(jsonr_get_string(undo, "environment"), out);
-    }
+    buf_format(out, " --environment ");
+    append_shell_word(jsonr_get_string(undo, "environment"), out);
     end_detail(t);
 }
 
@@ -179,7 +177,7 @@ static void append_summary(const json_t *e, struct buf *out)
     append_change(json_array_get(changes, 0), out);
 }
 
-/* A terminal shows these below the changes, where long texts push nothing off the screen. */
+/* These stand below the changes, where long texts push nothing off the screen. */
 static void add_review_and_reason(struct table *t, const json_t *e)
 {
     const json_t *name;
@@ -196,13 +194,13 @@ static void add_review_and_reason(struct table *t, const json_t *e)
             buf_format(out, ", published by %s", jsonr_get_string(e, "by"));
         end_detail(t);
     }
-    if (json_object_get(e, "change_log")) {
+    if (json_object_get(e, "change_log") && terminal_stdout_is_tty()) { /* A pipe has a column. */
         buf_format(begin_detail(t), "reason: %s", jsonr_get_string(e, "change_log"));
         end_detail(t);
     }
 }
 
-static void add_event(const struct options *o, struct table *t, const json_t *e)
+static void add_event(struct table *t, const json_t *e)
 {
     const json_t *changes = json_object_get(e, "changes");
     bool terminal = terminal_stdout_is_tty(), large = json_object_get(e, "more");
@@ -216,15 +214,14 @@ static void add_event(const struct options *o, struct table *t, const json_t *e)
         append_change(json_array_get(changes, i), begin_detail(t));
         end_detail(t);
     }
-    if (terminal) {
-        add_review_and_reason(t, e);
-    } else if (large) {
+    if (large && !terminal) {
         buf_format(begin_detail(t), "and %lld more", jsonr_get_integer(e, "more"));
         end_detail(t);
     }
+    add_review_and_reason(t, e);
     if (large || json_object_get(e, "batch"))
         add_undo_advice(t, e);
-    add_undo(o, t, json_object_get(e, "undo"));
+    add_undo(t, json_object_get(e, "undo"));
 }
 
 /* Completes the query in `path`, which it closes, and prints the events. */
@@ -245,7 +242,7 @@ static int print_events(const struct options *o, struct buf *path, struct arena 
         putchar('\n');
     } else {
         struct table *t = table_open(columns, NULL);
-        json_array_foreach(json_object_get(a, "items"), i, e) add_event(o, t, e);
+        json_array_foreach(json_object_get(a, "items"), i, e) add_event(t, e);
         table_close(t);
         if (!i)
             puts("nothing was changed then, in the history that is kept and that you may read");

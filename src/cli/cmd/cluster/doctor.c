@@ -168,8 +168,7 @@ static const struct cli_option opt_upgrade = {
 };
 
 static const struct cli_verb doctor_verbs[] = {
-    { "", VERB_READS, .run = run_doctor, .options = { &opt_upgrade },
-      .ignores = "consistency confirm-deletions" },
+    { "", VERB_READS, .run = run_doctor, .options = { &opt_upgrade } },
     { 0 },
 };
 

@@ -166,7 +166,7 @@ static int run_status(const struct options *o, struct arena *arena)
 /* ---- confman status ---- */
 
 static const struct cli_verb status_verbs[] = {
-    { "", VERB_READS, .run = run_status, .ignores = "consistency confirm-deletions" },
+    { "", VERB_READS, .run = run_status },
     { 0 },
 };
 

@@ -172,8 +172,6 @@ int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bo
     struct jdoc *value;
     const char *text;
     int read = read_value(o, arena, &text);
-    if (read == EXIT_DONE)
-        read = cli_check_environment_typo(o);
     if (read != EXIT_DONE)
         return read;
     bool quoted = !type || strcmp(type, "string") == 0 || strcmp(type, "bytes") == 0;
@@ -419,5 +417,4 @@ const struct cli_command config_command = {
     .example =
         "confman config set app/timeout 30 --environment prod --change-log 'the gateway is slow'",
     .verbs = config_verbs,
-    .ignores = "own type change-log force now",
 };

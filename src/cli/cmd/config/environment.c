@@ -2,7 +2,6 @@
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
-#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/request.h"
@@ -38,8 +37,6 @@ static void print_affected(const json_t *answer)
 static int run_change(const struct options *o, struct arena *arena)
 {
     json_t *answer;
-    if (option_text_if_declared(o, "parent"))
-        cli_warn_if_unknown_environment(o, option_text(o, "parent"));
     int status = request_ask(o, arena, &answer);
     if (status == EXIT_DONE && !o->json)
         puts(option_flag(o, "dry-run") ? "would be changed" : "OK");
@@ -87,5 +84,4 @@ const struct cli_command environment_command = {
             "does not set itself",
     .example = "confman environment set prod --parent base",
     .verbs = environment_verbs,
-    .ignores = "confirm now",
 };

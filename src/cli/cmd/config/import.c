@@ -101,8 +101,6 @@ static int import_file(const struct options *o, struct arena *arena)
         status = cli_error(EXIT_USAGE, "import: %s is empty", o->args[0]);
     if (status == EXIT_DONE && known)
         given = docfile_format_name(inspect(o, format, buf_all(&file), arena->alloc));
-    if (status == EXIT_DONE && !option_flag(o, "dry-run"))
-        status = cli_check_environment_typo(o);
     if (strcmp(o->args[0], "-") != 0)
         cli_set_error_prefix(arena_format(arena, "import of %s", o->args[0]));
     if (status == EXIT_DONE)

@@ -170,5 +170,4 @@ const struct cli_command sink_command = {
             "order and exactly once; secrets are never copied. Settings: docs/configs/sinks.md",
     .example = "confman sink run cache --to redis://127.0.0.1:6379 --set environments=prod",
     .verbs = sink_verbs,
-    .ignores = "to file set overwrite resync until-caught-up runner",
 };

@@ -231,5 +231,4 @@ const struct cli_command lease_command = {
             "seconds, and a lease ID is hexadecimal",
     .example = "confman lease grant 60",
     .verbs = lease_verbs,
-    .ignores = "once keys",
 };

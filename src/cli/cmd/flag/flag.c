@@ -380,7 +380,7 @@ static int read_definition(const struct options *o, struct cli_request *r)
         buf_text(&r->body, given);
     else
         status = suggest_definition(o, given);
-    return status == EXIT_DONE ? cli_check_environment_typo(o) : status;
+    return status;
 }
 
 /* Sets `field` to the values of an option that can be repeated, or empties it. */
@@ -411,8 +411,6 @@ static int run_update(const struct options *o)
     double percentage = strtod(share ? share : "0", &end);
     if (end == share || (*end && strcmp(end, "%") != 0) || !(percentage >= 0 && percentage <= 100))
         return cli_error(EXIT_USAGE, "flag set: --percentage must be a number from 0 to 100");
-    if (cli_check_environment_typo(o) != EXIT_DONE)
-        return EXIT_USAGE;
     json_t *change = operation(o, "update", NULL);
     if (share)
         json_object_set_new(change, "percentage", json_real(percentage));
@@ -658,10 +656,10 @@ static const struct cli_option
 static const struct cli_verb flag_verbs[] = {
     { "list [PREFIX]", VERB_READS, run_list, .names = { NAMES_FLAG, .arg = 1, .or_all = true },
       .text = "list flags, and on a terminal who gets each and when it was last used",
-      .options = { &opt_environment, &opt_own, &opt_unused }, .ignores = "dry-run format" },
+      .options = { &opt_environment, &opt_own, &opt_unused } },
     { "get NAME", VERB_READS, run_get_one, .names = { NAMES_FLAG, .arg = 1 }, .method = "GET",
       .path = "/v1/flags/$1?environment&own", .text = "print a definition",
-      .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
+      .options = { &opt_environment, &opt_own } },
     { "set NAME [JSON|FILE|-]", VERB_WRITES, run_set, .names = { NAMES_FLAG, .arg = 1 },
       .method = "PUT", .path = "/v1/flags/$1?environment&change_log", .prepare = read_definition,
       .would = "set flag $1",
@@ -671,22 +669,20 @@ static const struct cli_verb flag_verbs[] = {
                    WRITE_OPTIONS } },
     { "delete NAME", VERB_WRITES, run_delete, .names = { NAMES_FLAG, .arg = 1 }, .method = "DELETE",
       .path = "/v1/flags/$1?environment&change_log&force", .says = "OK", .would = "delete flag $1",
-      .text = "delete a flag", .options = { WRITE_OPTIONS, &opt_delete_force },
-      .ignores = "format" },
+      .text = "delete a flag", .options = { WRITE_OPTIONS, &opt_delete_force } },
     { "eval NAME [MEMBER=VALUE...]", VERB_READS, evaluate, .names = { NAMES_FLAG, .arg = 1 },
       .method = "POST", .path = "/v1/flags/$1:evaluate?environment", .prepare = write_context,
       .text = "evaluate a flag for a context such as targetingKey=ann",
-      .options = { &opt_environment }, .ignores = "dry-run format" },
+      .options = { &opt_environment } },
     { "explain NAME [MEMBER=VALUE...]", VERB_READS, evaluate, .names = { NAMES_FLAG, .arg = 1 },
       .method = "POST", .path = "/v1/flags/$1:explain?environment", .prepare = write_context,
-      .text = "evaluate a flag, and show each step", .options = { &opt_environment },
-      .ignores = "dry-run format" },
+      .text = "evaluate a flag, and show each step", .options = { &opt_environment } },
     { "enable NAME", VERB_WRITES, run_enable, .names = { NAMES_FLAG, .arg = 1 },
       .would = "enable flag $1", .text = "turn a flag on again, with its rules",
-      .options = { WRITE_OPTIONS, &opt_own }, .ignores = "format" },
+      .options = { WRITE_OPTIONS, &opt_own } },
     { "disable NAME", VERB_WRITES, run_disable, .names = { NAMES_FLAG, .arg = 1 },
       .would = "disable flag $1", .text = "turn a flag off: everyone gets its off variant",
-      .options = { WRITE_OPTIONS, &opt_own }, .ignores = "format" },
+      .options = { WRITE_OPTIONS, &opt_own } },
     { "history NAME", VERB_READS, run_history, .names = { NAMES_FLAG, .arg = 1 },
       .text = "list the versions, newest first",
       .options = { &opt_environment, &opt_history_revision } },
@@ -721,5 +717,4 @@ const struct cli_command flag_command = {
             "export, and each user keeps the variant that the old system gave them",
     .example = "confman flag explain new-checkout targetingKey=user-7 email=a@example.com",
     .verbs = flag_verbs,
-    .ignores = "own force now",
 };

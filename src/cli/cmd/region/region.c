@@ -479,8 +479,7 @@ static const struct cli_verb region_verbs[] = {
     { "discard-all NAME [PREFIX]", VERB_DESTROYS, region_discard_all_conflicts, .expert = true,
       .text = "discard the writes that a region made after it was expelled or replaced as the home "
               "region",
-      .ignores = "force", .options = { &opt_reason },
-      .would = "delete the writes of region $1 that await review" },
+      .options = { &opt_reason }, .would = "delete the writes of region $1 that await review" },
     { "repair [NAME]", VERB_WRITES, .method = "POST", .path = "/v1/regions:repair",
       .body = "{region=$1, region=--from}?", .print = print_done, .patient = true, .expert = true,
       .text = "compare the shared keys with one region or all regions, and repair differences",

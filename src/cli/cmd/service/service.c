@@ -331,13 +331,13 @@ static const struct cli_verb service_verbs[] = {
     { "maintenance ID on|off", VERB_WRITES, .method = "PUT", .path = "/v1/maintenance",
       .prepare = maintenance_body, .says = "OK",
       .text = "exclude an instance from discovery, or include it again", .options = { &opt_reason },
-      .ignores = "ns zone tags metadata ttl", .would = "turn maintenance $2 for instance $1" },
+      .would = "turn maintenance $2 for instance $1" },
     { "heartbeat ID", VERB_WRITES, .method = "POST", .path = "/v1/heartbeat",
       .body = "{instance_id=$1}", .says = "OK", .text = "send a heartbeat for an instance",
-      .ignores = "ns id zone tags metadata", .would = "send a heartbeat for instance $1" },
+      .would = "send a heartbeat for instance $1" },
     { "deregister ID", VERB_WRITES, .method = "POST", .path = "/v1/deregister",
       .body = "{instance_id=$1}", .says = "OK", .text = "remove an instance",
-      .ignores = "ns zone tags metadata ttl", .would = "deregister instance $1" },
+      .would = "deregister instance $1" },
     { "sidecar [-- COMMAND...]", VERB_WRITES, run_sidecar,
       .text = "run a program in the mesh, behind Envoy",
       .options = { &opt_service, &opt_ns, &opt_id, &opt_zone, &opt_tags, &opt_metadata, &opt_port,
@@ -348,8 +348,7 @@ static const struct cli_verb service_verbs[] = {
       .text = "write a service's certificate and a gRPC bootstrap file to --dir, and keep the "
               "certificate renewed",
       .options = { &opt_service, &opt_ns, &opt_zone, &opt_dir, &opt_join_file, &opt_exec,
-                   &opt_once },
-      .ignores = "id tags metadata host only-mesh health envoy otlp access-log" },
+                   &opt_once } },
     { 0 },
 };
 
@@ -362,5 +361,4 @@ const struct cli_command service_command = {
             "maintenance is turned off",
     .example = "confman service register web 10.0.0.5:8080 --tags v2",
     .verbs = service_verbs,
-    .ignores = "any reason project",
 };

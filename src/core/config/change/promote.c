@@ -132,7 +132,7 @@ static bool open_side(struct step *s, struct span environment, struct change_wal
                    SPAN_ARG(environment), kind_of(s), SPAN_ARG(s->name->name), SPAN_ARG(chain[i]));
         found = found || (end.len ? kv_has_keys(s->kv, key, end) : kv_get(s->kv, key, 0) != NULL);
     }
-    if (!s->c->n_faults && !project_environment_exists(s->kv, environment, s->scratch))
+    if (!s->c->n_faults && !environment_exists(s->kv, environment, s->scratch))
         REFUSE(s, ERR_NOT_FOUND, "there is no environment %.*s; see confman environment list",
                SPAN_ARG(environment));
     return found;

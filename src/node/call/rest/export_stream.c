@@ -95,6 +95,14 @@ bool export_stream_try_begin(struct call *call, const struct reply *reply)
 {
     if (!call->rest || call->rest->route != ROUTE_EXPORT)
         return false;
+    const struct machine *m = &call->node->machine;
+    struct span environment = call->rest->environment;
+    if (!call->rest->revision &&
+        config_refuses_unknown_environment(m, m->kv, environment, &call->arena)) {
+        call_refuse_http(call, ERR_UNKNOWN_ENVIRONMENT,
+                         environment_unknown_message(environment, &call->arena));
+        return true;
+    }
     if (!rest_export_needs_streaming(call->rest, reply, &call->arena)) {
         struct export_stream *x = open_export(call, reply, false);
         for (bool more = true; more && rest_export_is_small(x->text);)

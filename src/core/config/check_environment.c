@@ -1,7 +1,43 @@
-/* Refuses to take an ancestor away from an environment whose configs refer to what it inherits. */
+/* Validates the environments of a transaction: those that it names must exist, and none may lose an
+ * ancestor whose values its configs refer to. */
 #include "base/format.h"
 #include "core/config/check_int.h"
 #include "core/config/config_int.h"
+
+/* ---- unknown environments ---- */
+
+bool config_require_environment(struct validator *c, struct span name)
+{
+    struct typed_value record;
+    bool written;
+    if (span_equal(name, c->known_environment))
+        return true;
+    /* A rollback restores what once existed, and a batch was validated as a whole. */
+    if (c->consent->accepted || c->consent->batch_step ||
+        c->consent->restores_all || !config_refuses_unknown_environment(c->callbacks->machine, c->kv, name, c->scratch) ||
+        config_lookup_after_txn(c->kv, c->impact.txn, NULL,
+                                environment_record_key(c->scratch, name), 0, &written, &record)) {
+        c->known_environment = arena_copy(&c->kept, name);
+        return true;
+    }
+    struct config_error f = { .message = span_text(environment_unknown_message(name, c->arena)) };
+    add_error(c, ERR_UNKNOWN_ENVIRONMENT, &f);
+    return false;
+}
+
+bool config_check_environment_of_put(struct validator *c, const struct kv_put *put)
+{
+    enum reference_kind kind;
+    struct span environment, name;
+    if (link_parse_store_key(put->key, &kind, &environment, &name))
+        return config_require_environment(c, environment);
+    if (!span_starts(put->key, keys_prefix(KEYS_ENV)))
+        return true;
+    struct span parent = environment_parse_parent(put->value, c->scratch);
+    return !parent.len || config_require_environment(c, parent);
+}
+
+/* ---- lost ancestors ---- */
 
 static bool loses_ancestor(struct validator *c, struct span environment)
 {
