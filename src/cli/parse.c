@@ -447,6 +447,8 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
         return EXIT_USAGE;
     if (!option_parse(option->type, text, &number))
         return bad_value(option, text);
+    if (option->always && !number)
+        return cli_error(EXIT_USAGE, "--%s cannot be switched off; remove it", option->name);
     if (p->n_typed == TYPED_MAX)
         return cli_error(EXIT_USAGE, "too many options; the limit is %d", TYPED_MAX);
     p->typed[p->n_typed++] = (struct typed){ option, text, "" };

@@ -47,6 +47,7 @@ struct cli_option {
     /* Space-separated names of the options that cannot be combined with this option. */
     const char *excludes;
     bool sends_zero; /* 0 is a value for the server, and does not ask for the default (request.h) */
+    bool always;     /* a flag that names what the command does anyway, so that false is refused */
     enum name_kind names; /* what each value starts with, in a verb that has verb_names.option */
 };
 

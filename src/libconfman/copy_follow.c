@@ -214,7 +214,7 @@ static bool say_ran(struct confman_copy *copy, int kind, int64_t revision, const
 }
 
 /* With 202 the shutdown is not replicated yet, so it is announced again, to another member if this
- * one fails. An older server refuses the message with 400, which is final. */
+ * one fails. A member of release 0.4 refuses the field "done" with 400. */
 static void on_goodbye_answered(struct confman *c, struct rpc *call)
 {
     struct confman_copy *copy = c->copies;
@@ -222,6 +222,8 @@ static void on_goodbye_answered(struct confman *c, struct rpc *call)
     while (copy && copy->id != call->about)
         copy = copy->next;
     monitor_enter(c->monitor);
+    if (copy && copy->done && call->http == 400)
+        final = copy->done = false;
     if (copy)
         copy->goodbye = final ? GOODBYE_ANSWERED : GOODBYE_DUE;
     monitor_wake(c->monitor);

@@ -247,11 +247,14 @@ class ServerTest(unittest.TestCase):
     """A test class whose tests share one server; self.name(x) keeps their keys apart."""
     tls = False
     args: tuple[str, ...] = ()
+    environments: tuple[str, ...] = ()
 
     @classmethod
     def setUpClass(cls):
         cls.node = Node(tls=cls.tls, args=cls.args if target() == "confman" else ())
         cls.node.__enter__()
+        if target() == "confman":
+            cls.node.add_environments(*cls.environments)
 
     @classmethod
     def tearDownClass(cls):

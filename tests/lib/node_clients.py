@@ -12,6 +12,11 @@ class NodeClients:
         assert addresses, "the node has no " + flag
         return addresses[-1]
 
+    def add_environments(self, *names, rest=None):
+        """Creates environments without a parent. With authentication, `rest` is root's client."""
+        for name in names:
+            (rest or self.rest).put("environments/" + name, {})
+
     @property
     def rest(self):
         return RestClient(self.url, self.cert)

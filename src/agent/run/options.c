@@ -82,9 +82,6 @@ static int check_repeated_keys(const struct options *o, const char *option)
 static int check_secret_options(const struct options *o, const struct on_change *change)
 {
     bool follows = option_flag(o, "follow-secrets");
-    if (option_given(o, "follow-secrets") && !follows)
-        return cli_error(EXIT_USAGE, "run: secrets are always followed; to ignore all changes, "
-                                     "give --on-change none");
     if (change->action == ACTION_NONE && (follows || option_given(o, "spread")))
         return cli_error(EXIT_USAGE, "run: --%s cannot be used with --on-change none",
                          follows ? "follow-secrets" : "spread");

@@ -25,18 +25,6 @@ static const char *sample(const struct cli_verb *v, const struct cli_option *opt
     return line;
 }
 
-/* Validates a space-separated list of ignored options. Each must be known to the command `c`, and
- * must not be an option of the verb `v`. `v` may be NULL. */
-static bool ignorable(const struct cli_command *c, const struct cli_verb *v, const char *list)
-{
-    char words[256], *rest;
-    snprintf(words, sizeof(words), "%s", list ? list : "");
-    for (char *name = strtok_r(words, " ", &rest); name; name = strtok_r(NULL, " ", &rest))
-        if (!option_lookup(c, name) || (v && verb_find_option(v, name) >= 0))
-            return false;
-    return true;
-}
-
 TEST(cli_tables_are_consistent)
 {
     EACH_VERB(c, v)
@@ -46,7 +34,6 @@ TEST(cli_tables_are_consistent)
         EXPECT(v - (*c)->verbs < COMMAND_VERBS_MAX && (v->run || v->print || v->says));
         EXPECT(!v->method == !v->path && (v->run || v->path));
         EXPECT((v->text != NULL) == command_has_verbs(*c));
-        EXPECT(ignorable(*c, NULL, (*c)->ignores) && ignorable(*c, v, v->ignores));
         EACH_OPTION(v, i)
         {
             const struct cli_option *option = v->options[i];

@@ -34,7 +34,6 @@ struct managed_object {
     const struct source_file *file; /* NULL if the object was read from the cluster */
     const struct jdoc *node;        /* the object's parsed value in its source file */
     struct planned_change *change;  /* NULL if the directory and the cluster agree */
-    bool kept; /* a stored object that no file defines, and that the apply must not delete */
     struct schema *compiled; /* for a schema: its compiled form, built on first use */
 };
 

@@ -92,7 +92,6 @@ static void keep(struct directory_command *r, const struct directory_objects *ab
             (project && !directory_objects_find(&r->desired, project->kind, project->name) &&
              !directory_objects_find(&kept, project->kind, project->name)))
             continue;
-        x.kept = true;
         directory_objects_add(&kept, x);
     }
     for (size_t i = 0; i < kept.n; i++) {
@@ -131,12 +130,15 @@ int directory_keep_foreign_objects(struct directory_command *r)
     jsonw_array_end(&w);
     jsonw_object_end(&w);
     struct span request = arena_take(r->arena, &body);
-    if (status == EXIT_DONE && absent.n)
-        status = directory_print_server_error(
-            r, directory_send_request(r, "POST", path_of(r, ""), request, &answer));
+    if (status == EXIT_DONE && absent.n) {
+        status = directory_send_request(r, "POST", path_of(r, ""), request, &answer);
+        status = r->http_status == 400 ? EXIT_DONE : directory_print_server_error(r, status);
+    }
     const struct jdoc *applied = jdoc_get_typed(answer, "applied", JDOC_ARRAY);
     if (status == EXIT_DONE && absent.n && (!applied || applied->n != absent.n))
-        status = cli_error(EXIT_REFUSED, "the server does not say what this directory has applied");
+        status =
+            cli_error(EXIT_REFUSED, "the server does not say what this directory has applied; "
+                                    "upgrade it, or add --prune to delete all that is in no file");
     if (status == EXIT_DONE)
         keep(r, &absent, applied);
     VEC_CLOSE(&exported, &cli_heap);

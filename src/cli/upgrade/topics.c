@@ -4,6 +4,29 @@
 
 /* clang-format off */
 const struct topic upgrade_topics[] = {
+    { "0.5", "scripts", "Scripts and programs",
+      .steps = {
+          "Read the breaks of release 0.5 in `CHANGELOG.md`. The safe behaviour is the default, so "
+          "the server refuses some requests that it accepted.",
+          "Outside a project, give `confman run` a `--prefix`, and `import --replace` a `--below`.",
+          "Run `confman environment set` before the first write to a new environment, and unset "
+          "stray values of `CONFMAN_ENVIRONMENT`.",
+          "If a server has `--client-cert-auth` or `--peer-client-cert-auth`, give it the matching "
+          "`--trusted-ca-file` or `--peer-trusted-ca-file`. It does not start without one.",
+      } },
+    { "0.5", "guards", "Guards",
+      .prefixes = { "confman/guard/" },
+      .steps = {
+          "A guard also covers flags, and writes through etcd's API. Propose those changes as "
+          "drafts, or set `\"flags\": false` or `\"refuse_raw\": false`.",
+          "Grant `approve` to reviewers who have only `put` and `delete`.",
+      } },
+    { "0.5", "quotas", "Quotas",
+      .path = "/v1/quotas", .list = "quotas",
+      .steps = {
+          "A prefix quota also counts the configs and flags of that name. Raise the quotas that "
+          "this would exceed.",
+      } },
     { "0.4", "applications", "Applications that read configs",
       .prefixes = { "confman/config/" },
       .steps = {

@@ -55,6 +55,7 @@ static bool read_key(const json_t *v, struct arena *arena, struct account_key *o
     buf_close(&hash);
     out->created_ms = jsonr_get_integer(v, "created_ms");
     out->expires_ms = jsonr_get_integer(v, "expires_ms");
+    out->lifetime_ms = jsonr_get_integer(v, "lifetime_ms");
     out->holders = read_holders(json_object_get(v, "holders"), arena);
     return ok && out->created_ms >= 0 && out->expires_ms >= 0;
 }
@@ -104,6 +105,7 @@ void account_write(const struct account *a, struct buf *out)
         jsonw_put_text(&w, "sha256", buf_all(&hash));
         jsonw_put_number(&w, "created_ms", k->created_ms);
         jsonw_put_number(&w, "expires_ms", k->expires_ms);
+        jsonw_put_number_if_set(&w, "lifetime_ms", k->lifetime_ms);
         if (k->holders.items)
             jsonw_put_texts(&w, "holders", k->holders.items, k->holders.n);
         jsonw_object_end(&w);
@@ -114,15 +116,27 @@ void account_write(const struct account *a, struct buf *out)
     buf_close(&hash);
 }
 
+static int64_t lifetime_of(const struct account_key *k)
+{
+    if (k->lifetime_ms || !k->expires_ms)
+        return k->lifetime_ms ? k->lifetime_ms : ACCOUNT_NEVER_EXPIRES;
+    /* An imported key may have expired before it was stored. */
+    return k->expires_ms > k->created_ms ? k->expires_ms - k->created_ms : 1;
+}
+
 int64_t account_key_lifetime_ms(const struct account *a)
 {
-    const struct account_key *last = a->n ? &a->keys[a->n - 1] : NULL;
-    if (a->revoked_lifetime_ms)
-        return a->revoked_lifetime_ms;
-    if (!last || !last->expires_ms)
-        return ACCOUNT_NEVER_EXPIRES;
-    /* An imported key may have expired before it was stored. */
-    return last->expires_ms > last->created_ms ? last->expires_ms - last->created_ms : 1;
+    if (a->n)
+        return lifetime_of(&a->keys[a->n - 1]);
+    return a->revoked_lifetime_ms ? a->revoked_lifetime_ms : ACCOUNT_NEVER_EXPIRES;
+}
+
+void account_limit_key(struct account_key *k, int64_t until_ms)
+{
+    if (k->expires_ms && k->expires_ms <= until_ms)
+        return;
+    k->lifetime_ms = lifetime_of(k);
+    k->expires_ms = until_ms;
 }
 
 /* ---- tokens ---- */

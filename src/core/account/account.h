@@ -31,6 +31,7 @@ struct account_key {
     uint8_t id[ACCOUNT_ID];
     uint8_t hash[ACCOUNT_HASH];
     int64_t created_ms, expires_ms; /* since 1970; expires 0: never */
+    int64_t lifetime_ms; /* the original one, if a grace period has shortened it; otherwise 0 */
     /* The users who can have seen it: the one who created it, and the holders of that user's own
      * keys. `items` is NULL for a key of release 0.4 (account_recover_holders). */
     struct auth_names holders;
@@ -40,7 +41,7 @@ struct account {
     bool disabled;                             /* no key of it counts */
     struct account_key keys[ACCOUNT_KEYS_MAX]; /* oldest first */
     size_t n;
-    /* The lifetime of the last key that was created, if that has been revoked. Otherwise 0. */
+    /* The lifetime of the last key, if all keys have been revoked. Otherwise 0. */
     int64_t revoked_lifetime_ms;
 };
 
@@ -53,9 +54,11 @@ bool account_is_disabled(struct span value, struct arena *arena);
 struct span account_place(struct span name, struct arena *arena); /* its key of the store */
 struct span account_user(struct span name, struct arena *arena);
 
-/* Returns the lifetime that a rotation passes on: that of the last key that was created, or
+/* Returns the lifetime that a rotation passes on: that of the newest key, or
  * ACCOUNT_NEVER_EXPIRES. */
 int64_t account_key_lifetime_ms(const struct account *a);
+/* Makes the key expire at `until_ms` at the latest. */
+void account_limit_key(struct account_key *k, int64_t until_ms);
 /* The parts of a token; false: it is none. */
 bool account_token_split(struct span token, struct span *name, struct span *id,
                          struct span *secret);

@@ -12,9 +12,11 @@ bool config_require_environment(struct validator *c, struct span name)
     bool written;
     if (span_equal(name, c->known_environment))
         return true;
-    /* A rollback restores what once existed, and a batch was validated as a whole. */
-    if (c->consent->accepted || c->consent->batch_step ||
-        c->consent->restores_all || !config_refuses_unknown_environment(c->callbacks->machine, c->kv, name, c->scratch) ||
+    /* A rollback restores what once existed, and a batch was validated as a whole. etcd's clients
+     * write in the order of the keys, in which configs come before environments. */
+    if (c->consent->raw || c->consent->accepted || c->consent->batch_step ||
+        c->consent->restores_all ||
+        !config_refuses_unknown_environment(c->callbacks->machine, c->kv, name, c->scratch) ||
         config_lookup_after_txn(c->kv, c->impact.txn, NULL,
                                 environment_record_key(c->scratch, name), 0, &written, &record)) {
         c->known_environment = arena_copy(&c->kept, name);

@@ -129,6 +129,18 @@ void process_end(int id)
     kill(id, SIGTERM);
 }
 
+void process_become_helper(void)
+{
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
+    signal(SIGINT, SIG_IGN);
+    signal(SIGTERM, SIG_IGN);
+}
+
+void process_end_helper(int id)
+{
+    kill(id, SIGKILL);
+}
+
 bool process_stop_was_requested(void)
 {
     return asked != 0;

@@ -21,6 +21,10 @@ void process_catch_stop(void); /* SIGINT and SIGTERM are for process_wait from n
 /* True if SIGINT or SIGTERM was caught, and process_wait has not reported it yet. */
 bool process_stop_was_requested(void);
 void process_end(int id); /* asks it to stop (SIGTERM) */
+/* Makes a child ignore SIGINT and SIGTERM, which a service manager sends to all processes of a
+ * service. Only process_end_helper and the exit of its parent end it then. */
+void process_become_helper(void);
+void process_end_helper(int id);
 /* This process ends (SIGALRM) when loop_lasting_ms says so much, whatever it is waiting for; asked
  * again, that time holds. */
 void process_end_at(int64_t lasting_ms);

@@ -55,8 +55,10 @@ static bool step(struct node *n)
     const struct subsystem *busy =
         machine_supports(&n->machine, FEATURE_MIGRATED) ? NULL : subsystems_migrate(n, &t);
     m->step = busy ? busy->name : "last";
-    if (busy && !t.n_ops)
-        return true; /* It is still searching. */
+    if (busy && !t.n_ops) {
+        m->step = NULL; /* It waits for data, so the next tick asks again. */
+        return false;
+    }
     if (!busy) {
         struct buf version;
         buf_open(&version, &n->alloc);

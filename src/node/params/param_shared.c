@@ -8,11 +8,12 @@ static const char member_only[] =
     "join auto-join await-region initial-cluster initial-cluster-token initial-root-password-file "
     "force-new-cluster settings-for-copy leader-priority managed-tls-dir cert-file key-file "
     "auto-tls peer-cert-file peer-key-file peer-trusted-ca-file peer-client-cert-file "
-    "peer-client-key-file peer-auto-tls seal-key-file seal-key-file-previous ";
+    "peer-client-key-file peer-auto-tls seal-key-file seal-key-file-previous host-whitelist ";
 
 /* These name one cluster, or a place that only one cluster may write to. */
-static const char cluster_only[] = " backup-url backup-command sinks datacenter managed-tls-hosts "
-                                   "oidc-redirect-url region-failover-seconds ";
+static const char cluster_only[] =
+    " backup-url backup-command sinks datacenter managed-tls-hosts "
+    "oidc-redirect-url region-failover-seconds region-hubs region-never-shed ";
 
 /* `confman join` has its own defaults for these, so the cluster's value is needed in any case. */
 static const char always[] = " auto-compaction-retention backup-dir audit-log ";

@@ -471,9 +471,9 @@ bool failover_is_voter(const struct replication *r, uint32_t voters, struct span
 /* After how many seconds this region takes over from a lost home region; 0 if it never does. */
 int64_t failover_own_delay_s(const struct replication *r);
 /* True if the mode is not automatic, but a region that is up has --region-failover-seconds. */
+bool failover_is_by_option(const struct replication *r);
 /* Stores the mode unfenced for regions that have none. */
 bool failover_migrate(struct node *n, struct txn *t);
-bool failover_is_by_option(const struct replication *r);
 struct span failover_find_stopped_home(const struct replication *r);
 
 /* ---- home_lease.c: stopping writes in a home region that is cut off from the majority ---- */

@@ -107,9 +107,9 @@ enum err account_add_key(struct node *n, struct span caller, struct access_reque
     if (request->rotates && !request->grace_s)
         a->n = 0;
     for (size_t i = 0; i < a->n; i++) {
-        int64_t *until = &a->keys[i].expires_ms;
-        if (request->rotates && (!*until || *until > now + request->grace_s * 1000))
-            *until = now + request->grace_s * 1000;
+        const int64_t *until = &a->keys[i].expires_ms;
+        if (request->rotates)
+            account_limit_key(&a->keys[i], now + request->grace_s * 1000);
         if (!*until || *until > now || !replica_clock_is_trusted(n))
             a->keys[kept++] = a->keys[i];
     }
@@ -141,7 +141,7 @@ static enum err drop_key(struct account *a, struct span id)
     for (size_t i = 0; i < a->n; i++) {
         if (!span_equal(span_of(a->keys[i].id, ACCOUNT_ID), id))
             continue;
-        if (i == a->n - 1)
+        if (a->n == 1)
             a->revoked_lifetime_ms = account_key_lifetime_ms(a);
         memmove(&a->keys[i], &a->keys[i + 1], (--a->n - i) * sizeof(a->keys[0]));
         return ERR_OK;

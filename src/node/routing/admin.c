@@ -372,7 +372,7 @@ static void dispatch(struct call *call)
     else if (here && (replica_is_leader(n) || !replica_leader_id(n)))
         run_here(call);
     /* The request is forwarded as it came, and release 0.4 would share with all regions. */
-    else if (keeps_list && !machine_supports(&n->machine, FEATURE_MIGRATED))
+    else if (keeps_list && !kv_get(n->machine.kv, keys_prefix(KEYS_MIGRATED), 0))
         call_refuse_http(call, ERR_LEVEL,
                          "until all regions are upgraded, name the prefix's regions");
     else

@@ -114,7 +114,7 @@ static int run_audit(const struct options *o, struct arena *arena)
 /* ---- confman audit ---- */
 
 static const struct cli_option opt_all_members = {
-    "all-members", OPTION_FLAG, .text = "search the log of every member, which is the default"
+    "all-members", OPTION_FLAG, .text = "search the log of every member (always on)", .always = true
 };
 static const struct cli_option opt_brief = {
     "brief", OPTION_FLAG, .text = "leave out steps and refused dry runs, which is the default",

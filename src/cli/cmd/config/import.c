@@ -172,7 +172,8 @@ static const struct cli_option opt_consul_only = {
 static const struct cli_option opt_hold_locks = {
     "hold-locks", OPTION_FLAG,
     .text = "the default with --to: hold the locks that are held in Consul, until an import finds "
-            "them free"
+            "them free",
+    .always = true
 };
 static const struct cli_option opt_from_endpoint = { "from-endpoint", OPTION_TEXT, "HOST:PORT,...",
                                                      .text = "the endpoints of a running etcd" };

@@ -63,7 +63,8 @@ static const struct cli_option opt_cache_key_file = {
 };
 static const struct cli_option opt_follow_secrets = {
     "follow-secrets", OPTION_FLAG,
-    .text = "perform the --on-change action when a secret has a new version (always on)"
+    .text = "perform the --on-change action when a secret has a new version (always on)",
+    .always = true
 };
 static const struct cli_option opt_spread = {
     "spread", OPTION_SECONDS, "DURATION",

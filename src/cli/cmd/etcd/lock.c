@@ -5,6 +5,7 @@
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/etcd/lease_renewal.h"
 #include "cli/connection.h"
+#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
 #include "io/loop/loop.h"
@@ -64,7 +65,7 @@ static int give_up(struct turn *t, int status)
 {
     int revoked = EXIT_DONE;
     if (t->keeper > 0)
-        process_end(t->keeper);
+        process_end_helper(t->keeper);
     if (t->lease)
         revoked = lock_revoke_lease(t->o, t->lease, t->arena);
     t->keeper = 0;
@@ -186,13 +187,25 @@ static void fill_lock(const struct turn *t, struct buf *request)
     pb_lock_request_encode(&m, request);
 }
 
+enum { PERIOD_LEVEL = 33 }; /* the first cluster version that supports --once-per */
+
 static int check_period(const struct options *o)
 {
     if (!o->command)
         return cli_error(EXIT_USAGE, "lock: --once-per needs a command after --");
     if (option_number(o, "once-per") < 1 || option_number(o, "once-per") > PERIOD_MAX_S)
         return cli_error(EXIT_USAGE, "lock: --once-per must be between 1 second and 366 days");
-    return EXIT_DONE;
+    /* Other servers take the key of the period for a holder of the lock, and would wait for it. */
+    struct buf path;
+    json_t *cluster;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/cluster");
+    int status = door_read(o, "GET", &path, SPAN_NONE, &cluster);
+    if (status == EXIT_DONE && jsonr_get_integer(cluster, "level") < PERIOD_LEVEL)
+        status = cli_error(EXIT_REFUSED, "lock: --once-per needs release 0.5 on all members");
+    json_decref(cluster);
+    buf_close(&path);
+    return status;
 }
 
 static int run_lock(const struct options *o, struct arena *arena)

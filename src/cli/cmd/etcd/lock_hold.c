@@ -53,6 +53,7 @@ static int keep(void *context)
     const struct turn *t = context;
     struct lease_renewal renewal = { t->o, t->lease, t->asked_ms + t->ttl_s * 1000,
                                      exit_before_expiry, t };
+    process_become_helper();
     exit_before_expiry(&renewal, t->ttl_s);
     return lease_renewal_run(&renewal);
 }
@@ -98,6 +99,7 @@ static int watch(void *context)
 {
     const struct turn *t = context;
     struct arena arena;
+    process_become_helper();
     cli_mute_errors(true);
     arena_open(&arena, &cli_heap);
     for (;; usleep(WATCH_RETRY_MS * 1000)) {
@@ -212,6 +214,6 @@ int turn_hold(struct turn *t)
         return cli_error(EXIT_REFUSED, "no process can be started");
     int status = t->o->command ? run_command(&h) : await_interrupt(&h);
     if (h.watcher)
-        process_end(h.watcher);
+        process_end_helper(h.watcher);
     return status;
 }

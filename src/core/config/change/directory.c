@@ -331,7 +331,9 @@ static struct span rewrite(struct recorder *r, struct span rest, bool own, struc
     }
     for (size_t i = 0; own && i < r->defined.n; i++) {
         const struct change *x = &r->defined.items[i];
-        if (!x->there && !(i && span_equal(x[-1].key, x->key)) && may_change(r, x->key, false))
+        /* Who may only propose cannot claim an object that exists. */
+        bool creates = change_set_find(&r->q->changes, x->key) && !kv_get(r->kv, x->key, 0);
+        if (!x->there && !(i && span_equal(x[-1].key, x->key)) && may_change(r, x->key, creates))
             add_entry(&b, renew(r, (struct entry){ .key = x->key }));
     }
     return arena_take(arena, &b);

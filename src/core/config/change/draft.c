@@ -671,6 +671,14 @@ static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
     require_one_txn(c, kv, arena);
     if (!c->n_faults)
         check_schedulable(c, kv, arena);
+    int64_t rival = c->n_faults ? 0 : draft_find_scheduled_rival(kv, d, c, arena);
+    if (rival)
+        add_error(
+            c, ERR_DRAFT_STATE,
+            arena_format(arena,
+                         "draft %lld is scheduled to change the same key, so the later one "
+                         "would fail; cancel it, or propose this change after it is published",
+                         (long long)rival));
     c->n = 0;
     if (c->draft->at_ms <= c->now_ms)
         change_set_add_error(c, ERR_BAD_REQUEST, SPAN("/at"), "must be later than now");

@@ -35,53 +35,79 @@ static void add_inherited_flags(const struct kv *kv, const struct draft *d, stru
             (struct change){ .key = flagset_key(arena, chain[i], name), .before = d->record };
 }
 
-static void add_scheduled_flags(const struct kv *kv, const struct draft *d, struct arena *scratch,
-                                struct arena *arena, struct change_set *out)
-{
-    struct change_set *c = ARENA_NEW(scratch, struct change_set);
-    draft_parse_changes(c, d, scratch);
-    for (size_t i = 0; i < c->n && i < d->base->n; i++) {
-        const struct change *x = &c->items[i];
-        struct span environment, name;
-        if (draft_base_key_was_modified(d, i, kv, x))
-            continue;
-        if (span_starts(x->key, keys_prefix(KEYS_ENV)))
-            add_inherited_flags(kv, d, span_from(x->key, keys_prefix(KEYS_ENV).len), SPAN_NONE,
-                                arena, out);
-        if (!span_starts(x->key, keys_prefix(KEYS_FLAG)) ||
-            (!x->deletes && flagset_is_flag_switched_off(x->value, scratch)))
-            continue;
-        *change_set_add_item(out, arena) = (struct change){ .key = arena_copy(arena, x->key) };
-        if (!kv_get(kv, x->key, 0) && flagset_key_split(x->key, &environment, &name))
-            add_inherited_flags(kv, d, environment, name, arena, out);
-    }
-}
+/* A walk over the changes that scheduled drafts will make. */
+struct walk {
+    const struct kv *kv;
+    struct arena *arena, scratch;
+    void (*visit)(struct walk *w, const struct draft *d, const struct change *x);
+    struct change_set *changes;
+    int64_t own, rival;
+};
 
-struct change_set *draft_find_due_flags(const struct kv *kv, struct arena *arena)
+/* Returns false if the drafts are too large to read them all. */
+static bool walk_scheduled_changes(struct walk *w)
 {
-    struct change_set *out = ARENA_NEW(arena, struct change_set);
     struct kv_range all = { .key = keys_prefix(KEYS_DRAFT_DUE),
                             .range_end = keys_prefix_end(KEYS_DRAFT_DUE),
                             .limit = DRAFT_KEYS_MAX };
     struct kv_range_result found;
-    struct arena scratch;
     size_t bytes = 0;
-    enum err e = kv_range(kv, &all, arena, &found);
+    enum err e = kv_range(w->kv, &all, w->arena, &found);
     CHECK(e == ERR_OK);
-    arena_open(&scratch, arena->alloc);
+    arena_open(&w->scratch, w->arena->alloc);
     for (size_t i = 0; i < found.n && bytes <= SCHEDULED_BYTES_MAX; i++) {
         struct draft d = { .record = NULL };
+        struct change_set *c = ARENA_NEW(&w->scratch, struct change_set);
         int64_t at_ms, id;
         if (draft_parse_schedule_key(kv_key(found.items[i]), &at_ms, &id) &&
-            draft_find(kv, id, &scratch, &d) && d.state == DRAFT_SCHEDULED)
-            add_scheduled_flags(kv, &d, &scratch, arena, out);
+            draft_find(w->kv, id, &w->scratch, &d) && d.state == DRAFT_SCHEDULED)
+            draft_parse_changes(c, &d, &w->scratch);
+        for (size_t k = 0; k < c->n && k < d.base->n; k++)
+            if (!draft_base_key_was_modified(&d, k, w->kv, &c->items[k]))
+                w->visit(w, &d, &c->items[k]);
         bytes += d.record ? d.record->value_size : 0;
-        arena_reset(&scratch);
+        arena_reset(&w->scratch);
     }
-    /* The scan has reached its size limit, and the unread drafts could switch on any flag. So add
-     * the prefix that covers all flags to the result. */
-    if (bytes > SCHEDULED_BYTES_MAX)
-        *change_set_add_item(out, arena) = (struct change){ .key = keys_prefix(KEYS_FLAG) };
-    arena_close(&scratch);
-    return out;
+    arena_close(&w->scratch);
+    return bytes <= SCHEDULED_BYTES_MAX;
+}
+
+static void add_scheduled_flag(struct walk *w, const struct draft *d, const struct change *x)
+{
+    struct span environment, name;
+    if (span_starts(x->key, keys_prefix(KEYS_ENV)))
+        add_inherited_flags(w->kv, d, span_from(x->key, keys_prefix(KEYS_ENV).len), SPAN_NONE,
+                            w->arena, w->changes);
+    if (!span_starts(x->key, keys_prefix(KEYS_FLAG)) ||
+        (!x->deletes && flagset_is_flag_switched_off(x->value, &w->scratch)))
+        return;
+    *change_set_add_item(w->changes, w->arena) =
+        (struct change){ .key = arena_copy(w->arena, x->key) };
+    if (!kv_get(w->kv, x->key, 0) && flagset_key_split(x->key, &environment, &name))
+        add_inherited_flags(w->kv, d, environment, name, w->arena, w->changes);
+}
+
+struct change_set *draft_find_due_flags(const struct kv *kv, struct arena *arena)
+{
+    struct walk w = { .kv = kv, .arena = arena, .visit = add_scheduled_flag };
+    w.changes = ARENA_NEW(arena, struct change_set);
+    /* The unread drafts could switch on any flag, so add the prefix that covers all flags. */
+    if (!walk_scheduled_changes(&w))
+        *change_set_add_item(w.changes, arena) = (struct change){ .key = keys_prefix(KEYS_FLAG) };
+    return w.changes;
+}
+
+static void note_rival(struct walk *w, const struct draft *d, const struct change *x)
+{
+    if (d->id != w->own && change_set_find(w->changes, x->key))
+        w->rival = d->id;
+}
+
+int64_t draft_find_scheduled_rival(const struct kv *kv, const struct draft *own,
+                                   struct change_set *c, struct arena *arena)
+{
+    struct walk w = { .kv = kv, .arena = arena, .visit = note_rival, .changes = c, .own = own->id };
+    change_set_sort_by_key(c, arena);
+    (void)walk_scheduled_changes(&w);
+    return w.rival;
 }

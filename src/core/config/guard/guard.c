@@ -7,6 +7,7 @@
 #include "core/config/guard/links.h"
 #include "core/config/project.h"
 #include "core/flagset/flagset.h"
+#include "core/mesh/mesh.h"
 #include "core/rollout/rollout.h"
 
 struct guard_parser {
@@ -477,7 +478,8 @@ static struct kv_range_result read_all_guards(const struct kv *kv, struct arena 
 
 const char *rule_name_error(struct span name)
 {
-    return name.len && memchr(name.data, '*', name.len)
+    /* The one config whose name has a star holds the mesh's default list of callers. */
+    return name.len && memchr(name.data, '*', name.len) && !span_is(name, MESH_CALLERS "*")
                ? "* is not a wildcard; a name that ends with a slash, such as app/, covers all "
                  "configs below it"
                : NULL;

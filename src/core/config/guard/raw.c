@@ -33,6 +33,9 @@ struct raw_write {
     /* If set, only one way through the transaction is collected. Bit i of `choices` says that its
      * i-th condition fails. */
     bool one_way;
+    bool leases;  /* the write attaches a lease */
+    bool expired; /* If set, a put with a lease is collected only as the later deletion. */
+    bool mirrors; /* the write stores the progress of `confman mirror` */
     unsigned choices, n_choices;
 };
 
@@ -49,12 +52,16 @@ static void add_change(struct raw_write *w, struct change x)
 
 static void add_put(struct raw_write *w, const struct kv_put *p)
 {
+    w->mirrors |= span_starts(p->key, SPAN("confman/mirror"));
     if (!keys_is_reserved(p->key) || !impact_analysis_applies_to_key(p->key))
         return;
     /* Count a put with a lease as a deletion too, because the key is deleted when the lease
      * expires. */
     if (p->lease)
         add_change(w, (struct change){ .key = p->key, .deletes = true });
+    w->leases |= p->lease != 0;
+    if (p->lease && w->expired)
+        return;
     const struct kv_version *now = p->ignore_value ? kv_get(w->kv, p->key, 0) : NULL;
     add_change(w, (struct change){ .key = p->key,
                                    .value = now ? kv_value(now) : p->value,
@@ -357,21 +364,30 @@ static void widen_fence(struct raw_check *c, const struct kv_txn *more)
     all->n_compares += more->n_compares;
 }
 
-static enum err check_way(struct raw_check *c, struct raw_write *w)
+static bool is_administrator(const struct config_callbacks *world)
+{
+    return !world->permits ||
+           may_override(world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE));
+}
+
+static enum err check_way(struct raw_check *c, struct raw_write *w, const struct request *r)
 {
     struct config_errors errors = { 0 };
+    w->changes = ARENA_NEW(c->arena, struct change_set);
+    add_request(w, r);
     struct kv_txn txn = flatten(w), compares = { 0 };
     size_t n = txn.n_success;
     bool small = n <= CHANGES_MAX, puts = false;
     for (size_t i = 0; i < n; i++)
         puts |= txn.success[i].type == KV_OP_PUT;
+    /* A mirror copies valid configs in parts, so their references are valid only at the end. */
+    c->options.batch_step = w->mirrors && is_administrator(c->world);
     enum err e = w->over ? ERR_REFERENCE_LIMIT
                          : config_validate_txn(c->world, &c->options, c->kv, &txn, c->arena,
                                                small ? &compares : NULL, &errors);
     /* An administrator can still empty a large store. */
     if (e == ERR_REFERENCE_LIMIT && !puts && w->n_choices < RAW_CHOICES_MAX &&
-        (!c->world->permits ||
-         may_override(c->world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))))
+        is_administrator(c->world))
         return ERR_OK;
     const struct config_error *f = errors.items;
     c->detail = !errors.n
@@ -398,10 +414,12 @@ enum err config_validate_raw_write(const struct config_callbacks *callbacks, con
     enum err e = check_all_puts(&c, typed);
     for (unsigned choices = 0, most = 0; e == ERR_OK && choices < 1U << most; choices++) {
         struct raw_write w = { .kv = kv, .arena = arena, .one_way = true, .choices = choices };
-        w.changes = ARENA_NEW(arena, struct change_set);
-        add_request(&w, typed);
+        struct raw_write later = w;
+        later.expired = true;
+        e = check_way(&c, &w, typed);
         most = w.n_choices > most ? w.n_choices : most;
-        e = check_way(&c, &w);
+        if (e == ERR_OK && w.leases)
+            e = check_way(&c, &later, typed);
     }
     *r = typed;
     *detail = c.detail;
