@@ -101,7 +101,7 @@ TEST(cli_words_with_one_dash)
 TEST(cli_short_option_with_attached_value)
 {
     EXPECT(accepted("list -ojson -eprod") && o.json && is(option_text(&o, "environment"), "prod"));
-    EXPECT(says(EXIT_DONE, "set k -eprod", "is the value here") && is(o.args[2], "-eprod"));
+    EXPECT(says(EXIT_USAGE, "set k -eprod", "put -- before it"));
     EXPECT(says(EXIT_USAGE, "list -env prod", "did you mean --environment?"));
     EXPECT(says(EXIT_USAGE, "-enviroment prod list", "did you mean --environment?"));
     EXPECT(says(EXIT_USAGE, "list -output=json", "did you mean --output?"));
@@ -112,8 +112,8 @@ TEST(cli_values_with_one_dash)
 {
     EXPECT(accepted("set -5 -") && is(o.args[1], "-5") && is(o.args[2], "-"));
     EXPECT(accepted("set k -Xmx1g") && is(o.args[2], "-Xmx1g"));
-    EXPECT(says(EXIT_DONE, "set k -e", "is the value here") && is(o.args[2], "-e"));
-    EXPECT(says(EXIT_DONE, "set k -e --force", "is the value here") && is(o.args[2], "-e"));
+    EXPECT(says(EXIT_USAGE, "set k -e", "looks like the option --environment"));
+    EXPECT(says(EXIT_USAGE, "set k -e --force", "nothing was done"));
     EXPECT(accepted("set k -e prod v") && is(o.args[2], "v"));
     EXPECT(accepted("key add n -a -b -o json") && o.n_args == 5 && o.json);
     EXPECT(accepted("set -- -k --help") && is(o.args[1], "-k") && is(o.args[2], "--help") &&
@@ -124,12 +124,10 @@ TEST(cli_values_with_one_dash)
 
 TEST(cli_value_that_looks_like_an_option)
 {
-    EXPECT(says(EXIT_DONE, "set k -dry-run", "not the option --dry-run") && !o.dry_run &&
-           is(o.args[2], "-dry-run"));
-    EXPECT(says(EXIT_DONE, "set k -help", "not the option --help") && !o.help);
-    EXPECT(says(EXIT_DONE, "set k -esecret", "-e... is the value here, not the option --env"));
-    EXPECT(says(EXIT_DONE, "set k v -e --force", "--force is the value of --environment"));
-    EXPECT(says(EXIT_USAGE, "set k v -e --dry-run", "write --environment=--dry-run"));
+    EXPECT(says(EXIT_USAGE, "set k -help", "looks like the option --help"));
+    EXPECT(says(EXIT_USAGE, "set k -esecret", "-e... looks like the option --environment"));
+    EXPECT(says(EXIT_USAGE, "set k v -e --force", "--force follows it"));
+    EXPECT(says(EXIT_USAGE, "set k v -e --dry-run", "write --environment=NAME"));
     EXPECT(accepted("set k v --environment=--dry-run") && !o.dry_run);
 }
 

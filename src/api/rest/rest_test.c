@@ -326,14 +326,14 @@ TEST(rest_values)
     drive_open(&d);
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
         int status = ask(&d, "PUT", "/v1/config/k", table[i].body);
-        EXPECT(status == (i ? 200 : 201) && told(&d, table[i].shown));
-        /* The first response may warn that the type has changed. */
+        EXPECT(status == 201 && told(&d, table[i].shown));
         EXPECT(ask(&d, "PUT", "/v1/config/k", table[i].body) == 200);
         const struct kv_version *v = kv_get(d.m.kv, SPAN(REST_ROOT "k"), 0);
         EXPECT(v && v->type == table[i].type && span_is(kv_value(v), table[i].stored));
         struct span written = d.answer.body;
         EXPECT(ask(&d, "GET", "/v1/config/k", "") == 200);
         EXPECT(span_equal(written, d.answer.body));
+        EXPECT(ask(&d, "DELETE", "/v1/config/k", "") / 100 == 2);
     }
     EXPECT(drive_close(&d));
 }

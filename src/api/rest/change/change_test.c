@@ -59,7 +59,7 @@ TEST(change_of_a_type_alone)
     struct drive d;
     drive_open(&d);
     EXPECT(ask(&d, "PUT", "/v1/config/k", "{\"value\":\"5\"}") == 201);
-    EXPECT(ask(&d, "PUT", "/v1/config/k", "{\"value\":5}") == 200);
+    EXPECT(ask(&d, "PUT", "/v1/config/k", "{\"value\":5,\"type\":\"number\"}") == 200);
     EXPECT(ask(&d, "POST", "/v1/rollback", "{\"revision\":2,\"key\":\"k\"}") == 200);
     EXPECT(ask(&d, "GET", "/v1/config/k", "") == 200 && told(&d, "\"value\":\"5\""));
     EXPECT(ask(&d, "PUT", "/v1/config/b", "{\"value\":\"YWJj\",\"type\":\"bytes\"}") == 201);

@@ -125,7 +125,7 @@ TEST(check_keeps_no_more_compiled_schemas_than_it_may)
         EXPECT(put(&d, target, "{\"type\":\"number\"}") == 201);
         snprintf(target, sizeof(target), "/v1/config/k%d", i);
         EXPECT(put(&d, target, "{\"value\":1}") == 201);
-        EXPECT(put(&d, target, "{\"value\":\"x\"}") == 422);
+        EXPECT(put(&d, target, "{\"value\":\"x\",\"type\":\"string\"}") == 422);
     }
     schemas_stats(d.world.schemas, &stats);
     EXPECT(stats.n == SCHEMAS_MAX && stats.evicted == 5);

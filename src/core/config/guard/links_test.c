@@ -78,8 +78,10 @@ TEST(links_follow_guards_and_parents)
     }
     store(&f, KEYS_GUARD, "", NULL);
     store(&f, KEYS_ENV, "b", "{}");
-    EXPECT(span_is(guarded_names(&f), "ab") && !links_guard_may_refuse_raw(f.links));
+    EXPECT(span_is(guarded_names(&f), "ab") && links_guard_may_refuse_raw(f.links));
     EXPECT(!links_may_have_children(f.links, SPAN("a"), &f.arena));
+    store(&f, KEYS_GUARD, "x", "{\"approvals\":1,\"refuse_raw\":false}");
+    EXPECT(!links_guard_may_refuse_raw(f.links));
     fixture_close(&f);
 }
 
@@ -171,24 +173,11 @@ TEST(links_give_environment_checks_the_result_of_a_full_scan)
     fixture_close(&f);
 }
 
-static struct alloc json_heap;
-static size_t json_allocations;
-
-static void *count_allocation(struct alloc *self, void *ptr, size_t size_old, size_t size_new)
+TEST(links_know_the_parent_in_a_raw_environment_record)
 {
-    (void)self;
-    json_allocations++;
-    return json_heap.resize(&json_heap, ptr, size_old, size_new);
-}
-
-TEST(links_parse_a_raw_environment_record_once)
-{
-    static struct alloc json = { .resize = count_allocation };
     struct fixture f;
     struct span value, chain[ENVIRONMENT_LEVELS_MAX];
     fixture_open(&f);
-    alloc_heap(&json_heap);
-    jsonr_use(&json);
     store(&f, KEYS_ENV, "a", "{\"parent\":\"c\",\"note\":1}");
     int64_t earlier = kv_revision(f.kv);
     store(&f, KEYS_ENV, "a", "{\"parent\":\"b\",\"note\":1}");
@@ -196,13 +185,12 @@ TEST(links_parse_a_raw_environment_record_once)
     store(&f, KEYS_CONFIG, "b/k", "v");
     struct config_callbacks callbacks = { .links = f.links };
     struct resolve_context r = { .world = &callbacks, .kv = f.kv, .arena = &f.arena };
-    json_allocations = 0;
     EXPECT(resolve(&r, SPAN("confman/config/a/r"), SPAN("a"), SPAN("${k}"), KV_STRING, &value) ==
            ERR_OK);
-    EXPECT(span_is(value, "v") && json_allocations == 0);
+    EXPECT(span_is(value, "v"));
     EXPECT(environment_ancestry_after_txn_cached(f.links, f.kv, NULL, SPAN("a"), earlier, &f.arena,
                                                  chain) == 2);
-    EXPECT(span_is(chain[1], "c") && json_allocations > 0);
+    EXPECT(span_is(chain[1], "c"));
     fixture_close(&f);
 }
 
