@@ -109,6 +109,9 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
     }
     if (code && strcmp(code, "guard_rollout") == 0)
         reword_advice(json);
+    /* The first item says the same as the headline, and names the environment. */
+    if (code && strcmp(code, "unknown_environment") == 0 && json_array_size(errors))
+        detail = jsonr_get_string(json_array_get(errors, 0), "detail");
     if (!detail)
         detail = json_string_value(json_array_get(errors, 0));
     else if (json_object_get(json, "works_as") && strcmp(detail, "permission denied") == 0)

@@ -478,8 +478,10 @@ static struct kv_range_result read_all_guards(const struct kv *kv, struct arena 
 
 const char *rule_name_error(struct span name)
 {
-    /* The one config whose name has a star holds the mesh's default list of callers. */
-    return name.len && memchr(name.data, '*', name.len) && !span_is(name, MESH_CALLERS "*")
+    struct mesh_name service;
+    /* The only configs whose names have a star hold the mesh's default lists of callers. */
+    return name.len && memchr(name.data, '*', name.len) &&
+                   mesh_parse_config_key(name, &service) != MESH_IS_CALLERS
                ? "* is not a wildcard; a name that ends with a slash, such as app/, covers all "
                  "configs below it"
                : NULL;
