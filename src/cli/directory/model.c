@@ -261,7 +261,7 @@ static void warn_of_wildcard(struct directory_command *r, const struct managed_o
 }
 
 /* Warns about an environment name that looks mistyped: it is neither stored nor declared, but
- * resembles a stored name. The server would accept it, because a write creates its environment.
+ * resembles a stored name. The server's refusal does not suggest a name.
  * `seen` holds the names already checked. */
 static void warn_of_new_environment(struct directory_command *r, const struct managed_object *x,
                                     struct directory_objects *seen)

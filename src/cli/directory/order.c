@@ -221,6 +221,9 @@ static bool run_pass(struct orderer *o, enum pass pass)
         struct planned_change *c = o->waiting.items[i];
         if (c->ordered || (pass != PASS_GROUPS && !c->after != (pass == PASS_DELETIONS)))
             continue;
+        const struct planned_change *creation = directory_environment_creation(o->run, c);
+        if (creation && !creation->ordered)
+            continue;
         if (form_group(o, c, pass == PASS_GROUPS)) {
             take_group(o);
             continue;

@@ -1,8 +1,48 @@
-/* Checks that no environment is deleted while it is a parent, and that configs still resolve after
- * an environment's parent changes. The server itself does not refuse a new parent that breaks
- * references. It only lists the affected configs in a dry run. */
+/* Checks that environments exist before they are used, that none is deleted while it is a parent,
+ * and that configs still resolve after an environment's parent changes. The server's dry run sees
+ * only one step at a time. */
 #include "cli/directory/state.h"
 #include "core/config/config.h"
+#include "core/mesh/mesh.h"
+
+/* Returns the environment that holds the written object, or the parent of a written environment. */
+static struct span required_environment(struct directory_command *r, const struct planned_change *c)
+{
+    struct span name = SPAN_NONE;
+    if (c->after && c->kind == KIND(ENVIRONMENT))
+        return environment_parse_parent(c->after->value, &r->scratch);
+    if (c->after)
+        (void)directory_split_env_and_name(c->kind, c->name, &name);
+    return name;
+}
+
+const struct planned_change *directory_environment_creation(struct directory_command *r,
+                                                            const struct planned_change *c)
+{
+    struct span name = required_environment(r, c);
+    const struct managed_object *x = directory_objects_find(&r->desired, KIND(ENVIRONMENT), name);
+    bool is_stored = directory_objects_find(&r->environments, KIND(ENVIRONMENT), name) != NULL;
+    return x && x->change && !x->change->before && !is_stored ? x->change : NULL;
+}
+
+static bool will_exist(const struct directory_command *r, struct span name)
+{
+    return !name.len || span_is(name, "default") || span_is(name, MESH_ENVIRONMENT) ||
+           directory_objects_find(&r->desired, KIND(ENVIRONMENT), name) ||
+           directory_objects_find(&r->environments, KIND(ENVIRONMENT), name);
+}
+
+bool directory_environments_will_exist(struct directory_command *r, const struct planned_change *c)
+{
+    const struct jdoc *list = NULL;
+    if (c->after && c->kind == KIND(GUARD))
+        list = jdoc_get_typed(directory_parse_json(c->after->value, &r->scratch), "environments",
+                              JDOC_ARRAY);
+    for (uint32_t i = 0; list && i < list->n; i++)
+        if (!will_exist(r, list->items[i].text))
+            return false;
+    return will_exist(r, required_environment(r, c));
+}
 
 /* Reports an error and returns true if the apply would delete the parent of the environment
  * `child`. With --force, it only warns and returns false. */

@@ -363,11 +363,21 @@ static int dry_run(const struct checker *k, struct plan_step step, const char *m
                                   directory_build_txn_body(r, step, false), answer);
 }
 
+/* True if the last dry run was refused for environments that an earlier step creates. */
+static bool awaits_environments(struct directory_command *r, const struct planned_change *c)
+{
+    return span_is(r->error_code, err_code(ERR_UNKNOWN_ENVIRONMENT)) &&
+           directory_environments_will_exist(r, c);
+}
+
 /* True if the server may have refused the last dry run only because the plan's earlier steps have
  * not been applied yet. */
-static bool may_need_earlier_steps(const struct directory_command *r)
+static bool may_need_earlier_steps(struct directory_command *r, struct plan_step step)
 {
-    return span_is(r->error_code, "referred") || span_is(r->error_code, "cycle") ||
+    bool awaits = step.n > 0;
+    for (size_t i = 0; awaits && i < step.n; i++)
+        awaits = awaits_environments(r, step.changes[i]);
+    return awaits || span_is(r->error_code, "referred") || span_is(r->error_code, "cycle") ||
            r->http_status == 422;
 }
 
@@ -386,13 +396,14 @@ static int dry_run_independent(const struct checker *k, struct plan_step step, b
     size_t deletions = 0;
     for (size_t i = 0; i < step.n; i++) {
         struct planned_change *c = step.changes[i];
-        if (c->kind != KIND(CONFIG) || c->needs_earlier || (strictly && c->entangled))
+        if (c->kind != KIND(CONFIG) || c->needs_earlier || (strictly && c->entangled) ||
+            directory_environment_creation(k->run, c))
             continue;
         kept[rest.n++] = c;
         deletions += !c->after;
     }
     int status = dry_run(k, rest, deletions ? "&force=true" : "", answer);
-    if (!strictly && may_need_earlier_steps(k->run))
+    if (!strictly && may_need_earlier_steps(k->run, rest))
         return dry_run_independent(k, step, true, answer);
     k->run->unchecked += step.n - rest.n + deletions;
     return status;
@@ -442,7 +453,7 @@ static int check_guards(const struct checker *k, struct plan_step step, const st
     int status = EXIT_DONE;
     for (size_t i = 0; status == EXIT_DONE && i < 2; i++) {
         status = dry_run(k, halves[i], "", &refusal);
-        if (may_need_earlier_steps(r))
+        if (may_need_earlier_steps(r, halves[i]))
             status = check_guards(k, halves[i], refusal);
         else if (status == EXIT_REFUSED && !span_starts(r->error_code, SPAN("guard_")))
             /* Only guard errors count here. Other errors are expected, because this half of the
@@ -471,7 +482,7 @@ static int check_transaction(struct checker *k, struct plan_step step, bool is_f
     k->deleting_steps += deletes;
     if (deletes)
         read_reaches(r, answer, &k->deleted);
-    if (is_first || !may_need_earlier_steps(r))
+    if (is_first || !may_need_earlier_steps(r, step))
         return status;
     status = check_guards(k, step, answer);
     if (status != EXIT_DONE)
@@ -519,6 +530,10 @@ static int check_write(struct directory_command *r, const struct planned_change 
     /* The dry run does not see a new owner who is added in an earlier step. */
     if (span_is(r->error_code, err_code(ERR_LAST_OWNER)) && directory_keeps_owner(r, c))
         return EXIT_DONE;
+    if (awaits_environments(r, c)) {
+        r->unchecked++;
+        return EXIT_DONE;
+    }
     /* A 403 is an error only for `confman apply`, because a read-only user may run `confman
      * plan`. */
     bool is_apply = strcmp(r->options.of->name, "apply") == 0;
