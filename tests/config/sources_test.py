@@ -185,11 +185,38 @@ class SourceTest(unittest.TestCase):
         catch_up([9], "--confirm")
         self.assertEqual(configs(self.node), {"shop/k9": "1"})
 
+    def test_environments_are_created_only_by_an_import_that_passes(self):
+        def environments():
+            return {e["name"] for e in ask(self.node, "/v1/environments")["items"]} - {"default"}
+
+        apollo = self.enterContext(Apollo())
+        files = {"shop-dev.properties": "".join("k%d=1\n" % i for i in range(400)),
+                 "shop-prod.properties": "a=1", "shop.properties": "a=0"}
+        imports = (("spring", write_repository(self.node.folder + "/repo", files),
+                    "--source-profiles", "dev,prod"),
+                   ("apollo", apollo.url, "--source-token", "token"))
+        for words in imports:
+            self.assertIn("would be", self.bring(*words, "--dry-run"))
+        self.node.rest.put("schemas/shop/", dict(type="boolean"))
+        for words in imports:
+            self.assertIn("schema", self.bring(*words, status=1))
+        self.assertEqual(environments(), set())
+        self.node.rest.delete("schemas/shop/")
+        self.bring(*imports[0], "--environment", "prod")
+        self.assertEqual(environments(), {"prod"})
+        for words in imports:
+            self.bring(*words, "--until-caught-up")
+        self.assertEqual(environments(), {"dev", "prod", "pro", "pro.sh"})
+        self.assertEqual(ask(self.node, "/v1/environments/dev")["parent"], "default")
+
     def test_consul(self):
         url = "http://127.0.0.1:%d/" % self.node.consul_port
         for key, value in (("app/", b""), ("app/a", b"1"), ("app/empty", b""), ("other", b"2")):
             curl(url + "v1/kv/" + key, "-X", "PUT", body=value)
-        self.bring("consul", url, "--source-prefix", "app/", "--environment", "prod")
+        words = "consul", url, "--source-prefix", "app/", "--environment", "prod"
+        self.assertIn("there is no environment prod", self.bring(*words, status=1))
+        self.node.add_environments("prod")
+        self.bring(*words)
         self.assertEqual(configs(self.node, "prod"), {"app/a": "1", "app/empty": ""})
         self.assertIn("does not support --nested", self.bring("consul", url, "--nested", status=2))
 
@@ -204,17 +231,19 @@ class SourceTest(unittest.TestCase):
 
     def test_nacos(self):
         source = self.enterContext(Nacos())
+        self.node.add_environments("dev", "prod")
         for source.version, name, count in ((1, "dev", 202), (3, "prod", 2)):
             source.ids = Nacos.ids[-count:]
             said = self.bring("nacos", source.url + "/nacos", "--source-user", "ann:p&",
                               "--source-namespace", name, "--environment", name,
-                              "--until-caught-up")
+                              "--until-caught-up", "--force")
             self.assertIn("secret put %s/G/cipher-db" % name, said)
             found = configs(self.node, name)
             self.assertEqual((len(found), found["G/c200.yaml"]), (count, name))
         args = ("nacos", source.url + "/nacos", "--source-user", "ann:p&", "--source-namespace=n")
         source.ids = ["cipher-a:b"]
-        self.assertIn("secret put default/G/cipher-a_b", self.bring(*args))
+        self.assertIn("secret put default/G/cipher-a_b", self.bring(*args, status=1))
+        self.bring(*args, "--force")
         for source.ids in (["cipher-a:b", "cipher-a_b"], ["cipher-ä", "cipher-ö"]):
             self.assertIn("would share a secret", self.bring(*args, status=1))
 
@@ -230,7 +259,8 @@ class SourceTest(unittest.TestCase):
             self.assertEqual(properties(self.node.url + "/spring/order-service/" + profile),
                              base | more)
         write_repository(folder + "/shop", {"application.yml": "key: '{cipher}AB'"})
-        self.assertIn("secret put default/shop/key", self.bring("spring", folder))
+        self.assertIn("secret put default/shop/key", self.bring("spring", folder, status=1))
+        self.bring("spring", folder, "--force")
         write_repository(folder, {"a.yml": "a: 1\n---\nspring: {profiles: '!prod'}"})
         self.assertIn("a.yml: document 2: conditions", self.bring("spring", folder, status=1))
 

@@ -20,6 +20,7 @@ struct import_session {
     json_t *secrets; /* maps the path of each secret to the "ENVIRONMENT/NAME" that refers to it */
     json_t *named_edits; /* the set of configs that were reported as changed in confman */
     size_t bytes;
+    bool lacks_environment; /* the source has a value for which it names no environment */
     /* Suppresses notes on stderr, because an earlier pass over the source has printed them. */
     bool quiet;
     struct sink_error error; /* once an error is recorded, no more values are added */

@@ -36,9 +36,10 @@ static struct span prefix_of(const struct import_session *h)
     return span_text(option_text_or(h->o, "source-prefix", ""));
 }
 
-static bool is_wanted(const struct import_session *h, struct span *environment, struct span name)
+static bool is_wanted(struct import_session *h, struct span *environment, struct span name)
 {
     const char *chosen = option_text(h->o, "environment");
+    h->lacks_environment = h->lacks_environment || !environment->data;
     if (!environment->data)
         *environment = span_text(chosen ? chosen : "default");
     return !h->error.why[0] && span_starts(name, prefix_of(h)) &&

@@ -6,6 +6,9 @@
  * --follow repeats this, and also applies deletions. A marker key on the server records which
  * environments the import has taken over.
  *
+ * An environment that the source names is created, once all dry runs have passed. One that only
+ * --environment names must exist, because it may be mistyped.
+ *
  * If a whole environment disappears from the source, --follow and --until-caught-up delete its
  * configs, but --replace keeps them. */
 #include <signal.h>
@@ -57,6 +60,7 @@ struct import_state {
     /* The data that the last successful pass over the source imported, by format and environment.
      * If NULL, the next pass must compare everything with the cluster. */
     json_t *written;
+    json_t *missing; /* the set of environments that the source names and the cluster lacks */
     unsigned passes;
     /* Number of configs and flags that this pass would add to and remove from the environments in
      * `owned`. */
@@ -171,6 +175,8 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     /* Spring's profiles override values whatever their types. */
     path_query(&path, "retype", m->kind->read == import_read_spring_cloud_config ? "true" : NULL);
     path_query(&path, "dry_run", how & DRY ? "true" : NULL);
+    if (how & DRY && json_object_get(m->missing, environment_of(id)))
+        path_query(&path, "new_environment", "true");
     path_query(&path, "confirm", option_flag(m->o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(m->o, "force") ? "true" : NULL);
     buf_text(&body, flags ? "{\"flags\":" : "");
@@ -218,11 +224,35 @@ static int spare_edits(struct import_state *m, const char *id, bool deletes)
         id, import_spare_edits(&m->h, &target, json_object_get(m->h.units, id), &m->spared));
 }
 
+/* True if the cluster refuses the environment as unknown, which an older cluster never does. It
+ * asks for an export, with a prefix that keeps the response small. */
+static bool is_refused_as_unknown(struct import_state *m, const char *environment)
+{
+    struct options quiet = *m->o;
+    struct buf path;
+    json_t *answer = NULL;
+    quiet.quiet = true;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/export?format=json&own=true");
+    path_query(&path, "environment", environment);
+    path_query(&path, "prefix", arena_format(&m->h.arena, "%s~", m->below ? m->below : ""));
+    bool unknown = door_read_latest(&quiet, &path, &answer) == EXIT_REFUSED &&
+                   strcmp(jsonr_get_string(answer, "code"), "unknown_environment") == 0;
+    json_decref(answer);
+    buf_close(&path);
+    return unknown;
+}
+
 /* A first mirror does not look at the configs that the source lacks, because it refuses to start if
  * there are any. */
 static int prepare_unit(struct import_state *m, const char *id, int64_t *changed)
 {
+    bool source_names_it = !m->h.lacks_environment || !option_text(m->o, "environment");
     (void)changed;
+    if (source_names_it && is_refused_as_unknown(m, environment_of(id))) {
+        json_object_set_new(m->missing, environment_of(id), json_true());
+        return EXIT_DONE;
+    }
     return spare_edits(m, id, m->mirrors ? json_object_get(m->owned, id) != NULL : replace_mode(m));
 }
 
@@ -276,6 +306,29 @@ static int set_default_parent(struct import_state *m, const char *environment)
     return status;
 }
 
+static int create_environment(struct import_state *m, const char *environment)
+{
+    struct options plain = *m->o;
+    struct buf path;
+    json_t *answer = NULL;
+    int status = EXIT_DONE;
+    option_set(&plain, "now", "false");
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/environments/");
+    path_add(&path, environment, "");
+    if (!option_flag(m->o, "dry-run")) {
+        status = door_read(&plain, "PUT", &path, SPAN("{}"), &answer);
+        json_object_del(m->missing, environment);
+    }
+    if (status == EXIT_DONE)
+        import_print_note_about_config(&m->h, span_text(environment), "is a new environment");
+    else
+        cli_error(status, "the environment %s cannot be created", environment);
+    json_decref(answer);
+    buf_close(&path);
+    return status;
+}
+
 static int import_unit(struct import_state *m, const char *id, int64_t *changed)
 {
     const char *environment = environment_of(id);
@@ -284,7 +337,10 @@ static int import_unit(struct import_state *m, const char *id, int64_t *changed)
         status = write_marker(m, id);
     if (status == EXIT_DONE && m->kind->read == import_read_spring_cloud_config &&
         strcmp(environment, "default") != 0)
-        status = set_default_parent(m, environment);
+        status = set_default_parent(m, environment); /* This creates it too. */
+    else if (status == EXIT_DONE && json_object_get(m->missing, environment) &&
+             json_object_size(json_object_get(m->h.units, id)))
+        status = create_environment(m, environment);
     if (status != EXIT_DONE)
         return status;
     if (!m->o->json)
@@ -362,6 +418,7 @@ static int run_pass(struct import_state *m, int64_t *changed)
 {
     *changed = m->added = m->removed = 0;
     m->spared = 0;
+    json_object_clear(m->missing);
     int status = read_source(m);
     if (status == EXIT_DONE)
         status = each_unit(m, prepare_unit, changed);
@@ -514,6 +571,7 @@ int import_from_external_system(const struct options *o, struct arena *arena)
     arena_open(&m.h.arena, &cli_heap);
     arena_open(&m.h.scratch, &cli_heap);
     m.h.named_edits = json_object();
+    m.missing = json_object();
     if (option_text_if_declared(o, "to"))
         status = import_migrate_from_consul(&m.h);
     else if (option_text_if_declared(o, "only"))
@@ -524,6 +582,7 @@ int import_from_external_system(const struct options *o, struct arena *arena)
         status = run(&m);
     json_decref(m.owned);
     json_decref(m.written);
+    json_decref(m.missing);
     json_decref(m.h.units);
     json_decref(m.h.named_edits);
     arena_close(&m.h.arena);

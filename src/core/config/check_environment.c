@@ -15,7 +15,7 @@ bool config_require_environment(struct validator *c, struct span name)
     /* A rollback restores what once existed, and a batch was validated as a whole. etcd's clients
      * write in the order of the keys, in which configs come before environments. */
     if (c->consent->raw || c->consent->accepted || c->consent->batch_step ||
-        c->consent->restores_all ||
+        c->consent->restores_all || c->consent->assumes_environment ||
         !config_refuses_unknown_environment(c->callbacks->machine, c->kv, name, c->scratch) ||
         config_lookup_after_txn(c->kv, c->impact.txn, NULL,
                                 environment_record_key(c->scratch, name), 0, &written, &record)) {

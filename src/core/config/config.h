@@ -204,7 +204,8 @@ struct config_write_options {
      * validated earlier, so they are not checked for missing variants again. */
     bool accepted;
     bool restores_all; /* the write is a full rollback, which also restores environments' parents */
-    bool keeps_unchanged; /* a value is written even if the key already has it */
+    bool assumes_environment; /* a dry run treats its environment as if it existed */
+    bool keeps_unchanged;     /* a value is written even if the key already has it */
     /* True for a raw write, whose approvals and rollouts guard_check_raw_write has judged. */
     bool raw;
     bool overrides;    /* that write passes the guards with the permission "override" */

@@ -50,6 +50,7 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
                 { "references_as_text", &a->import->references_as_text },
                 { "replace", &a->import->replace },
                 { "retype", &a->import->retypes },
+                { "new_environment", &a->call->consent.assumes_environment },
                 { "confirm", &a->call->consent.confirmed },
                 { "force", &a->call->consent.forced } };
     if (span_is(name, "dry_run"))
@@ -59,15 +60,14 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
     for (size_t i = 0; i < sizeof(all) / sizeof(all[0]); i++) {
         if (!span_is(name, all[i].name))
             continue;
-        *a->detail =
-            "partial, nested, numbers_as_text, references_as_text, replace, retype, confirm "
-            "and force must be true or false";
+        *a->detail = "partial, nested, numbers_as_text, references_as_text, replace, retype, "
+                     "new_environment, confirm and force must be true or false";
         return query_parse_bool(value, all[i].out);
     }
     *a->detail =
         "unknown query parameter; known are: format environment prefix change_log dry_run as title "
         "if_plan partial nested numbers_as_text references_as_text select replace retype keep "
-        "confirm force wait";
+        "new_environment confirm force wait";
     return ERR_BAD_REQUEST;
 }
 
@@ -217,6 +217,10 @@ enum err rest_parse_import_request(const struct http_request *http, struct arena
     *detail = find_unfit_option(m, a.format);
     if (*detail)
         return ERR_BAD_REQUEST;
+    if (c->consent.assumes_environment && !x->dry_run)
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "new_environment needs dry_run; create the environment before the "
+                           "real import");
     if (m->replace && !m->flags && !a.has_prefix)
         return http_refuse(
             detail, ERR_BAD_REQUEST,
