@@ -78,6 +78,12 @@ void resolved_view_reload_after_error(struct confman_copy *copy, const struct to
         span_is(code, err_code(ERR_AUDIT_FAILING)) || span_is(code, err_code(ERR_ROTATION_PAUSED)))
         return;
     error_set(&error, CONFMAN_UNAVAILABLE, "%.*s", SPAN_ARG(utf8_truncate(t->detail, 200)));
+    /* This is a refusal and not an outage, so a program must not start with the empty copy. */
+    if (span_is(code, err_code(ERR_UNKNOWN_ENVIRONMENT))) {
+        error.code = CONFMAN_INVALID;
+        error.http = 400;
+        snprintf(error.reason, sizeof(error.reason), "%s", err_code(ERR_UNKNOWN_ENVIRONMENT));
+    }
     copy_failed(copy, &error);
     /* If the member has no leader, reloading the configs from it would fail too. So subscribe again
      * instead, at another endpoint if possible, and resume from the last revision that the
