@@ -18,6 +18,7 @@ def b64(text):
 class ExpansionTest(Rest):
     """Small requests and small stored values that would take unlimited memory or time to answer."""
     flags = ()
+    environments = ("paths", "beta", "wide")
 
     def ok(self, method, path, body=None):
         answer = self.call(method, path, body=body)
@@ -136,6 +137,7 @@ class NestedWorkConfigTest(DiscoveryTest):
 
     def add_environments(self):
         self.put_raw({"confman/env/" + name: {"parent": "default"} for name in ENVIRONMENTS})
+        self.node.add_environments("base")
         self.must("PUT", "/v1/environments/default", {"parent": "base"})
 
     def test_a_guard_checks_each_new_flag_once(self):
@@ -188,9 +190,9 @@ class NestedWorkConfigTest(DiscoveryTest):
     def test_a_flag_is_switched_off_again_if_scheduled_drafts_are_too_large_to_read(self):
         off = flags({"enabled": False})
         self.must("POST", "/v1/txn", off)
-        for changed in 0, 0, 0, 1:
+        for key, changed in zip("abcd", (0, 0, 0, 1)):
             draft = self.must("POST", "/v1/drafts", {
-                "title": "t", "changes": [{"key": "a", "value": "x" * 1_100_000}]})
+                "title": "t", "changes": [{"key": key, "value": "x" * 1_100_000}]})
             self.must("POST", f"/v1/drafts/{draft['id']}:schedule", {"at": "2100-01-01T00:00:00Z"})
             self.assertEqual(self.must("POST", "/v1/txn", off)["changed"], changed)
 

@@ -213,6 +213,7 @@ class SharedServerTest(Case):
 
     def test_long_poll(self):
         query = "environment=" + self.app
+        self.node.add_environments(self.app)
         self.put("-host", "one")
         self.put("url", "${%s-host}" % self.app)
         last = self.document(query)

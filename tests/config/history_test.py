@@ -6,6 +6,8 @@ from lib.config_history import History
 
 
 class TxnTest(History):
+    environments = ("prod",)
+
     def test_all_at_once(self):
         flag = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
         self.put("old", 1)
@@ -14,7 +16,7 @@ class TxnTest(History):
             self.change("old", op="delete"),
             dict(kind="flag", key="txn-flag", environment="prod", value=flag),
             dict(kind="secret_reference", key=self.name("s"), path="db/password",
-                 field="value"), change_log="one reason"))
+                 field="value"), query="?force=true", change_log="one reason"))
         self.assertEqual((done["changed"], done["unchanged"], done["change_log"]),
                          (5, 0, "one reason"))
         self.assertEqual([(i["kind"], i["change"], i.get("version")) for i in done["items"]],
@@ -218,6 +220,8 @@ class EverythingTest(History):
 
 
 class DiffTest(History):
+    environments = ("staging", "prod")
+
     def test_revisions(self):
         old = self.put("k", dict(a=1, b=[1])).json["revision"]
         self.put("k", dict(a=2, b=[1]))

@@ -117,7 +117,7 @@ def node():
         curl(server.url + "/v1/secrets/db", "-X", "PUT", "-H", "Content-Type: application/json",
              body=json.dumps({"data": {"password": "p", "unset": None}}).encode())
         server.cli.must("config", "set", "db", '{"a": "${secret:secret/db#unset}"}', "--type",
-                        "json")
+                        "json", "--force")
         server.stop()
         del server.args[-2:]
         server.start()

@@ -124,6 +124,7 @@ class PagingTest(unittest.TestCase):
 class ListsLargerThanTheResponseLimit(unittest.TestCase):
     def check_pages(self, route, field, count, body):
         self.node = self.enterContext(Node(args=["--answer-bytes-max", "100000"]))
+        self.node.add_environments(*body.get("environments", ()))
         names, listed, token = ["n%03d" % i for i in range(count)], [], ""
         for name in names:
             self.node.rest.put(f"{route}/{name}", body)
@@ -275,7 +276,8 @@ class ListTags(unittest.TestCase):
         self.assertEqual(self.poll(**{"If-None-Match": tags}).status, 304)
 
     def test_secrets(self):
-        self.put("base", "shop/a", "${secret:team/db#password}")
+        self.call("PUT", "/v1/config/shop/a?environment=base&force=true",
+                  dict(value="${secret:team/db#password}"))
         last = self.changed(None, ["${secret:team/db#password}"])
         for password in ("first", "second"):
             self.call("PUT", "/v1/secrets/db?namespace=team",
@@ -374,6 +376,7 @@ class LargeListsTest(Rest):
 
     def test_an_export_is_refused_if_a_late_key_is_not_utf8(self):
         query = "?environment=binary&format="
+        self.node.add_environments("binary")
         self.call("POST", f"/v1/import{query}json", body=dict.fromkeys(range(250), 1))
         key = base64.b64encode(b"confman/config/binary/\xff").decode()
         self.call("POST", "/v3/kv/put", body=dict(key=key))

@@ -145,14 +145,15 @@ class ViewTest(Case):
         cls.addClassCleanup(cls.node.close)
         cls.node.start()
 
-    def test_a_warning_for_an_unknown_environment(self):
-        def warning(environment):
-            view = Subscriber(self, self.prefix + "&environment=" + environment).next("view")
-            return view.get("warning", "")
+    def test_an_unknown_environment_is_refused(self):
+        def subscribe(environment):
+            return Subscriber(self, self.prefix + "&environment=" + environment)
         self.call("PUT", "/v1/environments/declared", {})
-        self.put("-elsewhere", 1, "implicit")
-        self.assertEqual([warning(e) for e in ("default", "declared", "implicit")], [""] * 3)
-        self.assertIn("environment implici has no configs", warning("implici"))
+        self.node.etcd.put("confman/config/implicit/elsewhere", "1")
+        for environment in "default", "declared", "implicit":
+            self.assertNotIn("warning", subscribe(environment).next("view"))
+        self.assertIn("there is no environment implici;",
+                      subscribe("implici").next("error")["detail"])
 
     def test_inheritance_and_references(self):
         env, other = self.id_, self.id_ + "2"
@@ -280,6 +281,7 @@ class ViewTest(Case):
 
     @pytest.mark.check
     def test_libconfman(self):
+        self.node.add_environments(self.id_)
         self.put("-host", "db1", self.id_)
         self.put("url", "%s@${%s:%s-host}" % (self.rotate("first"), self.id_, self.id_))
         self.put("gone", 1)
@@ -588,7 +590,8 @@ class UnresolvedReferenceTest(Rest):
                 return subprocess.run([confman_bin(), "--endpoint", node.url, *line.split()],
                                       capture_output=True, text=True, timeout=60, check=False)
 
-            for line in ("config set lib/key ${secret:secret/team/db#password}",
+            for line in ("secret put team/db password=hunter2",
+                         "config set lib/key ${secret:secret/team/db#password}",
                          "config set app/key ${lib/key}",
                          "role grant app app/ --environment default --verbs read",
                          "user add app:app-password", "user grant-role app app",
@@ -598,7 +601,6 @@ class UnresolvedReferenceTest(Rest):
             done = confman("run --user app:app-password --prefix app/ -- printenv KEY")
             self.assertEqual((done.returncode, done.stdout), (1, ""), done.stderr)
             self.assertIn("app/key cannot be resolved", done.stderr)
-
 
     def test_a_list_resolves_more_references_than_one_config_may_have(self):
         values = {"c%03d" % i: "${many-base}" * 3 for i in range(400)}

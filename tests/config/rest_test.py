@@ -150,6 +150,7 @@ class RestTest(Rest):
     def test_environments(self):
         base, prod = "base-" + self._testMethodName, "prod-" + self._testMethodName
         at = "?environment=" + prod
+        self.node.add_environments(base)
         self.assertEqual(self.call("PUT", "/v1/environments/" + prod,
                                    body=dict(parent=base)).status, 200)
         self.call("PUT", self.config() + "?environment=" + base, body=dict(value="low"))
@@ -165,8 +166,8 @@ class RestTest(Rest):
                          [(self.name("k"), base), (self.name("own"), None)])
         names = {i["name"]: i["parent"] for i in self.call("GET", "/v1/environments").json["items"]}
         self.assertEqual((names[prod], names[base]), (base, None))
-        for name in base, base + "-flags":
-            self.call("PUT", "/v1/flags/f?environment=" + name, body=dict(enabled=True))
+        for name in base, base + "-flags":  # The second gets no record.
+            self.etcdctl("put", "confman/flag/%s/f" % name, '{"enabled": true}')
             items = self.call("GET", "/v1/environments").json["items"]
             self.assertEqual([i for i in items if i["name"] == name],
                              [self.call("GET", "/v1/environments/" + name).json])
@@ -185,6 +186,7 @@ class RestTest(Rest):
             self.assertEqual(done.returncode, code, done)
             return done.stdout
         key, at = self.name("k v"), ("--environment", self._testMethodName)
+        self.node.add_environments(self._testMethodName)
         cli("set", key, "one", *at)
         cli("set", key, '{"a":[1,0.5]}', "--type", "json", *at)
         self.assertEqual(cli("get", key, *at), '{"a":[1,0.5]}\n')
@@ -209,7 +211,6 @@ class RestTest(Rest):
         self.etcdctl("put", stored, "by etcd")
         item = self.call("GET", self.config()).json
         self.assertEqual((item["value"], item["type"], item["version"]), ("by etcd", "string", 2))
-
 
     def test_plain_keys(self):
         """As curl sends and shows them: the body is the value, whatever its bytes."""

@@ -58,6 +58,7 @@ class SurvivalTest(Retention):
         """Three versions of things that a rollback reads; the revision of the first ones."""
         self.put(node, "limit", 1, "first")
         self.put(node, "gone", "there")
+        node.add_environments("staging")
         node.rest.put("environments/prod", dict(parent="staging"))
         node.rest.put("config/inherited?environment=staging", dict(value="from staging"))
         node.rest.put("flags/f", FLAG)

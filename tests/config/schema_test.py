@@ -22,6 +22,7 @@ class Door(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.node = Node().start()
+        cls.node.add_environments("prod", "test", "live")
 
     @classmethod
     def tearDownClass(cls):
@@ -186,6 +187,7 @@ class SchemaTest(Door):
         self.txn(200, {"key": "both/a", "value": 1}, {"key": "both/b", "value": 2})
 
     def test_dry_run(self):
+        self.node.add_environments("dry")
         for name in ("dry-eu", "dry-us"):
             self.ask("PUT", "environments/" + name, {"parent": "dry"}, (200, 201))
         self.schema("dry/", {"type": "number"})
@@ -525,6 +527,7 @@ class ReferenceTest(Door):
         self.assertNotEqual(self.headers["etag"], tag)
 
     def test_environments(self):
+        self.node.add_environments("base")
         self.ask("PUT", "environments/eu", {"parent": "base"}, (200, 201))
         self.put("e/name", "nobody", more="?environment=base")
         self.put("e/text", "I am ${e/name}, not ${base:e/name}", more="?environment=base")
@@ -568,6 +571,7 @@ class ReferenceTest(Door):
 
     def test_heirs_see_no_circle(self):
         """What is fine where it is written may lead round where it is inherited."""
+        self.node.add_environments("root")
         self.ask("PUT", "environments/heir", {"parent": "root"}, (200, 201))
         self.put("h/a", 1, more="?environment=root")
         self.put("h/b", "x", more="?environment=root")
@@ -601,6 +605,7 @@ class ReferenceTest(Door):
             self.ask(method, path + query + "force=true")
 
     def test_what_is_referred_to_stays(self):
+        self.node.add_environments("g")
         self.ask("PUT", "environments/g-eu", {"parent": "g"}, (200, 201))
         self.ask("PUT", "environments/g-fr", {"parent": "g-eu"}, (200, 201))
         self.put("host", "x", more="?environment=g")
@@ -634,6 +639,7 @@ class ReferenceTest(Door):
         self.referred("POST secrets/ref/one?action=destroy&versions=2", by, force=False)
         self.referred("DELETE secrets/ref/one", by)
         self.referred("DELETE secrets/ref/one?all=true", by)
+        self.node.add_environments("fl")
         self.txn(200, {"kind": "flagset", "environment": "fl",
                        "value": {"$evaluators": {"staff": True, "free": True}}})
         flag = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
@@ -704,7 +710,7 @@ class ReferenceTest(Door):
         self.ask("PUT", "secrets/db/main", {"data": {"password": "hunter2", "n": 5}})
         self.put("s/url", "postgres://u:${secret:secret/db/main#password}@h")
         self.put("s/n", {"n": "${secret:secret/db/main#n}", "all": "${secret:secret/db/main}"})
-        self.put("s/none", "${secret:secret/db/none#x}")
+        self.put("s/none", "${secret:secret/db/none#x}", more="?force=true")
         self.assertEqual(self.get("s/url")["value"], "postgres://u:hunter2@h")
         self.assertEqual(self.headers["cache-control"], "no-store")
         self.assertIsNone(self.headers["etag"])

@@ -75,6 +75,7 @@ class SearchTest(unittest.TestCase):
         self.call("POST", "/v3/auth/enable", {})
 
     def fill(self):
+        self.node.add_environments("prod")
         for name in "Pay", "zip":
             self.call("PUT", "/v1/config/%s/limit?environment=prod" % name, dict(value="hidden"))
             self.call("PUT", "/v1/flags/%s-v2?environment=prod" % name, OFF)

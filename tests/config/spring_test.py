@@ -75,6 +75,15 @@ class SpringCase(ServerTest):
     def put(self, environment, values):
         ask(self.node, "/v1/import?format=json&retype=true&environment=" + environment, values)
 
+    def put_missing_secret(self, environment, key):
+        self.node.rest.put(f"config/{key}?force=true&environment={environment}",
+                           dict(value="${secret:secret/none#value}", type="string"))
+
+    def add_profiles(self, *names):
+        """Raw writes create environments that have no record. Spring gives those `default`."""
+        for name in names:
+            self.node.etcd.put(f"confman/config/{name}/unrelated", "1")
+
     def declare(self, environment, **record):
         ask(self.node, "/v1/environments/" + environment, record, "PUT")
 
@@ -110,6 +119,7 @@ class SourcesTest(SpringCase):
 
     def test_references_see_all_profiles(self):
         self.put("default", {"refs/host": "dev", "refs/url": "db://${refs/host}"})
+        self.add_profiles("a", "b")
         self.put("a", {"refs/host": "a"})
         self.put("b", {"refs/other": "b"})
         self.assertEqual(self.seen("refs/b,c,d,e,a,f")["url"], "db://a")
@@ -119,7 +129,8 @@ class SourcesTest(SpringCase):
 
     def test_overridden_secrets_and_objects_are_left_out(self):
         self.declare("child", parent="default")
-        self.put("default", {"keys/jwt": "${secret:secret/none#value}", "keys/o": {"a": 1}})
+        self.put("default", {"keys/o": {"a": 1}})
+        self.put_missing_secret("default", "keys/jwt")
         self.put("child", {"keys/jwt": "k", "keys/o": {"b": 2}})
         self.assertEqual(self.sources("keys/child"), {"confman:keys-child": {"jwt": "k", "o.b": 2}})
         for path in ("keys/other", "keys-other.yml", "keys-other.json", "keys-other.properties"):
@@ -143,6 +154,7 @@ class SourcesTest(SpringCase):
         text = "no: \"a\"\n\\ \x85\u2028ü"
         self.put("default", {"my-app/list": [1, 2, 3], "my-app/log/org/x": "on", "my-app/t": text,
                              "my-app/url": "$${log.org}/$${none:$${list[0].a}}/$${none}"})
+        self.add_profiles("files")
         self.put("files", {"my-app/list": [{"a": 1.5}], "my-app/log/org": "INFO"})
         expected = {"list": [{"a": 1.5}], "log": {"org": "INFO", "org.x": "on"}, "t": text,
                     "url": "INFO/1.5/${none}"}
@@ -165,6 +177,7 @@ class SourcesTest(SpringCase):
 
     def test_a_map_key_in_brackets_and_a_scalar_are_both_kept(self):
         self.put("default", {"maps/x": {"m[a.b]": 1, "n": 2}})
+        self.add_profiles("brackets")
         self.put("brackets", {"maps/x/m": 3, "maps/x/n[a]": 4})
         self.assertCountEqual(self.get("maps-brackets.properties").split("\n"),
                               ["x.m[a.b]: 1", "x.n: 2", "x.m: 3", "x.n[a]: 4"])
@@ -192,6 +205,7 @@ class SourcesTest(SpringCase):
 class PermissionTest(SpringCase):
     def test_a_role_for_one_environment(self):
         self.put("default", {"shop/a": "dev", "shop/b": "dev"})
+        self.add_profiles("prod")
         self.put("prod", {"shop/a": "prod"})
         for words in (("user", "add", "root:r"), ("user", "grant-role", "root", "root"),
                       ("user", "add", "app:p"), ("role", "add", "app"),
@@ -224,6 +238,7 @@ class ReferencePermissionTest(SpringCase):
         self.put("default", {"shared/host": "db", "shop/b": "dev", "shop/url": "x${shared/host}",
                              "application/url": "overridden", "application/db/host": "overridden"})
         ask(self.node, "/v1/config/shop/db", {"value": {"host": "${shared/host}"}}, "PUT")
+        self.add_profiles("prod")
         self.put("prod", {"shop/a": "prod"})
         grants = [("role", "grant-permission", "app", "read", "confman/config/" + prefix,
                    "--prefix") for prefix in ("prod/", "default/shop/", "default/application/")]
@@ -326,7 +341,7 @@ class ImportTest(SpringCase):
         self.put("prod", {"@edit/shop/a": 3})
         self.assertEqual([self.seen("shop/%s/edit" % p) for p in ("prod", "dev,prod")],
                          [{"a": 3}, {"a": 2}])
-        self.put("prod", {"@edit/shop/a": "${secret:secret/none#value}"})
+        self.put_missing_secret("prod", "@edit/shop/a")
         self.assertEqual(self.seen("shop/dev,prod/edit"), {"a": 2})
         self.put("prod", {"@edit/shop/a": "${@edit/shop/b}", "@edit/shop/b": "b",
                           "@edit/shop/@on-profile": {}})
@@ -338,6 +353,7 @@ class ImportTest(SpringCase):
 
     def test_the_number_of_documents_is_limited(self):
         numbers = {"p%d" % i: 2 ** 63 - 1 - i for i in range(1000)}
+        self.declare("prod", parent="default")
         self.put("prod", {"@limit/shop/p0": 1, "@limit/shop/@on-profile": numbers})
         self.assertEqual(self.sources("shop/prod/limit"),
                          {"confman:shop (document %d for prod)" % numbers["p0"]: {"p0": 1}})
@@ -384,6 +400,7 @@ class ImportTest(SpringCase):
             self.assertIn(why, self.bring(label, {"shop.yml": "a: 1"}, status=2))
 
     def test_the_main_branch_leaves_labels_alone(self):
+        self.declare("kept")
         self.put("kept", {"@other/shop/a": 1})
         for options in (["--replace", "--below", ""], ["--until-caught-up"]):
             self.put("kept", {"shop/stale": 1})

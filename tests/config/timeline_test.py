@@ -20,6 +20,8 @@ def kinds(events):
 
 @confman_only
 class TimelineTest(ServerTest):
+    environments = ("prod",)
+
     @classmethod
     def setUpClass(cls):
         folder = cls.enterClassContext(tempfile.TemporaryDirectory())

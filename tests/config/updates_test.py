@@ -328,6 +328,8 @@ class ClusterVersion12Test(ConcurrentCase):
 @pytest.fixture(scope="module", name="call")
 def call_fixture():
     with sealed_node() as node:
+        node.add_environments("prod", "qa")
+
         def call(method, path, body=None, status=(200, 201)):
             answer = ask(node.endpoint, method, "/v1/" + path, body)
             assert answer[0] in status, answer[1]
@@ -531,6 +533,7 @@ def test_a_file_of_strings_keeps_inherited_types(node, count):
 
 class EnvironmentHeaderTest(History):
     """A write of configs that relies on X-Confman-Environment does not go to `default`."""
+    environments = ("prod",)
 
     def test_a_write_with_the_header_must_name_its_environment(self):
         revision = self.put("k", 1).json["revision"]

@@ -123,6 +123,7 @@ class ClientTest(ServerTest):
                                  stdout=subprocess.PIPE).stdout.decode()
             self.assertEqual(out, "%s = %d (version %d, by anonymous)\n" % (key, n, n))
         environment = self.name("e").replace("/", "-")
+        self.node.add_environments(environment)
         cache = os.path.join(self.node.folder, "cache")
         follow = subprocess.Popen([os.path.join(lib, "follow"), environment, "app/", cache],
                                   env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
@@ -363,6 +364,7 @@ class ClientTest(ServerTest):
 
     def test_flags(self):
         environment = self.name("e").replace("/", "-")
+        self.node.add_environments(environment)
         d = self.driver()
         d.ask("copy", environment, "-", 1)
         self.assertEqual(d.ask("wait", 2, 10000), OK)
@@ -408,6 +410,7 @@ class ClientTest(ServerTest):
         base = self.name("b").replace("/", "-")
         own, d = base + "-heir", self.driver()
         at, there = "?environment=" + own, "?environment=" + base
+        self.node.add_environments(base)
         self.node.rest.put("environments/" + own, {"parent": base})
         self.rules(base, {"staff": {"==": [{"var": "role"}, "staff"]}})
         self.node.rest.put("flags/f" + there,

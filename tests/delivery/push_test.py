@@ -103,6 +103,8 @@ class Pushing(ServerTest):
 
 
 class SubscribingTest(Pushing):
+    environments = ("flagged", "root", "parent")
+
     def test_changes(self):
         async def scene(a):
             self.assertGreater(a.welcome["reconnect_ms"], 0)

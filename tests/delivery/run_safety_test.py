@@ -79,7 +79,7 @@ class RunSafetyTest(SecretsCase):
     def test_a_null_field_is_missing(self):
         self.rotate(None)
         direct = self.once("--secret", self.id_ + "#password=PASSWORD")
-        self.config("password", self.reference())
+        self.config("password", self.reference(), "?force=true")
         for status, output, messages in direct, self.once():
             self.assertEqual((status, output), (1, ""))
             self.assertIn("no such member", messages)

@@ -29,6 +29,7 @@ class RunTest(ServerTest):
         os.mkdir(self.folder)
         self.log = os.path.join(self.folder, "log")
         self.environment = self._testMethodName.replace("_", "-")
+        self.node.add_environments(self.environment)
         self.put("app/db-host", '"one"')
         self.put("app/limit", "5")
 

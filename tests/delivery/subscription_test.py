@@ -84,6 +84,7 @@ class OverrideTest(DiscoveryTest):
                                       if e["event"] in ("changes", "environment")), expected)
 
     def test_following_secrets_needs_the_state_at_the_resume_revision(self):
+        self.node.add_environments("prod")
         revision = self.must("PUT", "/v1/config/a?environment=prod", dict(value=1))["revision"]
         self.must("POST", "/v3/kv/compaction", dict(revision=revision))
         for query, expected in ("", "changes"), ("&secrets=true", "compacted"):

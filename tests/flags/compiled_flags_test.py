@@ -42,6 +42,7 @@ def write(rest, environment, flags=(), shared=None):
 class Case(ServerTest):
     def setUp(self):
         self.env, self.rest = self._testMethodName[5:45], self.node.rest
+        self.node.add_environments(self.env)
 
     def subscribe(self, flags=(), shared=None):
         write(self.rest, self.env, flags, shared)
@@ -186,6 +187,7 @@ class DeliveryTest(Case):
         self.assertTrue(sdk.welcome["flags"])
         self.assertIs(sdk.value("b"), False)
         write(self.rest, self.env, dict(a=dict(ON, description="no other result")))
+        self.node.add_environments(self.env + "-other")
         write(self.rest, self.env + "-other", dict(a=ON))
         write(self.rest, self.env, dict(c=ON))
         self.assertEqual((sdk.update(), sdk.messages[0]["full"]), (["b", "c"], False))
@@ -199,6 +201,7 @@ class DeliveryTest(Case):
         write(self.rest, self.env, shared=dict(staff=var("staff")))
         sdk.update()
         self.assertEqual((sdk.messages[0]["full"], sdk.value("f", staff=True)), (True, True))
+        self.node.add_environments("parent")
         write(self.rest, "parent", dict(inherited=ON))
         self.rest.put("environments/" + self.env, dict(parent="parent"))
         self.assertEqual(sdk.update(), ["inherited"])
@@ -313,7 +316,10 @@ class PermissionTest(ProjectTest):
                      entry=when({"==": [dict(fractional=[[ceo, 1], ["", 1]]), var("email")]}),
                      plain=when({"==": [var("name"), "jörg"]}),
                      stopped=when(ceo, kill=True), early=when({"$ref": "later"}))
-        write(self.root, "hidden", flags, dict(ceo="eve@example.com"))
+        self.node.add_environments("hidden", rest=self.root)
+        write(self.root, "hidden", flags, dict(ceo="eve@example.com", later=STAFF))
+        self.root.post("txn?environment=hidden&force=true",
+                       [dict(kind="flagset", value={"$evaluators": dict(ceo="eve@example.com")})])
         self.root.put("flags/escaped?environment=hidden",
                       json.dumps(flags["item"]).replace("$", "\\u0024").encode())
         add_user(self.root, "bob")
@@ -329,6 +335,7 @@ class PermissionTest(ProjectTest):
         self.assertEqual((sdk.update(), sdk.value("early")), (["early"], REMOTE))
 
     def test_changes_of_permissions(self):
+        self.node.add_environments("lab", rest=self.root)
         write(self.root, "lab", {"a.f": when({"$ref": "staff"}), "b.f": ON}, dict(staff=STAFF))
         add_user(self.root, "ann")
         self.node.cli.must("role", "add", "lab", "--user", "root:pw")

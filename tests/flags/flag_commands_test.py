@@ -1,11 +1,11 @@
 """The commands for flags: history, diff, rollback, export, and switching off and on."""
 import json
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from lib.node import Node, ServerTest, confman_bin, confman_only, target
+from lib.config_history import upgrade
+from lib.node import Node, ServerTest, confman_only, target
 from lib.web import curl
 
 WHO = {"var": "who"}
@@ -36,6 +36,14 @@ def flag(rule, **more):
 class FlagCommandsTest(ServerTest):
     """History, diff, rollback and export of flags, and the refusal of rules with a missing
     variant."""
+    environments = ("repeated", "shadow", "h", "json", "race", "long", "guarded", "base", "copy",
+                    "off", "in", "v", "never", "type", "w", "s")
+
+    def use_upgraded_server(self, environment, definition):
+        """Its flag f is from a cluster version that did not validate raw writes."""
+        self.node = self.enterContext(Node(args=["--hold-level", "32"]))
+        self.node.cli.must("put", f"confman/flag/{environment}/f", json.dumps(definition))
+        upgrade(self.node)
 
     def put(self, env, name, definition):
         return self.node.rest.ask("PUT", f"flags/{name}?environment={env}", definition)
@@ -168,12 +176,15 @@ class FlagCommandsTest(ServerTest):
         self.assertEqual(self.node.rest.ask("GET", "flags?rules=true&prefix=a").status, 400)
 
     def test_switching_off_a_flag_with_a_missing_rule(self):
+        self.share("off", {"gone": WHO})
+        self.put("off", "f", flag({"$ref": "gone"}))
+        self.node.rest.post("txn?environment=off&force=true",
+                            [{"kind": "flagset", "value": {"$evaluators": {}}}])
         for switch in {"kill": True}, {"enabled": False}, {"state": "DISABLED"}:
-            text = json.dumps(flag({"$ref": "typo"}, **switch))
-            done = subprocess.run([confman_bin(), "flag", "set", "f", text, "-e", "off",
-                                   "--endpoint", self.node.endpoint],
-                                  text=True, capture_output=True, check=True, timeout=120)
-            self.assertIn("no shared rule", done.stderr)
+            typo, kept = (json.dumps(flag({"$ref": name}, **switch)) for name in ("typo", "gone"))
+            self.assertIn('needs the shared rule "typo"',
+                          self.node.cli.expect(1, "flag", "set", "f", typo, "-e", "off").stderr)
+            self.node.cli.must("flag", "set", "f", kept, "-e", "off")
             self.assertIn("DISABLED", self.node.cli.must("flag", "eval", "f", "-e", "off"))
 
     def test_missing_attribute_is_not_a_substring(self):
@@ -185,6 +196,7 @@ class FlagCommandsTest(ServerTest):
             self.assertIs(answer.json["value"], value, context)
 
     def test_missing_variants(self):
+        self.share("v", {"chosen": WHO})
         for rule in ({"if": [WHO, "onn"]}, {"if": [WHO, "on", {"?:": [WHO, "off", "onn"]}]},
                      {"fractional": [["on", 1], ["onn", 1]]}, {"fractional": [WHO, ["onn"]]},
                      {"or": [{"if": [WHO, "onn"]}, "off"]}, {"and": [WHO, "onn"]},
@@ -195,7 +207,7 @@ class FlagCommandsTest(ServerTest):
         for i, rule in enumerate((
                 {"if": [{"==": [WHO, "x"]}, {"cat": ["o", "n"]}, None]}, WHO, {"if": ["x", "on"]},
                 {"fractional": ["seed", ["on", 1], [{"var": "v"}, 1]]}, {"and": ["x", "on"]},
-                {"or": [{"if": [WHO, "on", False]}, "", "off"]}, {"$ref": "not-yet"})):
+                {"or": [{"if": [WHO, "on", False]}, "", "off"]}, {"$ref": "chosen"})):
             self.assertEqual(self.put("v", f"good{i}", flag(rule)).status, 201, rule)
 
     def test_rules_that_can_never_be_evaluated(self):
@@ -219,6 +231,7 @@ class FlagCommandsTest(ServerTest):
                 self.assertIn(answer.status, (400, 422), condition)
                 self.assertIn(place + next(iter(condition)), answer.json["detail"])
                 self.assertIn(cause, answer.json["detail"])
+        self.share("never", {"share": 50})
         for i, definition in enumerate((
                 flag({"fractional": [["on", 99.5], ["off", 0.5]]}, bucketing="growthbook2"),
                 flag({"fractional": [["on", WHO], ["off", 0]]}), flag({"fractional": [["on"]]}),
@@ -237,6 +250,7 @@ class FlagCommandsTest(ServerTest):
             self.assertEqual(answer.status, 422, rule)
             self.assertIn("give a variant's name", answer.json["detail"])
             self.assertEqual(self.put("type", f"bad{i}", flag(rule, kill=True)).status, 201, rule)
+        self.share("type", {"prefix": "a"})
         # flagd's test data has the first two rules.
         for i, rule in enumerate((
                 {"fractional": [["on", 1], [1, 1]]}, {"fractional": [["on", -50], ["off", 100]]},
@@ -248,7 +262,7 @@ class FlagCommandsTest(ServerTest):
     def test_stored_flag_with_decimal_weights(self):
         split = {"fractional": [["on", 99.5], ["off", 0.5]]}
         stored = flag({"if": [{"!": WHO}, "on", split]})
-        self.node.cli.must("put", "confman/flag/decimal/f", json.dumps(stored))
+        self.use_upgraded_server("decimal", stored)
         self.assertRegex(self.node.cli.must("flag", "eval", "f", "-e", "decimal"), "^true\t")
         self.assertEqual(self.put("decimal", "f", dict(stored, kill=True)).status, 200)
         self.assertRegex(self.node.cli.must("flag", "eval", "f", "-e", "decimal"), "^false\t")
@@ -286,7 +300,7 @@ class FlagCommandsTest(ServerTest):
         self.assertEqual(self.share("s", {**rules, "inner": {"if": [WHO, "off"]}}).status, 200)
 
     def test_stored_flag_with_a_missing_variant(self):
-        self.node.cli.must("put", "confman/flag/old/f", json.dumps(flag({"if": [WHO, "onn"]})))
+        self.use_upgraded_server("old", flag({"if": [WHO, "onn"]}))
         self.assertEqual(self.node.cli.must("flag", "eval", "f", "-e", "old"),
                          "false\toff\tDEFAULT\n")
         self.node.cli.must("flag", "disable", "f", "-e", "old")
@@ -338,6 +352,7 @@ def is_inherited(node, name, environment):
 
 def family(node, name, definition):
     """Writes the flag in the environment `name`, and returns the name of a new child of that."""
+    node.add_environments(name)
     node.rest.ask("PUT", f"environments/{name}-prod", {"parent": name})
     node.rest.ask("PUT", f"flags/{name}?environment={name}", definition)
     return name + "-prod"
@@ -348,6 +363,7 @@ def family(node, name, definition):
 def test_off_and_on_again_in_a_guarded_environment_that_inherits_the_flag(node, name):
     definition, off = FLAGS[name]
     base, prod = "base-" + name, "prod-" + name
+    node.add_environments(base)
     node.rest.ask("PUT", "environments/" + prod, {"parent": base})
     assert node.rest.ask("PUT", f"flags/{name}?environment={base}", definition).status == 201
     guard = {"flags": True, "approvals": 1, "environments": [prod]}
@@ -422,6 +438,7 @@ def test_a_guard_that_requires_a_rollout_gets_a_draft_that_can_be_rolled_out(nod
 @pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
 def test_a_killed_flag_whose_default_is_on_is_not_presented_as_off(node):
     definition = {"variants": ON_OFF, "defaultVariant": "on", "enabled": False}
+    node.add_environments("seeming")
     assert "flag disable" in node.cli.expect(0, "flag", "set", "f", json.dumps(definition), "-e",
                                              "seeming").stderr
     assert "flag disable" in switch(node, "set", "g", value=definition).json["warning"]
@@ -450,6 +467,7 @@ def test_switching_respects_permissions_on_other_definitions():
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
 def test_a_flag_without_an_off_variant_is_disabled_with_a_warning(node):
+    node.add_environments("none")
     node.rest.ask("PUT", "flags/color?environment=none", COLORS)
     for more in ["--dry-run"], []:
         assert "offVariant" in node.cli.expect(0, "flag", "disable", "color", "-e", "none",

@@ -91,6 +91,7 @@ class FlagImportTest(ServerTest):
     def setUp(self):
         super().setUp()
         self.environment = self.name("e").replace("/", "-")
+        self.node.add_environments(self.environment)
         self.http = http.client.HTTPConnection(self.node.endpoint, timeout=60)
         self.addCleanup(self.http.close)
 

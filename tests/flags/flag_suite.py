@@ -11,6 +11,7 @@ import subprocess
 import sys
 import urllib.request
 
+from lib.config_history import upgrade
 from lib.node import ROOT, Node, confman_bin
 
 import flag_vendors
@@ -29,7 +30,7 @@ def post(node, path, body):
 
 
 def put(node, key, value):
-    """As it is, through a door that looks at nothing: the suite has broken flags too."""
+    """A raw write, which cluster version 32 does not validate: the suite has broken flags too."""
     post(node, "/v3/kv/put", {"key": base64.b64encode(key.encode()).decode(),
                               "value": base64.b64encode(json.dumps(value).encode()).decode()})
 
@@ -130,7 +131,14 @@ class World:
         return None
 
 
-def testbed(node, folder):
+def testbed(_, folder):
+    with Node(kind="confman", args=["--hold-level", "32"]) as node:
+        store_testbed(node, folder)
+        upgrade(node)
+        return run_testbed(node, folder)
+
+
+def store_testbed(node, folder):
     """With flagd's hash of before for the rows that are of that time."""
     for path in glob.glob(os.path.join(folder, "evaluator", "flags", "*.json")):
         with open(path, encoding="utf-8") as f:
@@ -141,6 +149,9 @@ def testbed(node, folder):
             for name, flag in kit["flags"].items():
                 old = {"bucketing": "flagd1"} if environment == "before" else {}
                 put(node, "confman/flag/%s/%s" % (environment, name), dict(flag, **old))
+
+
+def run_testbed(node, folder):
     held = counted = 0
     for path in sorted(glob.glob(os.path.join(folder, "evaluator", "gherkin", "*.feature"))):
         with open(path, encoding="utf-8") as f:

@@ -27,6 +27,7 @@ class FlagTest(ServerTest):
     def setUp(self):
         super().setUp()
         self.environment = self.name("e").replace("/", "-")
+        self.node.add_environments(self.environment)
 
     def put(self, name, flag, *args):
         return self.call("PUT", "/v1/flags/" + name, flag, *args)
@@ -151,6 +152,7 @@ class FlagTest(ServerTest):
                    {"Last-Event-ID": before})
 
     def inherits(self, heir, parent):
+        self.node.add_environments(parent)
         answer = curl(self.node.url + "/v1/environments/" + heir, "-X", "PUT", "-H",
                       "Content-Type: application/json", body=json.dumps(
                           {"parent": parent}).encode())
@@ -197,7 +199,7 @@ class FlagTest(ServerTest):
         with urllib.request.urlopen(self.node.url + "/ofrep/v1/events?environment=" + heir,
                                     timeout=60) as stream:
             stream.readline()
-            self.inherits(base, base + "-2") # what its parent inherits from
+            self.inherits(base, base + "-2")  # what its parent inherits from
             stream.read()
         self.inherits(heir, "nobody")
         self.assertEqual(self.ofrep("colour").status, 404)

@@ -252,6 +252,8 @@ class ClusterTest(unittest.TestCase):
         self.start("early", "held", "idle", "inherited", "late")
         a, b, c = self.members
         a.rest.put("environments/prod", dict(parent="default"))
+        a.rest.put("environments/edge", {})
+        a.rest.put("environments/spare", {})
         a.rest.put("flags/synced?environment=edge", FLAG)
         a.rest.put("flags/synced?environment=spare", FLAG)
         evaluate(a.rest, "early")

@@ -39,6 +39,7 @@ class ImportTest(ServerTest):
     def setUp(self):
         super().setUp()
         self.environment = self.name("e").replace("/", "-")
+        self.node.add_environments(self.environment)
 
     def flag(self, *words, status=0, **options):
         return self.node.cli.expect(status, "flag", *words, "-e", self.environment, **options)

@@ -32,6 +32,7 @@ class Counted:
         """Imports into an environment of its own: (environment, names that were left out)."""
         self.n += 1
         where = "%s-%d" % (self.name[:20], self.n)
+        self.node.add_environments(where)
         done = subprocess.run([confman_bin(), "flag", "import", "-", "--format", form, "--endpoint",
                                self.node.endpoint, "--environment", where], timeout=60,
                               input=json.dumps(file), capture_output=True, text=True)

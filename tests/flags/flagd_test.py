@@ -13,6 +13,7 @@ import pytest
 
 from lib import http2
 from lib.etcd_api import load
+from lib.config_history import upgrade
 from lib.events import Events
 from lib.node import ROOT, Node, ServerTest, target, wait_until
 from lib.web import curl
@@ -63,9 +64,20 @@ def plain(s):
 
 @unittest.skipIf(target() != "confman", "a door that only confman has")
 class FlagdTest(ServerTest):
+    args = ("--hold-level", "32")
+
+    @classmethod
+    def setUpClass(cls):
+        """Only data from an older cluster version can have a flag that is not JSON."""
+        super().setUpClass()
+        for test in "test_refused", "test_all_reports_flags_that_fail":
+            cls.node.etcd.put("confman/flag/%s-e/broken" % test, "{")
+        upgrade(cls.node)
+
     def setUp(self):
         super().setUp()
         self.environment = self.name("e").replace("/", "-")
+        self.node.add_environments(self.environment)
         self.channel = grpc.insecure_channel(self.node.endpoint)
         self.addCleanup(self.channel.close)
         for name, flag in FLAGS.items():
@@ -163,7 +175,6 @@ class FlagdTest(ServerTest):
         self.assertEqual(self.refused("Boolean", "yes", big="x" * 300000), "RESOURCE_EXHAUSTED")
         self.put("bad", {"variants": {"a": True}, "targeting": {"cat": ["b"]}})
         self.assertEqual(self.refused("Boolean", "bad"), "UNKNOWN")
-        self.put_key("confman/flag/%s/broken" % self.environment, "{")
         self.assertEqual(self.refused("Boolean", "broken"), "DATA_LOSS")
 
     def resolve_all(self, **context):
@@ -181,7 +192,6 @@ class FlagdTest(ServerTest):
         for name in heavy:
             self.put(name, {"variants": {"on": True, "off": False}, "targeting": rule})
         self.put("a-list", {"variants": {"a": [1]}, "defaultVariant": "a"})
-        self.put_key("confman/flag/%s/broken" % self.environment, "{")
 
         def error(flag):
             self.assertEqual((flag.reason, flag.WhichOneof("value")), ("ERROR", None))
@@ -305,6 +315,7 @@ class FlagdTest(ServerTest):
     def test_inherited(self):
         heir = self.environment + "-heir"
         record = self.node.url + "/v1/environments/" + heir
+        self.node.add_environments(self.environment + "-none")
         for parent in (self.environment, self.environment + "-none"):
             answer = curl(record, "-X", "PUT", "-H", "Content-Type: application/json",
                           body=json.dumps({"parent": parent}).encode())

@@ -2,6 +2,7 @@
 import base64
 import unittest
 
+from lib.config_history import upgrade
 from lib.node import confman_only, wait_until
 from lib.sink_targets import SECONDS, Postgres, Receiver, ask, cli, files_with, put, status_of
 from lib.vault import vault_node
@@ -42,9 +43,7 @@ class SinkCase(unittest.TestCase):
         # Only old data can have a key that is no config's name.
         node = self.node = self.enterContext(vault_node(args=["--hold-level", "32"]))
         raw_put(node, b"confman/config/default/" + b"k" * 300, b"no config has that name")
-        node.stop()
-        del node.args[:2]
-        node.start()
+        upgrade(node)
         wanted = {ODD: "'); --\n", "n": 1.5, "j": {"version": [None]}, "version:n": True, "e": "",
                   "r": "${secret:secret/db#password}"}
         cli(node, "secret", "put", "db", "password=" + MARKER)

@@ -154,6 +154,7 @@ class Fleet:
             self.poll("/v1/deliveries?environment=" + self.env, runs, 0.1)
 
     def start_rollout(self, value, delays):
+        self.node.add_environments(self.env)
         self.call("PUT", "/v1/config/app/timeout?environment=" + self.env, dict(value=OLD))
         for i in range(INSTANCES):
             self.add("h%d" % i, delays())

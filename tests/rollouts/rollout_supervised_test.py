@@ -46,6 +46,7 @@ class SupervisedTest(unittest.TestCase):
         self.fleet, self.hosts, self.kills = [], itertools.count(), 0
         self.gates.query = lambda text: vector(self.running("raises-a-metric"))
         self.addCleanup(self.stop_fleet)
+        self.call("PUT", "/v1/environments/" + self.env, {})
         self.call("PUT", "/v1/config/web/mode?environment=" + self.env, dict(value="good"))
 
     def stop_fleet(self):

@@ -48,6 +48,7 @@ class Base(unittest.TestCase):
 
     def setUp(self):
         self.env = self._testMethodName[5:50]
+        self.call("PUT", "/v1/environments/" + self.env, {})
         self.gates.reset()
         self.put("app/a", "old")
         self.addCleanup(self.abort_all)
@@ -370,6 +371,7 @@ class DoorsTest(Base):
                dict(key="app/c", value="made")]
 
     def begin(self):
+        self.node.add_environments("base")
         self.call("PUT", "/v1/environments/" + self.env, dict(parent="base"))
         self.put("app/b", "inherited", "environment=base")
         self.put("app/b", "own")
@@ -649,6 +651,7 @@ class RightsTest(Base):
 
     def test_guard_approval_and_lost_rights(self):
         self.fleet(2)
+        self.call("PUT", "/v1/environments/closed", {})
         self.call("PUT", "/v1/environments/" + self.env, dict(parent="closed"))
         self.put("app/b", "hidden", "environment=closed")
         new = dict(changes=[dict(key="app/b", value="new")])
@@ -910,6 +913,7 @@ class CommandTest(Base):
 
     def test_the_old_value_can_be_inherited(self):
         self.fleet(1)
+        self.node.add_environments("shared")
         self.call("PUT", "/v1/environments/" + self.env, dict(parent="shared"))
         self.put("app/limit", "high", "environment=shared")
         start = ("rollout", "start", "app/limit", "low", "--environment", self.env)

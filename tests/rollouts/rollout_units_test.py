@@ -40,6 +40,7 @@ class UnitsTest(unittest.TestCase):
 
     def setUp(self):
         self.env = self._testMethodName[5:50]
+        self.node.add_environments(self.env)
         self.gates.reset()
         self.call("PUT", "/v1/config/app/a?$E", dict(value="old"))
 
@@ -49,9 +50,9 @@ class UnitsTest(unittest.TestCase):
         self.assertLess(status, 400, answer)
         return answer
 
-    def start(self, **plan):
+    def start(self, query="", **plan):
         plan = dict(dict(changes=[dict(key="app/a", value="new")], bake_s=0), **plan)
-        self.id = self.call("POST", "/v1/rollouts?$E", plan)["id"]
+        self.id = self.call("POST", "/v1/rollouts?$E" + query, plan)["id"]
         self.addCleanup(ask, self.node.endpoint, "POST", "/v1/rollouts/%d:abort" % self.id, {})
 
     def until(self, state, condition=lambda r: True):
@@ -253,7 +254,8 @@ class UnitsTest(unittest.TestCase):
         def read():
             return ask(self.node.endpoint, "GET", "/spring/app/" + self.env, None, "app; host=h")[0]
         self.assertEqual(read(), 200)
-        self.start(gates=QUERY, changes=[dict(key="app/a", value="${secret:secret/absent#a}")])
+        self.start("&force=true", gates=QUERY,
+                   changes=[dict(key="app/a", value="${secret:secret/absent#a}")])
         self.until("held", lambda r: r["wave"] == 1)
         self.assertGreaterEqual(read(), 400)
         self.assertEqual(self.until("held")["clients"]["running"], 0)
@@ -292,6 +294,7 @@ class UnitsTest(unittest.TestCase):
     def test_a_client_with_more_configs_than_are_searched_counts(self):
         # Such a client counts in every rollout, so it needs a server of its own.
         self.node = self.enterContext(Node(args=self.node.args))
+        self.node.add_environments(self.env)
         self.call("PUT", "/v1/config/app/a?$E", dict(value="old"))
         for start in range(0, 10000, 125):
             self.call("POST", "/v3/kv/txn", dict(success=[dict(request_put=dict(

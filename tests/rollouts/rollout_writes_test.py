@@ -107,6 +107,7 @@ def test_a_shared_rule_is_free_once_its_rollout_is_overwritten(method, path, bod
             assert (answer["code"] if status >= 400 else None) == refusal, answer
             return answer
 
+        node.add_environments("base", "other")
         call("PUT", "/v1/environments/child", {"parent": "base"})
         call("POST", "/v1/txn",
              {"changes": [{"kind": "flagset", "environment": "base", "value": RULES}]})

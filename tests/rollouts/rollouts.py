@@ -56,6 +56,7 @@ class Shop:
     def __init__(self, cluster, gates):
         self.cluster, self.kills = cluster, 0
         ends = [m.endpoint for m in cluster.members.values()]
+        self.call("PUT", "/v1/environments/prod", {})
         self.call("PUT", "/v1/config/a?environment=prod", dict(value="old"))
         self.programs = [Program(ends[i % 3:] + ends[:i % 3], "prod",
                                  "shop; instance=i%d; host=h%d.lan; zone=%s" % (i, i, "abb"[i % 3]))
@@ -141,6 +142,7 @@ def never_ready(shop):
     """A service under `confman run` whose check does not pass again after its restart."""
     member = shop.cluster.leader()
     mark = os.path.join(member.folder, "value")
+    shop.call("PUT", "/v1/environments/web", {})
     shop.call("PUT", "/v1/config/web/a?environment=web", dict(value="old"))
     with subprocess.Popen(
             [confman_bin(), "run", "--endpoint", member.endpoint, "--environment", "web",

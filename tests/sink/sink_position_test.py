@@ -19,6 +19,7 @@ STATUS_KEY = b"confman/sink/one/status"
 class PositionCase(SinkCase):
     def setUp(self):
         self.node = self.enterContext(Node())
+        self.node.add_environments("stage", "prod")
 
     def restored_copy(self):
         """A second server, restored from a backup of self.node."""

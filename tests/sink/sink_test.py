@@ -133,6 +133,7 @@ class WebhookTest(SinkCase):
 class RedisTest(SinkCase):
     def setUp(self):
         super().setUp()
+        self.node.add_environments("prod", "dev")
         self.target = self.enterContext(Redis())
 
     def test_story(self):
