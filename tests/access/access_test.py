@@ -24,6 +24,7 @@ class AccessTest(unittest.TestCase):
         cls.audit = os.path.join(cls.node.folder, "audit.log")
         cls.node.args += ["--audit-log", cls.audit]
         cls.node.start()
+        cls.node.add_environments("test", "prod")
         cls.ask_of(cls, "PUT", "roles/dev", {"grants": [
             {"environment": "test", "prefix": "app/", "verbs": ["read", "write"]},
             {"namespace": "team", "verbs": ["reveal"]}]})

@@ -181,6 +181,7 @@ class FilteredLists(unittest.TestCase):
             self.root("PUT", "/v1/quotas/prefix/confman/config/rates/" + prefix,
                       dict(rate=1, burst=1))
 
+        self.root("PUT", "/v1/environments/rates", {})
         limit("i.")
         self.assertEqual(self.root(*imported("i."))["changed"], 1)
         revision = self.root(*imported("r."))["revision"] - 1
@@ -329,18 +330,18 @@ class LargeLists(unittest.TestCase):
             node.endpoint, [("grpc.max_receive_message_length", -1)]))
         list_configs = channel.unary_unary("/confman.v1.Configs/List")
 
-        def put_nine(value):
+        def put_nine(value, kind):
             for i in range(9):
-                answer = node.rest.send("PUT", f"config/big{i}", dict(value=value))
+                answer = node.rest.send("PUT", f"config/big{i}", dict(value=value, type=kind))
                 self.assertLess(answer.read().status, 300)
 
-        put_nine([0] * 30000)
+        put_nine([0] * 30000, "json")
         self.assertIn(b"big8", list_configs(b"", timeout=60))
         for words in (("config", "list"), ("run", "--prefix", "", "--", "env")):
             output = subprocess.check_output([confman_bin(), *words], timeout=60,
                                              env=dict(os.environ, CONFMAN_ENDPOINT=node.endpoint))
             self.assertIn(b"big8", output.lower())
-        put_nine("x" * 1000000)
+        put_nine("x" * 1000000, "string")
         self.assertIn(b"big8", list_configs(b"", timeout=60))
 
 

@@ -60,7 +60,7 @@ class GrantScopeTest(unittest.TestCase):
 
     def test_the_admin_of_one_environment(self):
         for path, body, users in (
-                ("schemas/pay/", {}, ["admin"]), ("guards/pay/", {}, []),
+                ("schemas/pay/", {}, []), ("guards/pay/", {}, []),
                 ("environments/prod", {"parent": "default"}, []),
                 ("environments/staging", {"parent": "default"}, ["admin", "narrow"]),
                 ("txn", shared_rules("prod"), []),
@@ -69,8 +69,9 @@ class GrantScopeTest(unittest.TestCase):
                 method = "POST" if path == "txn" else "PUT"
                 status, answer, _ = ask(self.node.endpoint, method, "/v1/" + path, body, user=user)
                 self.assertIn(status, (200, 201) if user in users else (403,), (path, user, answer))
-        self.assertIn("the schema, which all environments share",
-                      self.cli("auth can-i admin admin pay/a --environment prod --user admin:pw"))
+        self.assertIn("the schema also applies in the environment prod", self.node.cli.expect(
+            1, *"auth can-i admin admin pay/a --environment staging".split(),
+            user="admin:pw").stdout)
 
     def test_a_revocation_says_that_a_wider_grant_remains(self):
         def change(action, prefix, verb):
@@ -104,15 +105,16 @@ class GrantScopeTest(unittest.TestCase):
         path = self.node.folder + "/empty.json"
         with open(path, "w") as f:
             f.write("{}")
-        for line in ("guard set %s " + path, "schema check %s " + path,
-                     "quota set prefix %s --max-keys 9", "role grant-permission star read %s",
-                     "role grant star %s --environment prod --verbs read"):
+        for line, status in (("guard set %s " + path, 1), ("schema check %s " + path, 1),
+                             ("quota set prefix %s --max-keys 9", 1),
+                             ("role grant-permission star read %s", 0),
+                             ("role grant star %s --environment prod --verbs read", 0)):
             self.cli("role grant star --environment prod --verbs read --user root:pw")
             for name in "star/*", "star/":
                 done = run(self.node.endpoint, self.node.folder, *(line % name).split(),
                            "--user", "root:pw")
                 self.assertEqual((done.returncode, "not a wildcard" in done.stderr),
-                                 (0, "*" in name), done)
+                                 (status, True) if "*" in name else (0, False), done)
 
     def raw_puts(self, user, pairs):
         """Writes the server's records in the name of a user who is not root."""
@@ -136,6 +138,7 @@ class GrantScopeTest(unittest.TestCase):
         def start(user):
             return ask(self.node.endpoint, "POST", "/v1/import?format=json&environment=" + user,
                        {"k%d" % i: 1 for i in range(200)}, user=user)[0]
+        self.node.add_environments("many", "few", rest=self.node.rest.using(user="root:pw"))
         self.raw_puts("few", [])
         self.raw_puts("many", [("confman/batch/head/%010d" % i, '{"state":"storing"}')
                                for i in range(1, 33)])
@@ -289,6 +292,12 @@ class UsersTest(DiscoveryTest):
         return status != 403
 
 
+# Raw puts below these prefixes are validated.
+VALID_RECORDS = {"confman/config/": ("zz/k", ""), "confman/flag/": ("zz/k", '{"percentage": 1}'),
+                 "confman/flagset/": ("zz", '{"$evaluators": {}}'),
+                 "confman/env/": ("zz", "{}")}
+
+
 @pytest.mark.check
 class RawAccessTest(UsersTest):
     def may_watch(self, token, keys):
@@ -309,17 +318,19 @@ class RawAccessTest(UsersTest):
         tokens = {"narrow": self.add_user("narrow", *prefixes),
                   "broad": self.add_user("broad", "confman/"), "root": self.root}
         for (prefix, read, write), (user, token) in itertools.product(ROWS, tokens.items()):
-            key, keys = {"key": b64(prefix + "zz")}, prefix_range(prefix + "z")
+            name, value = VALID_RECORDS.get(prefix, ("zz", ""))
+            key, keys = {"key": b64(prefix + name)}, prefix_range(prefix + "z")
+            put = dict(key, value=b64(value))
             for need, path, body in (
                     (read, "range", key), (read, "range", prefix_range(prefix)),
                     (read, "txn", {"compare": [dict(key, target="VALUE", value="")]}),
                     (read, "txn", nested({"request_range": keys})),
-                    (write, "txn", nested({"request_put": key})), (write, "put", key),
+                    (write, "txn", nested({"request_put": put})), (write, "put", put),
                     (write, "txn", nested({"request_delete_range": key}))):
                 self.assertEqual(self.allowed(token, "/v3/kv/" + path, body),
                                  user in ALLOWED[need], (prefix, user, path, body))
             self.assertEqual(self.may_watch(token, keys), user in ALLOWED[read], (prefix, user))
-            self.must("POST", "/v3/kv/put", key)
+            self.must("POST", "/v3/kv/put", put)
             self.assertEqual(self.allowed(token, "/v3/kv/deleterange", keys),
                              user in ALLOWED[write], (prefix, user))
 

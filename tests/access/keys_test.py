@@ -44,7 +44,25 @@ class Keys(ProjectTest):
         self.assertIsNone(rotated("--key-ttl", "0"))
         self.assertIsNone(rotated("--grace", "1h"))
 
-    def test_so_does_a_projects_key(self) -> None:
+    def test_a_revoked_key_passes_no_lifetime_on_while_another_remains(self) -> None:
+        def key(*words: str) -> dict[str, Any]:
+            self.cli("service-account", "key", *words)
+            return dict(self.root.get("service-accounts/" + words[1])["keys"][-1])
+
+        for i, second in enumerate((("add", "--key-ttl", "1h"), ("add",),
+                                    ("rotate", "--grace", "1h", "--key-ttl", "2h"),
+                                    ("rotate", "--grace", "1h", "--key-ttl", "0"))):
+            with self.subTest(second):
+                name = "second%d" % i
+                self.cli("service-account", "set", name)
+                first = key("add", name, "--key-ttl", "90d")
+                remaining = key("revoke", name, key(second[0], name, *second[1:])["id"])
+                self.assertEqual(remaining["id"], first["id"])
+                self.assertEqual(remaining["expires_at_ms"] < first["expires_at_ms"],
+                                 "--grace" in second)
+                self.assertEqual(lifetime_ms(key("rotate", name)), 90 * DAY_MS)
+
+    def test_a_projects_rotated_key_inherits_its_lifetime(self) -> None:
         def rotated(*options: str) -> int | None:
             self.cli("project", "key", "rotate", "shop", "web", *options, user="shop-owner:pw")
             return lifetime_ms(next(k for k in owner.get("projects/shop")["keys"]

@@ -50,6 +50,7 @@ class Base(unittest.TestCase):
 
     def setUp(self):
         self.env = self._testMethodName[5:40]
+        self.call("root", "PUT", "/v1/environments/" + self.env, {})
 
     def call(self, user, method, path, body=None, status=None, **more):
         path = path.replace("$E", "environment=" + self.env)

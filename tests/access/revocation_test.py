@@ -332,12 +332,13 @@ class AccountLimitsTest(unittest.TestCase):
         self.cli.must("environment", "delete", "mid", "--force")
 
     def test_mistyped_names(self):
+        self.cli.must("environment", "set", "base")
         self.cli.must("environment", "set", "prod", "--parent", "base")
-        for name, noted in (("prod", False), ("base", False), ("prd", True)):
-            for said in (self.cli.expect(0, "role", "grant", "qa", "-e", name, "--verbs",
-                                         "read").stderr,
-                         self.cli.expect(0, "guard", "set", "pay/",
-                                         stdin='{"environments": ["%s"]}' % name).stderr):
-                self.assertEqual(f"environment {name} does not exist" in said, noted, said)
-        self.assertIn("covers only the key pay",
+        for name, unknown in (("prod", False), ("base", False), ("prd", True)):
+            said = self.cli.expect(0, "role", "grant", "qa", "-e", name, "--verbs", "read").stderr
+            self.assertEqual(f"environment {name} does not exist" in said, unknown, said)
+            said = self.cli.expect(int(unknown), "guard", "set", "pay/",
+                                   stdin='{"environments": ["%s"]}' % name).stderr
+            self.assertEqual(f"there is no environment {name};" in said, unknown, said)
+        self.assertIn("this guard covers only pay;",
                       self.cli.expect(0, "guard", "set", "pay", stdin="{}").stderr)

@@ -224,7 +224,7 @@ class FrozenLeaderTest(AuthenticatedCluster):
 
 class StaleCredentialsTest(AuthenticatedCluster):
     def new_key(self):
-        self.must("PUT", "/v1/service-accounts/ci", {"roles": ["root"]})
+        self.must("PUT", "/v1/service-accounts/ci", {"roles": ["root"], "disabled": False})
         return self.must("POST", "/v1/service-accounts/ci?action=rotate", {})["key"]
 
     def vault(self, path, token):

@@ -32,6 +32,7 @@ class Syntax(CommandTest):
         return run(self.node.endpoint, self.node.folder, *words)
 
     def test_short_forms_and_global_options(self):
+        self.node.add_environments("prod")
         self.cli("config", "set", "k", "-e", "prod", "-5")
         listed = self.cli("config", "list", "--environment", "prod", "--output", "json")
         self.assertIn('"-5"', listed)
@@ -45,10 +46,24 @@ class Syntax(CommandTest):
         self.assertIn(str(2 << 30), self.cli("quota", "ls"))
         self.assertIn("5400", self.cli("lease", "grant", "1h30m", "--json"))
 
-    def test_a_harmless_option_causes_a_warning(self):
+    def test_an_option_without_effect_is_refused(self):
         done = self.run_words("config", "set", "w", "1", "--own")
-        self.assertEqual((done.returncode, done.stdout), (0, "OK\n"))
-        self.assertIn("--own has no effect on config set", done.stderr)
+        self.assertEqual((done.returncode, done.stdout), (2, ""))
+        self.assertIn("config set does not support --own; nothing was done", done.stderr)
+        self.assertEqual(self.cli("config", "list"), "")
+
+    def test_an_option_that_is_always_on_cannot_be_switched_off(self):
+        for line in ("audit --all-members=false",
+                     f"import consul {self.node.endpoint} --to {self.node.endpoint} "
+                     "--hold-locks=false",
+                     "run --prefix app/ --follow-secrets=false -- echo ran"):
+            with self.subTest(line):
+                done = self.attempt(*line.split(), status=2)
+                self.assertEqual(done.stdout, "")
+                self.assertIn(re.search(r"(\S+)=false", line)[1] + " cannot be switched off",
+                              done.stderr)
+        self.assertEqual(self.cli(*"run --prefix app/ --follow-secrets=true -- echo ran".split()),
+                         "ran\n")
 
     @pytest.mark.check
     def test_no_verb_reads_an_option_that_it_lacks(self):
@@ -67,16 +82,21 @@ class Syntax(CommandTest):
 class GlobalOptions(CommandTest):
     """Global options of the commands that have their own output format or their own parser."""
 
-    def test_command_lines_that_0_2_accepted_only_cause_a_warning(self):
-        for line, warning in (("rollout list --environment prod", "has no effect"),
-                              ("seal status --shares 5 --threshold 3", "has no effect"),
-                              ("config set k v --environment a --environment b", "last value"),
-                              ("put -x7Qa v", "is an argument here"),
-                              ("version --short", "--short")):
+    def test_doubtful_command_lines_are_refused(self):
+        self.node.add_environments("a", "b")
+        before = self.state()
+        for line, said in (("rollout list --environment a", "does not support --environment"),
+                           ("seal status --shares 5 --threshold 3", "does not support --shares"),
+                           ("config set k v --environment a --environment b", "twice"),
+                           ("put k -dry-run", "--dry-run")):
             with self.subTest(line):
-                self.assertIn(warning, self.attempt(*line.split(), status=0).stderr)
+                self.assertIn(said, self.attempt(*line.split(), status=2).stderr)
+        self.assertEqual(self.state(), before)
+        self.cli("config", "set", "k", "v", "--environment", "b", "--environment", "b")
         self.assertEqual(self.cli("config", "get", "k", "--environment", "b"), "v\n")
-        self.assertEqual(self.cli("get", "-x7Qa", "--print-value-only"), "v\n")
+        self.cli("put", "--", "-x7Qa", "v")
+        self.assertEqual(self.cli("get", "--print-value-only", "--", "-x7Qa"), "v\n")
+        self.assertIn("--short", self.attempt("version", "--short", status=0).stderr)
         self.assertEqual(self.cli("version", "--short"), self.cli("version"))
         self.assertIn("with commas", self.attempt(
             "service-account", "set", "a", "--roles", "r", "--roles", "s", status=2).stderr)

@@ -91,12 +91,17 @@ class CliTest(ServerTest):
                               capture_output=True, timeout=60)
         self.assertEqual(done.returncode, 0, done.stderr)
         self.assertEqual(self.cli("config", "get", "set/cert"), "line 1\nline 2\n\n")
-        for words, value in ((("30", "--type", "number"), 30), (("60",), 60), (("many",), "many"),
+        for words, value in ((("30", "--type", "number"), 30), (("60",), 60),
+                             (("many", "--type", "string"), "many"),
                              (("7",), "7"), (('{"a": 1}', "--type", "json"), {"a": 1}),
                              (("[2]",), [2]), (("2", "--type", "string"), "2")):
             self.cli("config", "set", "set/limit", *words)
             said = json.loads(self.cli("config", "get", "set/limit", "--output", "json"))
             self.assertEqual(said["value"], value)
+        self.cli("config", "set", "set/count", "30", "--type", "number")
+        self.assertIn("has the type number",
+                      self.run_cli("config", "set", "set/count", "3O").stderr)
+        self.assertEqual(self.cli("config", "get", "set/count"), "30\n")
 
     def test_all_pages_as_json(self):
         for i in range(0, 1200, 100):
@@ -147,12 +152,11 @@ class CliTest(ServerTest):
 
     def test_next_step(self):
         """What went wrong is followed by what to do."""
-        self.cli("environment", "set", "cli-staging")
         for args, hint in ((("status", "--endpoint", "127.0.0.1:1"), "confman server"),
                            (("status", "--insecure-skip-tls-verify"), "no TLS"),
                            (("config", "lsit"), 'did you mean "list"'),
                            (("config", "set", "cli/k", "v", "--environment", "cli-stagin"),
-                            'there is a "cli-staging"')):
+                            "confman environment set cli-stagin")):
             self.assertIn(hint, self.run_cli(*args).stderr)
 
     def test_get_stream(self):

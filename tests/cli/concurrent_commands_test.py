@@ -120,11 +120,11 @@ def test_revocation_keeps_what_a_concurrent_grant_implies(cluster):
         assert http(leader, "GET", "roles/r") == expected
 
 
-def test_grants_explain_the_prefix_option(cluster):
+def test_grants_refuse_the_prefix_option(cluster):
     for verb in "grant", "revoke":
         done = cluster.leader().cli.run(
             *f"role {verb} a --prefix b -e default --verbs read".split())
-        assert done.returncode == 0 and "always treated as a prefix" in done.stderr
+        assert done.returncode == 2 and "does not support --prefix" in done.stderr
 
 
 def test_disabling_a_busy_flag_keeps_the_latest_edit(cluster):

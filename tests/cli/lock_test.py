@@ -1,8 +1,10 @@
 """`confman lock`: once in each period, a limited wait, and the end of a command without a lock."""
 import datetime
 import os
+import pathlib
 import signal
 import subprocess
+import sys
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -16,6 +18,17 @@ SECONDS = 60
 Start = Callable[..., subprocess.Popen[str]]
 # The shell exits at SIGTERM. Its child ignores the signal, and keeps the output open.
 STUBBORN = ("sh", "-c", "(trap '' TERM; echo held; exec sleep 600) & wait")
+# After SIGTERM, this program runs until it can read a line from the named pipe.
+CLEANS_UP = """
+import signal, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+pipe = open(sys.argv[1])
+print("held")
+signal.sigwait([signal.SIGTERM])
+print("cleaning up")
+pipe.readline()
+print("clean")
+"""
 
 
 @pytest.fixture(name="node")
@@ -128,6 +141,35 @@ def test_an_interrupted_command_keeps_the_lock_until_its_children_end(start: Sta
     waiter = start("job", "--", "test", "!", "-d", "/proc/" + holder.stdout.readline().strip())
     holder.terminate()
     assert (waiter.wait(SECONDS), holder.wait(SECONDS)) == (0, 128 + signal.SIGTERM)
+
+
+def descendants(process_id: int) -> list[int]:
+    children = pathlib.Path(f"/proc/{process_id}/task/{process_id}/children").read_text("ascii")
+    return [one for child in map(int, children.split()) for one in (child, *descendants(child))]
+
+
+@pytest.mark.check
+def test_a_command_keeps_the_lock_when_all_processes_get_sigterm(
+        node: Node, start: Start, tmp_path: pathlib.Path) -> None:
+    """systemd stops a service in this way."""
+    pipe = tmp_path / "pipe"
+    os.mkfifo(pipe)
+    with open(os.open(pipe, os.O_RDWR), "w", encoding="ascii") as finish:
+        holder = hold(start, "--ttl", "6", command=(sys.executable, "-uc", CLEANS_UP, str(pipe)))
+        held = queue(node)
+        waiter = start("job", "--", "echo", "ran")
+        wait_until(lambda: len(queue(node)) == 2, SECONDS, "the second command waits")
+        for process_id in (holder.pid, *descendants(holder.pid)):
+            os.kill(process_id, signal.SIGTERM)
+        assert holder.stdout and holder.stdout.readline() == "cleaning up\n"
+        # This lease lasts longer than the lock's, and than the grace period before SIGKILL.
+        witness = node.rest.post("/v3/lease/grant", dict(TTL=7))["ID"]
+        wait_until(lambda: dict(ID=witness) not in node.rest.post("/v3/lease/leases", {})["leases"],
+                   SECONDS, "the witness expires")
+        assert (queue(node)[:1], waiter.poll()) == (held, None)
+        print(file=finish, flush=True)
+        assert (*holder.communicate(timeout=SECONDS), holder.returncode) == ("clean\n", "", 0)
+    assert waiter.communicate(timeout=SECONDS)[0] == "ran\n"
 
 
 @pytest.mark.check

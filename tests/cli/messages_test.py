@@ -34,7 +34,11 @@ class Messages(unittest.TestCase):
         return done.stderr
 
     def test_the_subject_and_the_next_step_are_named(self):
-        run(self.node.endpoint, self.node.folder, "config", "set", "c", "1", "-e", "prod")
+        self.assertEqual(self.refused("config", "set", "c", "1", "-e", "prod"),
+                         "confman: config set c in environment prod: there is no environment "
+                         "prod; correct the name, or create it with: confman environment set "
+                         "prod\n")
+        self.node.add_environments("prod")
         self.assertEqual(self.refused("config", "get", "a/b", "-e", "prod"),
                          "confman: config get a/b in environment prod: there is no config with "
                          "this key\nconfman: `confman config list --environment prod` shows the "

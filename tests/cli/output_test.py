@@ -50,6 +50,7 @@ class ListOutputTest(CommandTest):
         return out.decode().splitlines()
 
     def test_columns_are_aligned_by_display_width(self):
+        self.node.add_environments("width")
         for key, value in ("\u65e5\u672c\u8a9e", "wide"), ("e\u0301", "a\tb\n\x1b"), ("plain", "x"):
             self.cli("config", "set", key, value, "-e", "width")
         self.assertEqual(self.terminal("config", "list", "-e", "width"),

@@ -1,4 +1,5 @@
 """Commands that replace or delete a range leave the keys below confman/ alone, unless named."""
+import json
 import subprocess
 
 from lib.command import CommandTest
@@ -82,6 +83,21 @@ class Mirror(WithOwnKeys):
         self.assertNotIn("warning", done.stderr)
         self.assertIn("the types of configs were not copied", done.stdout)
         self.assertEqual(self.cli("config", "get", "timeout"), "99\n")
+
+    def test_configs_are_copied_before_their_references_and_without_their_environment(self):
+        self.source.add_environments("prod")
+        self.cli("config", "set", "z/host", "db", "-e", "prod", node=self.source)
+        self.cli("config", "set", "a/url", "pg://${z/host}", "-e", "prod", node=self.source)
+        # These put the two configs into different transactions of the copy.
+        self.cli("import", "-", "--format", "json", "-e", "prod", node=self.source,
+                 text=json.dumps({"m/%04d" % i: "x" for i in range(1200)}))
+        self.mirror("--source-prefix", "confman/config/prod/", "--force")
+        self.assertEqual(self.node.rest.get("config/a/url?environment=prod&resolve=true")["value"],
+                         "pg://db")
+        self.assertEqual(self.cli("config", "list", "-e", "prod"),
+                         self.cli("config", "list", "-e", "prod", node=self.source))
+        # Other raw writes are still checked.
+        self.attempt("put", "confman/config/prod/a/url", "${z/missing}", status=1)
 
     def test_a_mark_vouches_only_for_its_own_range(self):
         self.mirror("--source-prefix", "a")

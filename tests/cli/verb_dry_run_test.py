@@ -161,7 +161,8 @@ class DryRuns(unittest.TestCase):
         return done.returncode, shown.decode()
 
     def test_a_terminal_is_told_of_an_unknown_environment(self):
-        self.fixture.output("flag set f '%s' -e flags-only" % (FLAG % "on"))
+        # A raw put creates no record of the environment.
+        self.fixture.output("put confman/flag/flags-only/f '%s'" % (FLAG % "on"))
         for line in ("flag list -e", "flag export -e", "config list -e", "timeline -e",
                      "diff --prefix --to-environment"):
             with self.subTest(line):

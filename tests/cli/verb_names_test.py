@@ -83,12 +83,13 @@ def test_get_and_history_of_members_and_batches(cli):
     assert cli.output("batch history") == cli.output("batch list")
 
 
-def test_the_timeline_names_a_switch_only_on_a_terminal(cli):
+def test_the_timeline_names_a_switch(cli):
     for line in "set lit --percentage 5", "disable lit", "enable lit", "set lit --percentage 6":
         cli.output("flag " + line)
     assert re.findall(r"lit (.*), version", cli.node.cli.on_terminal("timeline", "lit")) == [
         "changed", "switched on", "switched off", "created"]
-    assert "switched" not in cli.output("timeline lit")
+    assert re.findall(r"switched \w+", cli.output("timeline lit")) == [
+        "switched on", "switched off"]
 
 
 def test_options_have_common_names(cli):
@@ -99,7 +100,7 @@ def test_options_have_common_names(cli):
     assert "does not support --change-log" in said(cli, "secret put s a=1 --change-log x", 2)
     granted = cli.output("role grant east --kind service --namespace east --verbs read --json")
     assert json.loads(granted)["grants"][0]["services"] == "east"
-    assert "use --file" in said(cli, "config set at @guard.json")
+    assert "use --file" in said(cli, "config set at @guard.json", 2)
     assert "wants NAME" in said(cli, "guard set --file guard.json", 2)
 
 
@@ -111,8 +112,6 @@ def test_no_suggestion_is_destructive(cli):
 
 
 @pytest.mark.parametrize("before, write, warning", [
-    ("environment set qa --parent default", "environment set qa", 'removes parent "default"'),
-    ("guard set g/ guard.json", "guard set g/ '{\"flags\": false}'", "removes approvals 1"),
     ("flag set few --users a,b,c", "flag set few --users b,d", "drops a, c"),
     ("flag set ruled --users a,b --rule 'x = 1'", "flag set ruled --users b", "drops a"),
     ("flag set two --rule 'a = 1' --rule 'b in x,y' --rule 'c = 1'", "flag set two --rule c=1",
@@ -122,12 +121,30 @@ def test_no_suggestion_is_destructive(cli):
     *((f"role grant w a/ {scope} --verbs write", f"role revoke w a/ {scope} --verbs write", lost)
       for scope, lost in (("-e qa", "loses read"), ("--namespace n", "loses reveal")))])
 def test_a_write_says_what_it_drops(cli, before, write, warning):
+    cli.output("environment set qa")
     assert "warning" not in said(cli, before)
-    if write.split()[0] in ("environment", "guard", "service-account"):
+    if write.startswith("service-account"):
         assert warning in said(cli, write + " --dry-run")
     assert warning in said(cli, write)
     if not write.startswith("role"):  # A repeated revocation fails.
         assert warning not in said(cli, write)
+
+
+@pytest.mark.parametrize("before, write, removal, path, field, value", [
+    ("environment set heir --parent default", "environment set heir",
+     "environment set heir --parent ''", "environments/heir", "parent", "default"),
+    ("guard set g/ guard.json", "guard set g/ '{\"flags\": false}'",
+     "guard set g/ '{\"approvals\": null}'", "guards/g/", "approvals", 1)])
+def test_a_write_keeps_what_it_omits(cli, before, write, removal, path, field, value):
+    def stored():
+        answer = cli.node.rest.get(path)
+        return answer.get("guard", answer).get(field)
+
+    cli.output(before)
+    assert "warning" not in said(cli, write)
+    assert stored() == value
+    cli.output(removal)
+    assert not stored()
 
 
 @pytest.mark.parametrize("word, field", [('{"x=1', '{"x'), ('{"y": "a=b"}', "y")])
@@ -152,6 +169,7 @@ def test_a_rollback_tells_a_key_from_a_time(cli, key):
 
 
 def test_a_pipe_gets_the_whole_values_of_a_promotion(cli):
+    cli.output("environment set source")
     cli.output("config set long %s -e source" % ("x" * 80))
     assert "x" * 80 in cli.output("promote --from source --to default")
 
@@ -165,14 +183,15 @@ def test_a_terminal_names_a_mistake():
                 ("config set workers 0 --dry-run", '"4" → "0"'),
                 ("config get wokers", "did you mean workers?"),
                 ("flag set checkout --percentage 1", ""), ("flag get chekout", "mean checkout?"),
-                ("config set workers 1 -e prdo", "environment prdo does not exist yet"),
-                ("promote beta --from prdo --to default", "--flag NAME"),
+                ("config set workers 1 -e prdo", "there is no environment prdo"),
+                ("promote beta --from prdo --to default", "there is no environment prdo"),
+                ("environment set qa", ""), ("promote beta --from qa --to default", "--flag NAME"),
                 ("user add dan --no-password", ""), ("user grant-role dan x", "user comes first"),
                 ("apply -f x.yaml", "it wants FILE"), ("rollback k --to 9", "it wants REVISION"),
                 ("snapshot get backup.snap", "is none of save"),
                 ("server -dev", "unknown parameter --dev")):
             assert text in node.cli.on_terminal(*line.split()), line
-        assert "does not exist yet" not in node.cli.on_terminal("config", "get", "a", "-e", "mesh")
+        assert "does not exist" not in node.cli.on_terminal("config", "get", "a", "-e", "mesh")
 
 
 @confman_only

@@ -1,7 +1,7 @@
 """Every option that a verb declares changes what the verb sends or prints.
 
 The verbs and options come from the tables of the command line, so one without an expectation fails
-here. src/cli/cmd/commands_test.c shows that a verb refuses, or warns of, all other options."""
+here. src/cli/cmd/commands_test.c shows that a verb refuses all other options."""
 import glob
 import os
 import re
@@ -18,6 +18,8 @@ from lib.verbs import NEED_A_DATABASE, VALUES, Fixture, verbs
 CASES = {
     ("config document", "format"): (None, "--format yaml"),
     ("deliveries", "prefix"): ("deliveries k", None),
+    ("diff", "inherited"): ("diff k --from 1 --json", None),
+    ("flag diff", "inherited"): ("flag diff f --from 1 --json", None),
     ("promote", "flag"): (None, "--flag f"),
     ("promote", "all"): ("promote --from default --to child", None),
     ("rollback", "everything"): ("rollback 2", None),

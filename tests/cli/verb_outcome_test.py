@@ -171,8 +171,7 @@ class Outcomes(unittest.TestCase):
         for line, said in (("secret configure typo max_versions=3", "no secret typo"),
                            ("approle put nobody", "no user nobody"),
                            ("quota set user typo --rate 1", "no user typo"),
-                           ("environment set e --parent typo", "typo does not exist"),
-                           ("role revoke wide a/ -e default --verbs write", 'grant on "a/b/"')):
+                           ("role revoke wide a/ -e default --verbs write", "on a longer prefix")):
             self.assertIn(said, self.stderr(line, 0))
         self.assertEqual(self.stderr("secret configure gone max_versions=3", 0), "")
 
@@ -215,17 +214,20 @@ class Outcomes(unittest.TestCase):
                       self.stderr("user passwd eve:x --new-password-file password", 2))
         self.assertIn("user get eve:...: ", self.stderr("user get eve:x", 1))
 
-    def test_variables_of_the_sdks_get_a_warning(self):
+    def test_of_the_sdks_variables_only_the_environment_applies(self):
+        self.output("environment set sdk")
         names = ["CONFMAN_" + name for name in ("ENVIRONMENT", "CACHE_FILE", "CLIENT", "INSTANCE")]
         self.enterContext(mock.patch.dict(os.environ, dict.fromkeys(names, "sdk")))
-        for line, warned in (("config set v 1", names[:1]), ("config get v -e default", []),
-                             ("put v 1", []),
-                             ("run --prefix v -e default --cache-file= -- true", [])):
-            self.assertEqual(re.findall(r"(\w+) has no effect", self.stderr(line, 0)), warned)
+        for line in ("config set v 1", "config list -e default", "put v 1",
+                     "run --prefix v -e default --cache-file= -- true"):
+            self.assertNotIn("has no effect", self.stderr(line, 0))
+        self.assertEqual(self.output("config get v -e sdk"), "1\n")
+        self.stderr("config get v -e default", 1)
 
     def test_mistakes_are_named_with_the_next_step(self):
-        for line in ("config set there 1 -e stage", "secret put m a=1", "secret put m a=2",
-                     "secret put m a=3", "secret destroy m --versions 1", "secret delete m"):
+        for line in ("environment set stage", "config set there 1 -e stage", "secret put m a=1",
+                     "secret put m a=2", "secret put m a=3", "secret destroy m --versions 1",
+                     "secret delete m"):
             self.output(line)
         self.assertIn('"value":"1"', self.output("-estage -ojson config get there"))
         with open(self.fixture.folder + "/bad.yaml", "w", encoding="utf-8") as f:
@@ -234,7 +236,8 @@ class Outcomes(unittest.TestCase):
                 ("get configs", 1, "get configs: no key found; try --prefix"),
                 ("backup", 2, "use confman snapshot"), ("help review", 2, "confman draft"),
                 ("get none --prefix --stream", 1, "no key found in this range"),
-                ("config get there -e stgae", 1, "stgae does not exist yet; did you mean stage?"),
+                ("config get there -e stgae", 1, "stgae does not exist; did you mean stage?"),
+                ("environment set e --parent typo", 1, "there is no environment typo"),
                 ("flag enable f -e stgae", 1, "did you mean stage?"),
                 ("rollback app/timeout v1", 2, '"app/timeout" matches no revision'),
                 ("apply bad.yaml", 2, "; correct the text at or before that place"),
@@ -249,7 +252,7 @@ class Outcomes(unittest.TestCase):
                 self.assertIn(said, self.stderr(line, status))
 
     def test_a_listed_environment_can_be_read(self):
-        self.output("config set k 1 -elisted")
+        self.output("put confman/config/listed/k 1")
         self.assertEqual(self.output("environment get listed"), "listed\t-\n")
         self.assertIn("no such environment;", self.stderr("environment get list", 1))
 

@@ -145,6 +145,7 @@ class Recipes(unittest.TestCase):
     # ---- the steps ----
 
     def configs(self) -> None:
+        bash(self.one, "confman environment set prod")
         write(self.one, "app.yaml", "timeout: 30\nold/a: 1\n")
         self.assertIn("app/timeout", bash(
             self.one, "confman import app.yaml --below app/ -e prod --dry-run"))

@@ -37,7 +37,7 @@ class DiscoveryTest(unittest.TestCase):
         return answer
 
     def put_raw(self, records):
-        """Writes {key: bytes or JSON} through etcd's API, past the checks of the other APIs."""
+        """Writes {key: bytes or JSON} through etcd's API, which checks only configs and flags."""
         puts = [{"request_put": {"key": b64(key), "value": b64(
             value if isinstance(value, bytes) else json.dumps(value))}}
             for key, value in records.items()]

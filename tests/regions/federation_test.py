@@ -86,8 +86,8 @@ class Doors(ThreeRegions):
         self.assertIn("x-confman-age-ms", copy.headers)
         self.ap.do("PUT", "config/pool", dict(value=2), if_match=copy.headers["etag"])
         self.assertEqual(self.us.ask("PUT", "config/pool", dict(value=3), if_match="1").status, 412)
-        self.us.do("PUT", "schemas/pool", dict(type="number"))
-        self.assertEqual(self.ap.ask("PUT", "config/pool", dict(value="x")).status, 422)
+        self.us.do("PUT", "schemas/pool", dict(type="number", maximum=9))
+        self.assertEqual(self.ap.ask("PUT", "config/pool", dict(value=10)).status, 422)
         home = self.us.do("GET", "config/pool?consistency=home")
         self.assertEqual((home.json["value"], home.headers["x-confman-region"]), (2, "eu"))
 

@@ -205,7 +205,7 @@ class LaggingRegion(unittest.TestCase):
         eu, us = self.enterContext(Federation(eu=1, us=2)).join()
         eu.do("PUT", "environments/prod", dict(parent="default"))
         eu.do("PUT", "roles/r2", {})
-        grant = "--environment", "prod", "--verbs", "read", "--prefix"
+        grant = "--environment", "prod", "--verbs", "read"
         for prefix in "a", "ab":
             eu.cli("role", "grant", "r2", *grant, prefix)
         eu.do("PUT", "flags/gone", {"percentage": 100})
@@ -225,7 +225,8 @@ class LaggingRegion(unittest.TestCase):
             state="ENABLED", variants=dict(on=True, off=False), defaultVariant="off",
             targeting={"if": [{"$ref": "all"}, "on", "off"]})))))
         self.assertIn("1 flags", us.cli("flag", "import", flags, "-e", "prod", "--dry-run"))
-        self.assertNotIn("spelling", us.cli("config", "set", "k", "v", "-e", "prod2", "--dry-run"))
+        self.assertNotRegex(us.cli("config", "set", "k", "v", "-e", "prod2", "--dry-run"),
+                            "no environment|does not exist")
         self.assertIn("deleted in the home region", us.cli("flag", "disable", "gone", status=1))
         with ThreadPoolExecutor(8) as pool:
             eu.cli("export", "--dir", flags.parent / "exported")

@@ -273,6 +273,7 @@ class WithoutFailover(ThreeRegions):
         launched = dict(variants=ON["variants"], defaultVariant="on")
         killed = dict(launched, kill=True)
         flags = dict(launched=launched, killed=killed, edited=ON)
+        eu.do("PUT", "environments/base", {})
         eu.do("PUT", "environments/child", dict(parent="base"))
         for name, definition in flags.items():
             eu.do("PUT", f"flags/{name}?environment=base", definition)

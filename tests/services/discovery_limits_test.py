@@ -245,6 +245,8 @@ class NestedWorkDiscoveryTest(DiscoveryTest):
     def test_xds_limits_the_route_targets_of_a_response(self):
         targets = {name: 10 if name == "a" else 6 for name in "abcdefghijklmnop"}
         routes = [{"path": f"/{i}", "to": targets, "mirror": targets} for i in range(64)]
+        for name in targets:
+            self.must("PUT", "agent/service/register", {"Name": name, "Port": 1})
         for i in range(147):
             self.put_raw({f"{TRAFFIC}s{i}": {"routes": routes}})
         names = [f"default/s{i}" for i in range(147)]
@@ -286,6 +288,8 @@ class NestedWorkDiscoveryTest(DiscoveryTest):
         subsets = {f"v{k}": {"tag": "t"} for k in range(16)}
         routes = [{"path": f"/{r}", "mirror": dict.fromkeys(subsets, 1)} for r in range(2)]
         names = [f"u{i}" for i in range(482)]
+        self.put_raw({f"confman/service/default/{name}/n/i":
+                      {"name": name, "port": 1, "tags": ["t"]} for name in names})
         self.put_raw({TRAFFIC + name: {"subsets": subsets, "routes": routes} for name in names})
         self.assertEqual(len(self.stream(*names[1:]).fetch(CLUSTERS)), 481 * 17)
         with self.assertRaisesRegex(grpc.RpcError, "8192 clusters"):

@@ -77,6 +77,20 @@ def test_a_connected_sidecar_follows_the_default() -> None:
             assert b"spiffe://a.test/" in stream.take(ROUTES)["in"]
 
 
+@pytest.mark.parametrize("key", ["mesh/callers/*", "mesh/callers/shop/*"])
+def test_a_guard_can_name_a_default_list(key: str) -> None:
+    with mesh() as api:
+        guard = dict(approvals=1, environments=["mesh"])
+        api.must("PUT", "/v1/guards/" + key, guard)
+        value = dict(value=dict(allow=EVERYBODY))
+        assert api.ask("PUT", f"/v1/config/{key}?environment=mesh",
+                       value)[1]["code"] == "guard_approvals"
+        # The star is part of the name, so the guard covers no other list.
+        api.must("PUT", "/v1/config/mesh/callers/shop/web?environment=mesh", value)
+        for other in key + "/", key.replace("*", "we*"), key.replace("callers", "traffic"):
+            assert api.ask("PUT", "/v1/guards/" + other, guard)[1]["code"] == "guard_invalid"
+
+
 def test_an_upgrade_keeps_known_services_open_and_says_so() -> None:
     with mesh("--hold-level", "32") as api:
         api.enable_auth()

@@ -187,6 +187,9 @@ class Xds(ServerTest):
         self.assertIn("tcp", str(answer["errors"]))
 
     def test_a_bad_config_past_the_checks(self):
+        """Before cluster version 33, writes through etcd's API were not validated."""
+        self.node = self.enterContext(Node(args=["--hold-level", "32"]))
+        self.api = Api(self.node)
         self.api.register("past", 1, tags=["v1"])
         v2 = self.api.register("past", 2, tags=["v2"])
         self.api.configure("traffic", "past", subsets=SUBSETS, routes=[dict(to=dict(v1=90, v2=10))])
@@ -465,6 +468,7 @@ class Authority(unittest.TestCase):
         self.refused("another", **token(sub="system:serviceaccount:default:cart"))
 
     def test_the_certificate_is_a_login(self):
+        self.root.must("PUT", "/v1/environments/prod", {})
         mine = self.join("mine", environment="prod")
         for owner, status in (("mine", 200), ("mine2", 403)):
             path = f"/v1/config/{owner}/a?environment=prod"

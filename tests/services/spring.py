@@ -51,6 +51,7 @@ class SpringTest(StoryTest):
             subprocess.run([confman_bin(), "config", "set", *words, "--endpoint",
                             self.node.endpoint], check=True, capture_output=True)
 
+        self.node.add_environments("prod")
         config_set("application/greeting", "hello", "--environment", "prod")
         config_set("shop/db/host", "db.prod", "--environment", "prod")
         with Daemon(java("greeter.Greeter", "spring.application.name=shop", "server.port=%(port)d",

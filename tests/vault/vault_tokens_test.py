@@ -355,10 +355,17 @@ class CertificateTest(Case):
 
 @confman_only
 class UpgradeTest(Case):
+    def key_of_old_account(self, account):
+        """Stores an account as release 0.2 did, since a PUT needs a newer cluster version."""
+        self.root.native("PUT", "users/service:" + account, roles=["app"])
+        self.root.native("POST", "/v3/kv/put", key=b64("confman/account/" + account),
+                         value=b64('{"disabled": false, "keys": []}'))
+        return self.root.native("POST", f"service-accounts/{account}?action=key")["key"]
+
     def test_tokens_from_before_version_10(self):
         self.start(args=["--hold-level", "9"])
         self.set_password("ann")
-        key = self.key("ci")
+        key = self.key_of_old_account("ci")
         by_key = [self.using(key).login("token/create", ttl=YEARS)]
         self.assert_valid(by_key, HOUR)
         child = by_key[0].login("token/create")
@@ -381,27 +388,23 @@ class UpgradeTest(Case):
         self.root.native("POST", "users/root?action=password", password="new")
         self.assert_valid([orphan])
 
-    def test_old_tokens_survive_a_rotation_but_no_revocation(self):
+    def test_old_tokens_end_with_their_key(self):
         def rotate(account, **options):
-            path = f"service-accounts/{account}?action=rotate"
-            return self.root.native("POST", path, **options)["key"]
+            self.root.native("POST", f"service-accounts/{account}?action=rotate", **options)
 
         self.start(args=["--hold-level", "9"])
-        keys = {name: self.key(name) for name in ("ci", "leaked")}
+        keys = {name: self.key_of_old_account(name) for name in ("ci", "leaked")}
         old = {name: [self.using(key).login("token/create")] for name, key in keys.items()}
         self.root.node.args[self.root.node.args.index("--hold-level") + 1] = "0"
         self.restart()
         wait_until(lambda: 2 not in self.formats(), 60, "the tokens get their origins")
         new = [self.using(keys["ci"]).login("token/create")]
+        self.assert_valid(old["ci"] + new)
         rotate("ci")
-        key = rotate("ci")
         self.restart()
-        self.assert_valid(old["ci"])
-        self.assert_revoked(new)
-        self.key("ci")
-        self.revoke_key(key)
-        self.assert_revoked(old["ci"])
+        self.assert_revoked(old["ci"] + new)
         rotate("leaked", grace_s=600)
+        self.assert_valid(old["leaked"])
         self.revoke_key(keys["leaked"])
         self.assert_revoked(old["leaked"])
 
