@@ -518,8 +518,8 @@ void directory_split_large_txn_in_two(struct directory_command *r, size_t step_i
 /* Returns the change that creates the environment which `c` needs, or NULL. */
 const struct planned_change *directory_environment_creation(struct directory_command *r,
                                                             const struct planned_change *c);
-/* True if each environment that the change names is stored, or declared in the directory. */
-bool directory_environments_will_exist(struct directory_command *r, const struct planned_change *c);
+/* Returns an environment that the step names, and that is neither stored nor declared, if any. */
+struct span directory_find_missing_environment(struct directory_command *r, struct plan_step step);
 /* Refuses a plan that deletes an environment while another environment still has it as its parent.
  * The server's dry run cannot check this, because it sees one step at a time, and so does not know
  * whether an earlier step deletes the child. */

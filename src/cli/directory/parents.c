@@ -32,7 +32,7 @@ static bool will_exist(const struct directory_command *r, struct span name)
            directory_objects_find(&r->environments, KIND(ENVIRONMENT), name);
 }
 
-bool directory_environments_will_exist(struct directory_command *r, const struct planned_change *c)
+static struct span missing_environment(struct directory_command *r, const struct planned_change *c)
 {
     const struct jdoc *list = NULL;
     if (c->after && c->kind == KIND(GUARD))
@@ -40,8 +40,17 @@ bool directory_environments_will_exist(struct directory_command *r, const struct
                               JDOC_ARRAY);
     for (uint32_t i = 0; list && i < list->n; i++)
         if (!will_exist(r, list->items[i].text))
-            return false;
-    return will_exist(r, required_environment(r, c));
+            return list->items[i].text;
+    struct span name = required_environment(r, c);
+    return will_exist(r, name) ? SPAN_NONE : name;
+}
+
+struct span directory_find_missing_environment(struct directory_command *r, struct plan_step step)
+{
+    struct span name = SPAN_NONE;
+    for (size_t i = 0; !name.len && i < step.n; i++)
+        name = missing_environment(r, step.changes[i]);
+    return name;
 }
 
 /* Reports an error and returns true if the apply would delete the parent of the environment

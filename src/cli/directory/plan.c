@@ -364,21 +364,33 @@ static int dry_run(const struct checker *k, struct plan_step step, const char *m
 }
 
 /* True if the last dry run was refused for environments that an earlier step creates. */
-static bool awaits_environments(struct directory_command *r, const struct planned_change *c)
+static bool awaits_environments(struct directory_command *r, struct plan_step step)
 {
     return span_is(r->error_code, err_code(ERR_UNKNOWN_ENVIRONMENT)) &&
-           directory_environments_will_exist(r, c);
+           !directory_find_missing_environment(r, step).len;
+}
+
+/* The server's own message could name an environment that an earlier step creates. */
+static void explain_unknown_environment(struct directory_command *r, struct plan_step step)
+{
+    if (!span_is(r->error_code, err_code(ERR_UNKNOWN_ENVIRONMENT)))
+        return;
+    struct span name = directory_find_missing_environment(r, step);
+    if (!name.len)
+        return;
+    r->http_status = 0;
+    cli_error(EXIT_REFUSED,
+              "there is no environment %.*s; correct the name, declare it under environments, or "
+              "create it with: confman environment set %.*s",
+              SPAN_ARG(name), SPAN_ARG(name));
 }
 
 /* True if the server may have refused the last dry run only because the plan's earlier steps have
  * not been applied yet. */
 static bool may_need_earlier_steps(struct directory_command *r, struct plan_step step)
 {
-    bool awaits = step.n > 0;
-    for (size_t i = 0; awaits && i < step.n; i++)
-        awaits = awaits_environments(r, step.changes[i]);
-    return awaits || span_is(r->error_code, "referred") || span_is(r->error_code, "cycle") ||
-           r->http_status == 422;
+    return span_is(r->error_code, "referred") || span_is(r->error_code, "cycle") ||
+           r->http_status == 422 || awaits_environments(r, step);
 }
 
 /* Retries a failed dry run of `step` with fewer changes. The dry run may have failed only because
@@ -511,7 +523,7 @@ static int check_and_split(struct checker *k, size_t i)
     }
 }
 
-static int check_write(struct directory_command *r, const struct planned_change *c)
+static int check_write(struct directory_command *r, struct planned_change *c)
 {
     const struct jdoc *answer;
     /* The route's own dry run also previews a project's change that needs force=true. */
@@ -530,7 +542,7 @@ static int check_write(struct directory_command *r, const struct planned_change 
     /* The dry run does not see a new owner who is added in an earlier step. */
     if (span_is(r->error_code, err_code(ERR_LAST_OWNER)) && directory_keeps_owner(r, c))
         return EXIT_DONE;
-    if (awaits_environments(r, c)) {
+    if (awaits_environments(r, (struct plan_step){ &c, 1 })) {
         r->unchecked++;
         return EXIT_DONE;
     }
@@ -550,7 +562,7 @@ static int check_write(struct directory_command *r, const struct planned_change 
 static int check_step(struct checker *k, size_t i)
 {
     struct directory_command *r = k->run;
-    const struct planned_change *first = r->steps.items[i].changes[0];
+    struct planned_change *first = r->steps.items[i].changes[0];
     const struct planned_change *project = directory_project_change(r, first);
     if (project && !project->before)
         return directory_check_user(r, first);
@@ -639,6 +651,8 @@ int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft)
     for (size_t i = 0; status == EXIT_DONE && i < r->steps.n; i++) {
         status = check_step(&k, i);
         directory_explain_quota_error(r, r->steps.items[i]);
+        if (status == EXIT_REFUSED)
+            explain_unknown_environment(r, r->steps.items[i]);
     }
     if (status == EXIT_DONE)
         status = directory_check_references(r, &k.dependents);

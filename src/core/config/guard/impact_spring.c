@@ -36,6 +36,22 @@ static bool inherits_base(const struct impact_environment *e, enum impact_side s
     return false;
 }
 
+/* The view gets "default" as its last ancestor on each side that is not left `as_it_is`. */
+static void push_view(struct impact *m, struct impact_environment *real, const bool as_it_is[2])
+{
+    struct impact_environment *view = ARENA_NEW(m->arena, struct impact_environment);
+    *view = *real;
+    view->spring_view_of = real;
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
+        if (as_it_is[side])
+            continue;
+        view->levels[side] += view->levels[side] < ENVIRONMENT_LEVELS_MAX;
+        view->chain[side][view->levels[side] - 1] = impact_find_environment(m, BASE);
+    }
+    view->next = m->environments;
+    m->environments = view;
+}
+
 static void add_view(struct impact *m, struct span name)
 {
     impact_analysis_consume_cpu_budget(m, IMPACT_LOOKUP_COST);
@@ -46,17 +62,13 @@ static void add_view(struct impact *m, struct span name)
     bool inherits[] = { inherits_base(real, IMPACT_BEFORE), inherits_base(real, IMPACT_AFTER) };
     if (inherits[IMPACT_BEFORE] && inherits[IMPACT_AFTER])
         return;
-    struct impact_environment *view = ARENA_NEW(m->arena, struct impact_environment);
-    *view = *real;
-    view->spring_view_of = real;
-    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
-        if (inherits[side])
-            continue;
-        view->levels[side] += view->levels[side] < ENVIRONMENT_LEVELS_MAX;
-        view->chain[side][view->levels[side] - 1] = impact_find_environment(m, BASE);
-    }
-    view->next = m->environments;
-    m->environments = view;
+    push_view(m, real, inherits);
+    /* A client that asks only for this profile gets "default" only while it is undeclared. */
+    bool declared[] = { is_declared(m, IMPACT_BEFORE, name, &m->scratch),
+                        is_declared(m, IMPACT_AFTER, name, &m->scratch) };
+    if (!inherits[IMPACT_BEFORE] && !inherits[IMPACT_AFTER] &&
+        declared[IMPACT_BEFORE] != declared[IMPACT_AFTER])
+        push_view(m, real, declared);
 }
 
 static void add_views_of(struct impact *m, const struct guard *g)
