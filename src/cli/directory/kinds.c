@@ -176,6 +176,9 @@ static struct span normalize_environment(const struct jdoc *value, struct arena 
     struct environment_record record = { 0 };
     if (value->type != JDOC_NULL)
         defect->message = environment_update_record(value, &record);
+    for (uint32_t i = 0; value->type == JDOC_OBJECT && !defect->pointer.len && i < value->n; i++)
+        if (environment_update_field(&value->items[i], &record))
+            defect->pointer = ARENA_JOIN(arena, SPAN("/"), value->items[i].name);
     return environment_encode_record(record, arena);
 }
 
